@@ -33,7 +33,7 @@ use hash::Flow;
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn balance(context: *mut xdp_md, packet: *mut Packet) -> u64 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Balancer) {

@@ -3,7 +3,8 @@
 use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
 use sluice_abi::Target;
 
-/// ICMP errors are limited per hash of the client's address, so that one sender cannot use up everybody's share.
+/// ICMP errors are limited per hash of the client's address, so that one sender cannot exhaust the budget of
+/// all.
 pub const ICMP_BUCKETS: usize = 64;
 
 #[repr(C)]

@@ -2,11 +2,12 @@
 
 use core::arch::asm;
 
-/// Hides where a number comes from, or the compiler makes the arithmetic a branch again.
+/// Hides a value's origin from the compiler, which would otherwise turn branchless arithmetic back into a
+/// branch.
 #[inline(always)]
 pub fn opaque(number: u64) -> u64 {
     let mut number = number;
-    // SAFETY: no instruction.
+    // SAFETY: the assembly is empty.
     unsafe { asm!("/* {0} */", inout(reg) number, options(pure, nomem, nostack, preserves_flags)) };
     number
 }
@@ -16,7 +17,7 @@ pub fn opaque(number: u64) -> u64 {
 #[inline(always)]
 pub fn computed(number: u64) -> u64 {
     let mut number = number;
-    // SAFETY: no instruction.
+    // SAFETY: the assembly is empty.
     unsafe { asm!("/* {0} */", inout(reg) number, options(nostack, preserves_flags)) };
     number
 }

@@ -24,7 +24,7 @@ use segment::{ACK, RST, SYN, Segment, period};
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn challenge(context: *mut xdp_md, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Challenge) {
@@ -53,7 +53,7 @@ pub fn may_be_answer(packet: &Packet) -> bool {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Challenge)) else { return 0 };
     let Some(answer) = sequence(context, packet) else { return 0 };
     let (segment, period) = (Segment::of(packet), period());

@@ -1,4 +1,5 @@
-//! First match over the flattened entries of all filters: one row of bits per dimension, their AND, the lowest bit.
+//! Finds the first matching entry of all filters. It looks up one bitmap per dimension, ANDs them and takes
+//! the lowest bit.
 
 mod bitmaps;
 mod checks;
@@ -29,13 +30,13 @@ pub use tree::classify_among_many;
 
 const PASS: u64 = 1;
 const DROP: u64 = 2;
-const NOBODY: u64 = u16::MAX as u64;
+const NO_ENTRY: u64 = u16::MAX as u64;
 
 /// Returns verdict, deciding entry and first audited entry; see [`drops`], [`decided_by`], [`audited`].
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Entries) {
@@ -56,11 +57,11 @@ pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
     }
 }
 
-/// As [`classify`], of few entries that decide and do not go on: what matches stays in registers.
+/// Like [`classify`], for small plans with only terminal actions. It keeps the bitmap in registers.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn classify_by_words(packet: *mut Packet) -> u64 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return nothing() };
     if !enabled(Feature::Entries) {
         return nothing();
@@ -68,13 +69,13 @@ pub extern "C" fn classify_by_words(packet: *mut Packet) -> u64 {
     let first = match words() {
         1 => first_of::<1>(packet),
         2 => first_of::<2>(packet),
-        _ => first_of::<MOST_WORDS>(packet),
+        _ => first_of::<MAX_REGISTER_WORDS>(packet),
     };
     first.map_or(nothing(), |index| decide(packet, index))
 }
 
-/// Of [`classify_by_words`].
-const MOST_WORDS: usize = 4;
+/// Maximum row length in words for [`classify_by_words`].
+const MAX_REGISTER_WORDS: usize = 4;
 
 #[inline(always)]
 fn first_of<const COUNT: usize>(packet: &Packet) -> Option<u32> {
@@ -83,10 +84,10 @@ fn first_of<const COUNT: usize>(packet: &Packet) -> Option<u32> {
     found.next().map(|(word, bits)| word as u32 * 64 + lowest(bits))
 }
 
-/// Whether [`classify_by_words`] is the one.
+/// Whether the plan can use [`classify_by_words`].
 #[inline(always)]
 pub fn has_few_words() -> bool {
-    !enabled(Feature::Continuing) && words() <= MOST_WORDS as u32
+    !enabled(Feature::Continuing) && words() <= MAX_REGISTER_WORDS as u32
 }
 
 #[inline(always)]
@@ -108,7 +109,7 @@ pub fn audited(decision: u64) -> u16 {
 
 #[inline(always)]
 fn nothing() -> u64 {
-    NOBODY << 16 | NOBODY << 32
+    NO_ENTRY << 16 | NO_ENTRY << 32
 }
 
 #[inline(always)]
@@ -116,7 +117,7 @@ fn decision(verdict: u64, entry: u32, audited: u64) -> u64 {
     verdict | (entry as u64) << 16 | audited << 32
 }
 
-/// The first entry that all rows have.
+/// Returns the first entry whose bit is set in all rows.
 #[inline(always)]
 fn first(rows: &Rows) -> Option<u32> {
     let words = words();
@@ -131,7 +132,7 @@ fn first(rows: &Rows) -> Option<u32> {
     None
 }
 
-/// Where no entry continues, the first match decides.
+/// Applies the first match of a plan that has only terminal actions.
 #[inline(always)]
 fn decide(packet: &Packet, index: u32) -> u64 {
     let entry = ENTRIES.get(index);
@@ -140,7 +141,7 @@ fn decide(packet: &Packet, index: u32) -> u64 {
         _ => (PASS, Counted::Pass),
     };
     count(packet, entry.slot as u32, counted);
-    decision(verdict, index, NOBODY)
+    decision(verdict, index, NO_ENTRY)
 }
 
 #[inline(always)]
@@ -168,8 +169,8 @@ fn effective(packet: &Packet, entry: &Entry) -> EntryAction {
     }
 }
 
-/// Index of the lowest set bit, without a branch: the number of ones below it. The compiler must not see what is
-/// counted, or it looks the index up in a table, and the verifier then follows every value that the bits can have.
+/// Returns the index of the lowest set bit by a branchless count of the bits below it. Without the barrier,
+/// the compiler would use a lookup table, and the verifier would explore every possible value.
 #[inline(always)]
 pub fn lowest(bits: u64) -> u32 {
     let below = opaque(!bits & bits.wrapping_sub(1));

@@ -1,5 +1,5 @@
-//! Access to the constants that the loader sets. Each read is volatile, or the compiler would fold the placeholder in;
-//! to the verifier the values are known, so it removes the code behind a test that fails.
+//! Access to the constants that the loader sets. Reads are volatile, so that the compiler does not fold in
+//! the placeholder values. The verifier knows the real values and removes the dead branches.
 
 use core::ptr::read_volatile;
 
@@ -14,7 +14,6 @@ use crate::barrier::opaque;
 #[unsafe(no_mangle)]
 static CONFIG: Global<Config> = Global::new(Config::EMPTY);
 
-/// Where the constants lie, hidden from the compiler.
 #[inline(always)]
 fn config() -> *const Config {
     (&raw const CONFIG).cast()
@@ -54,19 +53,18 @@ pub fn words() -> u32 {
     unsafe { read_volatile(&raw const (*config()).words) }
 }
 
-/// Words of a row whose bits are entries.
+/// Returns the number of words of a row that hold wide entries.
 #[inline(always)]
 pub fn wide_words() -> u32 {
     // SAFETY: as above.
     unsafe { read_volatile(&raw const (*config()).wide_words) }
 }
 
-/// Root of a tree of a family.
 #[inline(always)]
 pub fn root(family: u32, tree: usize) -> u32 {
     const ROOTS: usize = family::COUNT * TREES;
     const { assert!(ROOTS.is_power_of_two()) };
-    // A mask where there could be a test: the verifier does not carry it over to every copy of the number.
+    // This uses a mask, because the verifier does not propagate a comparison to every copy of a value.
     let index = opaque(family as u64 * TREES as u64 + tree as u64) as usize & (ROOTS - 1);
     // SAFETY: the index is within the array.
     unsafe { read_volatile((&raw const (*config()).roots).cast::<u32>().add(index)) }
@@ -79,7 +77,7 @@ pub fn dimension<const INDEX: usize>() -> Dimension {
     unsafe { read_volatile((&raw const (*config()).dimensions).cast::<Dimension>().add(INDEX)) }
 }
 
-/// Entries of this interface; all zero behind the last word.
+/// Returns one word of the bitmap of entries that apply on this interface, or 0 past the last word.
 #[inline(always)]
 pub fn mask(word: u32) -> u64 {
     if word as usize >= WORDS {
@@ -113,7 +111,7 @@ pub fn failsafe_source(index: usize) -> FailsafeSource {
     unsafe { read_volatile((&raw const (*config()).failsafe_sources).cast::<FailsafeSource>().add(index)) }
 }
 
-/// Bits of the ports that are reached from everywhere.
+/// Returns a bitmask of the failsafe ports that are open to all sources.
 #[inline(always)]
 pub fn failsafe_open() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.
@@ -127,7 +125,7 @@ pub fn exempts(exception: u64) -> bool {
     (unsafe { read_volatile(&raw const (*config()).failsafe_disabled) }) & exception == 0
 }
 
-/// Whether failsafe looks at packets to this port at all.
+/// Returns false if the port is certainly not one that the failsafe inspects.
 #[inline(always)]
 pub fn may_be_failsafe(port: u32) -> bool {
     // SAFETY: `CONFIG` holds a `Config`.
@@ -183,7 +181,7 @@ pub fn defends_failsafe() -> bool {
     (enabled(Feature::Challenge) || enabled(Feature::Connections)) && sparing_entries() != 0
 }
 
-/// Place of a set of the plan.
+/// Returns the map slot of one of the plan's sets.
 #[inline(always)]
 pub fn set_place(set: u32) -> u32 {
     const { assert!(MAX_SETS.is_power_of_two()) };
@@ -192,7 +190,7 @@ pub fn set_place(set: u32) -> u32 {
     unsafe { read_volatile((&raw const (*config()).set_places).cast::<u32>().add(index)) }
 }
 
-/// Last index of a table.
+/// Returns a table's last index, which is also its index mask.
 #[inline(always)]
 pub fn last<const TABLE: usize>() -> u32 {
     const { assert!(TABLE < table::COUNT) };
@@ -200,7 +198,7 @@ pub fn last<const TABLE: usize>() -> u32 {
     unsafe { read_volatile((&raw const (*config()).last).cast::<u32>().add(TABLE)) }
 }
 
-/// Slots of the counters.
+/// Returns the number of counter slots.
 #[inline(always)]
 pub fn slots() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.

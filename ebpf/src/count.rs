@@ -1,4 +1,4 @@
-//! Counters. Elements are per CPU, so plain additions do.
+//! Updates counters. They are per CPU, so they need no atomic operations.
 
 use sluice_abi::{Counted, STATS, Stat, VERDICTS};
 
@@ -24,7 +24,7 @@ pub fn count_live(slot: u32, counted: Counted, length: u32) {
     }
 }
 
-/// Counts a packet that stays without its mark, and says where.
+/// Counts a packet that could not be marked, and records its interface.
 #[inline(always)]
 pub fn count_unmarked(packet: &Packet) {
     count_stat(packet, Stat::Unmarked);

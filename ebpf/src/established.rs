@@ -1,5 +1,6 @@
-//! Whether a connection of the node's own takes the packet: there is a socket that is connected to where it comes from,
-//! or to where a packet went that an ICMP error is about. Those that listen, or are connected to nobody, open nothing.
+//! Tests whether a packet belongs to an established connection. A local socket must be connected to the
+//! packet's source or, for an ICMP error, to the destination of the quoted packet. Listening and unconnected
+//! sockets do not count.
 
 pub mod icmp_error;
 
@@ -16,19 +17,19 @@ use crate::frame::{Context, Frame};
 use crate::packet::connection::ESTABLISHED;
 use crate::packet::{Packet, SPECIAL, protocol};
 
-/// The interface's own.
+/// Sockets are looked up in the interface's network namespace.
 const NAMESPACE: u64 = BPF_F_CURRENT_NETNS as u64;
 const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
 
-/// Leaves it in the packet. A global function, or the ways through the kinds of sockets would multiply with those through
-/// everything else.
+/// Stores the result in the packet. This is a global function, so that its branches do not multiply the
+/// verifier's paths.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
-    // The sockets of whoever runs a test are not those of the node.
+    // A test run would see the sockets of its caller instead of the node's.
     if !enabled(Feature::Established) || packet.staged != 0 || packet.malformed != 0 {
         return 0;
     }
@@ -42,7 +43,7 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     1
 }
 
-/// As the node sees it. Addresses as those of a packet.
+/// A connection from this node's point of view. Addresses are encoded as in a [`Packet`].
 pub struct Connection {
     family: u32,
     pub protocol: u32,
@@ -56,7 +57,7 @@ impl Connection {
     #[inline(always)]
     fn replied_by(packet: &Packet) -> Option<Connection> {
         let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
-        // What begins a connection is a reply to none.
+        // A SYN opens a new connection, so it is not a reply.
         let begins = packet.protocol == protocol::TCP && packet.tcp_flags & (SYN | ACK) == SYN;
         (has_ports && !begins).then(|| Connection::of_ports(packet))
     }
@@ -79,8 +80,10 @@ impl Connection {
     pub fn with_tcp_socket(&self, context: *mut Context, test: impl FnOnce(*mut bpf_sock) -> bool) -> bool {
         let mut tuple = Tuple::of(self);
         let words = (&raw mut tuple.words).cast();
-        // SAFETY: the context is the one that the kernel gave, the tuple is as long as said, and the socket is released.
-        unsafe { taken_by(bpf_skc_lookup_tcp(context.cast(), words, tuple.length, NAMESPACE, 0), test) }
+        // SAFETY: the kernel provides a valid context, the tuple has the given length, and the socket is released.
+        unsafe {
+            test_and_release(bpf_skc_lookup_tcp(context.cast(), words, tuple.length, NAMESPACE, 0), test)
+        }
     }
 
     #[inline(always)]
@@ -120,7 +123,7 @@ impl Tuple {
     }
 }
 
-/// Half of half an address, in network order.
+/// Returns the upper 32 bits in network byte order.
 #[inline(always)]
 fn high(half: u64) -> u32 {
     low(half >> 32)
@@ -142,27 +145,27 @@ fn is_connected(socket: *mut bpf_sock) -> bool {
 #[inline(always)]
 fn is_udp(context: *mut Context, tuple: &mut Tuple, remote_port: u16) -> bool {
     let words = (&raw mut tuple.words).cast();
-    // SAFETY: the context is the one that the kernel gave, the tuple is as long as said, and the socket is released.
+    // SAFETY: the kernel provides a valid context, the tuple has the given length, and the socket is released.
     unsafe {
         let socket = bpf_sk_lookup_udp(context.cast(), words, tuple.length, NAMESPACE, 0);
-        taken_by(socket, |socket| {
+        test_and_release(socket, |socket| {
             let port = read_volatile(&raw const (*socket).dst_port);
             read_volatile(&raw const (*socket).state) == BPF_TCP_ESTABLISHED && port == remote_port.to_be()
         })
     }
 }
 
-/// Asks a socket, if there is one, and releases it.
+/// Applies a test to the socket and releases it. Returns false if the socket is null.
 ///
 /// # Safety
-/// The socket is the look-up's and not yet released.
+/// The socket must come from a lookup and must not have been released.
 #[inline(always)]
-unsafe fn taken_by(socket: *mut bpf_sock, asks: impl FnOnce(*mut bpf_sock) -> bool) -> bool {
+unsafe fn test_and_release(socket: *mut bpf_sock, asks: impl FnOnce(*mut bpf_sock) -> bool) -> bool {
     if socket.is_null() {
         return false;
     }
     let taken = asks(socket);
-    // SAFETY: as the caller says; nothing reads it from here on.
+    // SAFETY: the caller guarantees that the socket is held, and it is not used afterwards.
     unsafe { bpf_sk_release(socket.cast()) };
     taken
 }

@@ -1,5 +1,5 @@
-//! Counts what XDP fails at, whosever program it was: the kernel tells it to trace points and nobody else. A
-//! packet that passes or is dropped meets none of this; transmitted ones do once for each bulk that the driver takes.
+//! Counts the XDP failures of all programs, which the kernel reports only through tracepoints. Passed and
+//! dropped packets do not run this code. Transmitted packets run it once per batch.
 
 use aya_ebpf::macros::raw_tracepoint;
 use aya_ebpf::programs::RawTracePointContext;

@@ -1,8 +1,8 @@
-//! Fields that few policies ask for. They are read here, where they are looked up, and only those that the plan uses:
-//! the parser leaves them alone and no packet pays for them otherwise.
+//! The extended match fields, which few policies use. The parser skips them, and this stage reads only those
+//! in the plan, so unused fields cost nothing.
 //!
-//! A stage of its own, so that the verifier does not walk it once for every way through the parser or the classifier.
-//! What it finds is one row, the AND of its dimensions'.
+//! The stage is a global function, so that the verifier does not check it once per path through the parser or
+//! the classifier. Its result is the AND of the rows of its dimensions.
 
 mod link;
 mod network;
@@ -18,18 +18,18 @@ use crate::frame::{Context, Frame};
 use crate::maps::{DETAILS, DIRECT, ROWS};
 use crate::packet::{Packet, connection};
 
-/// Leaves the row in `DETAILS`.
+/// Stores the resulting row in `DETAILS`.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn look_up(context: *mut Context, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !uses_any(features::DETAILS) {
         return 0;
     }
     let Some(row) = Details::all() else { return 0 };
-    // A table that points nowhere matches nothing.
+    // If a map lookup fails, no entry matches.
     if row.fill(Frame::new(context), packet).is_none() {
         row.none();
         return 0;
@@ -37,11 +37,11 @@ pub extern "C" fn look_up(context: *mut Context, packet: *mut Packet) -> u32 {
     1
 }
 
-/// This CPU's row while the program runs.
+/// A per-CPU scratch row.
 struct Details(*mut Row);
 
 impl Details {
-    /// Every entry still matches.
+    /// Returns the row with all bits set.
     #[inline(always)]
     fn all() -> Option<Details> {
         let details = Details(DETAILS.get_ptr_mut(0)?);

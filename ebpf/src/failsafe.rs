@@ -17,7 +17,7 @@ use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 
 const ACK: u32 = 0x10;
 
-/// False for most TCP and UDP packets: by their port and flags failsafe would not look at them.
+/// A cheap prefilter that excludes most TCP and UDP packets by their ports and flags.
 #[inline(always)]
 pub fn may_be_failsafe(packet: &Packet) -> bool {
     match packet.protocol {
@@ -30,7 +30,7 @@ pub fn may_be_failsafe(packet: &Packet) -> bool {
     }
 }
 
-/// False for most replies: no peer of this node has that port.
+/// A cheap prefilter that excludes most replies, because no control peer uses their port.
 #[inline(always)]
 fn may_be_from_peer(packet: &Packet) -> bool {
     packet.protocol == protocol::TCP
@@ -38,7 +38,7 @@ fn may_be_from_peer(packet: &Packet) -> bool {
         && PEER_PORTS.get(0).is_some_and(|ports| *ports & failsafe_bit(remote(packet).1) != 0)
 }
 
-/// Address and port of this node's end, if it is one.
+/// Returns the local address and port: the source at egress, otherwise the destination.
 #[inline(always)]
 fn local(packet: &Packet) -> ([u64; 2], u32) {
     if enabled(Feature::Egress) {
@@ -48,7 +48,7 @@ fn local(packet: &Packet) -> ([u64; 2], u32) {
     }
 }
 
-/// Address and port of the other end.
+/// Returns the remote address and port.
 #[inline(always)]
 fn remote(packet: &Packet) -> ([u64; 2], u32) {
     if enabled(Feature::Egress) {
@@ -62,7 +62,7 @@ fn remote(packet: &Packet) -> ([u64; 2], u32) {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Failsafe) || packet.malformed != 0 || packet.is_later() {
@@ -87,7 +87,7 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
 fn is_at_open_port(packet: &Packet) -> bool {
     packet.staged == 0
         && packet.destination_port & SPECIAL == 0
-        && kept_ports(packet) & failsafe_open() as u64 != 0
+        && matching_ports(packet) & failsafe_open() as u64 != 0
 }
 
 #[inline(always)]
@@ -112,7 +112,7 @@ fn is_exempt_ip(frame: Frame, packet: &Packet) -> bool {
 /// source.
 #[inline(always)]
 fn is_for_node(packet: &Packet) -> bool {
-    let kept = kept_ports(packet);
+    let kept = matching_ports(packet);
     let reply = exempts(exempt::CONTROL_REPLIES) && may_be_from_peer(packet);
     if (kept == 0 && !reply) || !is_to_node(packet) {
         return false;
@@ -123,7 +123,7 @@ fn is_for_node(packet: &Packet) -> bool {
     is_reached(packet, kept) && is_within_rate(packet)
 }
 
-/// Of the packet's source; what leaves has none.
+/// Charges the rate limit of the packet's source. Egress packets are not limited.
 #[inline(always)]
 fn is_within_rate(packet: &Packet) -> bool {
     if enabled(Feature::Egress) {
@@ -136,10 +136,10 @@ fn is_within_rate(packet: &Packet) -> bool {
     within
 }
 
-/// Bits of the failsafe ports that the packet is to, by index. Without branches: eight ports would be up to 2^8 ways to
-/// the verifier.
+/// Returns a bitmask, by index, of the failsafe ports that match the packet. Branches would give the verifier
+/// up to 2^8 paths.
 #[inline(always)]
-fn kept_ports(packet: &Packet) -> u64 {
+fn matching_ports(packet: &Packet) -> u64 {
     let wanted = local(packet).1 | packet.protocol << 16;
     let mut kept = 0;
     for index in 0..MAX_FAILSAFE_PORTS {
@@ -171,7 +171,7 @@ fn is_reached(packet: &Packet, ports: u64) -> bool {
     ports & open != 0
 }
 
-/// 1 for 0, else 0.
+/// Returns 1 if the number is 0, else 0, without a branch.
 #[inline(always)]
 fn is_zero(number: u64) -> u64 {
     let number = opaque(number);
@@ -182,7 +182,7 @@ fn is_zero(number: u64) -> u64 {
 fn is_to_node(packet: &Packet) -> bool {
     let Some(address) = packet.key(local(packet).0) else { return false };
     let key = NodeAddress { address };
-    // SAFETY: the value is not looked at.
+    // SAFETY: the value is never read.
     unsafe { NODE_ADDRS.get(&key) }.is_some()
 }
 
@@ -191,6 +191,6 @@ fn is_from_peer(packet: &Packet) -> bool {
     let (address, port) = remote(packet);
     let Some(address) = packet.key(address) else { return false };
     let key = ControlPeer { address, port: port as u16, reserved: [0; 2] };
-    // SAFETY: the value is not looked at.
+    // SAFETY: the value is never read.
     unsafe { PEERS.get(&key) }.is_some()
 }

@@ -17,7 +17,7 @@ pub use hook::{Context, interface};
 /// The interface of test runs. No program is ever attached to it.
 pub const LOOPBACK: u32 = 1;
 
-/// Offsets of headers stay below it: 22 bytes of Ethernet and tags, an IP header and eight extension headers.
+/// Covers every header offset: 22 bytes of Ethernet and tags, an IP header and eight extension headers.
 pub const OFFSET_MASK: usize = 0x7fff;
 
 /// The verifier rejects misaligned stack accesses, and packed headers have no alignment of their own.
@@ -57,29 +57,29 @@ impl Frame {
         self.context
     }
 
-    /// Whole length, the parts behind the first buffer included.
+    /// Returns the total length of all buffers.
     #[inline(always)]
     pub fn length(self) -> u32 {
         hook::length(self.context)
     }
 
-    /// Of the first buffer.
+    /// Returns the length of the first buffer.
     #[inline(always)]
     pub fn first_length(self) -> u32 {
-        // SAFETY: the context is the one that the kernel gave.
+        // SAFETY: the kernel provides a valid context.
         unsafe {
             let data = read_volatile(&raw const (*self.context).data);
             read_volatile(&raw const (*self.context).data_end) - data
         }
     }
 
-    /// The tag in front of all that are in the frame, if the kernel has it beside it.
+    /// Returns the outermost VLAN tag if it is in the packet's metadata instead of the frame.
     #[inline(always)]
     pub fn outer_tag(self) -> Option<u16> {
         hook::outer_tag(self.context)
     }
 
-    /// It is several packets with one header.
+    /// Whether the frame holds several segments with one header (GRO or GSO).
     #[inline(always)]
     pub fn is_merged(self) -> bool {
         hook::is_merged(self.context)
@@ -89,8 +89,8 @@ impl Frame {
     /// `None` does not mean that the frame is too short, so only a fast path with a fallback may use this.
     #[inline(always)]
     pub fn header<T>(self, offset: usize) -> Option<*mut T> {
-        // SAFETY: the context is the one that the kernel gave. Volatile, so that each check is of pointers that the
-        // verifier knows to be the frame's.
+        // SAFETY: the kernel provides a valid context. The reads are volatile, so that each check uses
+        // pointers that the verifier recognises as packet pointers.
         let (start, end) = unsafe {
             (
                 read_volatile(&raw const (*self.context).data) as usize,
@@ -155,7 +155,7 @@ impl Frame {
         hook::store(self.context, offset, bytes, length)
     }
 
-    /// Copies bytes from wherever in the frame they lie, behind the first buffer too; false where it ends before.
+    /// Copies bytes from any buffer of the frame. Returns false if the frame is too short.
     #[inline(always)]
     pub fn load(self, offset: u32, bytes: *mut u8, length: u32) -> bool {
         hook::load(self.context, offset, bytes, length)

@@ -5,15 +5,15 @@ use crate::constants::multiplier;
 /// The first multiplier of MurmurHash3's 64-bit finaliser (Appleby, public domain).
 const FIRST: u64 = 0xff51_afd7_ed55_8ccd;
 
-/// Adds a word: every bit of it changes about half of the bits of the high half.
+/// Mixes a word into the hash. Each input bit changes about half of the upper 32 bits.
 #[inline(always)]
 pub fn mix(hash: u64, word: u64) -> u64 {
     let mixed = (hash ^ word).wrapping_mul(FIRST);
     mixed ^ mixed >> 32
 }
 
-/// Multiplies each 32-bit word of an address with a secret, and adds the products. Whoever chooses two addresses cannot make their
-/// sums equal.
+/// Multiplies each 32-bit word of an address with a secret, and adds the products. An attacker cannot choose
+/// two addresses with equal sums.
 #[inline(always)]
 pub fn sum_of_words([high, low]: [u64; 2]) -> u64 {
     last_word(low)

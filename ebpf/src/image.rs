@@ -88,7 +88,7 @@ impl Image {
     fn at<T>(self, offset: u32, index: u32) -> &'static T {
         const { assert!(size_of::<T>() <= IMAGE_SLACK as usize) };
         let place = opaque((offset as u64 + index as u64 * size_of::<T>() as u64) & image_mask());
-        // SAFETY: the loader made the value as long as the mask and the slack, and nobody changes it.
+        // SAFETY: the loader sizes the value for the mask plus the slack, and the value is immutable.
         unsafe { &*self.0.add(place as usize).cast() }
     }
 }

@@ -1,8 +1,7 @@
-//! The Ethernet header of a packet at tcx ingress, which the kernel may have lost sight of.
+//! Restores the Ethernet header at tcx ingress when the kernel has lost track of it.
 //!
-//! XDP behind the driver (generic) needs room in front of a packet. Where there is too little Linux copies the packet,
-//! from 6.9 on without the length of its Ethernet header (`skb_pp_cow_data`, `mac_len`), and then shows tcx the packet
-//! from the IP header on.
+//! Generic XDP needs headroom, so Linux copies a packet that has too little. Since Linux 6.9, the copy
+//! (`skb_pp_cow_data`) loses `mac_len`. For tcx programs, the packet then starts at the IP header.
 
 use core::ptr::read_volatile;
 
@@ -12,13 +11,14 @@ use aya_ebpf::helpers::generated::{bpf_skb_change_head, bpf_skb_load_bytes_relat
 
 const LENGTH: u32 = 14;
 
-/// Gives the header back, to whatever program comes after this one, too. Pointers into the packet are read anew behind it.
+/// Restores the header for this program and all later ones. The caller must reload its packet pointers.
 #[inline(always)]
 pub fn restore(packet: *mut __sk_buff) {
     let mut header = [0u8; LENGTH as usize];
-    // SAFETY: the context is the one that the kernel gave, and the header has room for as many bytes as are loaded.
+    // SAFETY: the kernel provides a valid context, and the header has room for as many bytes as are loaded.
     unsafe {
-        // The length on the wire is taken, without the header, before the header is shown: most packets end here.
+        // The kernel records `wire_len` before it pushes the header. The lengths therefore differ if the
+        // header is present, as it usually is.
         if read_volatile(&raw const (*packet).len) != read_volatile(&raw const (*packet).wire_len) {
             return;
         }
@@ -28,11 +28,12 @@ pub fn restore(packet: *mut __sk_buff) {
             let to = header.as_mut_ptr().cast();
             bpf_skb_load_bytes_relative(packet.cast(), offset, to, LENGTH, BPF_HDR_START_MAC) == 0
         };
-        // From the Ethernet header on, the first buffer is longer than it seems by just that header, if it is hidden.
+        // If the header is hidden, the first buffer is longer by that header when measured from the MAC
+        // offset.
         if !load(first_length) || !load(0) || bpf_skb_change_head(packet, LENGTH, 0) != 0 {
             return;
         }
-        // The kernel cleared it. What cannot be stored leaves a header of zeros, whose packet no rule for IP matches.
+        // The kernel zeroed the new header. If the store fails, the packet matches no IP rule.
         bpf_skb_store_bytes(packet.cast(), 0, header.as_ptr().cast(), LENGTH, 0);
     }
 }

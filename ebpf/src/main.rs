@@ -4,19 +4,19 @@
 //! parse -> open the tunnel, if this node is a backend -> failsafe -> filters -> balancer -> verdict
 //! ```
 //!
-//! With the feature `tc` it is the same for the hooks of the network stack, without tunnels and balancer.
+//! The feature `tc` builds the same pipeline for the tcx hooks, without tunnels and the balancer.
 //!
-//! Each stage is a function that the verifier checks once and on its own ("global function"), with the parsed packet
-//! as its input: an inlined pipeline would be walked anew for every way through the stages before. What a plan does
-//! not use is removed by constants (`CONFIG`). Needs Linux 6.1.
+//! Each stage is a global function that takes the parsed packet, so the verifier checks it only once. An
+//! inlined stage would be checked once per path through the earlier stages. The constants in `CONFIG` remove
+//! the code that a plan does not use. The program needs Linux 6.1.
 //!
 //! For the host this is an empty program, so that `cargo build --workspace` needs no special case.
 #![cfg_attr(target_arch = "bpf", no_std, no_main, feature(asm_experimental_arch, core_intrinsics))]
 #![cfg_attr(
     target_arch = "bpf",
-    allow(internal_features, reason = "compare-and-swap, which the target has and its atomics do not")
+    allow(internal_features, reason = "the target's atomic types do not expose compare-and-swap")
 )]
-#![cfg_attr(feature = "tc", allow(dead_code, reason = "what only tunnels and the balancer need"))]
+#![cfg_attr(feature = "tc", allow(dead_code, reason = "some code serves only tunnels and the balancer"))]
 
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod balance;

@@ -22,11 +22,11 @@ const SHARED_BUCKETS: usize = 2 * FAILSAFE_BUCKETS as usize;
 const SHARED_TOKENS: usize = (LIMIT_REGIONS * LIMIT_BUCKETS) as usize;
 const SHARED_SLOTS: usize = MAX_SLOTS as usize;
 const NODE_SET: usize = MAX_NODE_SET as usize;
-/// Fill in what is unused: a lookup costs the same, and the kernel allocates elements on insertion.
+/// The kernel allocates elements on insertion. Lookups cost the same.
 const BPF_F_NO_PREALLOC: usize = 1;
 const BPF_F_MMAPABLE: usize = 1 << 10;
 
-/// Tables of the plan, each in a section of its name.
+/// Declares the plan's tables, each in its own ELF section.
 macro_rules! tables {
     ($($section:literal $name:ident: $element:ty),* $(,)?) => { $(
         #[unsafe(no_mangle)]
@@ -64,11 +64,11 @@ tables! {
 
 #[btf_map]
 pub static PATTERNS: Array<Pattern, 1> = Array::new();
-/// The AND of the rows of the details, for the packet at hand, and the OR of those of a side's address sets.
+/// Scratch rows for the current packet: the AND of the extended fields, and the OR of one address's sets.
 #[btf_map]
 pub static DETAILS: PerCpuArray<Row, 2> = PerCpuArray::new();
 
-/// The blocks of a family of an address set. The loader makes them as they are, with flags of its own.
+/// The blocks of one family of an address set. The loader sets the real size and flags.
 pub type SetBlocks = Array<[u64; SET_BLOCK / size_of::<u64>()], 1>;
 /// The address sets of the node.
 #[btf_map]
@@ -82,7 +82,7 @@ pub static FOUND: PerCpuArray<Found, 1> = PerCpuArray::new();
 
 #[btf_map]
 pub static LIMITS: Array<Limit, 1> = Array::new();
-/// Region of each limit: regions belong to this node, the tables to the plan.
+/// The bucket region of each limit. The node allocates regions, so they are not part of the plan.
 #[btf_map]
 pub static REGIONS: Array<u32, 1> = Array::new();
 #[btf_map]
@@ -134,7 +134,7 @@ pub static TRUSTED: Array<TrustedSource, { TRUSTED_SLOTS as usize }> = Array::ne
 #[btf_map]
 pub static SOURCE_TOKENS: Array<FullAt, { SOURCE_BUCKETS as usize }> = Array::new();
 
-/// Of the trace points, which share nothing with the packets' program.
+/// The counters of the tracepoint programs, which share no map with the packet program.
 #[btf_map]
 pub static EXCEPTIONS: PerCpuArray<u64, { sluice_abi::EXCEPTIONS as usize }> = PerCpuArray::new();
 

@@ -1,4 +1,4 @@
-//! The way of a mark from the rule to the packet: XDP leaves it in front of the frame, `sluice_mark` takes it from there.
+//! Applies packet marks. XDP stores the mark in the frame's metadata, and `sluice_mark` copies it to the skb.
 
 use core::ptr::read_volatile;
 
@@ -12,17 +12,17 @@ use crate::count::count_unmarked;
 use crate::link_header;
 use crate::packet::Packet;
 
-/// `TCX_NEXT`: whatever else is on the interface has its turn.
-const GO_ON: i32 = -1;
+/// `TCX_NEXT`: the next program runs.
+const CONTINUE: i32 = -1;
 
-/// For a packet that passes. Nothing may look at the frame behind it.
+/// Stores the mark of a passed packet. The caller must not access the frame afterwards.
 #[inline(always)]
 pub fn leave(context: *mut xdp_md, packet: &Packet) {
-    // Test runs are asked by their trace; metadata would be part of the frame that comes back.
+    // A test run reports the mark in its trace. Metadata would become part of the returned frame.
     if packet.mark_mask == 0 || packet.staged != 0 {
         return;
     }
-    // SAFETY: the context is the one that the kernel gave; the pointers into the frame are read anew below.
+    // SAFETY: the kernel provides a valid context, and the packet pointers are reloaded after the call.
     let (start, end) = unsafe {
         if bpf_xdp_adjust_meta(context, -(size_of::<MarkMetadata>() as i32)) != 0 {
             count_unmarked(packet);
@@ -41,12 +41,12 @@ pub fn leave(context: *mut xdp_md, packet: &Packet) {
     unsafe { (start as *mut MarkMetadata).write(MarkMetadata { tag: MARK_TAG, mark }) };
 }
 
-/// On tcx ingress of an interface with rules that mark.
+/// Runs at tcx ingress on interfaces with Mark rules.
 #[classifier]
 pub fn sluice_mark(context: TcContext) -> i32 {
     let buffer = context.skb.skb;
     link_header::restore(buffer);
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     let (start, end) = unsafe {
         (
             read_volatile(&raw const (*buffer).data_meta) as usize,
@@ -54,13 +54,13 @@ pub fn sluice_mark(context: TcContext) -> i32 {
         )
     };
     if start + size_of::<MarkMetadata>() > end {
-        return GO_ON;
+        return CONTINUE;
     }
-    // SAFETY: the metadata is there, and aligned to four bytes, as the kernel demands of it.
+    // SAFETY: the bounds are checked, and the kernel aligns metadata to four bytes.
     let MarkMetadata { tag, mark: Mark { value, mask } } = unsafe { *(start as *const MarkMetadata) };
     if tag == MARK_TAG {
         // SAFETY: as above.
         unsafe { (*buffer).mark = ((*buffer).mark & !mask) | value };
     }
-    GO_ON
+    CONTINUE
 }

@@ -11,7 +11,7 @@ use crate::maps::VIP_MSS;
 use crate::packet::{ether_type, mapped, protocol};
 
 /// `TCX_NEXT` and `TC_ACT_UNSPEC`: the next program runs.
-const GO_ON: i32 = -1;
+const CONTINUE: i32 = -1;
 /// `TCX_DROP` and `TC_ACT_SHOT`.
 const DROP: i32 = 2;
 const NETWORK: usize = 14;
@@ -30,7 +30,7 @@ pub fn sluice_clamp(context: TcContext) -> i32 {
         return DROP;
     }
     _ = clamp(&context);
-    GO_ON
+    CONTINUE
 }
 
 #[inline(always)]

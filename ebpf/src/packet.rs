@@ -1,4 +1,4 @@
-//! What the parser leaves for the other stages.
+//! The parsed packet, which the parser passes to the other stages.
 
 use core::mem::{MaybeUninit, offset_of};
 
@@ -15,7 +15,7 @@ pub const FIELD_ABSENT: u32 = SPECIAL | ABSENT;
 pub const FIELD_LATER: u32 = SPECIAL | LATER;
 /// Protocol of a packet whose upper layer cannot be known.
 pub const UNKNOWN_PROTOCOL: u32 = 256;
-/// Set in [`Packet::malformed`] where headers keep from rules what Linux finds behind them.
+/// Set in [`Packet::malformed`] if the headers hide contents from the rules that Linux would still process.
 pub const EVASIVE: u32 = 2;
 
 /// The value of [`Packet::decapsulated`] if the outer header had no signal.
@@ -60,9 +60,9 @@ pub mod ether_type {
     pub const LLDP: u32 = 0x88cc;
     /// The local experimental EtherType that the heartbeats of the VIP election use.
     pub const HEARTBEAT: u32 = 0x88b5;
-    /// Below it, the field is a length (IEEE 802.3).
+    /// The lowest EtherType. Smaller values are lengths (IEEE 802.3).
     pub const FIRST: u32 = 0x0600;
-    /// Instead of a length that is no less than [`FIRST`], as IS-IS hellos have where the MTU is large.
+    /// Replaces an 802.3 length of [`FIRST`] or more, as in IS-IS hellos on links with a large MTU.
     pub const LONG: u32 = 0x8870;
 }
 
@@ -82,7 +82,7 @@ pub mod protocol {
     pub const UDP_LITE: u32 = 136;
 }
 
-/// Without padding: older kernels refuse to pass uninitialised bytes to a function.
+/// The struct has no padding, because older kernels refuse to pass uninitialised bytes to a function.
 #[repr(C)]
 pub struct Packet {
     /// High and low half in host order; IPv4 as `::ffff:a.b.c.d`.
@@ -90,19 +90,19 @@ pub struct Packet {
     pub destination: [u64; 2],
     /// Frame length.
     pub length: u32,
-    /// Behind the VLAN tags; 0 where the frame ends before it.
+    /// The EtherType after the VLAN tags, or 0 if the frame is too short.
     pub ether_type: u32,
     /// One of `kind::FAMILY_*`.
     pub family: u32,
     /// One of `kind::WHOLE` to `kind::LATER_TINY`.
     pub fragment: u32,
-    /// 0, 1, or a number with [`EVASIVE`], which no rule ever sees.
+    /// 0, 1, or a value with [`EVASIVE`]. Evasive packets are dropped before the rules run.
     pub malformed: u32,
     /// TTL or hop limit.
     pub hop_limit: u32,
     /// Upper-layer protocol or [`UNKNOWN_PROTOCOL`].
     pub protocol: u32,
-    /// A value, [`FIELD_ABSENT`] or [`FIELD_LATER`]; so are the next three.
+    /// This field and the next three hold a value, [`FIELD_ABSENT`] or [`FIELD_LATER`].
     pub source_port: u32,
     pub destination_port: u32,
     pub tcp_flags: u32,
@@ -110,12 +110,12 @@ pub struct Packet {
     pub icmp: u32,
     /// Offset of the IP header.
     pub network: u32,
-    /// Offset of what the IP header carries, 0 if it cannot be read.
+    /// Offset of the upper-layer header, or 0 if it cannot be read.
     pub transport: u32,
-    /// Where the IP packet ends.
+    /// End offset of the IP packet.
     pub end: u32,
     pub ingress: u32,
-    /// A test run: counts apart, leaves a trace.
+    /// 1 for a test run, which uses separate counters and writes a trace.
     pub staged: u32,
     /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
     pub decapsulated: u32,
@@ -125,7 +125,7 @@ pub struct Packet {
     /// then reuses both as [`UNMATCHED`](sluice_abi::packet_field::UNMATCHED).
     pub source_sets: u32,
     pub destination_sets: u32,
-    /// What rules made of the packet's mark, and which bits of it.
+    /// The mark that the rules set, and the bits that they changed.
     pub mark: u32,
     pub mark_mask: u32,
     /// At tc, the HTB class that a Shape rule chose. At XDP, one more than the position of the Challenge entry that matched. It is 0
@@ -169,7 +169,7 @@ impl Packet {
             // SAFETY: within the packet.
             unsafe { packet.cast::<u64>().add(word).write_volatile(0) };
         }
-        // SAFETY: all of it is set, and zero is a value of every field.
+        // SAFETY: all fields are initialised, and zero is valid for each.
         let packet = unsafe { &mut *packet };
         packet.protocol = UNKNOWN_PROTOCOL;
         packet.source_port = FIELD_ABSENT;
@@ -177,12 +177,12 @@ impl Packet {
         packet.tcp_flags = FIELD_ABSENT;
         packet.icmp = FIELD_ABSENT;
         packet.ingress = frame::interface(context);
-        // Interface 1 is the loopback, which nothing is ever attached to.
+        // Test runs use interface 1, the loopback, to which no program is ever attached.
         packet.staged = (packet.ingress == 1) as u32;
     }
 
-    /// Field by field and volatile: the compiler would join neighbours to stores that are not aligned, which the stack
-    /// does not take.
+    /// Stores each field with a volatile write. The compiler would otherwise merge them into misaligned stack
+    /// stores, which the verifier rejects.
     #[inline(always)]
     pub fn set(place: &mut MaybeUninit<Packet>, value: Packet) {
         let packet = place.as_mut_ptr();
@@ -198,7 +198,8 @@ impl Packet {
         set!(decapsulated, source_sets, destination_sets, connection, mark, mark_mask);
     }
 
-    /// Zero, which the verifier does not know. What begins as a known number it would follow through every value.
+    /// Returns a zero that the verifier treats as unknown. The verifier would track every value of a variable
+    /// that starts as a constant.
     #[inline(always)]
     pub fn zero(&self) -> u64 {
         let address = self.destination[0];
@@ -230,7 +231,7 @@ impl Packet {
 /// An address in the form of the maps' keys.
 #[inline(always)]
 pub fn address([high, low]: [u64; 2]) -> Address {
-    // SAFETY: 16 plain bytes both.
+    // SAFETY: both types are 16 plain bytes.
     unsafe { core::mem::transmute([high.to_be(), low.to_be()]) }
 }
 

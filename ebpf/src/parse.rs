@@ -1,4 +1,5 @@
-//! Reads the packet once, layer by layer. Fields of intact layers count even where a later layer is broken.
+//! Parses the packet once, layer by layer. The fields of intact layers are valid even if a later layer is
+//! malformed.
 
 mod ethernet;
 pub mod extensions;
@@ -16,13 +17,13 @@ use core::ptr::read_volatile;
 use crate::frame::{Context, Frame};
 use crate::packet::{Packet, ether_type};
 
-/// A layer that is cut off or contradicts itself; nothing behind it can be read.
+/// A layer is truncated or inconsistent, so later layers cannot be parsed.
 struct Broken;
 
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn parse(context: *mut Context, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     let frame = Frame::new(context);
     packet.length = frame.length();
@@ -43,10 +44,10 @@ fn layers(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     transport::read(frame, packet)
 }
 
-/// Reads a number back from the packet. The verifier forgets its value on the way, so it walks what follows once
-/// instead of once for every number of VLAN tags or options.
+/// Reloads a field so that the verifier forgets its value. The verifier then checks the following code once,
+/// instead of once for each number of VLAN tags or options.
 #[inline(always)]
 fn forget(number: &u32) -> u32 {
-    // SAFETY: a reference.
+    // SAFETY: the pointer comes from a reference.
     unsafe { read_volatile(number) }
 }

@@ -203,7 +203,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
 
 #[panic_handler]
 fn panic(_info: &core::panic::PanicInfo) -> ! {
-    // Never linked: the verifier refuses a program that could get here.
+    // This is never linked. The verifier would reject a program that could reach it.
     loop {}
 }
 

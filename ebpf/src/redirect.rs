@@ -16,7 +16,7 @@ use crate::packet::Packet;
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn redirect(context: *mut xdp_md, packet: *const Packet, entry: u32) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_PASS };
     if !enabled(Feature::Steering) || entry == u16::MAX as u32 {
         return XDP_PASS;
@@ -42,7 +42,7 @@ pub extern "C" fn redirect(context: *mut xdp_md, packet: *const Packet, entry: u
 #[inline(always)]
 fn send(context: *mut xdp_md, packet: &Packet, settings: &Redirect) -> bool {
     let is_socket = settings.is_socket != 0;
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     let queue = unsafe { read_volatile(&raw const (*context).rx_queue_index) };
     let key = TargetKey {
         target: settings.target,

@@ -1,4 +1,4 @@
-//! Which of the plan's address sets a packet's addresses are in. What lies where in a set is in `ebpf/abi/src/set.rs`.
+//! Finds the address sets that contain a packet's addresses. `ebpf/abi/src/set.rs` describes the layout.
 
 mod address;
 mod blocks;
@@ -19,7 +19,7 @@ use blocks::Blocks;
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn look_up_sets(packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Sets) {
@@ -30,7 +30,7 @@ pub extern "C" fn look_up_sets(packet: *mut Packet) -> u32 {
     1
 }
 
-/// Looks in those sets only that some entry asks for.
+/// Searches only the sets that an entry uses in this dimension.
 #[inline(always)]
 fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
     if !used::<DIMENSION>() || family == kind::FAMILY_NONE {
@@ -75,7 +75,8 @@ fn bounds_up_to<A: Address>(place: u32, address: A) -> u32 {
     descend(blocks, address).unwrap_or(0)
 }
 
-/// `None` if a block points nowhere; an even number where no address nearby is in the set.
+/// Counts the bounds at or below the address. Returns 0 early for an empty cell, and `None` if a block is
+/// missing.
 #[inline(always)]
 fn descend<A: Address>(blocks: Blocks, address: A) -> Option<u32> {
     let (head, mut node) = blocks.head()?;
@@ -101,7 +102,7 @@ fn descend<A: Address>(blocks: Blocks, address: A) -> Option<u32> {
         let (below, count) = A::head(bucket);
         if count != CUT_BUCKET {
             let up_to = address.up_to(bucket);
-            // The last of all addresses is not below what fills free places.
+            // Unused bounds hold the highest address, so a lookup of that address would count them too.
             return Some(below + if up_to < count { up_to } else { count });
         }
         node = blocks.node(below)?;
@@ -110,7 +111,7 @@ fn descend<A: Address>(blocks: Blocks, address: A) -> Option<u32> {
     None
 }
 
-/// `below`, and how many of the `length` bounds behind it are at or below the address, as `is_at_or_above` says of each.
+/// Returns `below` plus the number of the next `length` bounds for which `is_at_or_above` returns 1.
 #[inline(always)]
 fn search(below: u32, length: u32, is_at_or_above: impl Fn(u32) -> Option<u32>) -> Option<u32> {
     let (mut low, mut length) = (0, length);

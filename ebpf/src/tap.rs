@@ -35,7 +35,8 @@ fn copy_header(context: *mut Context, length: u32, sample: &mut Sample) {
     sample.length = length;
 }
 
-/// Completes the sample and puts it into the ring. Returns false if the ring is full. The agent polls, so nobody is woken.
+/// Completes the sample and puts it into the ring. Returns false if the ring is full. The agent polls, so no
+/// wakeup is sent.
 #[inline(always)]
 fn publish(sample: &mut Sample, ingress: u32, origin: u64) -> bool {
     sample.ingress = ingress;

@@ -1,4 +1,4 @@
-//! The entry program for tcx: the same filters on packets that the network stack has taken in, or is about to send.
+//! The entry point for tcx, which applies the same filters at the network stack's ingress and egress.
 
 use core::mem::MaybeUninit;
 use core::ptr::read_volatile;
@@ -15,8 +15,8 @@ use crate::packet::Packet;
 use crate::program::{evaluate, read};
 use crate::tap::{capture, drops};
 
-/// `TCX_NEXT`: whatever else is on the interface has its turn.
-const GO_ON: i32 = -1;
+/// `TCX_NEXT`: the next program runs.
+const CONTINUE: i32 = -1;
 const ETHERNET: usize = 14;
 
 #[classifier]
@@ -28,7 +28,7 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     }
     pull(context);
     if !enabled(Feature::Egress) && is_for_agent(context) {
-        return GO_ON;
+        return CONTINUE;
     }
     if enabled(Feature::Capture) {
         capture::begin_capture(context);
@@ -54,19 +54,19 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     }
     if enabled(Feature::Steering) && packet.chosen != 0 {
         // HTB takes a priority that names one of its classes as the packet's class.
-        // SAFETY: the context is the one that the kernel gave.
+        // SAFETY: the kernel provides a valid context.
         unsafe {
             (&raw mut (*context).priority).write_volatile((SHAPER_HANDLE as u32) << 16 | packet.chosen)
         };
     }
-    GO_ON
+    CONTINUE
 }
 
 /// The XDP program hands IP packets to the agent, as health check replies or to be fragmented, under EtherTypes of their own. The kernel has no
 /// protocol for them, so passing them opens nothing.
 #[inline(always)]
 fn is_for_agent(context: *mut Context) -> bool {
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     let packet = match u16::from_be(unsafe { read_volatile(&raw const (*context).protocol) } as u16) {
         PROBE_ETHER_TYPE => ETHERNET,
         FRAGMENT_ETHER_TYPE => ETHERNET + size_of::<Diverted>(),
@@ -77,7 +77,7 @@ fn is_for_agent(context: *mut Context) -> bool {
 
 #[inline(always)]
 fn mark(context: *mut Context, packet: &Packet) {
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     unsafe {
         let mark = read_volatile(&raw const (*context).mark);
         (&raw mut (*context).mark).write_volatile((mark & !packet.mark_mask) | packet.mark);

@@ -1,4 +1,4 @@
-//! What came of a packet, and its trace for test runs.
+//! The outcome of a packet, and its trace for test runs.
 
 use sluice_abi::{Mark, NO_SLOT, NO_TARGET, Stage, Trace, sample_origin};
 
@@ -55,7 +55,7 @@ impl Outcome {
     #[inline(always)]
     pub fn trace(&self, packet: &Packet) {
         let Some(trace) = TRACE.get_ptr_mut(0) else { return };
-        // SAFETY: the one element of the map; test runs of one load are not run at the same time.
+        // SAFETY: this is the map's only element, and test runs of one program are never concurrent.
         unsafe {
             *trace = Trace {
                 stage: self.stage as u8,

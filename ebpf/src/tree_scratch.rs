@@ -5,7 +5,8 @@ use sluice_abi::{TREES, WORDS};
 /// Bits of the rows that match, columns included.
 pub type Matched = [u64; WORDS];
 
-/// What is looked up once for a packet, wherever evaluation goes on. Each CPU has one, because the stack is short.
+/// Lookup results that all evaluation steps of a packet reuse. They are in a per-CPU map, because stack space
+/// is scarce.
 #[repr(C)]
 pub struct Found {
     pub matched: Matched,

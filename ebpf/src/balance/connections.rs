@@ -40,7 +40,7 @@ pub fn id(target: &Target) -> u64 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, backend: u64) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Balancer) {

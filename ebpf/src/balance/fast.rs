@@ -95,7 +95,7 @@ fn balance_as<N: Network>(frame: Frame, image: Image, packet: &mut Headers<N, [u
     if hop.ifindex == interface(frame.context()) {
         return Some(XDP_TX);
     }
-    // SAFETY: a helper on a number.
+    // SAFETY: the helper takes no pointers.
     Some(unsafe { bpf_redirect(hop.ifindex, 0) } as u32)
 }
 
@@ -107,7 +107,7 @@ fn tcp_flags<N>(frame: Frame) -> Option<u32> {
 
 #[inline(always)]
 fn encapsulate(frame: Frame, inner: &Inner, target: &Target) -> Option<()> {
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     (unsafe { bpf_xdp_adjust_head(frame.context(), -(target.overhead() as i32)) } == 0).then_some(())?;
     if target.flags & target::IPV6 == 0 {
         write(frame, inner, target, false, inner.ipv4(target))

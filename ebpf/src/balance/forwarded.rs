@@ -13,7 +13,7 @@ use crate::packet::{Packet, SPECIAL};
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn note_forwarding(packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if enabled(Feature::Balancer) && may_be_forwarded(packet) == Some(true) {

@@ -40,7 +40,7 @@ pub extern "C" fn handle_oversize(
     entropy: u32,
     signal: u32,
 ) -> u32 {
-    // SAFETY: the caller's values, or null in the verifier's eyes.
+    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
     let (Some(packet), Some(target)) = (unsafe { (packet.as_ref(), target.as_ref()) }) else {
         return XDP_DROP;
     };
@@ -86,7 +86,7 @@ fn send_error(frame: Frame, packet: &Packet, scratch: &mut Scratch, mtu: u32) ->
     };
     frame.swap_macs()?;
     let change = (packet.network + length) as i32 - frame.length() as i32;
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     (unsafe { bpf_xdp_adjust_tail(frame.context(), change) } == 0).then_some(())
 }
 
@@ -102,7 +102,7 @@ fn divert(
     (packet.staged != 0 || scratch.fragmenting.take(FRAGMENTING_RATE.0, FRAGMENTING_RATE.1)).then_some(())?;
     let macs = frame.read::<[u32; 3]>(0)?;
     let room = (ETHERNET + size_of::<Diverted>()) as i32 - packet.network as i32;
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     (unsafe { bpf_xdp_adjust_head(frame.context(), -room) } == 0).then_some(())?;
     frame.write(0, macs)?;
     frame.write(12, FRAGMENT_ETHER_TYPE.to_be())?;

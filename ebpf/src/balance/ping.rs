@@ -27,7 +27,7 @@ pub fn is_request(packet: &Packet) -> bool {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn answer_ping(context: *mut xdp_md, packet: *const Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_DROP };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Balancer) {

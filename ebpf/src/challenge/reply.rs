@@ -21,7 +21,7 @@ const MAX_PADDING: i32 = 24;
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn send_challenge(context: *mut xdp_md, packet: *const Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_DROP };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Challenge) {
@@ -47,7 +47,7 @@ fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
 #[inline(always)]
 pub(super) fn finish(frame: Frame, excess: i32) -> Option<()> {
     frame.swap_macs()?;
-    // SAFETY: the context is the one that the kernel gave, and no pointer into the frame is used afterwards.
+    // SAFETY: the kernel provides a valid context, and no pointer into the frame is used afterwards.
     (excess <= MAX_PADDING || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
 }
 

@@ -1,4 +1,4 @@
-//! The row of each dimension that the plan uses.
+//! Looks up the row of each dimension that the plan uses.
 
 use core::mem::MaybeUninit;
 
@@ -86,7 +86,7 @@ pub fn each(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<(
     Some(())
 }
 
-/// The AND of the first words of all rows, in registers.
+/// Returns the AND of the first `WORDS` words of all rows, computed in registers.
 #[inline(always)]
 pub fn and<const WORDS: usize>(packet: &Packet) -> Option<[u64; WORDS]> {
     let mut bits = core::array::from_fn(|word| mask(word as u32));
@@ -99,7 +99,7 @@ pub fn and<const WORDS: usize>(packet: &Packet) -> Option<[u64; WORDS]> {
     Some(bits)
 }
 
-/// The details share one row, in the slot behind those of the other dimensions.
+/// The extended fields share one row, which takes the last slot.
 const DETAILS_SLOT: usize = slot(FIRST_DETAIL);
 
 /// An address has one family, so the IPv6 dimensions use the slots of the IPv4 ones.

@@ -33,7 +33,7 @@ pub fn begin(packet: &mut Packet) {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn checks_hold(context: *mut Context, packet: *mut Packet, entry: u32) -> u64 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     packet.source_sets = match_program(
         context,

@@ -1,22 +1,22 @@
-//! A few comparisons, one after the other, with their values as constants.
+//! Evaluates inlined rules: a short sequence of comparisons with constants.
 
 use core::mem::offset_of;
 use core::ptr::read_volatile;
 
 use sluice_abi::{Counted, EntryAction, Feature, MAX_STRAIGHT, Straight, kind, tests};
 
-use super::{DROP, NOBODY, PASS, decision, nothing};
+use super::{DROP, NO_ENTRY, PASS, decision, nothing};
 use crate::constants::{enabled, straight};
 use crate::count::count;
 use crate::packet::connection::ESTABLISHED;
 use crate::packet::{FIELD_LATER, Packet};
 
-/// As `classify`, for packets that are in memory. A function of its own, so that the verifier does not walk it once for
-/// every way that leads there.
+/// Like `classify`, for inlined rules. This is a global function, so that the verifier checks it once instead
+/// of once per path.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn classify_among_few(packet: *mut Packet) -> u64 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return nothing() };
     if !enabled(Feature::Straight) {
         return nothing();
@@ -42,7 +42,7 @@ fn decide(packet: &Packet) -> u64 {
 /// Reads a field of the entry so that the verifier knows its value and the compiler does not.
 macro_rules! constant {
     ($entry:expr, $($field:tt)+) => {
-        // SAFETY: the entry is one of the constants'.
+        // SAFETY: the entry points into `CONFIG`.
         unsafe { read_volatile(&raw const (*$entry).$($field)+) }
     };
 }
@@ -59,7 +59,7 @@ fn matches(packet: &Packet, entry: *const Straight) -> bool {
     {
         return false;
     }
-    // With the sets as constants: which of them is one instruction.
+    // The set masks are constants, so each test takes one instruction.
     if (asks(tests::SOURCE_SETS) && packet.source_sets & constant!(entry, source_sets) == 0)
         || (asks(tests::DESTINATION_SETS)
             && packet.destination_sets & constant!(entry, destination_sets) == 0)
@@ -96,14 +96,14 @@ fn matches(packet: &Packet, entry: *const Straight) -> bool {
             ))
 }
 
-/// Of an address, from the lowest bits of each half on.
+/// An address as 32-bit words, with the low word of each half first.
 type Words = [u32; 4];
 
-/// Word by word: a number of 32 bits is part of an instruction. All of IPv4 is one word.
+/// Compares 32 bits at a time, because such constants fit in an instruction. IPv4 needs only one comparison.
 #[inline(always)]
 fn is_in([high, low]: [u64; 2], prefix: *const Words, mask: *const Words) -> bool {
     let is_same = |word: usize, bits: u32| {
-        // SAFETY: the entry is one of the constants'.
+        // SAFETY: both pointers point into `CONFIG`.
         let [prefix, mask] =
             unsafe { [prefix, mask].map(|words| read_volatile(words.cast::<u32>().add(word))) };
         mask == 0 || bits & mask == prefix
@@ -114,7 +114,7 @@ fn is_in([high, low]: [u64; 2], prefix: *const Words, mask: *const Words) -> boo
         && is_same(1, (high >> 32) as u32)
 }
 
-/// A port that the packet lacks is above all ports.
+/// An absent port has a value above 65535, so no range contains it.
 #[inline(always)]
 fn is_between(port: u32, first: u32, last: u32, later: bool) -> bool {
     (port >= first && port <= last) || (later && port == FIELD_LATER)
@@ -125,5 +125,5 @@ fn decided(packet: &Packet, entry: *const Straight) -> u64 {
     let drops = constant!(entry, action) == EntryAction::Drop as u8;
     let (verdict, counted) = if drops { (DROP, Counted::Drop) } else { (PASS, Counted::Pass) };
     count(packet, constant!(entry, slot) as u32, counted);
-    decision(verdict, constant!(entry, entry) as u32, NOBODY)
+    decision(verdict, constant!(entry, entry) as u32, NO_ENTRY)
 }

@@ -28,7 +28,7 @@ const WAYS: u64 = LIMIT_WAYS as u64;
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn charge_packet(context: *mut Context, packet: *const Packet, setting: u32) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let (Some(packet), Some(limit)) = (unsafe { packet.as_ref() }, LIMITS.get(setting)) else { return 0 };
     let mut request = setting | packet.staged * limit_request::STAGED;
     let [high, low] = if limit.key == LimitKey::SourceMac as u32 {

@@ -9,7 +9,7 @@ use super::bitmaps::Rows;
 use super::checks::checks_hold;
 use super::limit;
 use super::tree::first;
-use super::{DROP, NOBODY, PASS, decision, effective, lowest};
+use super::{DROP, NO_ENTRY, PASS, decision, effective, lowest};
 use crate::barrier::opaque;
 use crate::constants::{enabled, mask, words};
 use crate::count::count;
@@ -25,34 +25,34 @@ use crate::{
 };
 
 /// At most 64 filters are left early, 64 rules continue, each checked rule fails, each of the 16 words ends, and one entry decides.
-const MOST_STEPS: u32 = 64 + 64 + MAX_CHECKED_RULES as u32 + WORDS as u32 + 1;
+const MAX_STEPS: u32 = 64 + 64 + MAX_CHECKED_RULES as u32 + WORDS as u32 + 1;
 
-const GO_ON: i64 = 0;
+const CONTINUE: i64 = 0;
 const STOP: i64 = 1;
 
-/// What has come of the packet so far. In few words: the stack is short.
+/// The evaluation state of a packet. It is packed, because stack space is scarce.
 #[repr(C)]
-struct Fate {
+struct EvalState {
     context: *mut Context,
     packet: *mut Packet,
     /// The first audited entry that would have dropped.
     audited: u64,
-    /// Verdict and entry, as [`decision`] has them.
+    /// The verdict and the entry, in the encoding of [`decision`].
     decided: u64,
 }
 
 #[repr(C)]
 struct Walk<'p> {
-    fate: Fate,
+    eval: EvalState,
     rows: &'p Rows,
-    /// Entries of this word that match and are still to be looked at.
+    /// The matching entries of the current word that have not been visited yet.
     bits: u64,
     word: u64,
 }
 
 #[repr(C)]
 struct Search<'p> {
-    fate: Fate,
+    eval: EvalState,
     found: &'p mut Found,
     from: u64,
 }
@@ -60,27 +60,27 @@ struct Search<'p> {
 /// Visits the matching entries in order, from the one at which the fast path stopped.
 #[inline(always)]
 pub fn decide(context: *mut Context, packet: *mut Packet, rows: &Rows) -> u64 {
-    let fate = Fate::open(context, packet);
-    let first = fate.packet().first_entry() ^ fate.packet().zero() as u32;
-    let mut walk = Walk { fate, rows, bits: 0, word: 0 };
-    if walk.go_to(first / 64, u64::MAX << (first % 64)) == GO_ON {
+    let eval = EvalState::open(context, packet);
+    let first = eval.packet().first_entry() ^ eval.packet().zero() as u32;
+    let mut walk = Walk { eval, rows, bits: 0, word: 0 };
+    if walk.go_to(first / 64, u64::MAX << (first % 64)) == CONTINUE {
         // SAFETY: the callback's argument is the walk.
-        unsafe { bpf_loop(MOST_STEPS, step as *mut c_void, (&raw mut walk).cast(), 0) };
+        unsafe { bpf_loop(MAX_STEPS, step as *mut c_void, (&raw mut walk).cast(), 0) };
     }
-    walk.fate.decision()
+    walk.eval.decision()
 }
 
 #[inline(always)]
 pub fn decide_among_many(context: *mut Context, packet: *mut Packet, found: &mut Found) -> u64 {
-    let fate = Fate::open(context, packet);
-    let from = fate.packet().zero();
-    let mut search = Search { fate, found, from };
+    let eval = EvalState::open(context, packet);
+    let from = eval.packet().zero();
+    let mut search = Search { eval, found, from };
     // SAFETY: the callback's argument is the search.
-    unsafe { bpf_loop(MOST_STEPS, step_among_many as *mut c_void, (&raw mut search).cast(), 0) };
-    search.fate.decision()
+    unsafe { bpf_loop(MAX_STEPS, step_among_many as *mut c_void, (&raw mut search).cast(), 0) };
+    search.eval.decision()
 }
 
-/// Looks at one entry, or goes on to the next word.
+/// Applies one entry, or advances to the next word.
 unsafe extern "C" fn step(_number: u64, walk: *mut Walk<'_>) -> i64 {
     // SAFETY: `decide` passes its walk.
     let walk = unsafe { &mut *walk };
@@ -90,8 +90,8 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk<'_>) -> i64 {
     let index = (walk.word as u32 * 64 + lowest(walk.bits)) & (WORDS as u32 * 64 - 1);
     walk.bits &= walk.bits - 1;
     let entry = ENTRIES.get(index);
-    match walk.fate.look_at(index, entry) {
-        Then::NextEntry => GO_ON,
+    match walk.eval.apply_entry(index, entry) {
+        Then::NextEntry => CONTINUE,
         Then::NextFilter => {
             let next = entry.next_filter as u32;
             walk.go_to(next / 64, u64::MAX << (next % 64))
@@ -100,43 +100,44 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk<'_>) -> i64 {
     }
 }
 
-/// Looks at one entry.
+/// Finds and applies the next matching entry.
 unsafe extern "C" fn step_among_many(_number: u64, search: *mut Search<'_>) -> i64 {
     // SAFETY: `decide_among_many` passes its search.
     let search = unsafe { &mut *search };
-    let index = first::entry(search.found.first(search.fate.packet, search.from as u32));
+    let index = first::entry(search.found.first(search.eval.packet, search.from as u32));
     if index == first::NONE as u32 {
         return STOP;
     }
     let entry = ENTRIES.get(index);
-    search.from = match search.fate.look_at(index, entry) {
+    search.from = match search.eval.apply_entry(index, entry) {
         Then::NextEntry => index as u64 + 1,
         Then::NextFilter => entry.next_filter as u64,
         Then::Nothing => return STOP,
     };
-    GO_ON
+    CONTINUE
 }
 
-/// Where evaluation goes on.
+/// The next step of the evaluation.
 enum Then {
     NextEntry,
     NextFilter,
     Nothing,
 }
 
-impl Fate {
+impl EvalState {
     #[inline(always)]
-    fn open(context: *mut Context, packet: *mut Packet) -> Fate {
-        let mut fate = Fate { context, packet, audited: NOBODY, decided: decision(0, NOBODY as u32, 0) };
-        let zero = fate.packet().zero();
-        fate.audited ^= zero;
-        fate.decided ^= zero;
-        fate
+    fn open(context: *mut Context, packet: *mut Packet) -> EvalState {
+        let mut eval =
+            EvalState { context, packet, audited: NO_ENTRY, decided: decision(0, NO_ENTRY as u32, 0) };
+        let zero = eval.packet().zero();
+        eval.audited ^= zero;
+        eval.decided ^= zero;
+        eval
     }
 
     #[inline(always)]
     fn packet(&self) -> &Packet {
-        // SAFETY: the caller's packet.
+        // SAFETY: the caller passes a valid packet.
         unsafe { &*self.packet }
     }
 
@@ -147,7 +148,7 @@ impl Fate {
 
     /// Applies a matching entry. It counts last and in one place, so that few values have to survive a call on the stack.
     #[inline(always)]
-    fn look_at(&mut self, index: u32, entry: &Entry) -> Then {
+    fn apply_entry(&mut self, index: u32, entry: &Entry) -> Then {
         #[cfg(not(feature = "tc"))]
         if let Some(then) = self.skip_for_failsafe(index, entry) {
             return then;
@@ -221,7 +222,7 @@ impl Fate {
     /// `RateLimit` here means that the packet is within the rate.
     #[inline(always)]
     fn audit(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, Then) {
-        if action == EntryAction::Drop && self.audited == NOBODY {
+        if action == EntryAction::Drop && self.audited == NO_ENTRY {
             self.audited = index as u64 ^ self.packet().zero();
         }
         match action {
@@ -244,7 +245,7 @@ impl Fate {
             EntryAction::Next => return (Some(Counted::Next), Then::NextFilter),
             // The challenge stage counts the packet that an entry chooses.
             EntryAction::Challenge if self.packet().chosen == 0 && self.packet().staged == 0 => {
-                // SAFETY: the caller's packet.
+                // SAFETY: the caller passes a valid packet.
                 unsafe { &mut *self.packet }.choose(index + 1);
                 return (None, Then::NextEntry);
             }
@@ -256,7 +257,7 @@ impl Fate {
                 if action == EntryAction::Mark {
                     self.mark(entry.setting);
                 } else if cfg!(feature = "tc") && action == EntryAction::Shape {
-                    // SAFETY: the caller's packet.
+                    // SAFETY: the caller passes a valid packet.
                     unsafe { &mut *self.packet }.choose(entry.setting as u32 + 1);
                 }
                 return (Some(Counted::Continue), Then::NextEntry);
@@ -271,7 +272,7 @@ impl Fate {
         if enabled(Feature::Marks)
             && let Some(Mark { value, mask }) = MARKS.get(setting as u32)
         {
-            // SAFETY: the caller's packet.
+            // SAFETY: the caller passes a valid packet.
             let packet = unsafe { &mut *self.packet };
             packet.mark = (packet.mark & !mask) | value;
             packet.mark_mask |= mask;
@@ -285,10 +286,11 @@ impl Walk<'_> {
         if word >= words() || word >= WORDS as u32 {
             return STOP;
         }
-        // Says it again: the verifier does not carry a comparison over to every copy of the number.
+        // The mask repeats the bounds check, because the verifier does not propagate a comparison to every
+        // copy of a value.
         let word = opaque(word as u64) as u32 & (WORDS as u32 - 1);
         self.word = word as u64;
-        self.bits = self.rows.and(word, mask(word) & remaining & !self.fate.packet().zero());
-        GO_ON
+        self.bits = self.rows.and(word, mask(word) & remaining & !self.eval.packet().zero());
+        CONTINUE
     }
 }

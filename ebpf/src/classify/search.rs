@@ -1,7 +1,7 @@
-//! Binary search of the interval that a value lies in.
+//! Binary search for the interval that contains a value.
 //!
-//! Without branches on the data: the verifier would follow both sides of each of them, 2^17 ways for the largest
-//! table, and the processor would guess every second one wrong. The number of steps is a constant of the plan.
+//! The search does not branch on the data. The verifier would explore 2^17 paths for the largest table, and
+//! the CPU would mispredict half of the branches. The number of steps is a constant of the plan.
 
 use sluice_abi::{Bound32, Bound64, Bound128, trie};
 
@@ -26,7 +26,7 @@ pub fn search32<const DIMENSION: usize, const TABLE: usize>(
     table.get(low).row
 }
 
-/// Of an IPv4 address, by its trie if it has one.
+/// Returns the row of an IPv4 address. Uses the dimension's trie if there is one.
 #[inline(always)]
 pub fn search_v4<const DIMENSION: usize, const TABLE: usize, const TRIE: usize>(
     table: &Table<Bound32, TABLE>,
@@ -81,13 +81,13 @@ pub fn search128<const DIMENSION: usize, const TABLE: usize>(
     table.get(first).row
 }
 
-/// 1 if so, else 0; both are below 2^63.
+/// Returns 1 if `start <= value`, else 0. Both must be below 2^63.
 #[inline(always)]
 pub fn starts_at_or_below(start: u64, value: u64) -> u32 {
     flag(opaque(value.wrapping_sub(start)) >> 63 ^ 1)
 }
 
-/// A factor and no mask: newer verifiers follow a mask of all ones or none both ways.
+/// Returns the bit for use as a factor. Newer verifiers would fork on a mask that is either all ones or zero.
 #[inline(always)]
 pub fn flag(bit: u64) -> u32 {
     opaque(bit) as u32

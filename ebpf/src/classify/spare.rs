@@ -18,7 +18,7 @@ use crate::token_bucket::take_packet;
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_spared(packet: *const Packet, filter: u32, flags: u32) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
     let needs_flow = (flags / entry_flags::NEEDS_FLOW as u32) & 1;
     if needs_flow != 0 && packet.connection & FORWARDED != 0 {

@@ -1,8 +1,8 @@
-//! First match among more entries than a row has bits: the wide bits of the rows, and one leaf of each tree. See
-//! `ebpf/abi/src/large.rs`.
+//! The decision-tree classifier. It finds the first match among the wide entries and one leaf of each tree.
+//! See `ebpf/abi/src/large.rs`.
 //!
-//! Each step is a function that the verifier checks on its own, or it would follow each record of each leaf through all
-//! that comes after it.
+//! Each step is a global function. Otherwise the verifier would check all subsequent code once for each
+//! record of each leaf.
 
 mod descend;
 mod records;
@@ -12,7 +12,7 @@ use core::mem::MaybeUninit;
 use sluice_abi::{Counted, Feature, TREES, WORDS, kind, leaf};
 
 use super::bitmaps::{self, Rows};
-use super::{DROP, NOBODY, PASS, checks, decide, decision, lowest, non_terminal, nothing};
+use super::{DROP, NO_ENTRY, PASS, checks, decide, decision, lowest, non_terminal, nothing};
 use crate::constants::{enabled, mask, root, wide_words, words};
 use crate::count::count;
 use crate::frame::Context;
@@ -22,13 +22,13 @@ use crate::tree_scratch::{Found, Matched};
 use descend::descend;
 use records::{first_v4, first_v6};
 
-/// An entry that matches first, and its record if it has one.
+/// Packs the first matching entry into one word, with the slot and flags of its record if it has one.
 pub mod first {
     use sluice_abi::{Record, record_flags};
 
     use crate::packet::Packet;
 
-    /// No entry: behind all of them.
+    /// No entry matches. This value is greater than every entry's index.
     pub const NONE: u64 = u16::MAX as u64;
     const RECORD: u64 = 1 << 40;
 
@@ -59,17 +59,17 @@ pub mod first {
     }
 }
 
-/// As [`super::classify`].
+/// Like [`super::classify`], for plans with decision trees.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet) -> u64 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
     if !enabled(Feature::Large) {
         return nothing();
     }
     let Some(found) = FOUND.get_ptr_mut(0) else { return nothing() };
-    // SAFETY: this CPU's own while the program runs.
+    // SAFETY: the element is this CPU's own while the program runs.
     let found = unsafe { &mut *found };
     found.leaves = [leaf::EMPTY; TREES];
     if match_bits(packet, &mut found.matched) == 0 {
@@ -86,7 +86,7 @@ pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet
     decide_first(packet, first)
 }
 
-/// As [`decide`]; a record says what to do itself.
+/// Like [`decide`], but takes the action from the record if there is one.
 #[inline(always)]
 fn decide_first(packet: &Packet, first: u64) -> u64 {
     if !first::has_record(first) {
@@ -95,14 +95,14 @@ fn decide_first(packet: &Packet, first: u64) -> u64 {
     let (verdict, counted) =
         if first::drops(first, packet) { (DROP, Counted::Drop) } else { (PASS, Counted::Pass) };
     count(packet, first::slot(first), counted);
-    decision(verdict, first::entry(first), NOBODY)
+    decision(verdict, first::entry(first), NO_ENTRY)
 }
 
-/// Sets the words in use; 0 if a table points nowhere.
+/// Stores the AND of the packet's rows in `matched`. Returns 0 if a map lookup fails.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn match_bits(packet: *mut Packet, matched: *mut Matched) -> u64 {
-    // SAFETY: the caller's, or null in the verifier's eyes.
+    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
     let (Some(packet), Some(matched)) = (unsafe { (packet.as_ref(), matched.as_mut()) }) else { return 0 };
     if !enabled(Feature::Large) {
         return 0;
@@ -130,7 +130,7 @@ fn put_all(packet: &Packet, matched: &mut Matched) -> Option<()> {
     rows.fill(packet)?;
     let mut word = 0;
     while word < words() && word < WORDS as u32 {
-        // SAFETY: within the array.
+        // SAFETY: the index is within the array.
         unsafe { *matched.as_mut_ptr().add(word as usize) = rows.and(word, mask(word)) };
         word += 1;
     }
@@ -146,22 +146,22 @@ impl Found {
             if root == leaf::EMPTY {
                 return;
             }
-            // SAFETY: within the array.
+            // SAFETY: the index is within the array.
             unsafe { *self.leaves.as_mut_ptr().add(tree) = descend(packet, root) };
             tree += 1;
         }
     }
 
-    /// The [`first`] entry from `from` on that matches.
+    /// Returns the first matching entry at or after `from`, in the encoding of [`first`].
     #[inline(always)]
     pub fn first(&mut self, packet: *mut Packet, from: u32) -> u64 {
         let mut best = self.wide(from);
         let mut tree = 0;
         while tree < TREES {
-            // SAFETY: within the array.
+            // SAFETY: the index is within the array.
             let leaf = unsafe { *self.leaves.as_ptr().add(tree) };
             if leaf != leaf::EMPTY {
-                // SAFETY: the caller's packet.
+                // SAFETY: the caller passes a valid packet.
                 best = match unsafe { (*packet).family } {
                     kind::FAMILY_V4 => first_v4(packet, &mut self.matched, leaf, from, best),
                     _ => first_v6(packet, &mut self.matched, leaf, from, best),
@@ -180,7 +180,7 @@ impl Found {
         };
         let mut word = 0;
         while word < wide_words() && word < WORDS as u32 {
-            // SAFETY: within the array.
+            // SAFETY: the index is within the array.
             let bits = unsafe { *self.matched.as_ptr().add(word as usize) } & from_rank(rank, word);
             if bits != 0 {
                 return BITS.get(word * 64 + lowest(bits)).entry as u64;
@@ -191,7 +191,7 @@ impl Found {
     }
 }
 
-/// The bits of a word that are not below the rank.
+/// Returns a mask of the bits of `word` whose position in the row is at least `rank`.
 #[inline(always)]
 fn from_rank(rank: u32, word: u32) -> u64 {
     let first = word * 64;

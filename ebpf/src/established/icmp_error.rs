@@ -1,5 +1,5 @@
-//! The connection that an ICMP error is about: it quotes the beginning of a packet that the node has sent (RFC 792, RFC
-//! 4443). Behind extension headers nobody looks.
+//! Finds the connection of an ICMP error from the packet that it quotes (RFC 792, RFC 4443). Extension
+//! headers in the quoted packet are not parsed.
 
 use sluice_abi::kind;
 
@@ -7,7 +7,7 @@ use super::Connection;
 use crate::frame::{Frame, OFFSET_MASK};
 use crate::packet::{Packet, mapped};
 
-/// Of ICMP and ICMPv6 errors, in front of what they quote.
+/// Bytes of the ICMP or ICMPv6 header before the quoted packet.
 const HEADER: u32 = 8;
 const PORTS: u32 = 4;
 const IPV6_HEADER: u32 = 40;
@@ -15,7 +15,7 @@ const IPV6_HEADER: u32 = 40;
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
 struct V4 {
-    /// And the header's length in words of four bytes.
+    /// The version, and the header length in 32-bit words.
     version: u8,
     class: u8,
     length: u16,
@@ -40,7 +40,7 @@ struct V6 {
     destination: [u64; 2],
 }
 
-/// What the quoted header says.
+/// The fields of the quoted IP header.
 struct Quoted {
     protocol: u32,
     source: [u64; 2],
@@ -70,7 +70,8 @@ pub fn connection(frame: Frame, packet: &Packet) -> Option<Connection> {
     })
 }
 
-/// Destination unreachable, time exceeded, parameter problem; in IPv6 packet too big, which IPv4 has among the first.
+/// Matches destination unreachable, time exceeded, parameter problem and IPv6's packet too big. IPv4 reports
+/// the last as destination unreachable.
 #[inline(always)]
 fn is_error(icmp: u32) -> bool {
     matches!(icmp >> 8, 3 | 11 | 12 | 0x101..=0x104)

@@ -13,13 +13,13 @@ use crate::packet::{FIELD_ABSENT, Packet, SPECIAL, ether_type};
 use crate::parse::is_tag;
 use crate::table::Table;
 
-/// Where the first type is, behind the two addresses.
+/// Offset of the first EtherType, after the two MAC addresses.
 const TYPE: usize = 12;
 const SOURCE: usize = 6;
 const DESTINATION: usize = 0;
 const VLAN_ID: u32 = 0x0fff;
 
-/// A tag between the types in front of it and behind it.
+/// A VLAN tag's control field and the EtherType that follows it.
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
 struct Tag {
@@ -69,13 +69,14 @@ fn searched<const DIMENSION: usize, const TABLE: usize>(
     }
 }
 
-/// Six bytes as a number; behind each address of a whole header there are two more.
+/// Reads a MAC address as a number. In a complete Ethernet header, eight bytes can be read at either address.
 #[inline(always)]
 fn address(frame: Frame, at: usize) -> Option<u64> {
     frame.read::<u64>(at).map(|bytes| u64::from_be(bytes) >> 16)
 }
 
-/// Ids of the outer and the inner tag. A tag that is cut off has none, nor is there none.
+/// Returns the outer and the inner VLAN id. A missing tag gives `NO_VLAN`, and a truncated one
+/// `FIELD_ABSENT`.
 #[inline(always)]
 fn vlans(frame: Frame) -> (u32, u32) {
     let Some(first) = frame.read::<u16>(TYPE) else { return (FIELD_ABSENT, FIELD_ABSENT) };

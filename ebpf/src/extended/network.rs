@@ -1,4 +1,4 @@
-//! The IP header's: TTL or hop limit, DSCP and ECN, length. Absent where there is no intact one.
+//! IP header fields: TTL or hop limit, DSCP and ECN, and length. They are absent without an intact IP header.
 
 use sluice_abi::{ABSENT, dimension::*, kind};
 
@@ -12,7 +12,7 @@ const HOP_BY_HOP: u8 = 0;
 const IPV6_HEADER: u32 = 40;
 const LONGEST: u32 = u16::MAX as u32;
 
-/// What both versions of the header begin with.
+/// The first bytes of an IPv4 or IPv6 header.
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
 struct Start {
@@ -59,18 +59,19 @@ fn traffic_class(packet: &Packet, start: &Start) -> u32 {
     (if packet.family == kind::FAMILY_V6 { first >> 4 } else { first }) & 0xff
 }
 
-/// With the header, as it says. A jumbogram's says nothing (RFC 2675): what the frame holds of it counts.
+/// Returns the IP length, including the header. For a jumbogram (RFC 2675) or a merged packet that declares
+/// no length, uses the bytes in the frame.
 #[inline(always)]
 fn length(frame: Frame, packet: &Packet, start: &Start) -> u32 {
     let is_v6 = packet.family == kind::FAMILY_V6;
-    let said = u16::from_be(if is_v6 { start.third } else { start.second }) as u32;
-    let unsaid = said == 0 && ((is_v6 && start.next_header == HOP_BY_HOP) || frame.is_merged());
-    let length = if unsaid {
+    let declared = u16::from_be(if is_v6 { start.third } else { start.second }) as u32;
+    let is_undeclared = declared == 0 && ((is_v6 && start.next_header == HOP_BY_HOP) || frame.is_merged());
+    let length = if is_undeclared {
         packet.length - packet.network
     } else if is_v6 {
-        IPV6_HEADER + said
+        IPV6_HEADER + declared
     } else {
-        said
+        declared
     };
     if length > LONGEST { LONGEST } else { length }
 }

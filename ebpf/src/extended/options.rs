@@ -17,14 +17,14 @@ use crate::parse::extensions;
 const IPV4_HEADER: u32 = 20;
 const IPV6_HEADER: u32 = 40;
 const NEXT_HEADER: usize = 6;
-/// Bytes of options that a header can have, each of which may be an option of its own.
+/// Maximum number of options: a header has up to 40 bytes of them, and an option can be a single byte.
 const MOST: u32 = 40;
-/// Offsets of options are below it: 22 bytes of Ethernet and tags, and 60 of IPv4.
+/// Covers every option offset: 22 bytes of Ethernet and tags, plus 60 of IPv4.
 const MASK: u64 = 0x7f;
 const END: u8 = 0;
 const NO_OPERATION: u8 = 1;
 
-const GO_ON: i64 = 0;
+const CONTINUE: i64 = 0;
 const STOP: i64 = 1;
 
 #[inline(always)]
@@ -45,8 +45,8 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
     }
 }
 
-/// Of the header between the two offsets, as `ip_options` counts them. A global function, or the ways through the
-/// options would multiply with those through everything else.
+/// Returns the `ip_options` value of the header between the two offsets. This is a global function, so that
+/// its branches do not multiply the verifier's paths.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn options(context: *mut Context, start: u32, end: u32) -> u32 {
@@ -54,7 +54,7 @@ extern "C" fn options(context: *mut Context, start: u32, end: u32) -> u32 {
         return ip_options::NONE;
     }
     let start = start as u64;
-    // Zero, which the verifier does not know: what begins as a known number it would follow through every value.
+    // The verifier must not know the initial value, or it would track every value of the accumulator.
     let zero = opaque(start) ^ start;
     let mut walk = Walk { context, at: start + IPV4_HEADER as u64, end: end as u64, found: zero };
     // SAFETY: the callback's argument is the walk.
@@ -71,7 +71,7 @@ struct Walk {
     found: u64,
 }
 
-/// Looks at one option. A damaged one ends the walk, and counts.
+/// Reads one option. A malformed option is recorded and ends the loop.
 unsafe extern "C" fn step(_number: u64, walk: *mut Walk) -> i64 {
     // SAFETY: `options` passes its walk.
     let walk = unsafe { &mut *walk };
@@ -80,14 +80,14 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk) -> i64 {
         return STOP;
     }
     let at = walk.at & MASK;
-    // With the byte in front, for the verifier takes no check for a single one; and hidden, or the compiler puts the one
-    // behind the check.
+    // Also read the preceding byte, because the verifier does not accept a bounds check for one byte. The
+    // barrier keeps the compiler from applying the `- 1` after the check.
     let Some([_, kind]) = frame.read::<[u8; 2]>((opaque(at - 1) & MASK) as usize) else { return STOP };
     match kind {
         END => return STOP,
         NO_OPERATION => {
             walk.at = at + 1;
-            return GO_ON;
+            return CONTINUE;
         }
         _ => walk.found |= bit(kind) as u64,
     }
@@ -96,7 +96,7 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk) -> i64 {
         return STOP;
     }
     walk.at = at + length as u64;
-    GO_ON
+    CONTINUE
 }
 
 #[inline(always)]
@@ -113,7 +113,7 @@ fn bit(kind: u8) -> u32 {
     }
 }
 
-/// The parser's walk again: it keeps no more than where it ended.
+/// Walks the extension headers again, because the parser stores only the end of the chain.
 #[inline(always)]
 fn headers(frame: Frame, packet: &Packet) -> u32 {
     let network = packet.network & 0x1f;

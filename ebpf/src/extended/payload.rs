@@ -1,4 +1,4 @@
-//! Patterns of bytes at fixed places: which of the plan's hold, as a word with a bit for each.
+//! Evaluates the plan's payload patterns into a bitmask, and looks up its rows.
 
 use core::ffi::c_void;
 
@@ -15,13 +15,14 @@ use crate::frame::{Context, Frame, OFFSET_MASK};
 use crate::maps::{DIRECT, PATTERNS};
 use crate::packet::{Packet, SPECIAL, protocol};
 
-/// Of TCP and DCCP: the header's length in words of four bytes is in the upper or the whole byte there.
+/// Offsets of the header length in 32-bit words. TCP uses the byte's upper four bits, and DCCP the whole
+/// byte.
 const TCP_LENGTH: u32 = 12;
 const DCCP_LENGTH: u32 = 4;
-/// No packet begins or ends there.
-const NOWHERE: u32 = 0;
+/// The offset of a layer that the packet lacks.
+const NO_LAYER: u32 = 0;
 
-const GO_ON: i64 = 0;
+const CONTINUE: i64 = 0;
 const STOP: i64 = 1;
 
 #[inline(always)]
@@ -43,11 +44,12 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
     group!(0 1 2 3);
 }
 
-/// A global function, or the ways through the packet's layers would multiply with those through everything else.
+/// Returns a bitmask of the matching patterns. This is a global function, so that its branches do not
+/// multiply the verifier's paths.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn held(context: *mut Context, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     if !uses_any(features::PAYLOADS) {
         return 0;
@@ -55,7 +57,7 @@ extern "C" fn held(context: *mut Context, packet: *mut Packet) -> u32 {
     let frame = Frame::new(context);
     let has_ip = packet.family != kind::FAMILY_NONE;
     let (network, length) = (packet.network as u64, packet.length as u64);
-    // Zero, which the verifier does not know: what begins as a known number it would follow through every value.
+    // The verifier must not know the initial value, or it would track every value of the accumulator.
     let zero = opaque(length) ^ length;
     let mut walk = Walk {
         context,
@@ -72,16 +74,16 @@ extern "C" fn held(context: *mut Context, packet: *mut Packet) -> u32 {
 #[repr(C)]
 struct Walk {
     context: *mut Context,
-    /// Of the layers; `NOWHERE` where the packet has none, but for the first.
+    /// The offset of each layer, or `NO_LAYER` if the packet lacks it. The first layer always exists.
     starts: [u64; 4],
-    /// Where the frame ends.
+    /// Length of the frame.
     length: u64,
-    /// Where the IP packet ends.
+    /// End offset of the IP packet.
     end: u64,
     found: u64,
 }
 
-/// Looks at one pattern.
+/// Evaluates one pattern.
 unsafe extern "C" fn step(number: u64, walk: *mut Walk) -> i64 {
     // SAFETY: `held` passes its walk.
     let walk = unsafe { &mut *walk };
@@ -102,38 +104,38 @@ unsafe extern "C" fn step(number: u64, walk: *mut Walk) -> i64 {
     };
     let end = if is_frame { walk.length } else { walk.end };
     let at = start + pattern.offset as u64;
-    if (!is_frame && start == NOWHERE.into()) || at + pattern.length as u64 > end {
-        return GO_ON;
+    if (!is_frame && start == NO_LAYER.into()) || at + pattern.length as u64 > end {
+        return CONTINUE;
     }
     if holds(Frame::new(walk.context), pattern, at as u32) {
         walk.found |= 1 << number;
     }
-    GO_ON
+    CONTINUE
 }
 
 #[inline(always)]
 fn holds(frame: Frame, pattern: &Pattern, at: u32) -> bool {
     const { assert!(PATTERN_BYTES == 16) };
     let mut bytes = [0u64; 2];
-    // Says it again, as the verifier asks: at least one byte and at most all.
+    // The mask shows the verifier that the length is between 1 and `PATTERN_BYTES`.
     let length = (opaque(pattern.length as u64 - 1) & (PATTERN_BYTES as u64 - 1)) as u32 + 1;
     frame.load(at, (&raw mut bytes).cast(), length)
         && (bytes[0] & pattern.mask[0]) ^ pattern.value[0] | (bytes[1] & pattern.mask[1]) ^ pattern.value[1]
             == 0
 }
 
-/// Where the upper-layer header begins.
+/// Returns the offset of the upper-layer header.
 #[inline(always)]
 fn transport(packet: &Packet) -> u32 {
-    if packet.is_later() { NOWHERE } else { packet.transport }
+    if packet.is_later() { NO_LAYER } else { packet.transport }
 }
 
-/// Where what the upper layer carries begins; nowhere behind a header that is not whole.
+/// Returns the offset of the upper-layer payload, or `NO_LAYER` if the header is incomplete.
 #[inline(always)]
 fn payload(frame: Frame, packet: &Packet) -> u32 {
     let start = transport(packet);
-    if start == NOWHERE || packet.fragment == kind::FIRST_TINY {
-        return NOWHERE;
+    if start == NO_LAYER || packet.fragment == kind::FIRST_TINY {
+        return NO_LAYER;
     }
     let is_v6 = packet.family == kind::FAMILY_V6;
     let (field, length) = match packet.protocol {
@@ -145,15 +147,15 @@ fn payload(frame: Frame, packet: &Packet) -> u32 {
         protocol::ICMPV6 if is_v6 => (packet.icmp, 8),
         _ => (0, 0),
     };
-    if field & SPECIAL != 0 || length == UNSOUND { NOWHERE } else { start + length }
+    if field & SPECIAL != 0 || length == INVALID_LENGTH { NO_LAYER } else { start + length }
 }
 
-/// A header that says to be shorter than the shortest.
-const UNSOUND: u32 = u32::MAX;
+/// Marks a header that declares less than its minimum length.
+const INVALID_LENGTH: u32 = u32::MAX;
 
 #[inline(always)]
 fn dccp(words: u32) -> u32 {
-    if words < 3 { UNSOUND } else { words * 4 }
+    if words < 3 { INVALID_LENGTH } else { words * 4 }
 }
 
 /// Returns 0 beyond the frame's end. Reads two bytes, because the verifier does not accept a bounds check for one.

@@ -1,4 +1,5 @@
-//! The address sets that the packet is in: the entries that ask for any of them, and those that ask for none.
+//! Builds the row for address sets. It has the entries that use a set containing the address, and those that
+//! use no set.
 
 use sluice_abi::{Row, dimension::*};
 

@@ -17,7 +17,7 @@ use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 use crate::parse::{Ipv4, Ipv6, parse};
 
 /// `TCX_NEXT` and `TC_ACT_UNSPEC`: the next program runs.
-const GO_ON: i32 = -1;
+const CONTINUE: i32 = -1;
 const NETWORK: usize = 14;
 const TCP_FLAGS: usize = 13;
 const FIN: u32 = 0x01;
@@ -28,7 +28,7 @@ const ACK: u32 = 0x10;
 #[inline(always)]
 pub fn sluice_record(context: TcContext) -> i32 {
     let context = context.skb.skb;
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     let ingress = unsafe { (*context).ingress_ifindex };
     if ingress != 0 && has_recorder(ingress) {
         record_forwarded(context);
@@ -37,7 +37,7 @@ pub fn sluice_record(context: TcContext) -> i32 {
         Some((flow, state)) => record(flow, state),
         None => _ = record_parsed(context),
     }
-    GO_ON
+    CONTINUE
 }
 
 #[inline(always)]

@@ -19,7 +19,7 @@ use crate::source_bucket::SourceBucket;
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Connections) || packet.family == kind::FAMILY_NONE {
@@ -40,7 +40,7 @@ pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Connections)) else {
         return 0;
     };

@@ -69,7 +69,7 @@ pub fn reads_flows() -> bool {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn note_quoted_flow(context: *mut Context, packet: *mut Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !reads_flows() || packet.malformed != 0 {

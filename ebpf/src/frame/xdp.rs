@@ -1,4 +1,4 @@
-//! In front of the network stack, in the driver.
+//! Frame access at the XDP hook.
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::bpf_xdp_get_buff_len;
@@ -7,32 +7,31 @@ use sluice_abi::{Feature, RX_VLAN_TAG_CALL};
 
 use crate::constants::enabled;
 
-/// What the kernel hands the program.
 pub type Context = xdp_md;
 
-/// Whole length, the parts behind the first buffer of a large frame included.
+/// Returns the total length of all buffers.
 #[inline(always)]
 pub fn length(context: *mut Context) -> u32 {
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     (unsafe { bpf_xdp_get_buff_len(context) }) as u32
 }
 
 #[inline(always)]
 pub fn load(context: *mut Context, offset: u32, bytes: *mut u8, length: u32) -> bool {
-    // SAFETY: the context is the one that the kernel gave, and the caller's bytes are as many.
+    // SAFETY: the kernel provides a valid context, and the caller's buffer has `length` bytes.
     unsafe { bpf_xdp_load_bytes(context, offset, bytes.cast(), length) == 0 }
 }
 
 #[inline(always)]
 pub fn store(context: *mut Context, offset: u32, bytes: *const u8, length: u32) -> bool {
-    // SAFETY: the context is the one that the kernel gave, and the helper only reads the caller's `length` bytes.
+    // SAFETY: the kernel provides a valid context, and the helper only reads the caller's `length` bytes.
     unsafe { bpf_xdp_store_bytes(context, offset, bytes.cast_mut().cast(), length) == 0 }
 }
 
-/// The interface that the frame came in by.
+/// Returns the ingress interface.
 #[inline(always)]
 pub fn interface(context: *mut Context) -> u32 {
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     unsafe { (*context).ingress_ifindex }
 }
 
@@ -52,7 +51,7 @@ pub fn outer_tag(context: *mut Context) -> Option<u16> {
     (result == 0).then_some(control)
 }
 
-/// One frame is one packet.
+/// At XDP, a frame is always one packet.
 #[inline(always)]
 pub fn is_merged(_context: *mut Context) -> bool {
     false

@@ -1,4 +1,4 @@
-//! Ethernet with up to two VLAN tags. A third is an EtherType like any other.
+//! Parses Ethernet with up to two VLAN tags. A third tag is treated as an ordinary EtherType.
 
 use super::Broken;
 use crate::frame::Frame;
@@ -6,7 +6,7 @@ use crate::packet::{EVASIVE, Packet};
 
 /// Offset of the first EtherType, behind the two MAC addresses.
 const TYPE: usize = 12;
-const MOST_TAGS: usize = 2;
+const MAX_TAGS: usize = 2;
 const VLAN_ID: u16 = 0x0fff;
 
 #[derive(Clone, Copy)]
@@ -20,12 +20,12 @@ struct Tag {
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     let mut ether_type = u16::from_be(frame.read(TYPE).ok_or(Broken)?);
     let mut offset = TYPE + size_of::<u16>();
-    // One beside the frame is one of them.
+    // A tag in the metadata counts towards the limit.
     let beside = frame.outer_tag();
-    let most = if beside.is_some() { MOST_TAGS - 1 } else { MOST_TAGS };
-    // The product of all, which is zero if one of them is.
+    let most = if beside.is_some() { MAX_TAGS - 1 } else { MAX_TAGS };
+    // The product of the VLAN ids, which is zero if any tag is a priority tag.
     let mut ids = beside.map_or(1, id);
-    for number in 0..MOST_TAGS {
+    for number in 0..MAX_TAGS {
         if number == most || !is_tag(ether_type) {
             break;
         }
@@ -36,7 +36,7 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     }
     packet.ether_type = ether_type as u32;
     packet.network = offset as u32;
-    // Linux takes a priority tag off and reads on, however many there are.
+    // Linux strips any number of priority tags and continues parsing.
     if is_tag(ether_type) && ids == 0 {
         packet.malformed = EVASIVE;
     }
@@ -48,7 +48,7 @@ fn id(control: u16) -> u32 {
     (control & VLAN_ID) as u32
 }
 
-/// 802.1Q, 802.1ad, and the tag that came before it.
+/// Matches 802.1Q, 802.1ad and the legacy QinQ tag.
 #[inline(always)]
 pub fn is_tag(ether_type: u16) -> bool {
     matches!(ether_type, 0x8100 | 0x88a8 | 0x9100)

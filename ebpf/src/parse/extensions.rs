@@ -1,5 +1,5 @@
-//! IPv6 extension headers (RFC 8200 section 4), at most eight. A global function: inlined, the ways through eight
-//! headers would multiply with those through everything behind them.
+//! Parses up to eight IPv6 extension headers (RFC 8200 section 4). The loop is a global function, so that its
+//! branches do not multiply the verifier's paths.
 
 use sluice_abi::{dimension, extension_headers, features, kind};
 
@@ -12,7 +12,7 @@ const MOST: usize = 8;
 const FRAGMENT: u32 = 44;
 const AUTHENTICATION: u32 = 51;
 const BROKEN: u64 = 1 << 63;
-/// The chain goes on behind the last header that is walked. It is broken, too.
+/// The chain has more headers than the parser reads. `BROKEN` is also set.
 const ENDLESS: u64 = 1 << 62;
 const HEADERS: u32 = 40;
 
@@ -65,7 +65,7 @@ pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32
         if number == FRAGMENT {
             let field = u16::from_be(next.offset_more);
             match (field >> 3, field & 1) {
-                // Atomic (RFC 6946): a packet of its own.
+                // An atomic fragment (RFC 6946) is a complete packet.
                 (0, 0) => {}
                 (0, _) => fragment = kind::FIRST,
                 (1, _) => return later(next.next, kind::LATER_TINY) | noted(headers),
@@ -95,7 +95,7 @@ pub fn fragment(chain: u64) -> u32 {
     (chain >> 32 & 7) as u32
 }
 
-/// The headers that were whole, as bits of `extension_headers`, where the plan asks for them.
+/// Returns the complete headers as bits of `extension_headers`, or 0 if the plan does not match on them.
 #[inline(always)]
 pub fn headers(chain: u64) -> u32 {
     (chain >> HEADERS) as u32 & 0xff
@@ -130,7 +130,8 @@ pub fn is_endless(chain: u64) -> bool {
     chain & ENDLESS != 0
 }
 
-/// The upper-layer header is in the first fragment; so is its number if extension headers are fragmented too.
+/// Returns the result for a later fragment. Its protocol is unknown if the fragmented part begins with an
+/// extension header.
 #[inline(always)]
 fn later(next: u8, fragment: u32) -> u64 {
     let number = if is_extension(next as u32) { UNKNOWN_PROTOCOL } else { next as u32 };

@@ -1,5 +1,5 @@
-//! The packets that most packets are, in one go: IP behind an untagged Ethernet header, without options or extension
-//! headers, whole, and with a TCP or UDP header in good order. Everything else is left to the layers' own readers.
+//! Parses the common case in one step: untagged, unfragmented IP without options or extension headers,
+//! carrying well-formed TCP or UDP. The general parser handles all other packets.
 
 use sluice_abi::kind;
 
@@ -14,7 +14,7 @@ const VERSION_6: u32 = 6;
 /// More-fragments flag and offset.
 const FRAGMENT: u16 = 0x3fff;
 const NETWORK: u32 = 14;
-/// Length of a transport header below which there is none.
+/// Minimum length of a transport header.
 const SHORTEST: u32 = size_of::<Udp>() as u32;
 
 #[repr(C, packed)]
@@ -25,7 +25,7 @@ struct Headers<N, T> {
     transport: T,
 }
 
-/// What the IP header says.
+/// The fields of the IP header.
 struct Network {
     ether_type: u32,
     family: u32,
@@ -33,12 +33,12 @@ struct Network {
     destination: [u64; 2],
     hop_limit: u32,
     protocol: u32,
-    /// Length of the header, and of what it carries.
+    /// Lengths of the header and of its payload.
     header: u32,
     payload: u32,
 }
 
-/// `None` if the packet is not of this kind.
+/// Returns `None` if the packet needs the general parser.
 #[inline(always)]
 pub fn read(context: *mut Context) -> Option<Packet> {
     let frame = Frame::new(context);
@@ -92,12 +92,13 @@ fn v6(header: &Ipv6) -> Option<Network> {
     })
 }
 
-/// The transport header begins as that of UDP does, whatever it is.
+/// `transport` may also be a TCP header, which has its ports at the same offsets.
 #[inline(always)]
 fn packet<N>(context: *mut Context, network: Network, transport: &Udp) -> Option<Packet> {
     let frame = Frame::new(context);
     let end = NETWORK + network.header + network.payload;
-    // A packet that is all in the first buffer is all of the frame, and nobody has to be asked how long that is.
+    // If the packet fits in the first buffer, that buffer is the whole frame. This saves the helper call for
+    // the length.
     let length = frame.first_length();
     if end > length {
         return None;
@@ -145,7 +146,7 @@ fn is_whole(header: &Udp, available: u32) -> bool {
     length >= size_of::<Udp>() as u32 && length <= available
 }
 
-/// The flags of a TCP header that is whole.
+/// Returns the TCP flags, or `None` if the header is incomplete.
 #[inline(always)]
 fn flags<N>(frame: Frame, available: u32) -> Option<u32> {
     let headers = frame.header::<Headers<N, Tcp>>(0)?;

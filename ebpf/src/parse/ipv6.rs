@@ -38,9 +38,9 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     if payload > behind {
         packet.malformed = 1;
     }
-    // A jumbogram (RFC 2675) has its length in the hop-by-hop header; a frame that holds it ends where it ends.
-    let unsaid = header.next_header == HOP_BY_HOP || frame.is_merged();
-    let whole = payload > behind || (payload == 0 && unsaid);
+    // A jumbogram (RFC 2675) has its length in the hop-by-hop header. Assume that it ends with the frame.
+    let is_undeclared = header.next_header == HOP_BY_HOP || frame.is_merged();
+    let whole = payload > behind || (payload == 0 && is_undeclared);
     packet.transport = offset + HEADER;
     packet.end = packet.transport + if whole { behind } else { payload };
     packet.protocol = header.next_header as u32;
@@ -55,7 +55,7 @@ fn chain(context: *mut Context, packet: &mut Packet) -> Result<(), Broken> {
     packet.transport = extensions::offset(chain);
     if extensions::is_broken(chain) {
         packet.protocol = UNKNOWN_PROTOCOL;
-        // Nobody needs as many (RFC 8200, 4.1), and Linux goes on to the upper layer.
+        // No legitimate packet has this many headers (RFC 8200, 4.1), but Linux would still deliver it.
         if extensions::is_endless(chain) {
             packet.malformed = EVASIVE;
         }

@@ -9,7 +9,7 @@ use crate::frame::{Frame, OFFSET_MASK};
 use crate::packet::{EVASIVE, FIELD_LATER, Packet, UNKNOWN_PROTOCOL, protocol};
 
 const UDP_HEADER: u32 = 8;
-/// The least of TCP that a first fragment has with the flags: fragments are cut at multiples of eight bytes.
+/// Minimum TCP bytes in a first fragment that includes the flags. Fragments are multiples of eight bytes.
 const TCP_START: u32 = 16;
 
 #[derive(Clone, Copy)]
@@ -40,8 +40,8 @@ pub(super) struct Udp {
     checksum: u16,
 }
 
-/// The header is not whole.
-struct CutOff;
+/// The header is truncated.
+struct Truncated;
 
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
@@ -53,17 +53,17 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     let available = forget(&packet.end).saturating_sub(offset);
     match fields(frame, packet, offset as usize, available) {
         Ok(()) => Ok(()),
-        Err(CutOff) if packet.fragment == kind::FIRST => {
+        Err(Truncated) if packet.fragment == kind::FIRST => {
             packet.fragment = kind::FIRST_TINY;
             begun(frame, packet, offset as usize, available);
             Ok(())
         }
-        Err(CutOff) => Err(Broken),
+        Err(Truncated) => Err(Broken),
     }
 }
 
 #[inline(always)]
-fn fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), CutOff> {
+fn fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
     match packet.protocol {
         protocol::TCP => tcp(frame, packet, offset, available),
         protocol::UDP => udp(frame, packet, offset, available),
@@ -75,11 +75,11 @@ fn fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> R
 }
 
 #[inline(always)]
-fn tcp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), CutOff> {
-    let header = frame.read::<Tcp>(offset).ok_or(CutOff)?;
+fn tcp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
+    let header = frame.read::<Tcp>(offset).ok_or(Truncated)?;
     let length = (header.data_offset as u32 >> 4) * 4;
     if length < 20 || length > available {
-        return Err(CutOff);
+        return Err(Truncated);
     }
     set_ports(packet, &header.ports);
     packet.tcp_flags = header.flags as u32;
@@ -87,10 +87,10 @@ fn tcp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Resu
 }
 
 #[inline(always)]
-fn udp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), CutOff> {
-    let header = frame.read::<Udp>(offset).ok_or(CutOff)?;
+fn udp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
+    let header = frame.read::<Udp>(offset).ok_or(Truncated)?;
     if available < UDP_HEADER {
-        return Err(CutOff);
+        return Err(Truncated);
     }
     set_ports(packet, &header.ports);
     let length = u16::from_be(header.length) as u32;
@@ -100,24 +100,24 @@ fn udp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Resu
     Ok(())
 }
 
-/// Ports in front of a header of `LENGTH` bytes.
+/// Reads the ports at the start of a header of `LENGTH` bytes.
 #[inline(always)]
 fn ports<const LENGTH: usize>(
     frame: Frame,
     packet: &mut Packet,
     offset: usize,
     available: u32,
-) -> Result<(), CutOff> {
+) -> Result<(), Truncated> {
     if available < LENGTH as u32 {
-        return Err(CutOff);
+        return Err(Truncated);
     }
-    let ports = frame.read::<Ports>(offset).ok_or(CutOff)?;
+    let ports = frame.read::<Ports>(offset).ok_or(Truncated)?;
     set_ports(packet, &ports);
     Ok(())
 }
 
-/// What a first fragment has of a header that goes on in the next one. A rule that did not see it would let the whole
-/// datagram through.
+/// Reads the available fields of a header that continues in the next fragment. Otherwise the whole datagram
+/// could bypass a rule.
 #[inline(always)]
 fn begun(frame: Frame, packet: &mut Packet, offset: usize, available: u32) {
     if has_ports(packet.protocol) && available >= size_of::<Ports>() as u32 {
@@ -128,7 +128,7 @@ fn begun(frame: Frame, packet: &mut Packet, offset: usize, available: u32) {
     if packet.protocol == protocol::TCP {
         match frame.read::<[u8; 2]>((offset + offset_of!(Tcp, data_offset)) & OFFSET_MASK) {
             Some([_, flags]) if available >= TCP_START => packet.tcp_flags = flags as u32,
-            // They would be in the next fragment, where no rule sees them (RFC 1858).
+            // The flags are in the next fragment, where no rule can match them (RFC 1858).
             _ => packet.malformed |= EVASIVE,
         }
     }
@@ -141,24 +141,24 @@ fn set_ports(packet: &mut Packet, ports: &Ports) {
 }
 
 #[inline(always)]
-fn icmp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), CutOff> {
+fn icmp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
     let (length, family) = if packet.family == kind::FAMILY_V6 { (4, 0x1_0000) } else { (8, 0) };
-    // The shorter of the two is read; that the longer is there, too, is a matter of numbers.
-    let type_code = frame.read::<u32>(offset).ok_or(CutOff)?;
+    // Read the four bytes that both versions have. A length comparison covers the longer IPv4 header.
+    let type_code = frame.read::<u32>(offset).ok_or(Truncated)?;
     if available < length || packet.length < offset as u32 + length {
-        return Err(CutOff);
+        return Err(Truncated);
     }
     packet.icmp = family | u32::from_be(type_code) >> 16;
     Ok(())
 }
 
-/// ICMP belongs to IPv4 and ICMPv6 to IPv6; in the other they are protocols without fields.
+/// Returns the family's ICMP protocol. The other family's ICMP is treated as a protocol without fields.
 #[inline(always)]
 fn icmp_of(family: u32) -> u32 {
     if family == kind::FAMILY_V6 { protocol::ICMPV6 } else { protocol::ICMP }
 }
 
-/// A later fragment: which fields could be in the first one.
+/// Marks the fields of a later fragment that may be in the first fragment.
 #[inline(always)]
 fn in_first_fragment(packet: &mut Packet) {
     let number = packet.protocol;

@@ -1,4 +1,4 @@
-//! Addresses as they are compared with bounds.
+//! Compares IPv4 and IPv6 addresses with the bounds of a set.
 
 use sluice_abi::{BucketV4, BucketV6, SetNode};
 
@@ -12,23 +12,23 @@ pub trait Address: Copy {
 
     fn is_below(self, bound: [u64; 2]) -> bool;
 
-    /// How far it is above the node's lowest bound, which it is not below, in units of the node.
+    /// Returns `(self - node.lowest) >> node.shift`. The address must not be below `node.lowest`.
     fn above(self, node: &SetNode) -> u64;
 
-    /// 1 if it is not below the bound, else 0; no branch.
+    /// Returns 1 if the address is at or above the bound, else 0, without a branch.
     fn is_not_below(self, bound: Self::Bound) -> u32;
 
-    /// Bounds below the bucket, and how many are in it.
+    /// Returns the number of bounds below the bucket and the number in it.
     fn head(bucket: *const Self::Bucket) -> (u32, u32);
 
     /// Counts the bucket's bounds that are at or below the address. There is no branch to mispredict, so the CPU can work on the
     /// next packets while it waits for the bucket.
     fn up_to(self, bucket: *const Self::Bucket) -> u32;
 
-    /// [`Address::is_not_below`] of a bound in the blocks from `first` on.
+    /// Applies [`Address::is_not_below`] to a bound of the array that starts at block `first`.
     #[inline(always)]
     fn is_at_or_above_searched(self, blocks: Blocks, first: u32, bound: u32) -> Option<u32> {
-        // SAFETY: it is in a block.
+        // SAFETY: the element is within a block.
         blocks.element(first, bound).map(|bound| self.is_not_below(unsafe { *bound }))
     }
 }
@@ -93,7 +93,7 @@ impl Address for V6 {
         let borrowed = borrow(low, node.lowest[1], 0);
         let above =
             [high.wrapping_sub(node.lowest[0]).wrapping_sub(borrowed), low.wrapping_sub(node.lowest[1])];
-        // A shift by 64 is none, so the high half goes left in two steps.
+        // A shift by 64 has no effect, so the high half is shifted left in two steps.
         let last = node.shift & 63;
         if node.shift >= u64::BITS {
             above[0] >> last

@@ -1,4 +1,4 @@
-//! The blocks of a set, as they were when it was first asked: whoever changes a set makes new ones.
+//! Access to the blocks of a set. They are immutable, because the agent builds new blocks when a set changes.
 
 use sluice_abi::{SET_BLOCK, SetHead, SetNode};
 
@@ -8,34 +8,35 @@ use crate::maps::{SETS, SetBlocks};
 pub struct Blocks(&'static SetBlocks);
 
 impl Blocks {
-    /// `None` where there is no such set.
+    /// Returns `None` if there is no such set.
     #[inline(always)]
     pub fn of(element: u32) -> Option<Blocks> {
         SETS.get(element).map(Blocks)
     }
 
-    /// With the first node, which lies behind it.
+    /// Returns the head and the root node, which follows it.
     #[inline(always)]
     pub fn head<'a>(self) -> Option<(&'a SetHead, &'a SetNode)> {
         let head = self.element::<SetHead>(0, 0)?;
-        // SAFETY: what block 0 begins with, and nobody changes.
+        // SAFETY: block 0 begins with these two values and is immutable.
         Some(unsafe { (&*head, &*head.add(1).cast()) })
     }
 
     #[inline(always)]
     pub fn node<'a>(self, node: u32) -> Option<&'a SetNode> {
-        // Behind the head. SAFETY: nobody changes it.
+        // Element 0 is the head.
+        // SAFETY: the node is within a block, which is immutable.
         self.element::<SetNode>(0, node + 1).map(|node| unsafe { &*node })
     }
 
     /// The bits of a bucket's cells.
     #[inline(always)]
     pub fn cells(self, head: &SetHead, bucket: u32) -> Option<u32> {
-        // SAFETY: it is in a block.
+        // SAFETY: the element is within a block.
         self.element::<u32>(head.cells, bucket).map(|cells| unsafe { *cells })
     }
 
-    /// An element of those that begin with this block.
+    /// Returns an element of the array that starts at block `first`.
     #[inline(always)]
     pub fn element<T>(self, first: u32, number: u32) -> Option<*const T> {
         let of_block = const { (SET_BLOCK / size_of::<T>()) as u32 };

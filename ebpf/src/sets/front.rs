@@ -21,7 +21,7 @@ pub extern "C" fn sluice_set_front(element: u32, address: u32) -> u32 {
 /// Takes the first step of `descend`. A set has a front only if all of its cells fit.
 #[inline(always)]
 fn look_up(front: *const u8, address: V4) -> u32 {
-    // SAFETY: the front begins with the head and the first node, and nobody changes it.
+    // SAFETY: the front begins with the head and the first node, and is immutable.
     let (head, node) =
         unsafe { (&*front.cast::<SetHead>(), &*front.add(size_of::<SetHead>()).cast::<SetNode>()) };
     if address.is_below(node.lowest) {

@@ -1,8 +1,9 @@
-//! The drop stream. While nobody watches, it costs a packet one load.
+//! The drop stream. While it is off, it costs one load per packet.
 //!
-//! A plain token bucket would give each new token to a steady sender, and none to a sender of bursts. A slot may therefore overdraw
-//! its bucket, and each borrowed token halves the chance of its next packet. A sample's weight is the inverse of that chance, so
-//! the sum of a sender's weights is an unbiased estimate of its packets.
+//! A plain token bucket would give each new token to a steady sender, and none to a sender of bursts. A slot
+//! may therefore overdraw its bucket, and each borrowed token halves the chance of its next packet. A
+//! sample's weight is the inverse of that chance, so the sum of a sender's weights is an unbiased estimate of
+//! its packets.
 
 use core::ptr::read_volatile;
 

@@ -47,7 +47,7 @@ pub extern "C" fn begin_flow_sample(context: *mut Context) -> u64 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
     let flow = if enabled(Feature::FlowTable) { sampled_flow(packet) } else { 0 };
     let Some(state) = state() else { return 0 };

@@ -27,7 +27,7 @@ pub fn may_be_tunnel(packet: &Packet) -> bool {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn decapsulate(context: *mut xdp_md, packet: *const Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Balancer) || packet.fragment != kind::WHOLE || packet.malformed != 0 {
@@ -126,7 +126,7 @@ fn mark_congestion(frame: Frame, inner: usize, is_v6: bool) -> Option<()> {
     if is_v6 {
         return Some(());
     }
-    // RFC 1624: what is added to a word is taken from the checksum.
+    // Subtract the added bits from the checksum (RFC 1624).
     let sum = u16::from_be(frame.read(inner + 10)?) as u32 + 0xffff - ((!old & field) >> 16);
     frame.write(inner + 10, (((sum & 0xffff) + (sum >> 16)) as u16).to_be())
 }
@@ -142,7 +142,7 @@ fn strip(frame: Frame, network: usize, outer: u32, ether_type: u16) -> Option<()
     let frame = frame.by(Access::FirstBuffer);
     let macs = frame.read::<[u32; 3]>(0)?;
     let tags = frame.read::<[u32; 2]>(12)?;
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     if unsafe { bpf_xdp_adjust_head(frame.context(), outer as i32) } != 0 {
         return None;
     }

@@ -25,7 +25,7 @@ pub extern "C" fn encapsulate(
     entropy: u32,
     signal: u32,
 ) -> u32 {
-    // SAFETY: the caller's values, or null in the verifier's eyes.
+    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
     let (Some(packet), Some(target)) = (unsafe { (packet.as_ref(), target.as_ref()) }) else {
         return XDP_ABORTED;
     };
@@ -47,7 +47,7 @@ pub extern "C" fn encapsulate(
         None => XDP_ABORTED,
         // A test run has no other interfaces.
         Some(()) if packet.staged != 0 || target.hop.ifindex == packet.ingress => XDP_TX,
-        // SAFETY: a helper on a number.
+        // SAFETY: the helper takes no pointers.
         Some(()) => unsafe { bpf_redirect(target.hop.ifindex, 0) as u32 },
     }
 }
@@ -56,11 +56,11 @@ pub extern "C" fn encapsulate(
 fn write(frame: Frame, network: usize, inner: Inner, target: &Target) -> Option<()> {
     let inner = Inner { class: forward(frame, network, &inner)?, ..inner };
     let inner = Inner { sum: implied_sum(frame, network, inner.is_v6, target), ..inner };
-    // The tags that the packet came with belong to the way from its client.
+    // Discard the incoming VLAN tags, which apply only to the path from the client.
     let tag = target.hop.tag;
     let outer = if tag == 0 { ETHERNET } else { ETHERNET + TAG };
     let room = outer as i32 + target.overhead() as i32 - network as i32;
-    // SAFETY: the context is the one that the kernel gave.
+    // SAFETY: the kernel provides a valid context.
     if unsafe { bpf_xdp_adjust_head(frame.context(), -room) } != 0 {
         return None;
     }

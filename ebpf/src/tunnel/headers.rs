@@ -9,7 +9,7 @@ const HOP_LIMIT: u32 = 64;
 /// The flags field of IPv4 with "don't fragment", as the high half of a little-endian word.
 const DONT_FRAGMENT: u32 = 0x40 << 16;
 
-/// What the outer headers depend on, beside the target.
+/// The properties of the inner packet that the outer headers depend on.
 #[derive(Clone, Copy)]
 pub struct Inner {
     pub is_v6: bool,

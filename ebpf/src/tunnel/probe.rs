@@ -25,7 +25,7 @@ pub fn may_be_probe(packet: &Packet) -> bool {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return NO_PROBE };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Balancer) {

@@ -35,7 +35,7 @@ pub extern "C" fn remove_bytes(context: *mut xdp_md, offset: u32, count: u32) ->
     }
     let end = Frame::new(context).length() as u64;
     let mut shift = Shift { context, to: offset as u64, from: offset as u64 + count as u64, end };
-    // SAFETY: the callback's argument is the shift, and the context is the one that the kernel gave.
+    // SAFETY: the callback's argument is the shift, and the kernel provides a valid context.
     unsafe {
         bpf_loop((end / CHUNK) as u32 + 1, move_chunk as *mut c_void, (&raw mut shift).cast(), 0);
         (bpf_xdp_adjust_tail(context, -(count as i32)) == 0) as u32

@@ -1,4 +1,4 @@
-//! From a root to a leaf.
+//! Descends a decision tree from its root to a leaf.
 
 use sluice_abi::{Feature, MAX_DEPTH, leaf, word};
 
@@ -6,15 +6,15 @@ use crate::constants::enabled;
 use crate::maps::{CHILDREN, NODES};
 use crate::packet::Packet;
 
-/// A power of two, so that a mask keeps an index within.
+/// A power of two, so that a mask keeps an index in bounds.
 const WORDS: usize = 8;
 const _: () = assert!(word::COUNT <= WORDS);
 
-/// The leaf that the packet comes to.
+/// Returns the packet's leaf.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn descend(packet: *mut Packet, root: u32) -> u32 {
-    // SAFETY: the caller's packet, or null in the verifier's eyes.
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return leaf::EMPTY };
     if !enabled(Feature::Large) {
         return leaf::EMPTY;
@@ -36,7 +36,7 @@ pub extern "C" fn descend(packet: *mut Packet, root: u32) -> u32 {
             return child;
         }
         let node = NODES.get(child);
-        // SAFETY: within the array.
+        // SAFETY: the index is within the array.
         let value = unsafe { *words.as_ptr().add(node.word as usize & (WORDS - 1)) };
         let slice = value.wrapping_sub(node.low) >> (node.shift & 63);
         let last = node.last as u64;

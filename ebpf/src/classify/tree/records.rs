@@ -1,5 +1,5 @@
-//! The records of a leaf, in the order of their entries. Each is compared without branches: which field of which
-//! record differs, no processor can guess.
+//! Scans the records of a leaf in entry order. The comparisons are branchless, because the CPU cannot predict
+//! which field differs.
 
 use sluice_abi::{Feature, MAX_LEAF, Record, RecordV4, RecordV6, WORDS, leaf, record_flags};
 
@@ -11,7 +11,8 @@ use crate::maps::{RECORDS4, RECORDS6};
 use crate::packet::{FIELD_LATER, Packet};
 use crate::table::Table;
 
-/// The first entry from `from` on, before `best`, with a record in the leaf that matches; or `best`.
+/// Returns the leaf's first match whose entry is at or after `from` and before `best`. Returns `best` if
+/// there is none.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn first_v4(packet: *mut Packet, matched: *mut Matched, of: u32, from: u32, best: u64) -> u64 {
@@ -22,7 +23,7 @@ pub extern "C" fn first_v4(packet: *mut Packet, matched: *mut Matched, of: u32, 
     first_in(&RECORDS4, |found| &found.record, addresses, packet, matched, Among { of, from, best })
 }
 
-/// As [`first_v4`].
+/// Like [`first_v4`], for IPv6.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn first_v6(packet: *mut Packet, matched: *mut Matched, of: u32, from: u32, best: u64) -> u64 {
@@ -33,14 +34,14 @@ pub extern "C" fn first_v6(packet: *mut Packet, matched: *mut Matched, of: u32, 
     first_in(&RECORDS6, |found| &found.record, addresses, packet, matched, Among { of, from, best })
 }
 
-/// The leaf, the first entry that counts, and what was found before.
+/// The leaf to scan, the first entry to consider, and the best match so far.
 struct Among {
     of: u32,
     from: u32,
     best: u64,
 }
 
-/// `addresses` is 1 if those of the packet are not as a record asks.
+/// `addresses` returns 1 if the packet's addresses do not match a record.
 #[inline(always)]
 fn first_in<T: 'static, const TABLE: usize>(
     records: &'static Table<T, TABLE>,
@@ -50,7 +51,7 @@ fn first_in<T: 'static, const TABLE: usize>(
     matched: *mut Matched,
     Among { of, from, best }: Among,
 ) -> u64 {
-    // SAFETY: the caller's, or null in the verifier's eyes.
+    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
     let (Some(packet), Some(matched)) = (unsafe { (packet.as_ref(), matched.as_ref()) }) else { return best };
     if !enabled(Feature::Large) {
         return best;
@@ -73,15 +74,15 @@ fn first_in<T: 'static, const TABLE: usize>(
     best
 }
 
-/// Whether the packet is as a record's column asks.
+/// Whether the packet matches a record's column.
 #[inline(always)]
 fn has_column(matched: &Matched, column: u32) -> bool {
-    // SAFETY: within the array.
+    // SAFETY: the index is within the array.
     let word = unsafe { *matched.as_ptr().add((column / 64) as usize & (WORDS - 1)) };
     word >> (column % 64) & 1 != 0
 }
 
-/// 1 if protocol or ports are not as asked for, and nothing excuses that; else 0.
+/// Returns 1 if the protocol or a port does not match and no wildcard flag covers it, else 0.
 #[inline(always)]
 fn others(packet: &Packet, record: &Record) -> u64 {
     const { assert!(record_flags::ANY_PROTOCOL == 1 && record_flags::ANY_SOURCE_PORT == 2) };
