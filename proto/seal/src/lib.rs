@@ -1,13 +1,13 @@
-//! What makes a plan the operator's: a signature over the node, the epoch and all that the node is to enforce, and the
-//! certificate of the key that it was made with.
+//! Plan signatures. A signature covers the node, the epoch and all resources that the node must enforce. It
+//! comes with the signing key's certificate.
 //!
-//! Operator and agent share one [`SignedPayload`], so that both mean the same bytes. The agent knows no key: it knows the
-//! fleet's authority, which certifies a key for a while and for this purpose. So a key is replaced without a word to the
-//! nodes, and two are good at the same time.
+//! The operator and the agent share [`SignedPayload`], so both use the same bytes. The agent trusts only the
+//! fleet's CA, which certifies each signing key for a limited time. Keys can therefore be rotated without
+//! reconfiguring nodes, and two keys can be valid at once.
 //!
 //! # Guarantees
-//! * What a seal was made for is good for no other node, store, epoch or set of resources.
-//! * Time is passed in; nothing here reads a clock.
+//! * A signature is not valid for any other node, store, epoch or set of resources.
+//! * The caller passes in the time. This crate reads no clock.
 
 mod signer;
 mod statement;
@@ -19,11 +19,11 @@ pub use trust::{ROLE, SignatureError, TrustAnchors, Unreadable};
 
 use serde::{Deserialize, Serialize};
 
-/// Proves a [`SignedPayload`].
+/// The signature of a [`SignedPayload`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanSignature {
-    /// DER, of the key.
+    /// The signing key's certificate, in DER.
     pub certificate: Vec<u8>,
-    /// Ed25519.
+    /// An Ed25519 signature.
     pub signature: Vec<u8>,
 }

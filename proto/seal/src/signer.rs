@@ -7,7 +7,7 @@ use sluice_plan::{Hash, decode, encode};
 use crate::trust::Facts;
 use crate::{PlanSignature, SignedPayload, TrustAnchors};
 
-/// Signs for the operator.
+/// The operator's signing key and its certificate.
 pub struct Signer {
     pair: Ed25519KeyPair,
     stored: Stored,
@@ -16,24 +16,24 @@ pub struct Signer {
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    /// PKCS #8.
+    /// Encoded as PKCS #8.
     key: Vec<u8>,
-    /// DER.
+    /// Encoded as DER.
     certificate: Vec<u8>,
 }
 
 impl Signer {
-    /// `None` if the key is not an Ed25519 one in PKCS #8, or not the certificate's.
+    /// Returns `None` unless the key is an Ed25519 key in PKCS #8 that matches the certificate.
     pub fn new(key: Vec<u8>, certificate: Vec<u8>) -> Option<Signer> {
         use ring::signature::KeyPair;
         let pair = Ed25519KeyPair::from_pkcs8(&key).ok()?;
         let facts = Facts::read(&certificate)?;
-        let is_its = facts.key == pair.public_key().as_ref();
+        let matches_certificate = facts.key == pair.public_key().as_ref();
         let id = Hash::of(&certificate);
-        is_its.then_some(Signer { pair, stored: Stored { key, certificate }, id })
+        matches_certificate.then_some(Signer { pair, stored: Stored { key, certificate }, id })
     }
 
-    /// With the secret key.
+    /// The encoding includes the private key.
     pub fn encode(&self) -> Vec<u8> {
         encode(&self.stored)
     }
@@ -43,7 +43,7 @@ impl Signer {
         Signer::new(key, certificate)
     }
 
-    /// Names the certificate.
+    /// Returns the certificate's hash.
     pub fn id(&self) -> Hash {
         self.id
     }
@@ -60,9 +60,9 @@ impl Signer {
         PlanSignature { certificate: self.stored.certificate.clone(), signature: self.signature(statement) }
     }
 
-    /// When another one should take its place, so that both are good for as long as each other's updates are on their
-    /// way: at half of its life, and at once if nodes that trust `trust` take nothing of it for this store, be it that it was
-    /// certified by a clock that was ahead.
+    /// Returns the time at which to rotate the key. That is half of its lifetime, so updates in flight stay
+    /// valid. Rotation is due immediately if `trust` rejects the certificate for this store, or if a fast
+    /// clock issued it and it is not valid yet.
     pub fn replace_at(&self, trust: &TrustAnchors, cluster_id: &str, now: SystemTime) -> SystemTime {
         match trust.certified(&self.stored.certificate, cluster_id) {
             Ok(facts) if facts.begin <= now => facts.half_life(),
@@ -72,7 +72,7 @@ impl Signer {
 }
 
 impl std::fmt::Debug for Signer {
-    /// Without the key: this may end in logs.
+    /// Omits the private key, because the output may be logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Signer").field("id", &self.id()).finish_non_exhaustive()
     }

@@ -1,4 +1,4 @@
-//! Whom a node believes.
+//! Verifies plan signatures against the fleet's CAs.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,20 +12,20 @@ use x509_parser::prelude::FromDer;
 
 use crate::{PlanSignature, SignedPayload};
 
-/// Organization of the certificates of keys that sign plans. Their common name is the store's.
+/// The organization in a plan signing certificate. Its common name is the store's cluster id.
 pub const ROLE: &str = "sluice:signer";
 
-/// The authorities of the fleet, as `--ca` names them.
+/// The fleet's CA certificates, from `--ca`.
 #[derive(Clone)]
 pub struct TrustAnchors {
-    /// DER.
+    /// Encoded as DER.
     authorities: Vec<Vec<u8>>,
-    /// The last certificate that one of them issued, and what it says: every update of a stream comes under the same one,
-    /// and to look for its issuer costs more than all else that is verified.
+    /// Caches the last verified certificate. All updates of a stream use the same one, and checking its
+    /// issuer costs more than the rest of the verification.
     last: Arc<Mutex<Option<Issued>>>,
 }
 
-/// A certificate that an authority of the fleet issued.
+/// A certificate that one of the fleet's CAs issued.
 struct Issued {
     certificate: Vec<u8>,
     facts: Facts,
@@ -35,7 +35,7 @@ struct Issued {
 #[error("not a list of PEM certificates: {0}")]
 pub struct Unreadable(String);
 
-/// Why a statement is not believed.
+/// The reason why a signature was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
     #[error("it is not signed: upgrade the operator before its agents")]
@@ -67,28 +67,32 @@ impl TrustAnchors {
         }
     }
 
-    /// Whether the statement is the operator's, by a certificate that is good at `now`.
+    /// Verifies that the operator signed the statement with a certificate that is valid at `now`.
     pub fn verify(
         &self,
         statement: &SignedPayload<'_>,
         seal: &PlanSignature,
         now: SystemTime,
     ) -> Result<(), SignatureError> {
-        let facts = self.proven(statement, seal)?;
+        let facts = self.verify_ignoring_validity(statement, seal)?;
         if facts.begin <= now && now < facts.end { Ok(()) } else { Err(SignatureError::Expired) }
     }
 
-    /// The same for what was verified when it came: its certificate may have ended since, and that makes nothing of it
-    /// less true. A machine whose operator is away must start with what it had.
+    /// Verifies a stored statement, ignoring the certificate's validity period, which was checked on receipt.
+    /// A node must be able to start with its stored plan while the operator is unreachable.
     pub fn verify_persisted(
         &self,
         statement: &SignedPayload<'_>,
         seal: &PlanSignature,
     ) -> Result<(), SignatureError> {
-        self.proven(statement, seal).map(drop)
+        self.verify_ignoring_validity(statement, seal).map(drop)
     }
 
-    fn proven(&self, statement: &SignedPayload<'_>, seal: &PlanSignature) -> Result<Facts, SignatureError> {
+    fn verify_ignoring_validity(
+        &self,
+        statement: &SignedPayload<'_>,
+        seal: &PlanSignature,
+    ) -> Result<Facts, SignatureError> {
         if seal.signature.is_empty() {
             return Err(SignatureError::Unsigned);
         }
@@ -98,7 +102,7 @@ impl TrustAnchors {
         Ok(facts)
     }
 
-    /// What a certificate says that an authority of the fleet issued.
+    /// Parses a certificate and checks that one of the fleet's CAs issued it.
     fn issued(&self, certificate: &[u8]) -> Result<Facts, SignatureError> {
         // No code that can panic runs under the lock.
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -113,10 +117,10 @@ impl TrustAnchors {
         Ok(facts)
     }
 
-    /// Whether it is the certificate of a key that signs for this store.
+    /// Checks that the certificate authorises its key to sign plans for this store.
     pub(crate) fn certified(&self, certificate: &[u8], cluster_id: &str) -> Result<Facts, SignatureError> {
         let facts = self.issued(certificate)?;
-        // A node's or an administrator's key must not sign for the operator, nor one store's for another.
+        // The keys of nodes, administrators and other stores must not sign plans.
         if facts.role != ROLE || !facts.is_for_signing {
             return Err(SignatureError::Foreign("a certificate for another purpose"));
         }
@@ -133,7 +137,7 @@ fn is_issued(certificate: &[u8], authority: &[u8]) -> bool {
     certificate.verify_signature(Some(authority.public_key())).is_ok()
 }
 
-/// What a signer's certificate says.
+/// The parsed fields of a signing certificate.
 #[derive(Clone)]
 pub(crate) struct Facts {
     pub key: Vec<u8>,
@@ -145,7 +149,8 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// `None` unless it is exactly one certificate, of an Ed25519 key.
+    /// Returns `None` unless the input is exactly one Ed25519 certificate with one common name and one
+    /// organization.
     pub fn read(certificate: &[u8]) -> Option<Facts> {
         let (rest, parsed) = X509Certificate::from_der(certificate).ok()?;
         let key = parsed.public_key();
@@ -172,7 +177,7 @@ impl Facts {
     }
 }
 
-/// Purpose "code signing" and no other, which no side of TLS accepts.
+/// Whether the extended key usage allows code signing and excludes TLS.
 fn is_for_signing(certificate: &X509Certificate<'_>) -> bool {
     certificate.extensions().iter().any(|extension| match extension.parsed_extension() {
         ParsedExtension::ExtendedKeyUsage(usage) => {

@@ -1,4 +1,4 @@
-//! Seals by a real authority.
+//! Tests plan signatures with a real CA.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,7 +19,7 @@ const STATEMENT: SignedPayload<'_> = SignedPayload {
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Certificates have whole seconds.
+/// Certificate times have a resolution of one second.
 fn now() -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_900_000_000)
 }
@@ -29,7 +29,7 @@ fn authority() -> CertificateAuthority {
 }
 
 #[test]
-fn a_seal_is_good_for_its_statement_alone() {
+fn signature_is_valid_only_for_its_payload() {
     let authority = authority();
     let trust = authority.trust().unwrap();
     let seal = authority.issue_signer("store", now()).unwrap().seal(&STATEMENT);
@@ -48,7 +48,7 @@ fn a_seal_is_good_for_its_statement_alone() {
 }
 
 #[test]
-fn no_byte_of_a_seal_can_be_changed() {
+fn altered_signature_or_certificate_is_rejected() {
     let authority = authority();
     let trust = authority.trust().unwrap();
     let seal = authority.issue_signer("store", now()).unwrap().seal(&STATEMENT);
@@ -57,7 +57,7 @@ fn no_byte_of_a_seal_can_be_changed() {
         altered.signature[at] ^= 1;
         assert_eq!(trust.verify(&STATEMENT, &altered, now()), Err(SignatureError::Altered), "byte {at}");
     }
-    // The authority's own signature has more than one encoding; what it signed has one.
+    // The CA's signature has several valid encodings, so alter only the signed part of the certificate.
     let (_, certificate) = X509Certificate::from_der(&seal.certificate).unwrap();
     let signed = certificate.tbs_certificate.as_ref();
     let begin = signed.as_ptr() as usize - seal.certificate.as_ptr() as usize;
@@ -69,20 +69,20 @@ fn no_byte_of_a_seal_can_be_changed() {
 }
 
 #[test]
-fn what_was_kept_stays_good_after_its_certificate() {
+fn persisted_signature_stays_valid_after_certificate_expiry() {
     let authority = authority();
     let trust = authority.trust().unwrap();
     let seal = authority.issue_signer("store", now()).unwrap().seal(&STATEMENT);
     let late = now() + CertificateAuthority::SIGNER_VALIDITY;
     assert_eq!(trust.verify(&STATEMENT, &seal, late), Err(SignatureError::Expired));
     assert_eq!(trust.verify_persisted(&STATEMENT, &seal), Ok(()));
-    let stranger = CertificateAuthority::generate(now()).unwrap().0.trust().unwrap();
-    assert!(matches!(stranger.verify_persisted(&STATEMENT, &seal), Err(SignatureError::Foreign(_))));
+    let other_ca = CertificateAuthority::generate(now()).unwrap().0.trust().unwrap();
+    assert!(matches!(other_ca.verify_persisted(&STATEMENT, &seal), Err(SignatureError::Foreign(_))));
     assert_eq!(trust.verify_persisted(&STATEMENT, &PlanSignature::default()), Err(SignatureError::Unsigned));
 }
 
 #[test]
-fn a_node_may_trust_an_authority_and_its_successor() {
+fn old_and_new_ca_can_both_be_trusted() {
     let (old, new) = (authority(), authority());
     let both = TrustAnchors::from_pem(&format!("{}{}", old.pem(), new.pem())).unwrap();
     for authority in [&old, &new] {
@@ -95,7 +95,7 @@ fn a_node_may_trust_an_authority_and_its_successor() {
 }
 
 #[test]
-fn a_signer_comes_back_and_is_replaced_in_time() {
+fn signer_round_trips_and_is_rotated_on_time() {
     let authority = authority();
     let signer = authority.issue_signer("store", now()).unwrap();
     let again = Signer::decode(&signer.encode()).unwrap();
@@ -107,17 +107,9 @@ fn a_signer_comes_back_and_is_replaced_in_time() {
     let due = signer.replace_at(&trust, "store", now());
     let half = now() + CertificateAuthority::SIGNER_VALIDITY / 2;
     assert!(half - DAY < due && due <= half, "{due:?}");
-    assert_eq!(signer.replace_at(&trust, "other", now()), UNIX_EPOCH, "of another store, at once");
+    assert_eq!(signer.replace_at(&trust, "other", now()), UNIX_EPOCH, "the key belongs to another store");
     let ahead = now() - 2 * DAY;
-    assert_eq!(
-        signer.replace_at(&trust, "store", ahead),
-        UNIX_EPOCH,
-        "nor what a clock that was ahead certified"
-    );
-    let stranger = self::authority().trust().unwrap();
-    assert_eq!(
-        signer.replace_at(&stranger, "store", now()),
-        UNIX_EPOCH,
-        "nor after the authority was replaced"
-    );
+    assert_eq!(signer.replace_at(&trust, "store", ahead), UNIX_EPOCH, "the certificate is not valid yet");
+    let other_ca = self::authority().trust().unwrap();
+    assert_eq!(signer.replace_at(&other_ca, "store", now()), UNIX_EPOCH, "the CA was replaced");
 }
