@@ -1,4 +1,4 @@
-//! From a set to the next by what changed alone: among a million prefixes, one costs a few milliseconds.
+//! Updates a set from its changed shards. Changing one prefix in a million takes a few milliseconds.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,12 @@ use crate::shards::read;
 use crate::{AddressSet, CorruptShard, Manifest};
 
 impl AddressSet {
-    /// The set that `to` names, given that this one is the set that `from` names; `shard` gives the bytes of those that
-    /// only one of them has.
+    /// Returns the set of the manifest `to`. `self` must be the set of `from`. `shard` is called for each
+    /// shard that only one manifest lists.
     ///
     /// # Errors
-    /// As [`AddressSet::from_shards`], but for a cut into other places, which changes no address.
+    /// The same as [`AddressSet::from_shards`], except that a different sharding of the same prefixes is
+    /// accepted.
     pub fn follow<B: AsRef<[u8]>>(
         &self,
         from: &Manifest,
@@ -41,7 +42,7 @@ impl AddressSet {
         Ok(AddressSet::of_sorted(v4, v6))
     }
 
-    /// By family.
+    /// Splits prefixes by family.
     fn split(nets: Vec<IpNet>) -> (Vec<ipnet::Ipv4Net>, Vec<ipnet::Ipv6Net>) {
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for net in nets {
@@ -58,8 +59,8 @@ fn hashes(manifest: &Manifest) -> BTreeSet<Hash> {
     manifest.shards.iter().copied().collect()
 }
 
-/// `nets` without those of `gone` and with those of `new`; `None` if one of `gone` is not there, or the outcome is not
-/// collapsed. What lies between two changes is copied as it is.
+/// Removes `gone` from `nets` and adds `new`. Returns `None` if a prefix to remove is missing, or if the
+/// result is not collapsed. Runs between two changes are copied unchecked.
 fn replace<N: Net>(nets: &[N], mut gone: Vec<N>, mut new: Vec<N>) -> Option<Vec<N>> {
     gone.sort_unstable();
     new.sort_unstable();
@@ -81,7 +82,8 @@ fn replace<N: Net>(nets: &[N], mut gone: Vec<N>, mut new: Vec<N>) -> Option<Vec<
     Some(left)
 }
 
-/// `more` are collapsed themselves. `None` where they do not come behind all others, or two make up a shorter prefix.
+/// Appends a collapsed list. Returns `None` if its first prefix is out of order, has host bits, or could be
+/// merged with the previous one.
 fn append<N: Net>(nets: &mut Vec<N>, more: &[N]) -> Option<()> {
     let Some(first) = more.first() else { return Some(()) };
     let fits = |last: &N| last < first && !last.covers(*first) && last.parent() != first.parent();

@@ -1,6 +1,6 @@
 use sluice_plan::Hash;
 
-/// Why manifest and shards are no set.
+/// The reason why a manifest and its shards do not form a valid set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CorruptShard {
     #[error("cannot decode the manifest: {0}")]

@@ -1,9 +1,10 @@
-//! Sets of addresses, up to [`MAX_PREFIXES`] prefixes of both families, and the shards in which they travel.
+//! Address sets of up to [`MAX_PREFIXES`] IPv4 and IPv6 prefixes, and the shards that transfer them.
 //!
-//! A set has one value for the same addresses, however they were written: sorted, disjoint, and as few prefixes as there
-//! can be. It is cut into [`Shard`]s named by their contents, so that a changed prefix moves one shard and not the set.
+//! A set is always *collapsed*: its prefixes are sorted, disjoint and as few as possible. The same addresses
+//! therefore give the same value. A set is split into content-addressed [`Shard`]s, so changing a prefix
+//! transfers only one shard.
 //!
-//! IPv4-mapped IPv6 prefixes are IPv6: no packet's IPv4 address is in them.
+//! IPv4-mapped IPv6 prefixes count as IPv6, and never match an IPv4 packet.
 
 mod apply_delta;
 mod error;
@@ -16,7 +17,7 @@ pub use error::CorruptShard;
 pub use set::AddressSet;
 pub use shards::{Manifest, Shard};
 
-/// Prefixes in one set, after collapsing.
+/// Maximum number of prefixes in a set, after collapsing.
 pub const MAX_PREFIXES: usize = 2_000_000;
-/// A shard with more is split.
+/// Maximum number of prefixes in a shard. A larger shard is split.
 pub const SHARD_PREFIXES: usize = 2_048;

@@ -1,17 +1,18 @@
-//! What both families' sorted lists have in common.
+//! Operations on sorted prefix lists of either family.
 
 use ipnet::{Ipv4Net, Ipv6Net};
 
-/// A prefix without host bits. Its order is that of the address, then of the length: what covers comes first.
+/// A prefix without host bits. Prefixes sort by address and then by length, so a prefix precedes those that
+/// it covers.
 pub trait Net: Copy + Ord {
-    /// What is in the same order, and quicker to compare.
+    /// A sort key with the same order that is faster to compare.
     type Key: Ord;
     fn key(self) -> Self::Key;
     fn truncated(self) -> Self;
     fn covers(self, other: Self) -> bool;
-    /// `None` for the whole family.
+    /// Returns `None` for a /0.
     fn parent(self) -> Option<Self>;
-    /// `None` for a single address.
+    /// Returns `None` for a single address.
     fn halves(self) -> Option<[Self; 2]>;
 }
 
@@ -41,10 +42,10 @@ macro_rules! net {
 net!(Ipv4Net, u64, |net: Ipv4Net| u64::from(u32::from(net.addr())) << 8 | u64::from(net.prefix_len()));
 net!(Ipv6Net, (u128, u8), |net: Ipv6Net| (net.addr().into(), net.prefix_len()));
 
-/// Sorted, disjoint, and no two of them make up a shorter prefix.
+/// Sorts the prefixes, removes covered ones and merges siblings.
 pub fn collapse<N: Net>(mut nets: Vec<N>) -> Vec<N> {
     nets.iter_mut().for_each(|net| *net = net.truncated());
-    // Lists come sorted, but for what was added last: a stable sort finds such runs.
+    // Lists are usually sorted except for recent additions, and the stable sort is fast on sorted runs.
     nets.sort_by_key(|net| net.key());
     let mut kept = 0;
     for next in 0..nets.len() {
@@ -72,8 +73,8 @@ pub fn covering<N: Net>(nets: &[N], net: N) -> Option<N> {
     nets[..after].last().copied().filter(|one| one.covers(net))
 }
 
-/// What of the collapsed list `nets` is not in the collapsed list `except`; collapsed again, since two halves of what was
-/// one prefix cannot both be whole.
+/// Subtracts one collapsed list from another. The result is also collapsed, because a split prefix never
+/// keeps both halves whole.
 pub fn without<N: Net>(nets: &[N], except: &[N]) -> Vec<N> {
     let mut left = Vec::with_capacity(nets.len());
     nets.iter().for_each(|net| take(*net, except, &mut left));

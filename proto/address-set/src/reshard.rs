@@ -1,4 +1,5 @@
-//! The cut of a set from that of the set before: of a million prefixes, one more or less is one shard to hash.
+//! Shards a set by reusing the shards of its previous version. Adding or removing one prefix rehashes only
+//! the affected shard.
 
 use std::cmp::Ordering;
 
@@ -8,10 +9,10 @@ use crate::net::Net;
 use crate::shards::{count, is_one, place, read, read_next, split};
 use crate::{AddressSet, Manifest, SHARD_PREFIXES, Shard};
 
-/// A shard of the set before.
+/// A shard of the previous set.
 struct Old<'a> {
     shard: &'a Shard,
-    /// Of one of its prefixes.
+    /// The hash of the shard's first prefix.
     place: u64,
     prefixes: usize,
 }
@@ -25,7 +26,7 @@ struct Change {
 }
 
 impl AddressSet {
-    /// The same as [`AddressSet::shards`]. `shards` are those of `before`.
+    /// Returns the same result as [`AddressSet::shards`], reusing the `shards` of `before`.
     pub fn shards_after(&self, before: &AddressSet, shards: &[Shard]) -> (Manifest, Vec<Shard>) {
         let old: Option<Vec<Old<'_>>> = shards.iter().map(Old::new).collect();
         let mut changes = Vec::new();
@@ -36,20 +37,20 @@ impl AddressSet {
         };
         changes.sort_unstable_by_key(|change| change.place);
         let mut shards = Vec::with_capacity(old.len() + 1);
-        recut(&old, &changes, 0, &mut shards);
+        reshard(&old, &changes, 0, &mut shards);
         (self.manifest(&shards), shards)
     }
 }
 
 impl Old<'_> {
-    /// `None` for one without prefixes, whose place nothing tells.
+    /// Returns `None` for an empty shard, whose position in the hash space is unknown.
     fn new(shard: &Shard) -> Option<Old<'_>> {
         let first = read_next(&mut &shard.bytes[..])?;
         Some(Old { shard, place: place(first), prefixes: count(&shard.bytes) })
     }
 }
 
-/// Both lists are collapsed.
+/// Appends the differences between two collapsed lists to `changes`.
 fn differences<N: Net + Into<IpNet>>(before: &[N], after: &[N], changes: &mut Vec<Change>) {
     let (mut old, mut new) = (before.iter().copied().peekable(), after.iter().copied().peekable());
     let mut add = |net: N, is_new| {
@@ -73,8 +74,9 @@ fn differences<N: Net + Into<IpNet>>(before: &[N], after: &[N], changes: &mut Ve
     }
 }
 
-/// `old` are the shards of the places that share the first `depth` bits, `changes` what changed there. Both are in order.
-fn recut(old: &[Old<'_>], changes: &[Change], depth: u32, shards: &mut Vec<Shard>) {
+/// Rebuilds the shards of the hashes that share their first `depth` bits. `old` and `changes` cover that
+/// range and are sorted by hash.
+fn reshard(old: &[Old<'_>], changes: &[Change], depth: u32, shards: &mut Vec<Shard>) {
     if changes.is_empty() {
         return shards.extend(old.iter().map(|old| old.shard.clone()));
     }
@@ -85,14 +87,15 @@ fn recut(old: &[Old<'_>], changes: &[Change], depth: u32, shards: &mut Vec<Shard
     }
     let (old_zeros, old_ones) = old.split_at(old.partition_point(|old| !is_one(old.place, depth)));
     let (zeros, ones) = changes.split_at(changes.partition_point(|change| !is_one(change.place, depth)));
-    recut(old_zeros, zeros, depth + 1, shards);
-    recut(old_ones, ones, depth + 1, shards);
+    reshard(old_zeros, zeros, depth + 1, shards);
+    reshard(old_ones, ones, depth + 1, shards);
 }
 
-/// What is in these shards now, in the order of places.
+/// Returns the prefixes of the shards with the changes applied, sorted by hash.
 fn placed(old: &[Old<'_>], changes: &[Change]) -> Vec<(u64, IpNet)> {
     let mut nets = Vec::new();
-    old.iter().for_each(|old| read(&old.shard.bytes, &mut nets).expect("they were read before"));
+    old.iter()
+        .for_each(|old| read(&old.shard.bytes, &mut nets).expect("the previous set's shards are valid"));
     let mut placed: Vec<(u64, IpNet)> = nets.into_iter().map(|net| (place(net), net)).collect();
     placed.sort_unstable();
     for change in changes {
@@ -100,7 +103,7 @@ fn placed(old: &[Old<'_>], changes: &[Change]) -> Vec<(u64, IpNet)> {
         match (at, change.is_new) {
             (Ok(at), false) => _ = placed.remove(at),
             (Err(at), true) => placed.insert(at, (change.place, change.net)),
-            _ => unreachable!("a change is of one of the two sets"),
+            _ => unreachable!("a changed prefix is in exactly one of the two sets"),
         }
     }
     placed

@@ -1,4 +1,4 @@
-//! The set itself.
+//! The [`AddressSet`] type and its set operations.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::net::{collapse, covering, without};
 
-/// Addresses of both families. Equal addresses are equal values.
+/// A set of IPv4 and IPv6 addresses. Sets with the same addresses compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AddressSet {
     v4: Vec<Ipv4Net>,
@@ -14,7 +14,7 @@ pub struct AddressSet {
 }
 
 impl AddressSet {
-    /// Host bits are cut off; overlaps, repetitions and neighbours are collapsed.
+    /// Clears host bits, and merges overlapping, duplicate and sibling prefixes.
     pub fn collect(nets: impl IntoIterator<Item = IpNet>) -> AddressSet {
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for net in nets {
@@ -26,38 +26,38 @@ impl AddressSet {
         AddressSet::of_families(v4, v6)
     }
 
-    /// As [`AddressSet::collect`], without looking at each prefix for its family.
+    /// Like [`AddressSet::collect`], for prefixes that are already split by family.
     pub fn of_families(v4: Vec<Ipv4Net>, v6: Vec<Ipv6Net>) -> AddressSet {
         AddressSet { v4: collapse(v4), v6: collapse(v6) }
     }
 
-    /// Of lists that are collapsed.
+    /// Both lists must already be collapsed.
     pub(crate) fn of_sorted(v4: Vec<Ipv4Net>, v6: Vec<Ipv6Net>) -> AddressSet {
         AddressSet { v4, v6 }
     }
 
-    /// Sorted, disjoint, none with a sibling.
+    /// Returns the collapsed IPv4 prefixes in order.
     pub fn v4(&self) -> &[Ipv4Net] {
         &self.v4
     }
 
-    /// As [`AddressSet::v4`].
+    /// Returns the collapsed IPv6 prefixes in order.
     pub fn v6(&self) -> &[Ipv6Net] {
         &self.v6
     }
 
-    /// IPv4 first, each family in order.
+    /// Yields the IPv4 prefixes and then the IPv6 prefixes, each in order.
     pub fn iter(&self) -> impl Iterator<Item = IpNet> + '_ {
         let v4 = self.v4.iter().copied().map(IpNet::from);
         v4.chain(self.v6.iter().copied().map(IpNet::from))
     }
 
-    /// Prefixes.
+    /// Returns the number of prefixes.
     pub fn len(&self) -> usize {
         self.v4.len() + self.v6.len()
     }
 
-    /// What it takes of a node's room for sets, in IPv4 prefixes.
+    /// Returns the set's share of a node's capacity for sets, in IPv4 prefixes.
     pub fn weight(&self) -> u64 {
         weight(self.v4.len() as u64, self.v6.len() as u64)
     }
@@ -98,7 +98,7 @@ impl AddressSet {
     }
 }
 
-/// An IPv6 prefix takes about as much memory as six of IPv4, while its set changes.
+/// During an update, an IPv6 prefix takes about as much memory as six IPv4 prefixes.
 pub fn weight(v4: u64, v6: u64) -> u64 {
     v4 + 6 * v6
 }

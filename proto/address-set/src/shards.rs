@@ -1,8 +1,8 @@
-//! A set in pieces that are named by their contents.
+//! Splits a set into content-addressed shards by extendible hashing.
 //!
-//! Extendible hashing: a prefix's place is the leading bits of its hash, as many as it takes until no place has more than
-//! [`SHARD_PREFIXES`]. So the cut depends on nothing but the contents, and one prefix more or less changes one shard, at
-//! times by splitting it or by making two one.
+//! The leading bits of a prefix's hash select its shard. A shard with more than [`SHARD_PREFIXES`] is split
+//! by the next bit. The sharding therefore depends only on the contents. Adding or removing a prefix changes
+//! one shard, and may split it or merge it with its sibling.
 
 use std::net::IpAddr;
 
@@ -14,38 +14,38 @@ use sluice_plan::Hash;
 use crate::set::weight;
 use crate::{AddressSet, CorruptShard, MAX_PREFIXES, SHARD_PREFIXES};
 
-/// Names a set's shards, in the order of their places.
+/// Lists a set's shards, in the order of their hash ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub shards: Vec<Hash>,
-    /// Prefixes of each family.
+    /// Number of prefixes of each family.
     pub v4: u32,
     pub v6: u32,
 }
 
-/// Some of a set's prefixes, each as its length and the bytes of the network that the length reaches into; IPv4 first
-/// (lengths from 0), then IPv6 (lengths from 64), each in order.
+/// A sorted subset of a set's prefixes, with IPv4 first. Each is encoded as its length and the significant
+/// bytes of its address. IPv6 lengths are offset by 64.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
     pub hash: Hash,
     pub bytes: Bytes,
 }
 
-/// What an IPv6 prefix's length is counted from.
+/// The offset that is added to the length of an IPv6 prefix.
 const V6: u8 = 64;
 
 impl Manifest {
-    /// Canonical; [`Manifest::hash`] is over these bytes.
+    /// Returns the canonical encoding, which [`Manifest::hash`] covers.
     pub fn encode(&self) -> Vec<u8> {
         sluice_plan::encode(self)
     }
 
-    /// Names the set.
+    /// Returns the hash that identifies the set.
     pub fn hash(&self) -> Hash {
         Hash::of(&self.encode())
     }
 
-    /// As [`AddressSet::weight`].
+    /// See [`AddressSet::weight`].
     pub fn weight(&self) -> u64 {
         weight(self.v4.into(), self.v6.into())
     }
@@ -65,7 +65,7 @@ impl Manifest {
 }
 
 impl AddressSet {
-    /// The same set gives the same shards, byte by byte.
+    /// Splits the set into shards. Equal sets give byte-identical shards.
     pub fn shards(&self) -> (Manifest, Vec<Shard>) {
         let mut placed: Vec<(u64, IpNet)> = self.iter().map(|net| (place(net), net)).collect();
         placed.sort_unstable();
@@ -84,10 +84,10 @@ impl AddressSet {
         }
     }
 
-    /// The set that `manifest` names; `shard` gives the bytes of each of its shards.
+    /// Rebuilds the set of a manifest. `shard` returns the bytes of each shard.
     ///
     /// # Errors
-    /// Anything but the very bytes that [`AddressSet::shards`] makes.
+    /// A shard is missing or invalid, or [`AddressSet::shards`] of the result gives a different manifest.
     pub fn from_shards<B: AsRef<[u8]>>(
         manifest: &Manifest,
         mut shard: impl FnMut(Hash) -> Option<B>,
@@ -98,12 +98,13 @@ impl AddressSet {
             read(bytes.as_ref(), &mut nets).ok_or(CorruptShard::Shard(hash))?;
         }
         let set = AddressSet::collect(nets);
-        // The shards' names are those of their bytes: equal manifests are equal bytes.
+        // Shards are content-addressed, so an equal manifest proves that this is the same set.
         if set.shards().0 == *manifest { Ok(set) } else { Err(CorruptShard::NotCanonical) }
     }
 }
 
-/// Cut off SHA-256, so that nobody who writes prefixes can heap them up in one place.
+/// Returns a truncated SHA-256 hash of the prefix, so that a list's author cannot force many prefixes into
+/// one shard.
 pub fn place(net: IpNet) -> u64 {
     let mut bytes = [0; 17];
     let length = match net.network() {
@@ -121,7 +122,7 @@ pub fn place(net: IpNet) -> u64 {
     u64::from_be_bytes(*hash.0.first_chunk().expect("a hash has 32 bytes"))
 }
 
-/// `placed` share the first `depth` bits and are sorted.
+/// The hashes in `placed` must be sorted and share their first `depth` bits.
 pub fn split(placed: &mut [(u64, IpNet)], depth: u32, shards: &mut Vec<Shard>) {
     if placed.len() <= SHARD_PREFIXES || depth == u64::BITS {
         placed.sort_unstable_by_key(|(_, net)| *net);
@@ -134,7 +135,7 @@ pub fn split(placed: &mut [(u64, IpNet)], depth: u32, shards: &mut Vec<Shard>) {
     split(ones, depth + 1, shards);
 }
 
-/// The bit of a place that decides at this depth.
+/// Whether the hash has a 1 at bit `depth`, counted from the most significant bit.
 pub fn is_one(place: u64, depth: u32) -> bool {
     place >> (u64::BITS - 1 - depth) & 1 != 0
 }
@@ -153,7 +154,7 @@ fn write(net: IpNet, bytes: &mut Vec<u8>) {
     }
 }
 
-/// `None` for bytes that end in the middle or name no prefix.
+/// Decodes a shard. Returns `None` if it is truncated or has an invalid prefix.
 pub fn read(mut bytes: &[u8], nets: &mut Vec<IpNet>) -> Option<()> {
     while !bytes.is_empty() {
         nets.push(read_next(&mut bytes)?);
@@ -161,7 +162,7 @@ pub fn read(mut bytes: &[u8], nets: &mut Vec<IpNet>) -> Option<()> {
     Some(())
 }
 
-/// Of the prefixes in a sound shard, by their lengths alone.
+/// Counts the prefixes of a valid shard, reading only their lengths.
 pub fn count(bytes: &[u8]) -> usize {
     let (mut at, mut prefixes) = (0, 0);
     while let Some(&length) = bytes.get(at) {

@@ -1,4 +1,4 @@
-//! The set against plain lists of addresses.
+//! Compares set operations with plain lists of addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,7 +16,7 @@ fn text(set: &AddressSet) -> Vec<String> {
 }
 
 #[test]
-fn what_is_written_collapses() {
+fn input_prefixes_are_collapsed() {
     for (written, expected) in [
         (vec![], vec![]),
         (vec!["10.0.0.7/8"], vec!["10.0.0.0/8"]),
@@ -41,7 +41,7 @@ fn families_are_never_confused() {
 }
 
 #[test]
-fn one_address_taken_out_of_everything_leaves_its_siblings() {
+fn subtracting_one_address_keeps_all_others() {
     let left = set(&["::/0"]).without(&set(&["2001:db8::1/128"]));
     assert_eq!(left.len(), 128);
     for (address, inside) in [("2001:db8::1", false), ("2001:db8::", true), ("2001:db8::2", true)] {
@@ -50,7 +50,7 @@ fn one_address_taken_out_of_everything_leaves_its_siblings() {
     assert_eq!(left.union(&set(&["2001:db8::1/128"])), set(&["::/0"]));
 }
 
-/// All within 256 addresses of each family, so that every one can be looked at.
+/// Yields 256 addresses of each family, which are few enough to check exhaustively.
 fn universe() -> impl Iterator<Item = IpAddr> {
     (0..=255).flat_map(|last| {
         let v6 = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, last.into());
@@ -86,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_addresses_are_equal_values(nets in nets(), others in nets()) {
+    fn sets_with_the_same_addresses_are_equal(nets in nets(), others in nets()) {
         let set = AddressSet::collect(nets).without(&AddressSet::collect(others));
         let singly: AddressSet = members(&set).into_iter().map(IpNet::from).collect();
         prop_assert_eq!(singly, set);

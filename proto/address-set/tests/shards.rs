@@ -1,4 +1,4 @@
-//! The cut into shards: by contents alone, and so that little moves.
+//! Tests that sharding depends only on the contents, and that a small edit changes few shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -32,7 +32,7 @@ fn rebuilt(manifest: &Manifest, shards: &BTreeMap<Hash, Bytes>) -> Result<Addres
 }
 
 #[test]
-fn a_set_comes_back_from_its_shards() {
+fn set_round_trips_through_shards() {
     for n in [0, 1, SHARD_PREFIXES as u32 / 2, 10_000] {
         let set = AddressSet::collect(many(n));
         let (manifest, shards) = set.shards();
@@ -49,7 +49,7 @@ fn a_set_comes_back_from_its_shards() {
 }
 
 #[test]
-fn the_order_of_writing_does_not_matter() {
+fn shards_do_not_depend_on_input_order() {
     let mut nets = many(5_000);
     let before = AddressSet::collect(nets.clone()).shards();
     nets.reverse();
@@ -57,7 +57,7 @@ fn the_order_of_writing_does_not_matter() {
 }
 
 #[test]
-fn one_prefix_moves_one_shard() {
+fn adding_one_prefix_replaces_one_shard() {
     let mut nets = many(20_000);
     let (_, before) = AddressSet::collect(nets.clone()).shards();
     let before = by_hash(before);
@@ -71,9 +71,9 @@ fn one_prefix_moves_one_shard() {
     assert!((1..=2).contains(&new.len()), "{new:?}");
 }
 
-/// Through every number at which a shard is split or two become one.
+/// The sizes cross the thresholds at which shards are split or merged.
 #[test]
-fn a_cut_that_follows_another_is_the_same_as_one_made_anew() {
+fn incremental_sharding_equals_full_sharding() {
     let nets = many(9_000);
     let sizes = [0, 1, 2_047, 2_048, 2_049, 4_000, 4_100, 4_101, 9_000, 17_000, 17_990, 18_000];
     let sets = sizes.map(|size| nets[..size].iter().copied().collect::<AddressSet>());
@@ -95,7 +95,7 @@ fn shards_are_small() {
 }
 
 #[test]
-fn damage_is_noticed() {
+fn corrupt_shards_are_rejected() {
     let (manifest, shards) = AddressSet::collect(many(3_000)).shards();
     let shards = by_hash(shards);
     let first = manifest.shards[0];
@@ -129,18 +129,18 @@ fn damage_is_noticed() {
     assert_eq!(rebuilt(&manifest, &nonsense), Err(CorruptShard::Shard(first)));
 }
 
-/// The set behind `after`, from `before` and what only one of the two has.
+/// Rebuilds `after` from `before` and the shards that differ.
 fn followed(before: &AddressSet, after: &AddressSet) -> Result<AddressSet, CorruptShard> {
     let ((from, old), (to, new)) = (before.shards(), after.shards());
     let all = by_hash(old.into_iter().chain(new).collect());
     before.follow(&from, &to, |hash| {
-        assert!(from.shards.contains(&hash) != to.shards.contains(&hash), "a shard of both was asked for");
+        assert!(from.shards.contains(&hash) != to.shards.contains(&hash), "an unchanged shard was requested");
         all.get(&hash)
     })
 }
 
 #[test]
-fn a_set_follows_another_by_what_changed() {
+fn delta_update_reads_only_changed_shards() {
     let nets = many(6_000);
     let whole = AddressSet::collect(nets.clone());
     let removed: AddressSet = nets.iter().copied().skip(1).collect();
@@ -153,7 +153,7 @@ fn a_set_follows_another_by_what_changed() {
 }
 
 #[test]
-fn damage_is_noticed_on_the_way_to_the_next_set() {
+fn corrupt_delta_is_rejected() {
     let nets = many(6_000);
     let (before, after) =
         (AddressSet::collect(nets.clone()), nets.iter().copied().skip(1).collect::<AddressSet>());
@@ -167,13 +167,13 @@ fn damage_is_noticed_on_the_way_to_the_next_set() {
     assert_eq!(with(Some(Bytes::from_static(&[32, 1, 2, 3, 4])), &to), Err(CorruptShard::Shard(changed)));
     let sound = all.get(&changed).cloned();
     assert_eq!(with(sound.clone(), &Manifest { v6: 7, ..to.clone() }), Err(CorruptShard::NotCanonical));
-    // Shards of a set that this one is not.
+    // The base set does not match the manifest `from`.
     assert_eq!(after.follow(&from, &to, |hash| all.get(&hash)), Err(CorruptShard::NotCanonical));
     assert!(with(sound, &to).is_ok());
 }
 
 #[test]
-fn a_manifest_is_bounded() {
+fn oversized_or_padded_manifest_is_rejected() {
     let manifest = Manifest { shards: Vec::new(), v4: MAX_PREFIXES as u32, v6: 1 };
     let error = Manifest::decode(&manifest.encode()).unwrap_err();
     assert_eq!(error, CorruptShard::TooLarge { found: MAX_PREFIXES as u64 + 1, limit: MAX_PREFIXES });
