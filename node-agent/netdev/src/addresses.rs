@@ -16,7 +16,7 @@ pub struct NodeAddr {
     /// Reachable from beyond the link.
     pub global: bool,
     pub prefix_length: u8,
-    /// A VIP that Sluice put there.
+    /// The address is a VIP that Sluice added.
     pub vip: bool,
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn host_prefix_length(address: IpAddr) -> u8 {
 }
 
 impl Netlink {
-    /// Every address but the loopback's own 127.0.0.0/8 and ::1.
+    /// Returns all addresses except 127.0.0.0/8 and ::1.
     pub async fn addresses(&self) -> Result<BTreeSet<NodeAddr>, NetdevError> {
         let messages: Vec<AddressMessage> = self.route.address().get().execute().try_collect().await?;
         Ok(messages.iter().filter_map(node_address).filter(|a| !a.address.is_loopback()).collect())
@@ -40,7 +40,7 @@ impl Netlink {
 }
 
 fn node_address(message: &AddressMessage) -> Option<NodeAddr> {
-    // IFA_LOCAL is the own end of a point-to-point address; IPv6 mostly has IFA_ADDRESS alone.
+    // IFA_LOCAL is the local end of a point-to-point address. IPv6 addresses usually have only IFA_ADDRESS.
     let local = message.attributes.iter().find_map(|attribute| match attribute {
         AddressAttribute::Local(address) => Some(*address),
         _ => None,

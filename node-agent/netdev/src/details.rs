@@ -56,7 +56,7 @@ pub struct Offload {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ErrorTotals {
     pub rx_crc: u64,
-    /// Packets for which the NIC had no room.
+    /// Packets that the NIC dropped for lack of buffers.
     pub rx_missed: u64,
     /// All receive errors, including `rx_crc`.
     pub rx_errors: u64,

@@ -14,7 +14,7 @@ impl NetdevError {
         result.map_err(NetdevError::from).or_else(|error| if error.is_gone() { Ok(()) } else { Err(error) })
     }
 
-    /// The kernel says that the object is gone already.
+    /// Whether the error means that the object no longer exists.
     pub(crate) fn is_gone(&self) -> bool {
         matches!(self.errno(), Some(libc::ENODEV | libc::ENOENT | libc::EADDRNOTAVAIL | libc::ESRCH))
     }

@@ -1,4 +1,4 @@
-//! All facts of a node at one moment.
+//! Collects the facts about a node's interfaces and addresses.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -8,7 +8,7 @@ use crate::{NetdevError, Netlink, Nic, NodeAddr, OnLinkPrefix, Softnet, ethtool,
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Every interface but the loopback, by index.
+    /// All interfaces except the loopback, sorted by index.
     pub nics: Vec<Nic>,
     pub addresses: BTreeSet<NodeAddr>,
     /// Empty unless an interface has an IPv6 address without a subnet.

@@ -1,4 +1,4 @@
-//! Interfaces by `RTM_GETLINK`.
+//! Lists interfaces with `RTM_GETLINK`.
 
 use std::collections::HashSet;
 
@@ -12,7 +12,7 @@ use crate::sriov::link_target;
 use crate::{AttachedXdp, BusDevice, NetdevError, Netlink, Nic, Traffic, XdpMode};
 
 impl Netlink {
-    /// Every interface with what the route socket alone knows.
+    /// Returns all interfaces, with only the fields that rtnetlink provides.
     pub(crate) async fn links(&self) -> Result<Vec<Nic>, NetdevError> {
         let messages: Vec<LinkMessage> = self.route.link().get().execute().try_collect().await?;
         let tagged: HashSet<u32> = messages.iter().filter_map(vlan_parent).collect();
@@ -89,13 +89,13 @@ fn counters(nic: &mut Nic, stats: &Stats64) {
     nic.traffic = Traffic { rx_packets, rx_bytes, rx_multicast, tx_packets, tx_bytes, tx_dropped, tx_errors };
 }
 
-/// The mode and the program that take the interface's packets.
+/// Returns the attached XDP program and its mode.
 pub(crate) fn attached(attributes: &[LinkXdp]) -> Option<AttachedXdp> {
     let mode = attributes.iter().find_map(|attribute| match attribute {
         LinkXdp::Attached(XdpAttached::Driver) => Some(XdpMode::Native),
         LinkXdp::Attached(XdpAttached::SocketBuffer) => Some(XdpMode::Generic),
         LinkXdp::Attached(XdpAttached::Hardware) => Some(XdpMode::Offload),
-        // Several at once: the driver's program sees packets first.
+        // With programs in several modes, report the native one, which runs before a generic one.
         LinkXdp::Attached(XdpAttached::Multiple) => Some(XdpMode::Native),
         _ => None,
     })?;
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tunnels_and_dialled_links_are_without_ethernet() {
+    fn tunnels_and_ppp_links_have_no_ethernet_header() {
         for (link_layer_type, expected) in
             [(LinkLayerType::Ether, false), (LinkLayerType::None, true), (LinkLayerType::Ppp, true)]
         {

@@ -1,4 +1,4 @@
-//! How a backend is reached: route, then neighbour.
+//! Resolves the next hop to a backend from the routing and neighbour tables.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -14,22 +14,22 @@ use rtnetlink::packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 
 use crate::{NetdevError, Netlink};
 
-/// What the outer frame of an encapsulated packet needs.
+/// The next hop for the outer frame of an encapsulated packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hop {
-    /// Of the interface that frames leave by: of a VLAN device it is the one below.
+    /// The egress interface. For a VLAN device, this is its parent.
     pub index: u32,
-    /// The VLAN tag that they have there, as they have it: protocol, then id. 0 without.
+    /// The VLAN tag in wire order (protocol, then id), or 0 if frames are untagged.
     pub tag: u32,
     /// This node's address towards the backend.
     pub source: IpAddr,
     pub source_mac: [u8; 6],
     pub destination_mac: [u8; 6],
-    /// Of the route, or of the interface where the route has none.
+    /// The route's MTU if it has one, limited to the interface's MTU.
     pub mtu: u32,
 }
 
-/// Why there is no hop.
+/// The reason why a next hop could not be resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unresolved {
     NoRoute,
@@ -37,7 +37,7 @@ pub enum Unresolved {
     Local,
     /// The link has no layer-2 addresses (tunnels, point-to-point).
     NoLinkLayer,
-    /// The neighbour has not answered yet; it was asked.
+    /// Address resolution has started, but the neighbour has not answered yet.
     Asked,
 }
 
@@ -59,7 +59,7 @@ struct Route {
     mtu: Option<u32>,
 }
 
-/// A route's interface, as frames leave by it.
+/// The egress interface of a route.
 #[derive(Debug, PartialEq, Eq)]
 struct Egress {
     index: u32,
@@ -70,13 +70,13 @@ struct Egress {
 
 struct Neighbour {
     mac: Option<[u8; 6]>,
-    /// Missing, failed, or long not confirmed.
+    /// The entry needs a probe, because it is missing, failed or stale.
     ask: bool,
 }
 
 impl Netlink {
-    /// Looks the backend up and asks the neighbour where its address is missing or stale, so that calling this again
-    /// every few seconds keeps a quiet neighbour known.
+    /// Returns the next hop to a backend, and probes the neighbour if its entry is missing or stale. Calling
+    /// this every few seconds keeps an idle neighbour resolved.
     pub async fn hop(&self, backend: IpAddr) -> Result<Result<Hop, Unresolved>, NetdevError> {
         let route = match self.route_to(backend).await? {
             Ok(route) => route,
@@ -103,7 +103,7 @@ impl Netlink {
         let mut answers = Box::pin(self.route.route().get(request).execute());
         match answers.try_next().await {
             Ok(Some(message)) => Ok(parse_route(backend, &message)),
-            // ENETUNREACH, EHOSTUNREACH and the like are the answer, not a failure.
+            // Errors such as ENETUNREACH and EHOSTUNREACH mean that there is no route.
             Ok(None) | Err(rtnetlink::Error::NetlinkError(_)) => Ok(Err(Unresolved::NoRoute)),
             Err(error) => Err(error.into()),
         }
@@ -114,7 +114,7 @@ impl Netlink {
         Ok(answers.try_next().await?.as_ref().and_then(parse_link))
     }
 
-    /// Without a dump, which would bring every neighbour of the node: there may be thousands.
+    /// Queries a single neighbour. A dump could return thousands.
     async fn neighbour(&self, index: u32, address: IpAddr) -> Result<Neighbour, NetdevError> {
         let mut wanted = NeighbourMessage::default();
         wanted.header.family = family(address);
@@ -127,12 +127,12 @@ impl Netlink {
             Some(NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewNeighbour(found))) => {
                 Ok(link_address(&found))
             }
-            // ENOENT and the like are the answer, not a failure.
+            // Errors such as ENOENT mean that there is no entry.
             _ => Ok(Neighbour { mac: None, ask: true }),
         }
     }
 
-    /// `NTF_USE`: resolve as if a packet were waiting for it. Sends nothing that the kernel would not.
+    /// Starts resolution with `NTF_USE`, as if a packet were waiting. The kernel sends only its usual probes.
     async fn ask(&self, index: u32, address: IpAddr) -> Result<(), NetdevError> {
         let request = self.route.neighbours().add(index, address).replace();
         let asked = request.state(NeighbourState::None).flags(NeighbourFlags::Use).execute().await;
@@ -165,7 +165,7 @@ fn parse_route(backend: IpAddr, message: &RouteMessage) -> Result<Route, Unresol
     Ok(Route { index, source, gateway, mtu })
 }
 
-/// `None` without layer-2 addresses.
+/// Returns `None` if the link has no MAC address.
 fn parse_link(message: &LinkMessage) -> Option<Egress> {
     let (mut mac, mut mtu, mut below, mut tag) = (None, 0, None, None);
     for attribute in &message.attributes {
@@ -177,9 +177,9 @@ fn parse_link(message: &LinkMessage) -> Option<Egress> {
             _ => {}
         }
     }
-    // In another network namespace the index is another's.
+    // The index of a parent in another network namespace is not valid in this one.
     let is_here = !message.attributes.iter().any(|one| matches!(one, LinkAttribute::LinkNetNsId(_)));
-    // XDP knows no VLAN devices: it puts frames on the interface below, with their tag.
+    // XDP cannot transmit on a VLAN device, so it sends tagged frames on the parent.
     let (index, tag) = below.zip(tag).filter(|_| is_here).unwrap_or((message.header.index, 0));
     let mac = mac.filter(|mac| *mac != [0; 6])?;
     Some(Egress { index, tag, mac, mtu })
@@ -220,7 +220,7 @@ fn link_address(message: &NeighbourMessage) -> Neighbour {
         _ => None,
     });
     let state = message.header.state;
-    // Being asked already is as good as asked: each question makes an event, and events lead here.
+    // Skip a neighbour that is being resolved. Each probe causes an event, which would cause another probe.
     let ask = !matches!(state, Reachable | Delay | Probe | Permanent | Noarp | Incomplete);
     Neighbour {
         mac: mac.filter(|_| matches!(state, Reachable | Stale | Delay | Probe | Permanent | Noarp)),
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_for_a_vlan_device_leave_by_the_interface_below_it() {
+    fn vlan_device_resolves_to_its_parent_and_tag() {
         let vlan = vec![InfoVlan::Id(100), InfoVlan::Protocol(VlanProtocol::Ieee8021Ad)];
         let mac = [2u8, 0, 0, 0, 0, 1];
         let mut link = LinkMessage::default();
@@ -257,7 +257,7 @@ mod tests {
         link.attributes.push(LinkAttribute::LinkNetNsId(0));
         assert_eq!(parse_link(&link), Some(Egress { index: 7, tag: 0, mac, mtu: 1500 }));
         link.attributes.pop();
-        // The other end of a veth pair is no interface below.
+        // A veth's `Link` attribute names its peer, which is not a parent.
         link.attributes.pop();
         assert_eq!(parse_link(&link), Some(Egress { index: 7, tag: 0, mac, mtu: 1500 }));
     }

@@ -1,4 +1,4 @@
-//! The sockets that everything here asks through.
+//! The netlink sockets that this crate's queries share.
 
 use std::sync::Mutex;
 
@@ -12,11 +12,12 @@ use crate::NetdevError;
 use crate::error_history::ErrorHistory;
 use crate::nexthops::{self, Nexthop};
 
-/// Open netlink sockets of the network namespace in which they were made. They end with this value.
+/// Netlink sockets, bound to the network namespace in which they were opened. Dropping this value closes
+/// them.
 pub struct Netlink {
     pub(crate) route: Handle,
     pub(crate) nexthop: ConnectionHandle<Nexthop>,
-    /// `None` where the kernel has no generic netlink for it.
+    /// `None` if the generic netlink socket could not be opened.
     pub(crate) ethtool: Option<EthtoolHandle>,
     pub(crate) generic: Option<GenetlinkHandle>,
     /// Spans the readings made through these sockets.

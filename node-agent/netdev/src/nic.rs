@@ -1,10 +1,10 @@
-//! What is known of one network interface.
+//! The properties of one network interface.
 
 use std::fmt;
 
 use crate::{Details, XdpFeatures};
 
-/// `None` = this kernel or driver does not say.
+/// A field is `None` if the kernel or the driver does not report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Nic {
     pub name: String,
@@ -26,21 +26,21 @@ pub struct Nic {
     pub vlan_parent: Option<u32>,
     pub up: bool,
     pub loopback: bool,
-    /// What it carries begins with another header than Ethernet's, or with that of IP: WireGuard, PPP, tun, tunnels of IP.
+    /// The interface's packets have no Ethernet header, as with WireGuard, PPP, tun and IP tunnels.
     pub without_ethernet: bool,
     pub default_route: bool,
-    /// VLAN devices are stacked on it: tagged frames are expected.
+    /// The interface is the parent of a VLAN device, so tagged frames are expected.
     pub vlan_devices: bool,
     pub xdp: Option<AttachedXdp>,
     pub xdp_features: Option<XdpFeatures>,
-    /// The card takes the VLAN tag off (`rx-vlan-hw-parse`).
+    /// The NIC strips VLAN tags (`rx-vlan-hw-parse`).
     pub vlan_stripping: Option<bool>,
-    /// The card merges frames (`rx-lro`).
+    /// The NIC merges frames (`rx-lro`).
     pub lro: Option<bool>,
     pub rx_dropped: u64,
     pub rx_errors: u64,
     pub rx_fcs_errors: u64,
-    /// Times that the carrier came or went.
+    /// Number of carrier changes.
     pub link_flaps: u64,
     pub traffic: Traffic,
     pub details: Details,
@@ -58,22 +58,23 @@ pub struct Traffic {
     pub tx_errors: u64,
 }
 
-/// Drivers that take no frame from a program of another interface before they run one themselves, and kinds of devices that never
-/// do: for kernels that say nothing of it (before Linux 6.3).
-const CLOSED: [&str; 9] = ["virtio_net", "ena", "ice", "i40e", "ixgbe", "igb", "bridge", "vlan", "vxlan"];
+/// Drivers that accept redirected frames only while they run a native XDP program, and device kinds that
+/// never do. Kernels before Linux 6.3 do not report this.
+const NEEDS_PROGRAM_FOR_REDIRECT: [&str; 9] =
+    ["virtio_net", "ena", "ice", "i40e", "ixgbe", "igb", "bridge", "vlan", "vxlan"];
 
 impl Nic {
-    /// Whether it takes frames that XDP programs of other interfaces send out by it.
+    /// Whether the interface can transmit frames that XDP redirects to it.
     pub fn forwards(&self) -> Option<bool> {
         if let Some(features) = self.xdp_features {
             return Some(features.forwards());
         }
         let runs_program = self.xdp.is_some_and(|there| there.mode == XdpMode::Native);
-        CLOSED.contains(&self.driver.as_deref()?).then_some(runs_program)
+        NEEDS_PROGRAM_FOR_REDIRECT.contains(&self.driver.as_deref()?).then_some(runs_program)
     }
 }
 
-/// The XDP program on an interface, whoever put it there.
+/// An attached XDP program, which may belong to other software.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AttachedXdp {
     pub mode: XdpMode,
@@ -102,13 +103,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_the_kernel_does_not_say_whether_frames_are_taken_the_driver_does() {
+    fn redirect_support_falls_back_to_the_driver_list() {
         let nic = |driver: &str, mode: Option<XdpMode>| Nic {
             driver: Some(driver.into()),
             xdp: mode.map(|mode| AttachedXdp { mode, program_id: 7 }),
             ..Nic::default()
         };
-        let says = |actions| {
+        let reporting = |actions| {
             let xdp_features = Some(XdpFeatures { actions, rx_metadata: 0 });
             Nic { xdp_features, ..nic("virtio_net", None) }
         };
@@ -117,8 +118,8 @@ mod tests {
             (nic("virtio_net", Some(XdpMode::Generic)), Some(false)),
             (nic("virtio_net", Some(XdpMode::Native)), Some(true)),
             (nic("mlx5_core", None), None),
-            (says(0b001), Some(false)),
-            (says(0b101), Some(true)),
+            (reporting(0b001), Some(false)),
+            (reporting(0b101), Some(true)),
         ] {
             assert_eq!(nic.forwards(), expected, "{nic:?}");
         }

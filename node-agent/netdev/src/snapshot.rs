@@ -1,4 +1,4 @@
-//! The part of the node's interfaces whose change matters, and what changed between two moments.
+//! Snapshots of the interface state that the agent reacts to, and the differences between two snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub struct LinkState {
     /// The index of its bond or bridge.
     pub controller: Option<u32>,
     pub up: bool,
-    /// How often the carrier came or went.
+    /// Number of carrier changes.
     pub flaps: u64,
     pub xdp: Option<AttachedXdp>,
 }
@@ -49,7 +49,7 @@ pub enum Event {
         index: u32,
         name: String,
     },
-    /// Down and up again between two looks.
+    /// The link went down and came back up between two snapshots.
     Flapped {
         index: u32,
         name: String,
@@ -67,7 +67,7 @@ pub enum Event {
     },
     AddressesChanged,
     DefaultRoutesChanged,
-    /// Routes or neighbours changed: next hops may have.
+    /// Routes or neighbours changed, so next hops may be stale.
     PathsChanged,
 }
 
@@ -76,7 +76,7 @@ impl Netlink {
         self.snapshot_with(self.default_routes().await?).await
     }
 
-    /// With default routes that are known, which spares a dump of the whole routing table.
+    /// Takes a snapshot with known default routes, which avoids a dump of the whole routing table.
     pub(crate) async fn snapshot_with(&self, default_routes: BTreeSet<u32>) -> Result<Snapshot, NetdevError> {
         let links = self.links().await?.into_iter().filter(|nic| !nic.loopback);
         let state = |nic: Nic| {
@@ -88,7 +88,8 @@ impl Netlink {
 }
 
 impl Snapshot {
-    /// What happened since `before`. An interface that was made again under its name went and came.
+    /// Returns the changes since `before`. An interface that was recreated with the same name yields `Went`
+    /// and `Came`.
     pub fn since(&self, before: &Snapshot) -> Vec<Event> {
         let mut events = Vec::new();
         for (&index, link) in &before.links {
@@ -144,12 +145,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_changed_is_no_event() {
+    fn equal_snapshots_yield_no_events() {
         assert_eq!(one(2, eth0()).since(&one(2, eth0())), []);
     }
 
     #[test]
-    fn made_again_under_its_name_went_and_came() {
+    fn recreated_interface_is_reported_as_removed_and_added() {
         let name = || "eth0".to_string();
         assert_eq!(
             one(3, eth0()).since(&one(2, eth0())),
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn renamed_and_down_are_both_told() {
+    fn rename_and_link_down_are_both_reported() {
         let now = LinkState { name: "wan".into(), up: false, ..eth0() };
         assert_eq!(
             one(2, now).since(&one(2, eth0())),
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn down_and_up_between_two_looks_is_told() {
+    fn flap_between_two_snapshots_is_reported() {
         let now = LinkState { flaps: 2, ..eth0() };
         let name = "eth0".to_owned();
         assert_eq!(one(2, now).since(&one(2, eth0())), [Event::Flapped { index: 2, name }]);
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_program_is_told() {
+    fn detached_program_is_reported() {
         let xdp = Some(AttachedXdp { mode: XdpMode::Native, program_id: 7 });
         let before = one(2, LinkState { xdp, ..eth0() });
         assert_eq!(

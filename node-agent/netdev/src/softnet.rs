@@ -10,7 +10,7 @@ pub struct Softnet {
 }
 
 impl Softnet {
-    /// `None` where the file does not exist or has another form.
+    /// Returns `None` if the file is missing or has an unknown format.
     pub fn read() -> Option<Softnet> {
         Softnet::parse(&std::fs::read_to_string("/proc/net/softnet_stat").ok()?)
     }
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_form_is_unknown() {
+    fn unknown_format_yields_none() {
         assert_eq!(Softnet::parse("cpu0 12\n"), None);
     }
 }

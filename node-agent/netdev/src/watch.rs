@@ -1,7 +1,8 @@
-//! Changes as they happen: multicast groups say that something changed, a fresh dump says what.
+//! Watches for network changes. A multicast notification triggers a dump, which is compared with the previous
+//! one.
 //!
-//! Dumping again costs little and cannot lose anything, whatever messages a full socket dropped. XDP programs are
-//! attached and detached by bpf_link without a message, so the links are dumped on a timer as well.
+//! Dumps are cheap, and stay correct if the socket has dropped notifications. Attaching or detaching an XDP
+//! program through a bpf_link sends no notification, so a timer also dumps the links.
 
 use std::time::Duration;
 
@@ -18,10 +19,10 @@ use crate::nexthops::{self, Notifications};
 use crate::uplinks::has_default_prefix;
 use crate::{Event, NetdevError, Netlink, Snapshot, VipRoute};
 
-/// Messages come in bursts (a new interface makes ten); they are taken together.
+/// Notifications come in bursts; a new interface causes ten. A pause of this length ends a batch.
 const SETTLE: Duration = Duration::from_millis(20);
-const AT_MOST: Duration = Duration::from_millis(100);
-/// How soon a program that vanished without a message is noticed.
+const MAX_BATCH_TIME: Duration = Duration::from_millis(100);
+/// The polling interval, which limits the time to notice a detached program.
 const RECHECK: Duration = Duration::from_millis(500);
 
 const GROUPS: [MulticastGroup; 6] = [
@@ -33,20 +34,20 @@ const GROUPS: [MulticastGroup; 6] = [
     MulticastGroup::Neigh,
 ];
 
-/// What changed together, and how things are after it.
+/// A batch of events and the resulting state.
 #[derive(Clone, Debug)]
 pub struct Changes {
     pub events: Vec<Event>,
     pub now: Snapshot,
 }
 
-/// Starts watching; ends when the receiver is dropped.
+/// Watches for changes until the receiver is dropped.
 ///
 /// # Guarantees
-/// Every lasting difference from the returned snapshot is told, within half a second at the latest.
+/// Every lasting difference from the returned snapshot is reported within half a second.
 ///
 /// # Errors
-/// When the sockets cannot be opened or the first dump fails.
+/// The sockets cannot be opened, or the first dump fails.
 pub async fn watch() -> Result<(Snapshot, mpsc::Receiver<Changes>), NetdevError> {
     let (connection, _, messages) = rtnetlink::new_multicast_connection(&GROUPS)?;
     let connection = tokio::spawn(connection).abort_handle();
@@ -86,7 +87,7 @@ async fn follow(
             },
             Some(_) = nexthops.next() => {
                 // A routing daemon changes many nexthops at once; one dump covers them all.
-                let end = Instant::now() + AT_MOST;
+                let end = Instant::now() + MAX_BATCH_TIME;
                 while let Ok(Some(_)) = timeout_at(end, nexthops.next()).await {}
                 (touched.default_routes, touched.paths) = (true, true);
             }
@@ -96,7 +97,7 @@ async fn follow(
         let now = match look(&netlink, &state, touched).await {
             Ok(now) => now,
             Err(error) => {
-                // An interface that went away in the middle of a dump; the next tick sees the whole.
+                // An interface may have been removed during the dump. The next tick retries.
                 tracing::debug!(%error, "cannot read the interfaces");
                 continue;
             }
@@ -113,7 +114,8 @@ async fn follow(
     }
 }
 
-/// Dumps no more than may have changed: a router's neighbours and routes change all the time, and its table is long.
+/// Dumps only the state that may have changed. On a router, neighbours and routes change constantly and the
+/// routing table is large.
 async fn look(netlink: &Netlink, before: &Snapshot, touched: Touched) -> Result<Snapshot, NetdevError> {
     match touched {
         Touched { default_routes: true, .. } => netlink.snapshot().await,
@@ -122,20 +124,20 @@ async fn look(netlink: &Netlink, before: &Snapshot, touched: Touched) -> Result<
     }
 }
 
-/// Takes what else comes until it is quiet.
+/// Collects further notifications until they pause or the batch times out.
 async fn settle(messages: &mut Messages, touched: &mut Touched) {
-    let end = Instant::now() + AT_MOST;
+    let end = Instant::now() + MAX_BATCH_TIME;
     while let Ok(Some((message, _))) = timeout_at(end.min(Instant::now() + SETTLE), messages.next()).await {
         touched.add(&message);
     }
 }
 
-/// What messages were about.
+/// The kinds of state that a batch of notifications affects.
 #[derive(Clone, Copy, Default)]
 struct Touched {
     links: bool,
     default_routes: bool,
-    /// Next hops may be others.
+    /// Next hops may have changed.
     paths: bool,
 }
 
@@ -151,7 +153,8 @@ impl Touched {
                 self.default_routes |= has_default_prefix(route);
             }
             NetlinkPayload::InnerMessage(NewNeighbour(_) | DelNeighbour(_)) => self.paths = true,
-            // Of a link or an address, whose routes go without a message; or the socket overran.
+            // A link or address change can remove routes without a notification. After a socket overrun,
+            // anything may have changed.
             _ => *self = Touched { links: true, default_routes: true, paths: true },
         }
     }

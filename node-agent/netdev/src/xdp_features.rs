@@ -1,4 +1,4 @@
-//! XDP features of the drivers by the generic netlink family `netdev` (Linux 6.3 and later).
+//! Reads the drivers' XDP features from the generic netlink family `netdev` (Linux 6.3 and later).
 
 use std::collections::HashMap;
 
@@ -34,22 +34,22 @@ const ACTIONS: [(u64, &str); 7] = [
 const METADATA: [(u64, &str); 3] = [(1, "rx-timestamp"), (1 << 1, "rx-hash"), (VLAN_TAG, "rx-vlan-tag")];
 
 impl XdpFeatures {
-    /// The driver runs XDP programs itself.
+    /// Whether the driver supports native XDP.
     pub fn native(self) -> bool {
         self.actions & BASIC != 0
     }
 
-    /// The driver takes frames from programs of other interfaces, now.
+    /// Whether the driver currently accepts frames redirected from other interfaces.
     pub fn forwards(self) -> bool {
         self.actions & NDO_XMIT != 0
     }
 
-    /// Frames of several buffers reach a program that can take them.
+    /// Whether the driver supports multi-buffer frames.
     pub fn multi_buffer(self) -> bool {
         self.actions & RX_SG != 0
     }
 
-    /// A program can ask for the tag that the card took off.
+    /// Whether a program can read the VLAN tag that the NIC stripped.
     pub fn vlan_tag(self) -> bool {
         self.rx_metadata & VLAN_TAG != 0
     }
@@ -63,10 +63,10 @@ impl XdpFeatures {
     }
 }
 
-/// By ifindex; empty where the kernel has no such family.
+/// Returns the features by ifindex. The map is empty if the kernel lacks the family.
 pub(crate) async fn read(generic: &GenetlinkHandle) -> HashMap<u32, XdpFeatures> {
     let mut request = NetlinkMessage::from(GenlMessage::from_payload(Device::default()));
-    // With an acknowledgement, or the library reads only the first message of each datagram.
+    // Without `NLM_F_ACK`, the library reads only the first message of each datagram.
     request.header.flags = NLM_F_REQUEST | NLM_F_DUMP | NLM_F_ACK;
     let mut features = HashMap::new();
     let Ok(answers) = generic.clone().request(request).await else { return features };
@@ -79,7 +79,7 @@ pub(crate) async fn read(generic: &GenetlinkHandle) -> HashMap<u32, XdpFeatures>
     features
 }
 
-/// `NETDEV_CMD_DEV_GET`, asked without attributes.
+/// A `NETDEV_CMD_DEV_GET` message. The request has no attributes.
 #[derive(Clone, Debug, Default)]
 struct Device {
     index: u32,

@@ -1,4 +1,4 @@
-//! The real kernel, in network namespaces of our own.
+//! Tests against the real kernel, in private network namespaces.
 
 mod sandbox;
 mod selection;
@@ -41,7 +41,7 @@ fn facts_of_a_veth() {
 }
 
 #[test]
-fn changes_are_told() {
+fn watch_reports_link_address_and_route_changes() {
     let Some(sandbox) = Sandbox::new("watch") else { return };
     sandbox.enter(async {
         let (first, mut changes) = watch().await.expect("watching");
@@ -69,7 +69,7 @@ fn changes_are_told() {
 }
 
 #[test]
-fn a_neighbour_is_asked_and_found() {
+fn next_hop_is_probed_and_resolved() {
     let Some(sandbox) = Sandbox::new("hop") else { return };
     sandbox.enter(async {
         let netlink = Netlink::open().expect("netlink");
@@ -99,7 +99,7 @@ fn a_neighbour_is_asked_and_found() {
 }
 
 #[test]
-fn thousands_of_neighbours_do_not_hold_up_the_look_for_one() {
+fn hop_lookup_stays_fast_with_thousands_of_neighbours() {
     let Some(sandbox) = Sandbox::new("crowd") else { return };
     sandbox.enter(async {
         run("ip", &["neighbour", "add", "192.0.2.2", "lladdr", "02:00:00:00:00:02", "dev", "eth0"]);
@@ -115,7 +115,7 @@ fn thousands_of_neighbours_do_not_hold_up_the_look_for_one() {
     });
 }
 
-/// Of some, since others use the processor meanwhile.
+/// Returns the fastest of several lookups, because other processes compete for the CPU.
 async fn fastest_hop(netlink: &Netlink) -> Duration {
     let mut fastest = Duration::MAX;
     for _ in 0..20 {
@@ -128,7 +128,7 @@ async fn fastest_hop(netlink: &Netlink) -> Duration {
 }
 
 #[test]
-fn a_route_mtu_counts() {
+fn hop_uses_the_route_mtu() {
     let Some(sandbox) = Sandbox::new("mtu") else { return };
     sandbox.enter(async {
         run("ip", &["route", "add", "198.51.100.0/24", "via", "192.0.2.2", "mtu", "1400"]);
@@ -138,7 +138,7 @@ fn a_route_mtu_counts() {
     });
 }
 
-/// Waits until the event comes.
+/// Waits for a matching event.
 async fn expect(changes: &mut Receiver<Changes>, wanted: impl Fn(&Event) -> bool) {
     let seen = timeout(WITHIN, async {
         while let Some(Changes { events, .. }) = changes.recv().await {
@@ -148,5 +148,5 @@ async fn expect(changes: &mut Receiver<Changes>, wanted: impl Fn(&Event) -> bool
         }
         panic!("the watch ended");
     });
-    seen.await.expect("the event in time");
+    seen.await.expect("the event arrives before the timeout");
 }

@@ -1,4 +1,4 @@
-//! Two network namespaces joined by a veth; gone when dropped.
+//! Two network namespaces joined by a veth pair. Dropping the sandbox deletes them.
 
 use std::fs::File;
 use std::future::Future;
@@ -6,14 +6,15 @@ use std::process::Command;
 
 use nix::sched::{CloneFlags, setns};
 
-/// `eth0` (192.0.2.1/24, 2001:db8::1/64, 02:00:00:00:00:01) inside, default route to the other end (.2, ::2).
+/// The inner namespace has `eth0` (192.0.2.1/24, 2001:db8::1/64, 02:00:00:00:00:01). The peer has .2 and ::2,
+/// and is the IPv4 default gateway.
 pub struct Sandbox {
     inside: String,
     outside: String,
 }
 
 impl Sandbox {
-    /// `None` only where the environment says that privileged tests are skipped.
+    /// Returns `None` if the test lacks root and `SLUICE_SKIP_PRIVILEGED=1` is set.
     pub fn new(name: &str) -> Option<Sandbox> {
         if !nix::unistd::geteuid().is_root() {
             assert!(
@@ -40,7 +41,7 @@ impl Sandbox {
             run("ip", &["-n", namespace, "link", "set", "lo", "up"]);
             run("ip", &["-n", namespace, "link", "set", "eth0", "addrgenmode", "none"]);
             run("ip", &["-n", namespace, "address", "add", &v4, "dev", "eth0"]);
-            // Neighbour solicitations are sent from the link-local address; without duplicate detection it is there at once.
+            // Neighbour solicitations need the link-local address, and `nodad` makes it usable immediately.
             for v6 in [format!("2001:db8::{last}/64"), format!("fe80::{last}/64")] {
                 run("ip", &["-n", namespace, "address", "add", &v6, "dev", "eth0", "nodad"]);
             }
@@ -49,8 +50,8 @@ impl Sandbox {
         run("ip", &["-n", inside, "route", "add", "default", "via", "192.0.2.2"]);
     }
 
-    /// Runs the future on a thread of its own inside, with its own runtime, so that every socket and every process it
-    /// makes is there.
+    /// Runs the future on a new thread and runtime in the inner namespace. Its sockets and child processes
+    /// inherit that namespace.
     pub fn enter(&self, test: impl Future<Output = ()> + Send) {
         let namespace = File::open(format!("/run/netns/{}", self.inside)).expect("the namespace was made");
         let body = || {
@@ -75,10 +76,10 @@ impl Drop for Sandbox {
     }
 }
 
-/// In the caller's namespace.
+/// Runs a command in the calling thread's namespace.
 pub fn run(program: &str, arguments: &[&str]) {
     let output =
         Command::new(program).args(arguments).output().unwrap_or_else(|error| panic!("{program}: {error}"));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {}: {said}", arguments.join(" "));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{program} {}: {stderr}", arguments.join(" "));
 }

@@ -22,7 +22,7 @@ fn ip(line: &str) -> String {
 }
 
 #[test]
-fn vips_come_and_go_and_others_stay() {
+fn setting_vips_keeps_foreign_addresses() {
     let Some(sandbox) = Sandbox::new("vips") else { return };
     sandbox.enter(async {
         ip("address add 203.0.113.1/32 dev lo");
@@ -36,7 +36,7 @@ fn vips_come_and_go_and_others_stay() {
         again.set_vips(&addresses(&[])).await.expect("removed");
         let left: Vec<_> =
             again.addresses().await.expect("read").into_iter().filter(|a| a.index == 1).collect();
-        assert_eq!(left.len(), 1, "the address of someone else stays: {left:?}");
+        assert_eq!(left.len(), 1, "the foreign address is kept: {left:?}");
     });
 }
 
