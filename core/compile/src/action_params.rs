@@ -1,4 +1,4 @@
-//! What actions need to know: rates and marks.
+//! Compiles the parameters of the RateLimit and Mark actions.
 
 use sluice_abi::{COST_DIGITS, Limit, LimitKey as Key, Mark, UNITS_PER_NS};
 use sluice_policy::{Action, LimitKey, RateLimit};
@@ -13,7 +13,7 @@ pub struct Settings {
     pub marks: Vec<Mark>,
 }
 
-/// One for each rule that has any, which all entries of the rule then know.
+/// Builds one setting for each rule that needs one, and stores its index in all entries of the rule.
 pub fn settings(flat: &mut Flat) -> Settings {
     let mut settings = Settings::default();
     let mut last = None;
@@ -69,7 +69,7 @@ fn limit(RateLimit { rate, burst, per }: &RateLimit) -> Limit {
     }
 }
 
-/// Over the low half of the address's IPv6-mapped form.
+/// Returns a prefix mask for the low half of an IPv4-mapped address.
 fn leading_v4(length: u8) -> u64 {
     u64::MAX.checked_shl(32 - u32::from(length.min(32))).unwrap_or(0)
 }

@@ -18,8 +18,9 @@ pub fn destinations(flat: &Flat, tables: &mut Tables) {
     addresses(flat, tables, |rule| rule.matches.destinations.as_ref(), v4, v6);
 }
 
-/// Both families' tables are used if any entry asks for an address: a rule with prefixes of one family has to miss in
-/// the other's. A packet without an IP header takes the row of the entries that ask for none.
+/// Builds the tables of both families if any entry matches on an address, because a rule with prefixes of one
+/// family must not match the other. A packet without an IP header gets the row of the entries without
+/// prefixes.
 fn addresses(
     flat: &Flat,
     tables: &mut Tables,

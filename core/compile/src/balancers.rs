@@ -1,4 +1,4 @@
-//! The balancers' half of a plan: virtual addresses, rings, targets.
+//! Compiles the load balancer part of a plan: VIPs, rings and targets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -45,7 +45,7 @@ pub fn balancers(
 #[derive(Default)]
 struct Tables {
     vips: BTreeMap<VipKey, VipEntry>,
-    /// Virtual addresses of all parts so far, also of those that this class only has backends of.
+    /// Number of VIPs so far, including those for which this class is only a backend.
     vip_count: u32,
     /// The distinct VIP addresses of each part so far. Each has a counter for pings and unlisted ports.
     address_count: usize,
@@ -132,7 +132,7 @@ impl Tables {
     }
 }
 
-/// Virtual addresses are addresses × ports, so the port of number `index` is its remainder.
+/// VIPs are ordered by address and then by port, so `index` modulo the number of ports selects the port.
 fn vip_ref(balancer: &Balancer, vip: Vip, index: u32) -> VipRef {
     let name = balancer.ports[index as usize % balancer.ports.len()].name.clone();
     VipRef { address: vip.address, port: vip.port, protocol: vip.protocol, name }

@@ -1,10 +1,11 @@
-//! Sets of entries, and the rows of them that all dimensions share.
+//! Bitmaps of entries, and the table of rows that all dimensions share.
 
 use std::collections::HashMap;
 
 use sluice_abi::{ABSENT, LATER, Row, WORDS};
 
-/// A set of entries with a fingerprint that follows each change, so that finding an equal row costs no pass over it.
+/// A set of entries with an incremental fingerprint, so that finding an equal row does not need to hash the
+/// whole row.
 #[derive(Clone, Copy, Default)]
 pub struct EntrySet {
     row: Row,
@@ -54,19 +55,19 @@ fn number(entry: u64) -> u64 {
 #[derive(Default)]
 pub struct Rows {
     rows: Vec<Row>,
-    /// Rows by fingerprint. For look-up only: its order never reaches the output.
+    /// Rows by fingerprint. The map is never iterated, so the output stays deterministic.
     known: HashMap<u64, Vec<u32>>,
 }
 
 impl Rows {
-    /// The index of the row of a set.
+    /// Returns the index of the set's row, adding the row if it is new.
     pub fn intern(&mut self, set: &EntrySet) -> u32 {
         let known = self.known.get(&set.fingerprint);
         let found = known.and_then(|known| known.iter().find(|&&index| self.rows[index as usize] == set.row));
         found.copied().unwrap_or_else(|| self.push(set))
     }
 
-    /// The index of the first of two rows that stand side by side.
+    /// Stores a dimension's two special rows next to each other, and returns the index of the first.
     pub fn special(&mut self, absent: &EntrySet, later: &EntrySet) -> u32 {
         const { assert!(ABSENT == 0 && LATER == 1) };
         let neighbours = self.rows.array_windows().position(|[a, b]| *a == absent.row && *b == later.row);

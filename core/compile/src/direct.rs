@@ -1,4 +1,4 @@
-//! The directly indexed dimensions: kind, protocol, TCP flags, and whether a connection takes the packet.
+//! The directly indexed dimensions: kind, protocol, TCP flags and established connections.
 
 use sluice_abi::{dimension, kind};
 use sluice_policy::{FragmentKind, IcmpFamily, LaterFragments, Match, Rule, TcpFlags};
@@ -8,10 +8,11 @@ use crate::encode::Tables;
 use crate::flatten::{Flat, Matcher};
 use crate::layer4::Layer4;
 
-/// Packets whose protocol is unknown.
+/// The index for packets whose protocol is unknown.
 const UNKNOWN_PROTOCOL: u32 = 256;
 
-/// Used if an entry asks for a kind of fragment, for malformed packets, or for later fragments of one family.
+/// Builds the dimension if an entry matches on the fragment kind, malformed packets, or later ICMP fragments
+/// of one family.
 pub fn kinds(flat: &Flat, tables: &mut Tables) {
     let restricts = |matcher: &Matcher| match matcher {
         Matcher::Rule(rule) => !rule.matches.fragments.is_empty() || icmp_family(rule).is_some(),
@@ -50,8 +51,8 @@ fn kind_row(flat: &Flat, family: u32, fragment: u32, malformed: bool) -> EntrySe
     row
 }
 
-/// The one family of a rule's ICMP messages, where it has to be known from the IP header: the ICMP dimension says
-/// nothing of a later fragment.
+/// Returns the IP family that a rule requires, if it matches later fragments and ICMP of only one family. The
+/// ICMP dimension cannot check the family of a later fragment.
 fn icmp_family(rule: &Rule) -> Option<u32> {
     if rule.later_fragments == LaterFragments::NoMatch {
         return None;
@@ -111,7 +112,7 @@ pub fn tcp_flags(flat: &Flat, tables: &mut Tables) {
     tables.used_with(dimension::TCP_FLAGS, special);
 }
 
-/// Used if an entry asks for established connections.
+/// Builds the dimension if an entry matches established connections.
 pub fn established(flat: &Flat, tables: &mut Tables) {
     let asks = |matcher: &Matcher| matches!(matcher, Matcher::Established);
     if !flat.matchers.iter().any(asks) {

@@ -1,4 +1,4 @@
-//! The bytes of the classifier's maps.
+//! Encodes the classifier's tables as map contents.
 
 use bytemuck::Pod;
 use sluice_abi::{
@@ -9,7 +9,7 @@ use sluice_plan::{FilterTables, LargeTables, MatchPrograms};
 
 use crate::bitmaps::{EntrySet, Rows};
 
-/// Tables as the dimensions fill them in.
+/// The tables under construction.
 pub struct Tables {
     pub rows: Rows,
     features: u64,
@@ -31,12 +31,12 @@ impl Tables {
         }
     }
 
-    /// Marks a directly indexed dimension that every packet has as used.
+    /// Enables a dimension without special rows.
     pub fn used(&mut self, index: usize) {
         self.features |= features::dimension(index);
     }
 
-    /// Marks a directly indexed dimension that packets may lack as used.
+    /// Enables a dimension whose field a packet may lack.
     pub fn used_with(&mut self, index: usize, special: u32) {
         self.used(index);
         self.dimensions[index].special = special;
@@ -56,18 +56,17 @@ impl Tables {
         self.bounds[index] = bytes(bounds);
     }
 
-    /// The sets that a dimension's entries ask for, as bits.
+    /// Stores the bitmask of the address sets that a dimension uses.
     pub fn sets(&mut self, index: usize, used: u32) {
         self.dimensions[index].intervals = used;
     }
 
-    /// The patterns whose groups are looked up.
     pub fn patterns(&mut self, patterns: &[Pattern]) {
         self.dimensions[dimension::PAYLOADS].intervals = patterns.len() as u32;
         self.patterns = bytes(patterns);
     }
 
-    /// Entries that need no tables beside themselves, the address sets and the kernel's sockets.
+    /// Encodes inlined rules. They need no lookups other than address sets and sockets.
     pub fn straight(entries: &[Entry], straight: &[Straight]) -> FilterTables {
         let any = |sets: fn(&Straight) -> u32| straight.iter().map(sets).fold(0, |any, sets| any | sets);
         let sides = [
@@ -92,7 +91,7 @@ impl Tables {
         }
     }
 
-    /// `bits` are those of a row in use: as many as there are entries, or fewer beside `large`.
+    /// `bits` is the number of bits that a row uses. Without decision trees, it equals the number of entries.
     pub fn encode(self, entries: &[Entry], bits: usize, large: LargeTables) -> FilterTables {
         let trees = if large == LargeTables::default() { 0 } else { Feature::Large.bits() };
         FilterTables {

@@ -1,6 +1,6 @@
 use sluice_policy::ObjectRef;
 
-/// Why a class has no plan; each names the object to change.
+/// The reason why a class's plan cannot be compiled. Each variant names the object to change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
     #[error(
@@ -103,7 +103,7 @@ pub enum CompileError {
 }
 
 impl CompileError {
-    /// The object that goes over a bound.
+    /// Returns the object that caused the error.
     pub fn object(&self) -> &ObjectRef {
         match self {
             CompileError::TooManyEntries { object, .. }

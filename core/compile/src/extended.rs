@@ -1,5 +1,5 @@
-//! The dimensions of fields that few policies ask for. A packet has such a field or lacks it; that it is a later fragment
-//! makes no difference.
+//! The dimensions of the extended fields, which few policies use. These fields are either present or absent,
+//! so later fragments need no special row.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -52,7 +52,7 @@ fn within(ranges: &Ranges, value: u32) -> bool {
     ranges.is_empty() || ranges.iter().any(|range| range.contains(&(value as u16)))
 }
 
-/// A dimension that is directly indexed; its values begin with 0 at the first of these elements.
+/// Builds a directly indexed dimension. The first of `elements` is for the value 0.
 fn direct(
     flat: &Flat,
     tables: &mut Tables,
@@ -72,7 +72,7 @@ fn direct(
     tables.used_with(index, special);
 }
 
-/// A dimension of intervals.
+/// Builds a dimension of sorted intervals.
 fn searched(flat: &Flat, tables: &mut Tables, index: usize, spans: impl Fn(&Match) -> Vec<Span<u32>>) {
     let Some((users, open)) = users(flat, |rule| !spans(&rule.matches).is_empty()) else { return };
     let accepts: Vec<Accepts<u32>> =
@@ -128,8 +128,8 @@ fn header_bits(wanted: ExtensionHeader) -> u32 {
     }
 }
 
-/// The rules that restrict a field, and the entries that do not: those match a packet without it. `None` where no rule
-/// does.
+/// Returns the rules that restrict a field, and the other entries, which also match packets without the
+/// field. Returns `None` if no rule restricts it.
 pub fn users<'a>(
     flat: &Flat<'a>,
     uses: impl Fn(&Rule) -> bool,

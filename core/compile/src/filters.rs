@@ -1,4 +1,4 @@
-//! The filters' half of a plan.
+//! Compiles the filter part of a plan.
 
 use sluice_abi::MAX_BITS;
 use sluice_plan::{FilterTables, Filters, LargeTables};
@@ -14,7 +14,7 @@ use crate::sets::Split;
 use crate::steering::steering;
 use crate::{addresses, direct, extended, icmp, macs, payload, ports, sets, tree};
 
-/// The filters in evaluation order with their tables, and how many entries there are.
+/// Returns the filters in evaluation order with their tables, and the number of entries.
 pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
     let filters = ordered(filters);
     let split: Vec<Split> = filters.iter().copied().map(Split::new).collect();
@@ -35,7 +35,7 @@ fn rows(flat: &Flat) -> FilterTables {
     look_ups(flat).encode(&flat.entries, flat.entries.len(), LargeTables::default())
 }
 
-/// The row of each value of each dimension, one bit for each of the entries.
+/// Builds the bitmap tables of all dimensions, with one bit per entry.
 pub fn look_ups(flat: &Flat) -> Tables {
     let mut tables = Tables::new();
     direct::kinds(flat, &mut tables);

@@ -15,12 +15,12 @@ use crate::macs;
 use crate::sets::{self, Split};
 use crate::spec_hash::filter_ref;
 
-/// Most filters on one node.
+/// Maximum number of filters on one node.
 pub const MAX_FILTERS: usize = 64;
-/// Most rules on one node behind which packets go on with the next rule, by their action or in mode Audit: each is one
-/// more turn of the kernel's bounded loop.
+/// Maximum number of non-terminal rules on one node, including rules in Audit mode. Each adds an iteration to
+/// the eBPF program's bounded loop.
 pub const MAX_CONTINUING_RULES: usize = 64;
-/// Most ranges of Ethernet addresses on one node (16 bytes and a row each, twice).
+/// Maximum number of MAC address ranges on one node. Each takes two bounds of 16 bytes and up to two rows.
 pub const MAX_MAC_RANGES: usize = 1 << 14;
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub struct Flat<'a> {
     /// Names of address sets, in the order of their bits.
     pub sets: Vec<&'a str>,
     pub entries: Vec<Entry>,
-    /// What each entry matches.
+    /// The match condition of each entry.
     pub matchers: Vec<Matcher<'a>>,
     pub parts: Vec<FilterPart>,
 }
@@ -38,13 +38,13 @@ pub enum Matcher<'a> {
     Rule(&'a Rule),
     /// Packets with a broken header.
     Malformed,
-    /// Packets that connections of the node's own take.
+    /// Packets of the node's established connections.
     Established,
     Everything,
 }
 
 impl<'a> Flat<'a> {
-    /// The rules with the number of their entry.
+    /// Yields each rule with the index of its entry.
     pub fn rules(&self) -> impl Iterator<Item = (usize, &'a Rule)> {
         self.matchers.iter().enumerate().filter_map(|(entry, matcher)| match matcher {
             Matcher::Rule(rule) => Some((entry, *rule)),
@@ -60,7 +60,7 @@ impl<'a> Flat<'a> {
     }
 }
 
-/// In evaluation order.
+/// Sorts the filters into evaluation order.
 pub fn ordered<'a>(filters: &[&'a Filter]) -> Vec<&'a Filter> {
     let mut ordered = filters.to_vec();
     ordered.sort_by(|a, b| b.priority.cmp(&a.priority).then_with(|| a.object.name.cmp(&b.object.name)));
@@ -76,7 +76,7 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
         if filter.attach != selection::AttachMode::Offload {
             add_filter(&mut flat, split);
         }
-        // Of a rule in parts a packet meets one.
+        // A split rule counts once, because a packet matches at most one of its parts.
         continuing += filter.rules.iter().filter(|rule| rule.continues()).count();
         mac_ranges += filter.rules.iter().map(macs::ranges).sum::<usize>();
         known.extend(sets::names([*filter]));
@@ -89,7 +89,7 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
     Ok(flat)
 }
 
-/// Of the filters so far.
+/// Running totals of the filters added so far.
 struct Counts {
     continuing: usize,
     mac_ranges: usize,

@@ -1,4 +1,4 @@
-//! A few simple entries need no tables: the kernel program compares with constants.
+//! Compiles a few simple entries to inlined comparisons, which need no tables.
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use sluice_abi::{Entry, EntryAction, MAX_STRAIGHT, Straight, tests};
@@ -6,8 +6,8 @@ use sluice_policy::{LaterFragments, Match, PortRange, PrefixSet, Rule};
 
 use crate::flatten::{Flat, Matcher};
 
-/// `None` if there are too many comparisons, or an entry asks for what this form does not have. An entry whose fields
-/// are lists is one comparison for each combination of their items.
+/// Returns `None` if the entries need too many comparisons or cannot be inlined. An entry needs one
+/// comparison for each combination of the items in its lists.
 pub fn straight(flat: &Flat) -> Option<Vec<Straight>> {
     let mut all = Vec::new();
     for (number, (entry, matcher)) in flat.entries.iter().zip(&flat.matchers).enumerate() {
@@ -78,7 +78,8 @@ fn asks(rule: &Rule, sets: &[&str], mut always: Straight) -> Option<Vec<Straight
     })
 }
 
-/// Each comparison with each of the items put into it; an empty list asks for nothing.
+/// Returns the cross product of the comparisons and the items, or `None` if it is too large. An empty list
+/// adds no condition.
 fn combine<T>(all: Vec<Straight>, items: &[T], put: impl Fn(&mut Straight, &T)) -> Option<Vec<Straight>> {
     if items.is_empty() {
         return Some(all);
@@ -105,7 +106,8 @@ struct Side {
     sets: u32,
 }
 
-/// A comparison for each prefix, and one for all address sets. `None` for a side with exceptions, or that is open.
+/// Returns one alternative for each prefix, and one for all address sets. Returns `None` if the side has
+/// exceptions or matches any address.
 fn sides(wanted: &PrefixSet, known: &[&str]) -> Option<Vec<Side>> {
     let PrefixSet { v4, v6, sets, except_v4, except_v6 } = wanted;
     if !except_v4.is_empty() || !except_v6.is_empty() || wanted.is_open() {

@@ -15,21 +15,21 @@ pub struct ClassInput<'a> {
     pub failsafe: Failsafe,
     /// Used only if an XdpProtection is among the filters.
     pub sampling: NodeSampling,
-    /// Of nodes with backends, the outer sources that they accept: addresses of every node that balances.
+    /// The addresses of all balancing nodes, which backend nodes accept as tunnel sources.
     pub balancer_nodes: BTreeSet<IpAddr>,
 }
 
-/// A balancer that the class balances for or has backends of.
+/// A load balancer for which the class's nodes balance or act as backends.
 #[derive(Clone, Debug)]
 pub struct BalancerInput<'a> {
     pub balancer: &'a Balancer,
-    /// The nodes balance for it; otherwise they only have backends of it.
+    /// Whether the nodes balance its traffic. Otherwise they are only backends.
     pub balances: bool,
-    /// The agreed ring of each virtual address ([`crate::balance::repair_all`]).
+    /// The committed ring of each VIP ([`crate::balance::repair_all`]).
     pub rings: &'a Rings,
     /// The draining slots of those rings ([`crate::balance::advance`]).
     pub drains: &'a Drains,
-    /// Backends that are known not to answer.
+    /// Backends that fail their health checks.
     pub unhealthy: BTreeSet<IpAddr>,
     /// Backends whose agent returns the packets of connections that they do not have.
     pub agents: BTreeSet<IpAddr>,

@@ -1,23 +1,23 @@
-//! What dimensions of layer-4 fields have in common: packets without the field, and later fragments.
+//! The special rows of layer-4 dimensions, for packets without the field and for later fragments.
 
 use sluice_policy::{LaterFragments, Rule};
 
 use crate::bitmaps::EntrySet;
 use crate::flatten::Flat;
 
-/// How one layer-4 dimension looks to packets that do not carry its field.
+/// The entries of one layer-4 dimension, grouped by their treatment of packets that lack the field.
 pub struct Layer4<'a> {
     /// The entries that restrict the field.
     pub users: Vec<(usize, &'a Rule)>,
-    /// Entries that match a packet which can never have the field: those that do not ask for it.
+    /// The entries that do not restrict the field, and so match protocols without it.
     pub absent: EntrySet,
-    /// Entries that match a later fragment, whose field is in the first one: also those that match or drop it by
-    /// their other fields.
+    /// The entries that accept a later fragment: `absent`, plus the rules whose `laterFragments` is `MatchL3`
+    /// or `Drop`.
     pub later: EntrySet,
 }
 
 impl<'a> Layer4<'a> {
-    /// `None` where no entry restricts the field.
+    /// Returns `None` if no entry restricts the field.
     pub fn new(flat: &Flat<'a>, uses: impl Fn(&Rule) -> bool) -> Option<Layer4<'a>> {
         let users: Vec<_> = flat.rules().filter(|(_, rule)| uses(rule)).collect();
         if users.is_empty() {

@@ -13,7 +13,7 @@ pub fn macs(flat: &Flat, tables: &mut Tables) {
     addresses(flat, tables, dimension::DESTINATION_MAC, |rule| &rule.matches.destination_macs);
 }
 
-/// How many ranges a rule brings into the tables.
+/// Returns the number of MAC address ranges that a rule adds to the tables.
 pub fn ranges(rule: &Rule) -> usize {
     let wanted = rule.matches.source_macs.iter().chain(&rule.matches.destination_macs);
     wanted.map(|wanted| wanted.ranges() as usize).sum()

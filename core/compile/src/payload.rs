@@ -1,4 +1,5 @@
-//! The dimensions of bytes at fixed places: each group of patterns is directly indexed by which of them hold.
+//! The payload dimensions. Each group of patterns is directly indexed by the bitmask of its matching
+//! patterns.
 
 use sluice_abi::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, PatternLayer, dimension};
 use sluice_policy::{LaterFragments, Layer, PayloadMatch, Rule};
@@ -14,7 +15,7 @@ pub fn payloads(flat: &Flat, tables: &mut Tables) {
             distinct.push(pattern);
         }
     }
-    debug_assert!(distinct.len() <= MAX_PATTERNS, "flatten counts them");
+    debug_assert!(distinct.len() <= MAX_PATTERNS, "flatten enforces the pattern limit");
     for (number, group) in distinct.chunks(PATTERNS_OF_GROUP).enumerate() {
         add_group(flat, tables, number, group);
     }
@@ -40,7 +41,7 @@ fn add_group(flat: &Flat, tables: &mut Tables, number: usize, group: &[&PayloadM
 
 /// Bits of a group that a rule needs.
 struct Wanted {
-    /// Of layers that every fragment has.
+    /// Patterns in layers 2 and 3, which every fragment has.
     early: u32,
     layer4: u32,
     takes_later: bool,
@@ -80,7 +81,7 @@ fn pattern(wanted: &PayloadMatch) -> Pattern {
     }
 }
 
-/// As they lie in memory.
+/// Pads the bytes with zeros and returns them in memory order.
 fn words(bytes: &[u8]) -> [u64; 2] {
     let mut all = [0; PATTERN_BYTES];
     all.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);

@@ -30,7 +30,7 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
     Ok(NodePlan { schema: Format::NEWEST.for_plan(&plan).schema, ..plan })
 }
 
-/// The least that any filter asks for: whatever changes on the node is tried as the most careful of them is.
+/// Returns the shortest confirm timeout of any filter, or 0. It applies to every change on the node.
 fn confirm_ms(filters: &[&Filter]) -> u32 {
     let timeouts = filters.iter().filter_map(|filter| filter.rollout.as_ref()?.confirm_timeout);
     timeouts.min().map_or(0, |least| u32::try_from(least.as_millis()).unwrap_or(u32::MAX))

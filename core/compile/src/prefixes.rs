@@ -1,4 +1,4 @@
-//! Prefix sets as spans of host-order numbers, whatever address sets they name beside.
+//! Converts prefixes to spans of host-order numbers. References to address sets are ignored.
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use sluice_policy::PrefixSet;
@@ -8,7 +8,7 @@ use crate::sweep::{Span, subtract};
 const ALL_V4: Span<u32> = Span { first: 0, last: u32::MAX };
 const ALL_V6: Span<u128> = Span { first: 0, last: u128::MAX };
 
-/// Whether the addresses restrict anything by themselves.
+/// Whether the side needs the address dimensions. A side that only names address sets does not.
 pub fn restrict(set: &PrefixSet) -> bool {
     set.sets.is_empty() || !is_open(set) || !set.except_v4.is_empty() || !set.except_v6.is_empty()
 }
@@ -25,7 +25,7 @@ pub fn v6(set: &PrefixSet) -> Vec<Span<u128>> {
     subtract(prefixes, set.except_v6.iter().map(span_v6).collect())
 }
 
-/// No prefixes; a rule with prefixes and address sets was cut in two.
+/// Whether the side has no prefixes. A rule with both prefixes and address sets has already been split.
 fn is_open(set: &PrefixSet) -> bool {
     set.v4.is_empty() && set.v6.is_empty()
 }

@@ -1,8 +1,8 @@
-//! Rules that name address sets.
+//! Compiles rules that use address sets.
 //!
-//! A set's contents are no part of a plan, so its addresses are no intervals of the address dimensions. A side of a rule
-//! with prefixes and sets is therefore two entries next to each other, which no packet matches both of: the prefixes, and
-//! the sets without them. Then what an entry asks of sets is a dimension like any other, beside that of its prefixes.
+//! A plan does not contain the addresses of its sets, so sets have their own dimensions. Dimensions are
+//! ANDed, but a rule matches its prefixes or its sets. A side with both is therefore split into two adjacent,
+//! disjoint entries: the prefixes, and the sets minus the prefixes.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::programs::with_implied_fields;
 /// A filter's rules as the tables need them: split if one side has prefixes and sets, and with the fields that patterns imply.
 pub struct Split<'a> {
     pub filter: &'a Filter,
-    /// With the position of the rule in the filter.
+    /// Each part has the position of its rule in the filter.
     pub rules: Vec<(usize, Cow<'a, Rule>)>,
 }
 
@@ -46,7 +46,7 @@ fn parts(rule: &Rule) -> Vec<Cow<'_, Rule>> {
     pairs.map(part).collect()
 }
 
-/// What one side of a rule asks for, as one or two sides without an address in common.
+/// Splits the source or destination of a rule into one or two disjoint parts.
 fn sides(side: Option<&PrefixSet>) -> Vec<Option<PrefixSet>> {
     let Some(side) = side else { return vec![None] };
     if side.sets.is_empty() || (side.v4.is_empty() && side.v6.is_empty()) {
@@ -64,7 +64,7 @@ fn sides(side: Option<&PrefixSet>) -> Vec<Option<PrefixSet>> {
     vec![Some(prefixes), Some(sets)]
 }
 
-/// In the order of their bits.
+/// Returns the names of the sets that the filters use, in the order of their bits.
 pub fn names<'a>(filters: impl IntoIterator<Item = &'a Filter>) -> BTreeSet<&'a str> {
     filters.into_iter().flat_map(Filter::sets).map(String::as_str).collect()
 }
@@ -118,7 +118,7 @@ mod tests {
         PrefixSet { v4: nets(v4), sets, except_v4: nets(except_v4), ..PrefixSet::default() }
     }
 
-    /// Or a rule that goes on (Count, RateLimit) would count one packet twice.
+    /// Otherwise a non-terminal rule (Count, RateLimit) would count a packet twice.
     #[test]
     fn no_address_is_in_both_parts_of_a_side() {
         let both = side(&["10.0.0.0/8"], &["scanners"], &["10.1.0.0/16"]);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_side_of_one_kind_stays_whole() {
+    fn side_with_only_prefixes_or_only_sets_is_not_split() {
         assert_eq!(sides(None), [None]);
         for whole in [side(&["10.0.0.0/8"], &[], &[]), side(&[], &["scanners"], &["10.0.0.0/8"])] {
             assert_eq!(sides(Some(&whole)), [Some(whole)]);

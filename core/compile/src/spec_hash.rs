@@ -1,5 +1,6 @@
-//! The hash of a policy's contents, as `status.hash` shows it. The object's identity is left out, and how it comes to the
-//! nodes and when it leaves them: equal specs have equal hashes. Destructured without `..`, so that a new field does not compile until it is hashed.
+//! The hash of a policy's contents, as `status.hash` shows it. It excludes the object's identity, rollout and
+//! expiry, so equal specs have equal hashes. The structs are destructured without `..`, so that a new field
+//! causes a compile error here.
 
 use sluice_plan::{Hash, PolicyRef, encode};
 use sluice_policy::{Balancer, BalancerOptions, Filter, ObjectRef};
@@ -52,12 +53,12 @@ pub fn balancer_hash(balancer: &Balancer) -> Hash {
     Hash::of(&bytes)
 }
 
-/// How plans and status name a filter.
+/// Returns the reference that identifies a filter in plans and status.
 pub fn filter_ref(filter: &Filter) -> PolicyRef {
     policy_ref(&filter.object, filter_hash(filter))
 }
 
-/// How plans and status name a balancer.
+/// Returns the reference that identifies a load balancer in plans and status.
 pub fn balancer_ref(balancer: &Balancer) -> PolicyRef {
     policy_ref(&balancer.object, balancer_hash(balancer))
 }

@@ -1,4 +1,4 @@
-//! Values that entries accept → elementary intervals, each with the row of the entries that accept it.
+//! Splits a dimension into disjoint intervals, each with the row of the entries that accept it.
 
 use crate::bitmaps::{EntrySet, Rows};
 
@@ -16,7 +16,7 @@ pub struct Interval<T> {
     pub row: u32,
 }
 
-/// The values that one entry accepts in a dimension that it restricts; any order, overlaps allowed.
+/// The values that one entry accepts in a dimension. Spans may overlap and be in any order.
 pub struct Accepts<T> {
     pub entry: usize,
     pub spans: Vec<Span<T>>,
@@ -38,8 +38,8 @@ macro_rules! value {
 }
 value!(u32, u64, u128);
 
-/// Walks once over the sorted ends of all spans, switching one entry's bit at each: O(n log n) in their number.
-/// `open` has the entries that accept every value; neighbours with equal rows are joined.
+/// Sweeps over the sorted ends of all spans and toggles one entry's bit at each, in O(n log n). `open` has
+/// the entries that accept every value. Adjacent intervals with equal rows are merged.
 pub fn sweep<T: Value>(accepts: &[Accepts<T>], open: &EntrySet, rows: &mut Rows) -> Vec<Interval<T>> {
     let mut matching = *open;
     let mut switches = switches(accepts).into_iter().peekable();
@@ -60,7 +60,7 @@ pub fn sweep<T: Value>(accepts: &[Accepts<T>], open: &EntrySet, rows: &mut Rows)
     }
 }
 
-/// Where which entry's bit changes, in order.
+/// Returns the sorted pairs of value and entry at which a bit toggles.
 fn switches<T: Value>(accepts: &[Accepts<T>]) -> Vec<(T, u16)> {
     let mut switches = Vec::new();
     for Accepts { entry, spans } in accepts {
@@ -73,7 +73,7 @@ fn switches<T: Value>(accepts: &[Accepts<T>]) -> Vec<(T, u16)> {
     switches
 }
 
-/// Disjoint, sorted spans with a gap between any two, so that one entry never switches twice at one value.
+/// Sorts the spans and merges those that overlap or touch, so that an entry never toggles twice at one value.
 pub fn union<T: Value>(mut spans: Vec<Span<T>>) -> Vec<Span<T>> {
     spans.sort_unstable();
     let mut joined: Vec<Span<T>> = Vec::with_capacity(spans.len());

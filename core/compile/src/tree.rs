@@ -1,10 +1,12 @@
-//! More entries than a row has bits: trees beside the rows. What the tables mean is in `ebpf/abi/src/large.rs`.
+//! Builds decision trees for plans with more entries than a row has bits. `ebpf/abi/src/large.rs` describes
+//! the tables.
 //!
-//! `split` (entries that rows look up as ever, columns of the others) → `regions` (entries as boxes of intervals) →
-//! `forest` (boxes to trees, by `cut`) → `store` (each node, child list and leaf once) → `encode`.
+//! `split` chooses the wide entries and the columns of the others. `regions` turns narrow entries into boxes
+//! of intervals. `forest` builds the trees with `cut`, `store` deduplicates their parts, and `encode`
+//! serialises them.
 //!
-//! What the trees cannot tell apart goes to the rows while there are bits; then the forest is grown anew. A set that
-//! needs more than the bounds allow is tried with other borders between narrow and broad addresses, and then refused.
+//! Entries that the trees cannot separate become wide, and the trees are rebuilt. If the result exceeds a
+//! limit, the compiler tries other thresholds for narrow addresses before it rejects the plan.
 
 mod cut;
 mod encode;
@@ -23,22 +25,23 @@ use forest::Forest;
 use regions::Lists;
 use split::Split;
 
-/// Prefix lengths (IPv4; IPv6 ones count half) from which on an address is narrow, in the order in which they are tried.
-const BORDERS: [u32; 4] = [12, 20, 24, 8];
-/// How often what the trees could not tell apart goes to the rows, before another border is tried.
+/// The minimum prefix lengths of a narrow address, in the order in which they are tried. IPv6 lengths are
+/// halved.
+const NARROW_THRESHOLDS: [u32; 4] = [12, 20, 24, 8];
+/// Maximum number of times that the trees are built with one threshold.
 const ROUNDS: usize = 4;
 
 pub fn tables(flat: &Flat) -> Result<FilterTables, CompileError> {
     let lists = regions::lists(flat);
     let wide = split::wide(flat, &lists)?;
     let mut refusal = None;
-    for border in BORDERS {
+    for border in NARROW_THRESHOLDS {
         match with_border(flat, &lists, wide.clone(), border) {
             Ok(tables) => return Ok(tables),
             Err(error) => refusal = refusal.or(Some(error)),
         }
     }
-    Err(refusal.expect("there are borders"))
+    Err(refusal.expect("at least one threshold was tried"))
 }
 
 fn with_border(

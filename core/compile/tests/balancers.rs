@@ -1,4 +1,4 @@
-//! The balancers' tables and the bounds of a node.
+//! Tests the load balancer tables and their limits.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
@@ -62,7 +62,7 @@ fn vips(balancers: &Balancers) -> BTreeMap<(IpAddr, u16, u8), VipEntry> {
     balancers.tables.vips.chunks_exact(size).map(entry).collect()
 }
 
-/// How many slots of a virtual address each backend has, read as the kernel reads them.
+/// Counts each backend's slots of a VIP in the encoded tables.
 fn shares(balancers: &Balancers, vip: &VipEntry) -> BTreeMap<Option<IpAddr>, usize> {
     let targets: Vec<Address> =
         balancers.tables.targets.chunks_exact(size_of::<Address>()).map(pod_read_unaligned).collect();
@@ -202,7 +202,7 @@ fn without_a_healthy_backend_no_slot_has_a_target() {
 }
 
 #[test]
-fn the_hash_is_of_the_spec_alone() {
+fn hash_depends_only_on_the_spec() {
     let web = balancer("web", &["203.0.113.10"], &[("192.0.2.1", 1)]);
     let mut same = balancer("other", &["203.0.113.10"], &[("192.0.2.1", 1)]);
     same.created = 7;
@@ -212,7 +212,7 @@ fn the_hash_is_of_the_spec_alone() {
 }
 
 #[test]
-fn what_a_node_cannot_hold_names_the_balancer_that_goes_over() {
+fn limit_error_names_the_offending_balancer() {
     let backends: Vec<(String, u16)> = (0..256).map(|number| (format!("192.0.2.{number}"), 1)).collect();
     let backends: Vec<(&str, u16)> =
         backends.iter().map(|(address, weight)| (address.as_str(), *weight)).collect();

@@ -1,4 +1,4 @@
-//! What compiling a large policy costs.
+//! Measures the cost of compiling large policies.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
@@ -64,10 +64,10 @@ fn filter() -> Filter {
     }
 }
 
-/// The bound is far above what it takes (the median is printed), so that a busy machine does not fail it and a
-/// quadratic step does.
+/// The time limit is generous, so that a quadratic step fails the test but a busy machine does not. The test
+/// prints the median.
 #[test]
-fn a_filter_at_its_bounds_compiles_fast() {
+fn maximum_size_filter_compiles_fast() {
     let filter = filter();
     let input = ClassInput { filters: vec![&filter], ..ClassInput::default() };
     let mut times: Vec<Duration> = (0..5)
@@ -84,7 +84,7 @@ fn a_filter_at_its_bounds_compiles_fast() {
     assert!(times[0] < Duration::from_secs(2), "took {times:?}");
 }
 
-/// For a look by hand (`--nocapture`): what 10,000 rules of one kind cost, in time and memory.
+/// Run with `--nocapture` to see the compile time and table sizes of 10,000 similar rules.
 #[test]
 fn ten_thousand_rules_compile() {
     let filters: Vec<Filter> = (0..10).map(narrow_filter).collect();

@@ -1,4 +1,4 @@
-//! What a repaired ring promises, over random fleets and random histories.
+//! Property tests of ring rebalancing, with random backends and histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,7 +25,7 @@ fn ring(previous: Option<&Ring>, fleet: &Fleet, slots: u32) -> Ring {
     ring_without(previous, fleet, &[], slots)
 }
 
-/// These of the fleet are unhealthy.
+/// Builds the ring with some backends marked unhealthy.
 fn ring_without(previous: Option<&Ring>, fleet: &Fleet, unhealthy: &[IpAddr], slots: u32) -> Ring {
     let backends: Vec<Weighted> = fleet.iter().map(|(address, weight)| (*address, *weight)).collect();
     repair(previous, 7, &backends, &unhealthy.iter().copied().collect(), slots)
@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn only_what_a_backend_has_too_much_moves(before in fleet(1..40, 1..257), after in fleet(1..40, 1..257), slots in slots()) {
+    fn only_excess_slots_move(before in fleet(1..40, 1..257), after in fleet(1..40, 1..257), slots in slots()) {
         let old = ring(None, &before, slots);
         let new = ring(Some(&old), &after, slots);
         let (had, has) = (counts(&old), counts(&new));
@@ -112,7 +112,7 @@ proptest! {
     }
 
     #[test]
-    fn a_backend_that_comes_back_costs_what_it_takes(fleet in fleet(2..17, 1..11), slots in slots()) {
+    fn slots_move_only_to_a_re_added_backend(fleet in fleet(2..17, 1..11), slots in slots()) {
         let old = ring(None, &fleet, slots);
         let gone = *fleet.keys().next().expect("at least two");
         let mut fewer = fleet.clone();
@@ -123,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn a_backend_that_is_healthy_again_takes_the_slots_that_it_had(fleet in fleet(2..17, 1..11), slots in slots()) {
+    fn recovered_backend_regains_its_slots(fleet in fleet(2..17, 1..11), slots in slots()) {
         let old = ring(None, &fleet, slots);
         let gone = *fleet.keys().next().expect("at least two");
         let without = ring_without(Some(&old), &fleet, &[gone], slots);
@@ -158,7 +158,7 @@ fn rings_of_different_virtual_addresses_differ() {
 }
 
 #[test]
-fn what_a_backend_gives_up_is_spread_over_the_others() {
+fn slots_of_a_removed_backend_are_spread_evenly() {
     let four: Fleet = (1..5).map(|number| (address(number), 1)).collect();
     let old = ring(None, &four, 4096);
     let mut three = four.clone();
@@ -169,7 +169,7 @@ fn what_a_backend_gives_up_is_spread_over_the_others() {
 }
 
 #[test]
-fn whoever_comes_and_goes_connections_to_the_others_stay() {
+fn healthy_backends_keep_their_slots_while_others_flap() {
     let five: Fleet = (1..6).map(|number| (address(number), 1)).collect();
     let first = ring(None, &five, 4096);
     let mut now = first.clone();

@@ -19,7 +19,7 @@ use crate::balance::rebalance::Weighted;
 use crate::balance::ring::Ring;
 use crate::balance::rings::Vip;
 
-/// The rules for one VIP at one moment.
+/// The drain rules for one VIP at a given time.
 pub(crate) struct DrainRules<'a> {
     is_udp: bool,
     unhealthy: &'a BTreeSet<IpAddr>,

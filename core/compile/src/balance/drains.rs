@@ -8,7 +8,7 @@ use sluice_plan::SlotSet;
 
 use crate::balance::rings::Vip;
 
-/// Most previous backends of one slot. The eBPF program has the same limit.
+/// Maximum number of previous backends of one slot. The eBPF program has the same limit.
 pub const MAX_PREVIOUS: usize = 3;
 
 /// The drains of a balancer. A VIP whose slots are all steady has no entry.

@@ -2,7 +2,7 @@ use std::net::IpAddr;
 
 use crate::balance::ring::Ring;
 
-/// What tells one connection from another.
+/// The five-tuple that identifies a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow {
     pub source: IpAddr,

@@ -6,20 +6,21 @@ use crate::balance::hash;
 use crate::balance::ring::Ring;
 use crate::balance::weights::shares;
 
-/// A backend and its weight; 0 takes no slot.
+/// A backend and its weight. A backend with weight 0 gets no slots.
 pub type Weighted = (IpAddr, u16);
 
-/// Weights of backends, or how many slots they have or miss.
+/// A weight or a slot count for each backend.
 type Counts = BTreeMap<IpAddr, u64>;
 /// The slots of each backend.
 type Held = BTreeMap<IpAddr, Vec<usize>>;
 
-/// The ring that follows `previous`: slots are shared out by weight with an error below one slot, and the only slots
-/// that change are those whose backend left or has more than its share. `backends` are all of the balancer's; the
-/// `unhealthy` take no connections, and one that comes back takes the slots that it had. `seed` differs between virtual
-/// addresses, so that their rings do.
+/// Rebalances the `previous` ring. Each backend gets its weighted share, with an error below one slot. A slot
+/// moves only if its backend has left or exceeds its share. `backends` includes the `unhealthy` ones, which
+/// get no slots until they recover and then prefer their home slots. Each VIP has its own `seed`, so that the
+/// rings differ.
 ///
-/// `slots` must be a power of two. A previous ring of another size is scaled first: doubled, every connection stays.
+/// `slots` must be a power of two. A previous ring of another size is scaled first. Scaling up moves no
+/// connection.
 pub fn repair(
     previous: Option<&Ring>,
     seed: u64,
@@ -107,8 +108,8 @@ fn missing(targets: &Counts, held: &Counts) -> Counts {
     targets.iter().filter_map(misses).collect()
 }
 
-/// Whose each slot is while all backends are healthy: their ring as if there had been none before. It follows from the
-/// spec alone, so nobody has to remember who stands in for whom.
+/// Returns each slot's home: its owner in a new ring with all backends healthy. This depends only on the
+/// spec, so the operator need not store which backend replaces which.
 fn home(all: &Counts, seed: u64, slots: usize) -> Vec<Option<IpAddr>> {
     let mut owners = vec![None; slots];
     fill(&mut owners, targets(all, &Counts::new(), slots), &[], seed);
@@ -148,8 +149,8 @@ fn release(
     }
 }
 
-/// Free slots go home where their backend misses some. The others go in hash order to those that still do, each in turn
-/// in hash order.
+/// Gives each free slot to its home backend if that backend lacks slots. Assigns the rest to the backends
+/// that still lack slots, taking both in hash order.
 fn fill(owners: &mut [Option<IpAddr>], mut missing: Counts, home: &[Option<IpAddr>], seed: u64) {
     for (owner, home) in owners.iter_mut().zip(home).filter(|(owner, _)| owner.is_none()) {
         if let Some(home) = home

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 /// The backend of each slot of one virtual address and port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ring {
-    /// Sorted; every one holds at least one slot.
+    /// The backends that own at least one slot, sorted.
     backends: Vec<IpAddr>,
-    /// Index into `backends`; empty where no backend takes connections.
+    /// Each slot's index into `backends`. Empty if no backend accepts connections.
     slots: Vec<u16>,
-    /// How many slots there are, a power of two.
+    /// Number of slots, a power of two.
     size: u32,
 }
 
@@ -20,7 +20,7 @@ impl Ring {
         let backends: Vec<IpAddr> =
             owners.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let index = |address: &IpAddr| {
-            let found = backends.binary_search(address).expect("every owner is in the list made from them");
+            let found = backends.binary_search(address).expect("the backends were collected from the owners");
             u16::try_from(found).expect("a balancer has at most 4096 backends")
         };
         let slots = owners.iter().flatten().map(index).collect();
@@ -33,7 +33,7 @@ impl Ring {
         self.size as usize
     }
 
-    /// No backend takes connections.
+    /// Whether the ring has no backend.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }

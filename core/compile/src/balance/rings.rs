@@ -22,7 +22,7 @@ pub struct Vip {
     pub protocol: u8,
 }
 
-/// The rings that replicas have agreed on.
+/// The committed ring of each VIP.
 pub type Rings = BTreeMap<Vip, Ring>;
 
 impl Vip {
@@ -32,7 +32,7 @@ impl Vip {
 }
 
 impl fmt::Display for Vip {
-    /// As counters name it: `203.0.113.10:443/TCP`, `[2001:db8::10]:443/UDP`.
+    /// Uses the format of counter names: `203.0.113.10:443/TCP`, `[2001:db8::10]:443/UDP`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = std::net::SocketAddr::new(self.address, self.port);
         write!(f, "{address}/{}", if self.is_udp() { "UDP" } else { "TCP" })

@@ -1,8 +1,8 @@
-//! How many slots each backend gets.
+//! Converts backend weights to slot counts.
 
-/// Counts that add up to `slots`, each the exact share `slots * weight / sum` rounded down or up, so that the error is
-/// below one slot. Each count stays as near to the previous one as its rounding allows, so that no slot moves for the sake
-/// of a remainder. Where none had one (`u64::MAX`), the largest remainders round up.
+/// Returns counts that add up to `slots`. Each is `slots * weight / sum`, rounded up or down. Rounding
+/// favours the previous count, so that remainders do not move slots. Without previous counts (`u64::MAX`),
+/// the largest remainders round up.
 pub fn shares(weights: &[u64], previous: &[u64], slots: u64) -> Vec<u64> {
     let sum: u64 = weights.iter().sum();
     if sum == 0 {
@@ -19,7 +19,7 @@ pub fn shares(weights: &[u64], previous: &[u64], slots: u64) -> Vec<u64> {
 
 struct Share {
     floor: u64,
-    /// Of the exact share, in units of 1 / sum of weights.
+    /// The fractional part of the exact share, in units of 1 / sum of weights.
     remainder: u64,
     count: u64,
 }
@@ -39,7 +39,8 @@ impl Share {
     }
 }
 
-/// The remainders add up to a whole number of slots, so there is always a share that may give or take one.
+/// Adjusts the counts to add up to `slots`. This always succeeds, because the remainders add up to a whole
+/// number of slots.
 fn balance(shares: &mut [Share], slots: u64) {
     let mut order: Vec<usize> = (0..shares.len()).collect();
     order.sort_by_key(|&i| (std::cmp::Reverse(shares[i].remainder), i));

@@ -1,16 +1,17 @@
-//! Where a node cuts: the word and the width of slices that leave the least to look through.
+//! Chooses the word and the slice width of a node, minimising the records to scan.
 
 use sluice_abi::{MAX_LEAF, MAX_SLICES, word};
 
 use super::space::{OUTSIDE, Region, Words};
 
-/// So few records are looked through faster than another node is read.
-const ENOUGH: usize = 4;
-/// Slices for each region, as powers of two: from a quarter of their number to four times as many.
-const FEWEST: u32 = 2;
-const MOST: u32 = 2;
-/// Elements of a child list that weigh as much as a record to look at.
-const ELEMENTS: u64 = 4;
+/// Scanning this many records is faster than reading another node.
+const SMALL_LEAF: usize = 4;
+/// The range of slice counts to try, as log2 factors: from a quarter of the number of regions to four times
+/// that number.
+const FEWER_SLICES_LOG2: u32 = 2;
+const MORE_SLICES_LOG2: u32 = 2;
+/// Number of child list elements that cost as much as scanning one record.
+const CHILDREN_PER_RECORD: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
@@ -22,7 +23,7 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Slices that the region's values in `space` lie in.
+    /// Returns the slices that the region overlaps within `space`.
     pub fn slices_of(&self, region: &Region, space: &Words) -> std::ops::RangeInclusive<usize> {
         let (own, space) = (region.words[self.word], space[self.word]);
         let slice =
@@ -31,10 +32,10 @@ impl Cut {
     }
 }
 
-/// `None` where nothing is gained by looking at one more node.
+/// Returns the cheapest cut, or `None` if another node would not pay off.
 pub fn best(regions: &[&Region], space: &Words) -> Option<Cut> {
     let count = regions.len() as u64;
-    if regions.len() <= ENOUGH {
+    if regions.len() <= SMALL_LEAF {
         return None;
     }
     let cuts = (0..word::COUNT).flat_map(|word| candidates(regions, space, word));
@@ -43,7 +44,7 @@ pub fn best(regions: &[&Region], space: &Words) -> Option<Cut> {
     worth.then_some(cut)
 }
 
-/// Slices over all values that only some of the regions have.
+/// Returns cuts of several widths that span the regions which do not cover the whole word.
 fn candidates(regions: &[&Region], space: &Words, word: usize) -> Vec<Cut> {
     if space[word] == OUTSIDE {
         return Vec::new();
@@ -52,9 +53,10 @@ fn candidates(regions: &[&Region], space: &Words, word: usize) -> Vec<Cut> {
     let first = some.iter().map(|region| region.words[word].first.max(space[word].first)).min();
     let last = some.iter().map(|region| region.words[word].last.min(space[word].last)).max();
     let (Some(first), Some(last)) = (first, last) else { return Vec::new() };
-    let least = regions.len().ilog2().saturating_sub(FEWEST).max(1);
-    let mut cuts: Vec<Cut> =
-        (least..=regions.len().ilog2() + MOST).map(|power| cut(word, first, last, 1 << power)).collect();
+    let least = regions.len().ilog2().saturating_sub(FEWER_SLICES_LOG2).max(1);
+    let mut cuts: Vec<Cut> = (least..=regions.len().ilog2() + MORE_SLICES_LOG2)
+        .map(|power| cut(word, first, last, 1 << power))
+        .collect();
     cuts.dedup();
     cuts
 }
@@ -66,7 +68,8 @@ fn cut(word: usize, first: u64, last: u64, most: u64) -> Cut {
     Cut { word, shift, base: first >> shift, slices: slices(shift) }
 }
 
-/// Records that packets have to look through, if each record is met as often as any other, and the child list.
+/// Estimates the records to scan, assuming that all records match equally often, and adds the cost of the
+/// child list.
 fn cost(regions: &[&Region], space: &Words, cut: &Cut) -> u64 {
     let mut changes = vec![0i64; cut.slices as usize + 1];
     let mut everywhere = 0;
@@ -80,7 +83,7 @@ fn cost(regions: &[&Region], space: &Words, cut: &Cut) -> u64 {
         changes[*slices.end() + 1] -= 1;
     }
     let mut here = 0;
-    let mut cost = everywhere * everywhere + cut.slices / ELEMENTS;
+    let mut cost = everywhere * everywhere + cut.slices / CHILDREN_PER_RECORD;
     for change in &changes[..cut.slices as usize] {
         here += change;
         if here > 0 {

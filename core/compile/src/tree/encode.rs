@@ -1,4 +1,4 @@
-//! The bytes of the tables.
+//! Encodes the decision trees as map contents.
 
 use sluice_abi::{Entry, EntryAction, Record, RecordV4, RecordV6, entry_flags, family, record_flags, word};
 use sluice_plan::LargeTables;
@@ -34,7 +34,7 @@ pub fn large(
     }
 }
 
-/// By entry, how many wide ones are before it.
+/// Returns the number of wide entries before each entry.
 fn ranks(flat: &Flat, split: &Split) -> Vec<u32> {
     let is_wide = |entry: &usize| split.column[*entry].is_none();
     let mut before = 0;

@@ -12,10 +12,10 @@ use crate::flatten::Flat;
 use crate::sweep::Span;
 
 pub struct Forest {
-    /// The trees that are there come first.
+    /// Empty trees come last.
     pub roots: [[u32; TREES]; family::COUNT],
     pub store: Store,
-    /// Entries that have to leave, because no cut tells them from the others in their leaf.
+    /// Entries that must become wide, because no cut separates them from the others in their leaf.
     pub alike: BTreeSet<u16>,
 }
 
@@ -39,7 +39,7 @@ impl Forest {
         forest
     }
 
-    /// Whether the tables fit, and if not, the filter that takes most of them.
+    /// Checks the table limits. An error names the filter of the entry with the most records.
     pub fn check(&self, flat: &Flat, regions: &[Vec<Region>; family::COUNT]) -> Result<(), CompileError> {
         let too_many = |total: usize, limit: usize, what| {
             let mut records = vec![0usize; flat.entries.len()];
@@ -67,7 +67,8 @@ impl Forest {
     }
 }
 
-/// The tree that cuts where the region is narrow: by source, by destination, by broad addresses, or by the rest.
+/// Chooses a region's tree: 0 for a narrow source, 1 for a narrow destination, 2 for broad addresses and 3
+/// for the rest.
 fn tree_of(region: &Region, of: usize, border: u32) -> usize {
     let source = narrowness(region, of, word::SOURCE_HIGH);
     let destination = narrowness(region, of, word::DESTINATION_HIGH);
@@ -79,7 +80,7 @@ fn tree_of(region: &Region, of: usize, border: u32) -> usize {
     }
 }
 
-/// Length of the shortest prefix that holds the address, of 32 bits; two bits of IPv6 count as one.
+/// Returns the length of the common prefix of the region's addresses, up to 32. Two IPv6 bits count as one.
 fn narrowness(region: &Region, of: usize, high: usize) -> u32 {
     let same = |span: Span<u64>| (span.first ^ span.last).leading_zeros();
     let (first, second) = (same(region.words[high]), same(region.words[high + 1]));
@@ -97,7 +98,7 @@ struct Grower<'a> {
 }
 
 impl Grower<'_> {
-    /// The child for packets in `space`, where these regions can match.
+    /// Builds the subtree for the packets in `space`, which can match the regions in `list`.
     fn grow(&mut self, list: Vec<u32>, space: &Words, depth: u32) -> u32 {
         if self.is_full() {
             return leaf::EMPTY;
@@ -111,14 +112,14 @@ impl Grower<'_> {
         }
     }
 
-    /// What has grown out of bounds is refused, so it need not grow on.
+    /// Whether a table exceeds its limit. The forest will then be rejected, so building can stop.
     fn is_full(&self) -> bool {
         let Store { leaves, children, .. } = &self.forest.store;
         leaves[self.of].len() > MAX_RECORDS || children.len() > MAX_CHILDREN
     }
 
-    /// Without regions that never come first here: of the same column, and behind one that ends the filter for every
-    /// packet of the space, or for the same packets.
+    /// Removes shadowed regions. A terminal region shadows later ones of its column if it covers the whole
+    /// space, or the same part of it.
     fn visible(&self, mut list: Vec<u32>, space: &Words) -> Vec<u32> {
         let (mut ended, mut parts) = (HashSet::new(), HashSet::new());
         list.retain(|region| {
@@ -149,7 +150,7 @@ impl Grower<'_> {
         self.forest.store.leaf(self.of, &list)
     }
 
-    /// log2 of how many values the region accepts, roughly.
+    /// Returns roughly log2 of the number of values that the region accepts.
     fn breadth(&self, region: u32) -> u32 {
         self.regions[region as usize]
             .words
@@ -166,7 +167,7 @@ impl Grower<'_> {
             let own = cut.slices_of(&self.regions[*region as usize], space);
             slices[own].iter_mut().for_each(|slice| slice.push(*region));
         }
-        // A slice that every region in it fills is as good as any other with the same regions.
+        // Slices share a subtree if they have the same regions and all of those cover the slice.
         let mut filled: HashMap<Vec<u32>, u32> = HashMap::new();
         let mut children = Vec::with_capacity(slices.len() + 1);
         for (number, slice) in (0..).zip(slices) {
@@ -219,7 +220,7 @@ fn outside(space: &Words, cut: &Cut) -> Words {
     outside
 }
 
-/// Both in order.
+/// Merges two lists into a sorted one.
 fn merged(one: &[u32], other: &[u32]) -> Vec<u32> {
     let mut merged = [one, other].concat();
     merged.sort_unstable();

@@ -9,15 +9,15 @@ use crate::flatten::Flat;
 use crate::prefixes;
 use crate::sweep::{Span, union};
 
-/// Most regions of a node.
+/// Maximum number of regions in a plan.
 pub const MAX_REGIONS: usize = 1 << 16;
 
 /// High and low half.
 type Halves = [Span<u64>; 2];
 
-/// What a rule accepts, field by field.
+/// The values that a rule accepts in each field.
 pub struct Lists {
-    /// By family.
+    /// Indexed by family.
     sources: [Vec<Halves>; family::COUNT],
     destinations: [Vec<Halves>; family::COUNT],
     protocols: Vec<Span<u64>>,
@@ -25,7 +25,7 @@ pub struct Lists {
     destination_ports: Vec<Span<u64>>,
 }
 
-/// By entry; `None` for those that no tree can take.
+/// Returns the lists of each entry, or `None` for an entry that cannot go into a tree.
 pub fn lists(flat: &Flat) -> Vec<Option<Lists>> {
     let mut lists: Vec<Option<Lists>> = flat.matchers.iter().map(|_| None).collect();
     for (entry, rule) in flat.rules().filter(|(_, rule)| is_narrow(&rule.matches)) {
@@ -51,7 +51,7 @@ impl Lists {
         }
     }
 
-    /// Regions in both families.
+    /// Returns the number of regions in both families.
     pub fn count(&self) -> usize {
         let addresses: usize = self
             .sources
@@ -83,7 +83,7 @@ impl Lists {
     }
 }
 
-/// By family, in the order of their entries.
+/// Returns the regions of each family, in entry order.
 pub fn regions(flat: &Flat, lists: &[Option<Lists>], split: &Split) -> [Vec<Region>; family::COUNT] {
     let narrow: Vec<(usize, &Rule, u16)> =
         flat.rules().filter_map(|(entry, rule)| Some((entry, rule, split.column[entry]?))).collect();
@@ -127,7 +127,7 @@ fn addresses(set: Option<&PrefixSet>) -> [Vec<Halves>; family::COUNT] {
     [v4.collect(), prefixes::v6(set).into_iter().flat_map(halves).collect()]
 }
 
-/// A span of IPv6 addresses as at most three in which each half is a span of its own.
+/// Splits a span of IPv6 addresses into at most three boxes, each with one span for each 64-bit half.
 fn halves(found: Span<u128>) -> Vec<Halves> {
     let high = |address: u128| (address >> 64) as u64;
     let low = |address: u128| address as u64;
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_of_ipv6_addresses_is_cut_where_the_halves_meet() {
+    fn ipv6_span_is_split_at_64_bit_boundaries() {
         let at = |high: u64, low: u64| u128::from(high) << 64 | u128::from(low);
         let all = span(0u64, u64::MAX);
         for (first, last, expected) in [

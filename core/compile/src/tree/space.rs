@@ -4,34 +4,34 @@ use sluice_abi::{family, word};
 
 use crate::sweep::Span;
 
-/// What ports that a packet lacks are: beyond every port.
-const BEYOND: u64 = u32::MAX as u64;
-/// The space of a port outside every slice of a node: of the regions that ask for ports, none but those that take later
-/// fragments can match here.
-pub const OUTSIDE: Span<u64> = Span { first: BEYOND, last: BEYOND };
-/// What such a region has of that space.
+/// The value of an absent port, which is above all real ports.
+const ABSENT_PORT: u64 = u32::MAX as u64;
+/// The port space outside all slices of a node. A region that restricts the port matches here only if it
+/// accepts later fragments.
+pub const OUTSIDE: Span<u64> = Span { first: ABSENT_PORT, last: ABSENT_PORT };
+/// Stands for the part of `OUTSIDE` that such a region matches.
 const ONLY_LATER: Span<u64> = Span { first: 0, last: 0 };
 /// The number of an unknown protocol.
 const UNKNOWN_PROTOCOL: u64 = 256;
-/// The high half of what an IPv4 address is mapped to is zero; this stands before the address in the low one.
+/// The prefix of an IPv4-mapped address in its low half. The high half is zero.
 pub const MAPPED: u64 = 0xffff_0000_0000;
 
 pub const ANY_PROTOCOL: Span<u64> = Span { first: 0, last: UNKNOWN_PROTOCOL };
-pub const ANY_PORT: Span<u64> = Span { first: 0, last: BEYOND };
+pub const ANY_PORT: Span<u64> = Span { first: 0, last: ABSENT_PORT };
 const ANY_HALF: Span<u64> = Span { first: 0, last: u64::MAX };
 
 pub type Words = [Span<u64>; word::COUNT];
 
-/// What some records of an entry match.
+/// The packets that one record of an entry matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Region {
     pub entry: u16,
     /// Bit of its column.
     pub column: u16,
     pub words: Words,
-    /// A later fragment, whose ports are in the first one, will do.
+    /// Later fragments, which have no ports, satisfy the port ranges.
     pub later: bool,
-    /// Having matched, evaluation does not go on in the filter.
+    /// A match ends the evaluation of the filter.
     pub ends: bool,
 }
 
@@ -45,7 +45,8 @@ impl Region {
         self.later && matches!(word, word::SOURCE_PORT | word::DESTINATION_PORT)
     }
 
-    /// The part in `space`. In a space with regions that overlap it, equal parts match the same packets there.
+    /// Returns the intersection with `space`, which the region must overlap. Regions with equal results match
+    /// the same packets there.
     pub fn part(&self, space: &Words) -> (Words, bool) {
         let mut part = *space;
         for (word, part) in part.iter_mut().enumerate().filter(|(word, _)| !self.covers(*word, space)) {
@@ -63,7 +64,7 @@ impl Region {
     }
 }
 
-/// Every packet of a family.
+/// Returns the space of all packets of a family.
 pub fn everything(of: usize) -> Words {
     let (high, low) = match of {
         family::V4 => {

@@ -1,4 +1,4 @@
-//! Which entries are wide, and the columns of the others.
+//! Chooses the wide entries, and assigns columns to the others.
 
 use std::collections::HashMap;
 
@@ -10,16 +10,18 @@ use crate::error::CompileError;
 use crate::flatten::{Flat, Matcher};
 use crate::prefixes;
 
-/// An entry with more records than this had better take a bit.
-const MOST_RECORDS: usize = 64;
-/// Bits that entries with many records may take.
+/// An entry with more records than this is made wide if possible.
+const MAX_RECORDS_PER_ENTRY: usize = 64;
+/// Maximum number of entries that are made wide for that reason.
 const BITS_FOR_LONG_LISTS: usize = 512;
 
-/// By entry: wide from the start. Those that no tree can take, and those with the longest lists.
+/// Returns whether each entry starts as wide. That applies to entries that cannot go into a tree, and to
+/// those with the longest lists.
 pub fn wide(flat: &Flat, lists: &[Option<Lists>]) -> Result<Vec<bool>, CompileError> {
     let mut wide: Vec<bool> = lists.iter().map(Option::is_none).collect();
     let count = |entry: usize| lists[entry].as_ref().map_or(0, Lists::count);
-    let mut long: Vec<usize> = (0..wide.len()).filter(|entry| count(*entry) > MOST_RECORDS).collect();
+    let mut long: Vec<usize> =
+        (0..wide.len()).filter(|entry| count(*entry) > MAX_RECORDS_PER_ENTRY).collect();
     long.sort_by_key(|entry| std::cmp::Reverse(count(*entry)));
     long.into_iter().take(BITS_FOR_LONG_LISTS).for_each(|entry| wide[entry] = true);
     let mut total = 0usize;
@@ -33,13 +35,13 @@ pub fn wide(flat: &Flat, lists: &[Option<Lists>]) -> Result<Vec<bool>, CompileEr
     Ok(wide)
 }
 
-/// What each bit of the rows stands for.
+/// The assignment of row bits to wide entries and columns.
 pub struct Split {
     pub bits: Vec<Bit>,
     pub wide_words: usize,
-    /// What is left of a rule without addresses, protocols and ports, by column.
+    /// The rule of each column, without addresses, protocols and ports.
     columns: Vec<Rule>,
-    /// By entry: the bit of its column, `None` for wide ones.
+    /// The bit of each entry's column, or `None` for a wide entry.
     pub column: Vec<Option<u16>>,
 }
 
@@ -76,7 +78,7 @@ impl Split {
         Ok(())
     }
 
-    /// The bits as if they were all the entries there are.
+    /// Returns a list with one entry per bit, from which the rows are built.
     pub fn flat<'a>(&'a self, flat: &Flat<'a>) -> Flat<'a> {
         let wide = self.bits[..self.wide_words * 64].iter().map(|bit| match bit.entry {
             NO_ENTRY => Matcher::Everything,
@@ -88,7 +90,7 @@ impl Split {
     }
 }
 
-/// Whether a tree can tell the rule from others.
+/// Whether the match restricts a field that trees can cut.
 pub fn is_narrow(matches: &Match) -> bool {
     let restricts = |side: &Option<PrefixSet>| side.as_ref().is_some_and(prefixes::restrict);
     restricts(&matches.sources)
@@ -98,7 +100,8 @@ pub fn is_narrow(matches: &Match) -> bool {
         || !matches.destination_ports.is_empty()
 }
 
-/// The rest of a rule; what does not change which packets it matches is the same for all.
+/// Removes the fields that trees match, and normalises the name, mode and fragment setting, so that rules can
+/// share a column.
 fn column(rule: &Rule) -> Rule {
     let matches = &rule.matches;
     let matches = Match {
@@ -119,7 +122,7 @@ fn column(rule: &Rule) -> Rule {
     Rule { name: String::new(), mode: Mode::Enforce, later_fragments, matches, ..rule.clone() }
 }
 
-/// The address sets of a side; its prefixes are the trees' business.
+/// Keeps only the address sets of a side, because the trees match its prefixes.
 fn sets_of(side: &Option<PrefixSet>) -> Option<PrefixSet> {
     let sets = &side.as_ref()?.sets;
     (!sets.is_empty()).then(|| PrefixSet { sets: sets.clone(), ..PrefixSet::default() })

@@ -1,4 +1,4 @@
-//! The tables as they grow: what is there already is not stored again.
+//! Stores nodes, child lists and leaves without duplicates.
 
 use std::collections::HashMap;
 
@@ -8,12 +8,12 @@ use sluice_abi::{Node, family, leaf};
 pub struct Store {
     pub nodes: Vec<Node>,
     pub children: Vec<u32>,
-    /// By family: the regions of all leaves, leaf by leaf.
+    /// The concatenated regions of all leaves, for each family.
     pub leaves: [Vec<u32>; family::COUNT],
     known: Known,
 }
 
-/// For look-up only: its order never reaches the output.
+/// These maps are never iterated, so the output stays deterministic.
 #[derive(Default)]
 struct Known {
     nodes: HashMap<Node, u32>,
@@ -22,7 +22,7 @@ struct Known {
 }
 
 impl Store {
-    /// The child that holds these regions.
+    /// Stores a leaf and returns its child reference.
     pub fn leaf(&mut self, of: usize, regions: &[u32]) -> u32 {
         if regions.is_empty() {
             return leaf::EMPTY;
@@ -36,7 +36,8 @@ impl Store {
         child
     }
 
-    /// The child that is this node; where all its children are the same, that child.
+    /// Stores a node and returns its child reference. A node whose children are all equal is replaced by that
+    /// child.
     pub fn node(&mut self, node: Node, children: Vec<u32>) -> u32 {
         if children.iter().all(|child| *child == children[0]) {
             return children[0];

@@ -1,4 +1,4 @@
-//! What the policies say of a packet, rule by rule.
+//! Computes the expected outcome by evaluating the policies rule by rule.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -35,7 +35,7 @@ pub fn judge(filters: &[&Filter], packet: &Packet) -> Outcome {
     outcome
 }
 
-/// The rule that decides for a filter, or what it does with packets that no rule decided.
+/// Returns the name and action of the rule or setting that decides in this filter.
 fn first_match(filter: &Filter, packet: &Packet, outcome: &mut Outcome) -> Option<(String, Action)> {
     if filter.allow_established && packet.established {
         return Some(("_established".to_owned(), Action::Pass));
@@ -180,7 +180,7 @@ fn layer4(rule: &Rule, packet: &Packet) -> bool {
         && icmp
 }
 
-/// A later fragment that the rule takes, of a datagram that could have the field.
+/// Whether the packet is a later fragment that the rule accepts, and its protocol may have the field.
 fn later(rule: &Rule, packet: &Packet, could: impl Fn(u8) -> bool) -> bool {
     packet.is_later() && rule.later_fragments != LaterFragments::NoMatch && packet.protocol.is_none_or(could)
 }

@@ -1,4 +1,4 @@
-//! What a node cannot hold is refused with the name of the filter that goes over.
+//! Tests that a plan over a limit is rejected, and that the error names the responsible filter.
 
 use sluice_abi::{Entry, Limit};
 use sluice_compile::{ClassInput, CompileError, MAX_CONTINUING_RULES, MAX_FILTERS, MAX_MAC_RANGES, compile};
@@ -11,7 +11,7 @@ use sluice_policy::{
 use super::policies::everything_dropped;
 use super::tables::elements;
 
-/// `rules` rules named after their number.
+/// Builds a filter with `rules` numbered rules.
 fn filter(name: &str, priority: i32, rules: usize, mode: Mode) -> Filter {
     let mut filter = everything_dropped().remove(0);
     filter.object.name = name.to_owned();
@@ -30,7 +30,7 @@ fn filter(name: &str, priority: i32, rules: usize, mode: Mode) -> Filter {
 
 fn refusal(filters: &[Filter]) -> CompileError {
     compile(&ClassInput { filters: filters.iter().collect(), ..ClassInput::default() })
-        .expect_err("over a bound")
+        .expect_err("the plan exceeds a limit")
 }
 
 #[test]
@@ -50,9 +50,9 @@ fn a_node_holds_10240_entries() {
     assert!(error.starts_with("XdpFilter/over: ") && error.contains("remove at least 3 rules"), "{error}");
 }
 
-/// Bits are for what the trees cannot take.
+/// Each entry that cannot go into a tree needs a bit.
 #[test]
-fn of_more_than_1024_entries_few_may_be_wide() {
+fn large_plans_limit_the_number_of_wide_entries() {
     let filters = [filter("first", 1, 1000, Mode::Enforce), filter("over", 0, 25, Mode::Enforce)];
     let error = refusal(&filters);
     assert!(matches!(&error, CompileError::TooManyWide { object, .. } if object.name == "over"), "{error}");
@@ -76,7 +76,7 @@ fn combinations_of_long_lists_are_bounded() {
 }
 
 #[test]
-fn rules_that_only_differ_otherwise_are_refused_with_the_number() {
+fn too_many_columns_are_rejected_with_the_limit() {
     let mut filter = filter("alike", 0, 3000, Mode::Enforce);
     for (number, rule) in (0..).zip(&mut filter.rules) {
         let icmp = IcmpMatch {
@@ -101,7 +101,7 @@ fn a_node_holds_64_filters() {
 }
 
 #[test]
-fn a_node_holds_64_rules_that_packets_go_on_from() {
+fn a_node_holds_64_non_terminal_rules() {
     let audited = filter("first", 1, MAX_CONTINUING_RULES, Mode::Audit);
     let counting = |name, priority, rules| {
         let mut filter = filter(name, priority, rules, Mode::Enforce);
@@ -169,7 +169,7 @@ fn a_node_holds_32_address_sets() {
     assert!(error.starts_with("XdpFilter/over: ") && error.contains("33 address sets"), "{error}");
 }
 
-/// It is two entries, which must not take twice the rate.
+/// The rule becomes two entries, which must share one bucket.
 #[test]
 fn a_rule_with_prefixes_and_sets_has_one_rate() {
     let mut filter = filter("rates", 0, 2, Mode::Enforce);

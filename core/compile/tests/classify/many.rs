@@ -1,4 +1,4 @@
-//! More entries than a row has bits: the trees decide as the rules read.
+//! Compares the decision trees with direct evaluation of the rules.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -16,7 +16,7 @@ use super::probes::{Dice, random};
 use super::tables::Tables;
 use super::{disagreement, judge, plan};
 
-/// Rules on other addresses than the random ones, so that there are more than bits.
+/// Returns enough unrelated rules to force the use of decision trees.
 fn others() -> Filter {
     let rule = |number: u32| {
         let net = Ipv4Net::new(Ipv4Addr::from_bits(0x2d00_0000 | number << 4), 28).expect("at most 32");
@@ -33,13 +33,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_rules_among_many_decide_as_they_read(mut filters in filters()) {
+    fn trees_agree_with_random_policies(mut filters in filters()) {
         filters.push(others());
         prop_assert_eq!(disagreement(&filters, &plan(&filters)), None);
     }
 }
 
-/// Thousands of rules of one kind.
+/// A generator for one kind of rule.
 struct Kind {
     name: &'static str,
     matches: fn(&mut Dice, u32) -> Match,
@@ -58,7 +58,7 @@ const KINDS: [Kind; 7] = [
 const RULES: u32 = 2500;
 
 #[test]
-fn thousands_of_rules_decide_as_they_read() {
+fn trees_agree_with_thousands_of_rules() {
     for kind in &KINDS {
         let filters = many(kind, RULES);
         let plan = plan(&filters);
@@ -70,11 +70,11 @@ fn thousands_of_rules_decide_as_they_read() {
             assert_eq!(expected, found, "{}: {packet:?}", kind.name);
             decided += usize::from(expected.decided.is_some_and(|(_, rule)| rule.starts_with("rule")));
         }
-        assert!(decided > 300, "{}: only {decided} packets met a rule", kind.name);
+        assert!(decided > 300, "{}: only {decided} packets matched a rule", kind.name);
     }
 }
 
-/// Three filters: the first goes on after some rules, the second is in Audit.
+/// Returns three filters with some non-terminal rules. The second is in Audit mode.
 fn many(kind: &Kind, rules: u32) -> Vec<Filter> {
     let mut dice = Dice(7);
     let mut audits = 0;
@@ -156,7 +156,7 @@ fn v4_net(bits: u32, length: u8) -> Ipv4Net {
     Ipv4Net::new(Ipv4Addr::from_bits(bits), length).expect("at most 32").trunc()
 }
 
-/// A range of destination ports, now and then one of source ports too.
+/// Matches a destination port range, and sometimes a source port range.
 fn ports(dice: &mut Dice) -> Match {
     let mut range = |width: usize| {
         let first = dice.below(0x1_0000 - width);
@@ -167,7 +167,7 @@ fn ports(dice: &mut Dice) -> Match {
     Match { destination_ports: vec![narrow], source_ports, ..Match::default() }
 }
 
-/// Packets in which most rules' own values meet, or those just beside them.
+/// Returns packets on or just outside the boundaries of randomly chosen rules.
 fn aimed(filters: &[Filter], count: usize) -> Vec<Packet> {
     let rules: Vec<&Match> =
         filters.iter().flat_map(|filter| &filter.rules).map(|rule| &rule.matches).collect();

@@ -1,5 +1,5 @@
-//! Compiled tables against the policy itself, without a kernel: a plain reading of the tables classifies packets as the
-//! program does, and a direct evaluation of the rules says what should come out.
+//! Tests the compiled tables without a kernel. A model of the eBPF classifier reads the tables, and direct
+//! evaluation of the rules gives the expected outcome.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
@@ -34,7 +34,7 @@ fn disagreement(filters: &[Filter], plan: &NodePlan) -> Option<String> {
     let ordered = judge::ordered(filters);
     probes(filters).into_iter().find_map(|packet| {
         let (expected, found) = (judge::judge(&ordered, &packet), tables.classify(&packet));
-        (expected != found).then(|| format!("{packet:?}: policy says {expected:?}, tables say {found:?}"))
+        (expected != found).then(|| format!("{packet:?}: expected {expected:?}, tables returned {found:?}"))
     })
 }
 
@@ -42,7 +42,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
-    fn tables_decide_as_the_policies_say(filters in policies::filters()) {
+    fn tables_agree_with_random_policies(filters in policies::filters()) {
         prop_assert_eq!(disagreement(&filters, &plan(&filters)), None);
     }
 
@@ -62,7 +62,7 @@ fn a_flipped_bit_is_found() {
     let mut tried = 0;
     for flip in tables::flips(&sound) {
         let broken = flip.apply(&sound);
-        assert!(disagreement(&filters, &broken).is_some(), "nobody notices {flip:?}");
+        assert!(disagreement(&filters, &broken).is_some(), "no probe detects {flip:?}");
         tried += 1;
     }
     assert!(tried > 20, "only {tried} flips");
@@ -76,9 +76,9 @@ fn a_dimension_that_no_rule_uses_costs_nothing() {
     assert!(tables.bounds.iter().all(Vec::is_empty));
 }
 
-/// Entry and dimension are there where a filter asks, before its rules, and nothing is where none does.
+/// The entry precedes the filter's rules. Without `allow_established`, the dimension is unused.
 #[test]
-fn established_connections_are_asked_for_where_a_filter_lets_them_be() {
+fn established_lookup_is_compiled_only_with_allow_established() {
     let closed = policies::everything_dropped().remove(0);
     let open = Filter { allow_established: true, ..closed.clone() };
     let features = |filters: &[Filter]| plan(filters).filters.tables.features;

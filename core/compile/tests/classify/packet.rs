@@ -1,4 +1,4 @@
-//! A packet as its parsed features.
+//! The parsed fields of a test packet.
 
 use std::net::IpAddr;
 
@@ -7,16 +7,17 @@ pub struct Packet {
     /// Source and destination; `None` without an intact IP header.
     pub addresses: Option<(IpAddr, IpAddr)>,
     pub link: Link,
-    /// Of the IP header; means nothing without one.
+    /// Ignored if the packet has no IP header.
     pub network: Network,
     pub fragment: Fragment,
     pub malformed: bool,
-    /// `None` where it is unknown.
+    /// `None` if the protocol is unknown.
     pub protocol: Option<u8>,
     pub layer4: Layer4,
-    /// Of the pattern with offset `n`, whether it holds, in bit `n`; means nothing of layer 4 in a later fragment.
+    /// Bit `n` is set if the pattern with offset `n` matches. Later fragments ignore the bits of layer-4
+    /// patterns.
     pub held: u32,
-    /// A connection of the node's own takes it.
+    /// The packet belongs to an established connection.
     pub established: bool,
 }
 
@@ -24,7 +25,7 @@ pub struct Packet {
 pub struct Link {
     /// Source and destination; `None` in a frame without a whole header.
     pub macs: Option<([u8; 6], [u8; 6])>,
-    /// 4096 where there is no such tag; `None` where it is cut off.
+    /// 4096 if there is no such tag, and `None` if it is truncated.
     pub outer: Option<u16>,
     pub inner: Option<u16>,
     pub ether_type: Option<u16>,
@@ -84,7 +85,7 @@ impl Packet {
     }
 }
 
-/// What became of a packet: names are (filter, rule).
+/// The outcome of a packet. Names are (filter, rule).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     pub dropped: bool,

@@ -1,4 +1,4 @@
-//! Random filters over a small world, so that prefixes nest and ranges touch, and a fixed sample.
+//! Fixed sample filters, and random ones that use few values so that prefixes nest and ranges touch.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use proptest::collection::vec;
@@ -166,7 +166,7 @@ fn parts() -> impl Strategy<Value = Match> {
     })
 }
 
-/// The one with this offset; see `Packet::held`.
+/// Returns the pattern with this offset; see `Packet::held`.
 fn pattern(offset: u16) -> PayloadMatch {
     let from = [Layer::L2, Layer::L3, Layer::L4, Layer::Payload][usize::from(offset % 4)];
     PayloadMatch { from, offset, value: vec![0x17], mask: vec![0xff] }
@@ -185,7 +185,7 @@ fn prefixes() -> impl Strategy<Value = PrefixSet> {
     })
 }
 
-/// What there is of address sets: nested, overlapping, of both families, of one, of none.
+/// The address sets of these tests: nested, overlapping, dual-stack, single-family and empty.
 const SETS: [(&str, &[&str]); 5] = [
     ("all-v4", &["0.0.0.0/0"]),
     ("even", &["10.0.0.0/31", "10.0.0.4/31", "10.0.0.8/31", "2001:db8::/127", "2001:db8::8/125"]),
@@ -200,7 +200,7 @@ pub fn set(name: &str) -> AddressSet {
     nets.iter().map(|net| net.parse::<IpNet>().expect("a prefix")).collect()
 }
 
-/// Few bits vary, so that prefixes meet; both ends of the address space occur.
+/// Few bits vary, so that prefixes overlap. Both ends of the address space occur.
 fn v4() -> impl Strategy<Value = Ipv4Net> {
     (select(vec![0u32, 0x0a00_0000, 0xffff_fff0]), 0u32..16, 0u8..=32).prop_map(|(base, low, length)| {
         Ipv4Net::new((base | low).into(), length).expect("length at most 32").trunc()
@@ -272,7 +272,7 @@ fn in_set(name: &str) -> Option<PrefixSet> {
     Some(PrefixSet { sets: vec![name.to_owned()], ..PrefixSet::default() })
 }
 
-/// One rule for each dimension, each with an effect of its own: every part of the tables matters.
+/// Has a rule with a distinct effect for each dimension, so that every part of the tables affects a verdict.
 pub fn sample() -> Vec<Filter> {
     let sources = PrefixSet {
         v4: vec!["192.0.2.0/24".parse().unwrap(), "198.51.100.7/32".parse().unwrap()],
@@ -348,7 +348,7 @@ pub fn sample() -> Vec<Filter> {
     vec![Filter { rules, malformed: Malformed::Drop, allow_established: true, ..empty("sample") }]
 }
 
-/// Of a layer that later fragments have, so that every element of the table is some packet's.
+/// Uses layer 3, which later fragments have, so that every element of the table is reachable.
 fn bytes(offset: u16) -> Rule {
     let pattern = PayloadMatch { from: Layer::L3, ..pattern(offset) };
     drop(&format!("bytes-{offset}"), Match { payload: vec![pattern], ..Match::default() })
@@ -370,7 +370,7 @@ pub fn drop(name: &str, matches: Match) -> Rule {
     }
 }
 
-/// As many rules, each of one destination port.
+/// Builds a filter with `number` rules, each for one destination port.
 pub fn numbered(default_action: Action, number: u16) -> Filter {
     let port = |number| PortRange { first: number, last: number };
     let rule = |number| {
@@ -380,7 +380,7 @@ pub fn numbered(default_action: Action, number: u16) -> Filter {
     Filter { default_action, rules: (0..number).map(rule).collect(), ..empty("numbered") }
 }
 
-/// One filter of few rules, whose lists come to few comparisons.
+/// Generates one filter that is small enough to be inlined.
 pub fn simple() -> impl Strategy<Value = Vec<Filter>> {
     let rules = vec(simple_rule(), 1..6);
     let settings = (action(), select(vec![Malformed::Pass, Malformed::Drop]), select(vec![false, true]));
@@ -422,7 +422,7 @@ fn simple_rule() -> impl Strategy<Value = Rule> {
     })
 }
 
-/// One, or one of each family.
+/// Generates one prefix, or one of each family.
 fn prefix_or_two() -> impl Strategy<Value = PrefixSet> {
     let both =
         (v4(), v6()).prop_map(|(v4, v6)| PrefixSet { v4: vec![v4], v6: vec![v6], ..PrefixSet::default() });

@@ -1,5 +1,5 @@
-//! Packets at the edges of whatever the filters ask for: of each field the first and last accepted values and those just
-//! outside, combined at random but the same at every run.
+//! Boundary packets for a set of filters. They have each field's first and last accepted values and their
+//! neighbours, combined with a fixed random seed.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -22,7 +22,7 @@ pub fn probes(filters: &[Filter]) -> Vec<Packet> {
     packets
 }
 
-/// As [`probes`], without every edge once: where there are thousands.
+/// Returns only the random part of [`probes`], for filters with too many boundaries to try each.
 pub fn random(filters: &[Filter], count: usize) -> Vec<Packet> {
     let edges = Edges::of(filters);
     let mut dice = Dice(0x5eed);
@@ -79,7 +79,7 @@ impl Edges {
         }
     }
 
-    /// Every edge of every field once, in packets that are otherwise alike.
+    /// Returns a packet for each boundary of each field, with the other fields constant.
     fn systematic(&self) -> Vec<Packet> {
         let (v4, v6) = (IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST));
         let mut packets = vec![Packet::default(), Packet { malformed: true, ..Packet::default() }];
@@ -112,7 +112,7 @@ impl Edges {
         }));
         packets.extend((0..=256).flat_map(|parts| {
             let network = Network { parts, ..NETWORK };
-            // IPv4 counts from 1.
+            // IPv4 option values are offset by 1.
             [(v4, parts <= 256), (v6, parts < 256)].into_iter().filter(|(_, fits)| *fits).map(
                 move |(address, _)| Packet {
                     addresses: Some((address, address)),
@@ -151,7 +151,7 @@ impl Edges {
         packets
     }
 
-    /// Each in either place, the other one being an address that nobody asks for.
+    /// Yields each address as source and as destination, paired with an unrelated address.
     fn macs(&self) -> impl Iterator<Item = ([u8; 6], [u8; 6])> {
         const OTHER: [u8; 6] = [0x5a; 6];
         self.macs.iter().flat_map(|mac| [(*mac, OTHER), (OTHER, *mac)])
@@ -219,7 +219,7 @@ impl Edges {
         };
         let macs = Some((*dice.pick(&self.macs), *dice.pick(&self.macs)));
         let link = Link { macs, ..*dice.pick(&links().collect::<Vec<_>>()) };
-        // Of dice of their own: the other fields are those that the sample was chosen for.
+        // A separate generator keeps the sequence of the other fields, on which the sample filter relies.
         let mut own = Dice(dice.0);
         let held = own.bits() | own.bits();
         let established = own.below(4) == 0;
@@ -262,7 +262,7 @@ fn address_edges(set: &PrefixSet, v4: &mut BTreeSet<Ipv4Addr>, v6: &mut BTreeSet
     }
 }
 
-/// First and last of each range, their neighbours, and one with each bit turned.
+/// Adds the ends of each range, their neighbours, and the address with each single bit flipped.
 fn mac_edges(wanted: MacMatch, macs: &mut BTreeSet<[u8; 6]>) {
     let octets = |number: u64| {
         let [_, _, a, b, c, d, e, f] = number.to_be_bytes();
@@ -280,7 +280,7 @@ fn port_edges(wanted: &Match, ports: &mut BTreeSet<u16>) {
     }
 }
 
-/// Around the few values that the policies here ask for.
+/// Yields the VLAN ids and EtherTypes that the test policies use, and their neighbours.
 fn links() -> impl Iterator<Item = Link> {
     let ids = || [0, 1, 9, 10, 11, 19, 20, 21, 4094, 4095, 4096].map(Some).into_iter().chain([None]);
     let types = [0x0600, 0x0805, 0x0806, 0x0807, 0x88cb, 0x88cc, 0x88cd, 0xfffe, 0xffff];

@@ -1,4 +1,4 @@
-//! A plain reading of straight-line entries, and what a change to any of their fields does.
+//! A model of inlined rules, and mutation tests of their fields.
 
 use std::net::IpAddr;
 
@@ -50,20 +50,20 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn simple_entries_decide_as_the_policies_say(filters in policies::simple()) {
+    fn inlined_rules_agree_with_random_policies(filters in policies::simple()) {
         prop_assert!(is_straight(&filters));
         prop_assert_eq!(disagreement(&filters, &plan(&filters)), None);
     }
 }
 
 #[test]
-fn one_entry_too_many_takes_rows() {
+fn rules_above_the_inline_limit_use_bitmaps() {
     let rules = |number: usize| vec![policies::numbered(Action::Next, number as u16)];
     assert!(is_straight(&rules(MAX_STRAIGHT)));
     assert!(!is_straight(&rules(MAX_STRAIGHT + 1)));
 }
 
-/// Every field that an entry compares with, a little off.
+/// Slightly changes each constant that an entry compares.
 #[test]
 fn a_changed_constant_is_found() {
     let filters = policies::simple_sample();
@@ -77,7 +77,10 @@ fn a_changed_constant_is_found() {
             let mut broken = sound.clone();
             broken.filters.tables.straight[index * bytes..][..bytes]
                 .copy_from_slice(bytemuck::bytes_of(&changed));
-            assert!(disagreement(&filters, &broken).is_some(), "nobody notices {what} of entry {index}");
+            assert!(
+                disagreement(&filters, &broken).is_some(),
+                "no probe detects a change to {what} of entry {index}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A plain reading of the compiled tables, as the kernel program reads them.
+//! A model of the eBPF classifier that reads the compiled tables.
 
 use std::net::IpAddr;
 
@@ -28,9 +28,9 @@ pub struct Tables {
     /// Start and row of each interval by dimension.
     bounds: Vec<Vec<(u128, u32)>>,
     parts: Vec<FilterPart>,
-    /// In the order of their bits.
+    /// Indexed by bit.
     sets: Vec<AddressSet>,
-    /// Beside the rows, where there are more entries than bits.
+    /// Present if there are more entries than a row has bits.
     trees: Option<Trees>,
 }
 
@@ -60,7 +60,7 @@ impl Tables {
         while let Some(at) = self.first(packet, &row, from) {
             let entry = self.entries[at];
             let later_drop = packet.is_later() && entry.flags & entry_flags::DROP_LATER != 0;
-            // The kernel program looks at no other actions than those beside the comparisons.
+            // For inlined rules, the eBPF program takes the action from the comparison.
             let action = self.comparison(at, packet).map_or(entry.action, |comparison| comparison.action);
             let action = if later_drop { EntryAction::Drop as u8 } else { action };
             let drops = action == EntryAction::Drop as u8;
@@ -115,7 +115,7 @@ impl Tables {
                 .filter(|entry| self.comparison(*entry, packet).is_none())
                 .for_each(|entry| row[entry / 64] &= !(1 << (entry % 64)));
         }
-        // Straight entries have no rows, whatever they ask for.
+        // Inlined rules have no rows, even if they enable a dimension.
         let used = if self.straight.is_empty() { self.features } else { 0 };
         for index in (0..dimension::COUNT).filter(|index| used & features::dimension(*index) != 0) {
             let found = match index {
@@ -129,7 +129,8 @@ impl Tables {
         row
     }
 
-    /// The OR of the rows of the sets that the address is in, and of the entries that ask for none.
+    /// Returns the OR of the rows of the sets that contain the address, and the row of the entries that use
+    /// no set.
     fn in_sets(&self, index: usize, packet: &Packet) -> Row {
         let is_source = index == dimension::SOURCE_SETS;
         let first =
@@ -301,7 +302,7 @@ fn kind_of(packet: &Packet) -> u32 {
     kind::of(family, fragment, packet.malformed)
 }
 
-/// One change to a table that a test has to notice.
+/// A mutation of a table that the probes must detect.
 #[derive(Clone, Copy, Debug)]
 pub enum Flip {
     Action(usize),
@@ -313,7 +314,7 @@ pub enum Flip {
         dimension: usize,
         bound: usize,
     },
-    /// The last bit of the row for packets that lack the field.
+    /// The lowest bit of the row for packets that lack the field.
     Special {
         dimension: usize,
     },

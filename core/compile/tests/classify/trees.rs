@@ -1,4 +1,4 @@
-//! A plain reading of the tables beside the rows: every leaf that a packet comes to, record by record.
+//! A model of the decision-tree classifier that reads the compiled tables.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use sluice_plan::LargeTables;
 use super::packet::Packet;
 use super::tables::elements;
 
-/// A number that no port is: the packet has none.
+/// The value of an absent port.
 const SPECIAL: u64 = 1 << 31;
 
 pub struct Trees {
@@ -39,7 +39,7 @@ impl Trees {
         }
     }
 
-    /// The first entry from `from` on that matches, where `row` has the bits that do.
+    /// Returns the first matching entry at or after `from`. `row` has the matching bits.
     pub fn first(&self, packet: &Packet, row: &Row, from: usize) -> Option<usize> {
         let bit = |bit: usize| row[bit / 64] >> (bit % 64) & 1 == 1;
         let rank = self.ranks.get(from).map_or(self.bits.len(), |rank| *rank as usize);
@@ -70,7 +70,7 @@ impl Trees {
             let slice = words[usize::from(node.word)].wrapping_sub(node.low) >> node.shift;
             child = self.children[node.children as usize + slice.min(node.last.into()) as usize];
         }
-        assert!(leaf::is(child), "a way has more than {MAX_DEPTH} nodes");
+        assert!(leaf::is(child), "a path has more than {MAX_DEPTH} nodes");
         child
     }
 
@@ -124,7 +124,7 @@ fn others(record: &Record, packet: &Packet, words: &[u64; word::COUNT]) -> bool 
         )
 }
 
-/// What nodes cut; `None` without an IP header.
+/// Returns the fields that nodes cut, or `None` without an IP header.
 fn words(packet: &Packet) -> Option<[u64; word::COUNT]> {
     let halves = |address: IpAddr| {
         let bits = match address {
