@@ -1,7 +1,7 @@
-//! The stage behind the filters, which decides about every packet to a VIP.
+//! The load balancer stage, which runs after the filters and decides every packet to a VIP.
 //!
-//! A packet of a flow to a listed port goes to a healthy backend. So do the flow's fragments and ICMP errors. Ping is answered,
-//! and everything else is dropped.
+//! A packet of a flow to a listed port goes to a healthy backend. So do the flow's fragments and ICMP errors.
+//! Ping is answered, and everything else is dropped.
 
 use std::net::{IpAddr, SocketAddr};
 

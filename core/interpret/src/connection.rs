@@ -1,4 +1,4 @@
-//! Connections of the node's own.
+//! Maps packets to the node's connections.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -7,7 +7,7 @@ use crate::packet::{Packet, Ports, Transport, protocol};
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
-/// A TCP connection that both ends know of, or a UDP socket that is connected.
+/// An established TCP connection or a connected UDP socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Connection {
     /// 6 TCP, 17 UDP.
@@ -17,7 +17,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// What a packet says by its ports, or an ICMP error by those that it quotes, whether there is such a connection or not.
+    /// Returns the five-tuple of a packet, or of the packet that an ICMP error quotes. The connection need
+    /// not exist.
     pub fn named_by(packet: &Packet) -> Option<Connection> {
         match packet.transport {
             Transport::Icmp { icmp_type, .. } => quoted(packet, icmp_type),
@@ -25,7 +26,8 @@ impl Connection {
         }
     }
 
-    /// The one that would take the packet. What is broken, a later fragment, or begins a connection, none takes.
+    /// Returns the connection that would receive the packet. Malformed packets, later fragments and SYNs
+    /// match no connection.
     pub(crate) fn of(packet: &Packet) -> Option<Connection> {
         let begins = matches!(packet.transport, Transport::Tcp { flags, .. } if flags & (SYN | ACK) == SYN);
         let connection = Connection::named_by(packet).filter(|_| !packet.malformed && !begins)?;
@@ -42,7 +44,7 @@ fn replied_by(packet: &Packet) -> Option<Connection> {
     })
 }
 
-/// An ICMP error is about a packet that the node has sent, of which it quotes the beginning (RFC 792, RFC 4443).
+/// Reads the connection from the start of the outgoing packet that an ICMP error quotes (RFC 792, RFC 4443).
 fn quoted(packet: &Packet, icmp_type: u8) -> Option<Connection> {
     let node = packet.ip?.destination;
     let bytes = packet.frame.get(packet.layers.payload?..packet.layers.end?)?;
@@ -63,7 +65,8 @@ fn quoted(packet: &Packet, icmp_type: u8) -> Option<Connection> {
     })
 }
 
-/// Protocol, source, destination and length of the header; `None` for a later fragment.
+/// Returns the protocol, source, destination and header length, or `None` for an invalid header or a later
+/// fragment.
 fn v4(bytes: &[u8]) -> Option<(u8, IpAddr, IpAddr, usize)> {
     let header = bytes.first_chunk::<20>()?;
     let address = |at: usize| Some(IpAddr::V4(Ipv4Addr::from(*header[at..].first_chunk::<4>()?)));
@@ -73,7 +76,7 @@ fn v4(bytes: &[u8]) -> Option<(u8, IpAddr, IpAddr, usize)> {
     Some((header[9], address(12)?, address(16)?, length))
 }
 
-/// Likewise. Behind extension headers nobody looks.
+/// The same for IPv6. Extension headers are not parsed.
 fn v6(bytes: &[u8]) -> Option<(u8, IpAddr, IpAddr, usize)> {
     let header = bytes.first_chunk::<40>()?;
     let address = |at: usize| Some(IpAddr::V6(Ipv6Addr::from(*header[at..].first_chunk::<16>()?)));

@@ -1,4 +1,4 @@
-//! All that a node's verdict on one packet depends on.
+//! The node state that determines a packet's verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,43 +11,43 @@ use sluice_policy::{Balancer, Filter, Hook};
 use crate::connection::Connection;
 use crate::packet::Packet;
 
-/// What is in each address set, by name.
+/// The contents of each address set, by name.
 pub type Sets = BTreeMap<String, AddressSet>;
 
-/// The policies and the surroundings of one node. Nothing in it changes from packet to packet.
+/// The policies and environment of one node. Packets do not change it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeContext {
     /// In any order.
     pub filters: Vec<Filter>,
-    /// Where packets are looked at: filters of other hooks have no part in it, nor has the balancer but in XDP.
+    /// The hook to evaluate. Filters of other hooks are skipped, and the load balancer runs only at XDP.
     pub hook: Hook,
     /// The receive queue on which packets arrive.
     pub queue: u16,
     pub services: Vec<Service>,
-    /// `None`: nothing is exempt from the rules.
+    /// `None` disables the failsafe.
     pub failsafe: Option<Failsafe>,
     /// The node's own addresses; one that is also a VIP counts as a VIP.
     pub node_addresses: Vec<IpAddr>,
     /// Interfaces of the node's default routes.
     pub default_route: Vec<String>,
-    /// Of the node's own, for filters that let their packets be.
+    /// The node's established connections, for filters with `allowEstablished`.
     pub connections: BTreeSet<Connection>,
-    /// Every set that the filters name: whoever builds the world refuses filters that name others.
+    /// Must contain every set that the filters use. The caller rejects filters that name an unknown set.
     pub sets: Sets,
 }
 
-/// A balancer and those of its backends that are up.
+/// A load balancer and its healthy backends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
     pub balancer: Balancer,
-    /// Addresses of healthy backends.
     pub healthy: Vec<IpAddr>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failsafe {
     pub ports: Vec<FailsafePort>,
-    /// Whether the packet's source is within the rate; above it the rules judge failsafe ports.
+    /// Whether the source is within the failsafe's rate limit. Above it, the rules also apply to failsafe
+    /// ports.
     pub within_rate: bool,
     pub control_peers: Vec<ControlPeer>,
     /// Built-in exceptions that are turned off.
@@ -59,7 +59,7 @@ pub struct FailsafePort {
     pub port: u16,
     /// 6 TCP, 17 UDP.
     pub protocol: u8,
-    /// Who reaches it; empty = everybody.
+    /// The allowed sources. An empty list allows all.
     pub sources: Vec<IpNet>,
 }
 
@@ -79,12 +79,12 @@ impl Service {
 }
 
 impl NodeContext {
-    /// Whether the address is this node's own and no VIP.
+    /// Whether the address belongs to this node and is not a VIP.
     pub(crate) fn is_own(&self, address: IpAddr) -> bool {
         self.node_addresses.contains(&address) && !self.is_vip(address)
     }
 
-    /// Whether a connection of the node's own takes the packet.
+    /// Whether the packet belongs to one of the node's established connections.
     pub(crate) fn is_established(&self, packet: &Packet) -> bool {
         Connection::of(packet).is_some_and(|connection| self.connections.contains(&connection))
     }

@@ -11,13 +11,13 @@ use crate::packet::Packet;
 use crate::trace::{Considered, Watch};
 use crate::{balancer, failsafe, filters};
 
-/// What a node with these policies does with a frame (Ethernet header first, no FCS) that arrives on the interface and is
-/// within every rate.
+/// Evaluates a frame (Ethernet header first, no FCS) that arrives on the interface. Assumes that it is within
+/// all rate limits.
 pub fn evaluate<'w>(world: &'w NodeContext, interface: &str, frame: &[u8]) -> Outcome<'w> {
     watched(world, interface, frame, Arrival::new(frame, None), &mut Watch::Off)
 }
 
-/// [`evaluate`] for a frame that arrives at this time, on any clock, after those that took from `limits`.
+/// Like [`evaluate`], but charges the frame to `limits` at `time`. The clock may have any origin.
 pub fn evaluate_at<'w>(
     world: &'w NodeContext,
     interface: &str,
@@ -28,7 +28,7 @@ pub fn evaluate_at<'w>(
     watched(world, interface, frame, Arrival::new(frame, Some((limits, time))), &mut Watch::Off)
 }
 
-/// [`evaluate`], and every rule that was looked at on the way, in that order.
+/// Like [`evaluate`], but also returns the rules that were evaluated, in order.
 pub fn explain<'w>(
     world: &'w NodeContext,
     interface: &str,
@@ -48,7 +48,7 @@ fn watched<'w>(
     watch: &mut Watch<'w>,
 ) -> Outcome<'w> {
     let packet = Packet::parse_at(world.hook, frame).on_queue(world.queue);
-    let mut outcome = Outcome::passed_by_nothing(packet.malformed);
+    let mut outcome = Outcome::default_pass(packet.malformed);
     if packet.evasive {
         outcome.verdict = Verdict::Drop;
         return outcome;

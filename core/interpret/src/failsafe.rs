@@ -19,13 +19,13 @@ const LLDP: u16 = 0x88cc;
 /// The EtherType and the destination of the heartbeats of the VIP election.
 const HEARTBEAT: u16 = 0x88b5;
 const HEARTBEAT_GROUP: [u8; 6] = [0x03, 0x53, 0x4c, 0x55, 0x43, 0x45];
-/// Below it, the field is a length (IEEE 802.3).
+/// Smaller values are lengths (IEEE 802.3).
 const FIRST_ETHER_TYPE: u16 = 0x0600;
-/// Instead of a length that is no less, as IS-IS hellos have where the MTU is large.
+/// Replaces an 802.3 length of 0x0600 or more, as in IS-IS hellos on links with a large MTU.
 const LONG: u16 = 0x8870;
-/// Bridge group address and its fifteen successors.
+/// The first five bytes of the 16 bridge group addresses.
 const BRIDGES: [u8; 5] = [0x01, 0x80, 0xc2, 0x00, 0x00];
-/// Level 1, level 2 (ISO 10589), and two of them alone (RFC 5309).
+/// The IS-IS groups of level 1, level 2 (ISO 10589) and point-to-point links (RFC 5309).
 const ISIS_ROUTERS: [[u8; 6]; 3] = [
     [0x01, 0x80, 0xc2, 0x00, 0x00, 0x14],
     [0x01, 0x80, 0xc2, 0x00, 0x00, 0x15],

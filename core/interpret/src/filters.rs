@@ -78,7 +78,7 @@ fn enforce<'w>(
     Flow::Decided
 }
 
-/// A filter in Audit is absent but for what it would have done.
+/// A filter in Audit mode records its result, but does not affect the verdict.
 fn audit<'w>(
     world: &'w NodeContext,
     filter: &'w Filter,
@@ -100,8 +100,8 @@ struct Hit<'w> {
     stage: Stage,
 }
 
-/// Established connections, where the filter lets them be; the first rule that packets do not go on from, else the malformed setting, else the default action. Notes what the
-/// others did on the way, or would have done if they or the filter were not in Audit.
+/// Returns the first of these that applies: `allowEstablished`, a terminal rule, the malformed setting, the
+/// default action. Records the effects of the non-terminal and audited rules that match before it.
 fn first_match<'w>(
     world: &'w NodeContext,
     filter: &'w Filter,
@@ -121,7 +121,7 @@ fn first_match<'w>(
         if rule.mode == Mode::Enforce && !action.continues() {
             return Some(Hit { name: &rule.name, action, stage: Stage::Filter });
         }
-        // Within the rate it does in Audit what it does otherwise.
+        // A packet within the rate counts as `Continue` even in Audit mode.
         let is_within = matches!(action, Action::RateLimit(_));
         let audited = !is_within && (rule.mode == Mode::Audit || filter.mode == Mode::Audit);
         outcome.count(filter, &rule.name, if audited { Counted::Audited } else { Counted::Continue });
@@ -143,7 +143,7 @@ fn first_match<'w>(
     }
 }
 
-/// Drop for what is above the rule's rate, too.
+/// Returns the rule's action, or Drop if `laterFragments` or an exceeded rate requires it.
 fn effective_action(filter: &Filter, rule: &Rule, packet: &Packet, arrival: &mut Arrival<'_>) -> Action {
     let drops_later = rule.later_fragments == LaterFragments::Drop && rule.matches.has_layer4_fields();
     if drops_later && packet.is_later_fragment() {
@@ -166,7 +166,7 @@ impl<'w> Outcome<'w> {
         self.matched.push(Matched { entry: DecidedBy { policy: &filter.object, name }, counted });
     }
 
-    /// The last one decides each bit.
+    /// Later marks overwrite the bits in their mask.
     fn mark(&mut self, Mark { value, mask }: Mark) {
         self.mark = Mark { value: (self.mark.value & !mask) | value, mask: self.mark.mask | mask };
     }

@@ -1,4 +1,4 @@
-//! Which interfaces a policy selects.
+//! Evaluates a policy's interface selector.
 
 use sluice_policy::Interfaces;
 
@@ -10,7 +10,8 @@ pub(crate) fn selects(interfaces: &Interfaces, world: &NodeContext, name: &str) 
         || interfaces.default_route && world.default_route.iter().any(|selected| selected == name)
 }
 
-/// POSIX fnmatch without flags, but for character classes, collation and escapes, which no interface name needs.
+/// POSIX fnmatch without flags. Character classes, collation and escapes are not supported, because interface
+/// names do not need them.
 fn fits(pattern: &[u8], name: &[u8]) -> bool {
     match pattern {
         [] => name.is_empty(),
@@ -50,7 +51,8 @@ impl Bracket<'_> {
     }
 }
 
-/// The set that starts behind a `[`, and what follows it; a `]` that comes first is a member. `None`: it never ends.
+/// Parses the bracket expression after a `[`, and returns it with the remaining pattern. A leading `]` is a
+/// member. Returns `None` if the expression is unterminated.
 fn bracket(pattern: &[u8]) -> Option<(Bracket<'_>, &[u8])> {
     let negated = matches!(pattern.first(), Some(b'!' | b'^'));
     let members = &pattern[usize::from(negated)..];
@@ -96,6 +98,6 @@ mod tests {
         for (name, expected) in [("eth0", true), ("ens7", true), ("wan", true), ("eth1", false)] {
             assert_eq!(selects(&interfaces, &world, name), expected, "{name}");
         }
-        assert!(!selects(&Interfaces::default(), &world, "eth0"), "nothing selected selects nothing");
+        assert!(!selects(&Interfaces::default(), &world, "eth0"), "an empty selector matches nothing");
     }
 }

@@ -10,10 +10,11 @@ use sluice_policy::{Filter, LimitKey, RateLimit, Rule};
 
 use crate::packet::{Packet, Ports};
 
-/// What was taken so far. One for each interface of a node would be wrong: a rate is the node's.
+/// The state of one node. All interfaces must share it, because rate limits apply per node.
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
-    /// When the bucket of a policy's rule and a key will be full again, in ns times the rate, so that nothing is rounded.
+    /// The time at which each bucket is full again, by policy, rule and key. It is in ns multiplied by the
+    /// rate, which avoids rounding.
     full_at: HashMap<(String, String, Key), u128>,
     fragmented: HashMap<Datagram, Ports>,
 }
@@ -23,11 +24,11 @@ type Datagram = (IpAddr, IpAddr, u8, u32);
 
 const SECOND: u128 = 1_000_000_000;
 
-/// One packet, as rates see it.
+/// The properties of a packet that rate limits use.
 pub(crate) struct Arrival<'l> {
-    /// `None`: within every rate.
+    /// The state and the arrival time. With `None`, the packet is within all rate limits.
     taken: Option<(&'l mut Limits, Duration)>,
-    /// Of the frame.
+    /// Frame length in bytes.
     length: usize,
     source_mac: u128,
 }

@@ -1,4 +1,4 @@
-//! Whether a rule's match fits a packet, field by field. All must; a field that is not given always does.
+//! Matches a packet against the fields of a rule. All fields must match, and an unset field always does.
 
 mod dns;
 mod link;
@@ -50,14 +50,14 @@ pub enum Field {
     Connection,
 }
 
-/// A field that a rule restricts, held against a packet.
+/// The result of matching one field of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checked {
     pub field: Field,
     pub fits: bool,
 }
 
-/// Every field that the rule restricts, in the order of [`Field::ALL`]; looked at one by one as the caller asks.
+/// Lazily evaluates each field that the rule restricts, in the order of [`Field::ALL`].
 pub(crate) fn fields<'a>(
     rule: &'a Rule,
     packet: &'a Packet<'_>,
@@ -95,7 +95,7 @@ impl Field {
         Field::Connection,
     ];
 
-    /// Whether the rule reads by it a header that a later fragment does not carry.
+    /// Whether this field of the rule reads a header that later fragments lack.
     pub fn is_layer4(self, rule: &Rule) -> bool {
         match self {
             Field::SourcePorts
@@ -109,7 +109,7 @@ impl Field {
         }
     }
 
-    /// `None`: the rule does not restrict it.
+    /// Returns `None` if the rule does not restrict the field.
     fn check(self, rule: &Rule, packet: &Packet, sets: &Sets) -> Option<bool> {
         let Match {
             sources,
@@ -135,9 +135,9 @@ impl Field {
             patterns: Patterns { dns, p0f, pcap, queues, connection },
         } = &rule.matches;
         let later = self.is_layer4(rule) && packet.is_later_fragment();
-        // What a later fragment lacks may match in its first, if the rule says so.
-        let goes_on = rule.later_fragments != LaterFragments::NoMatch;
-        let has_ports = goes_on && transport::may_have_ports(packet.protocol);
+        // `laterFragments` decides whether the fields that a later fragment lacks count as matching.
+        let accepts_later = rule.later_fragments != LaterFragments::NoMatch;
+        let has_ports = accepts_later && transport::may_have_ports(packet.protocol);
         match self {
             Field::Sources => Some(holds(sources.as_ref()?, sets, packet.ip.map(|ip| ip.source))),
             Field::Destinations => {
@@ -175,17 +175,20 @@ impl Field {
                 given(destination_ports).map(|ranges| if later { has_ports } else { in_any(ranges, port) })
             }
             Field::TcpFlags if later => {
-                tcp_flags.map(|_| goes_on && transport::may_have_flags(packet.protocol))
+                tcp_flags.map(|_| accepts_later && transport::may_have_flags(packet.protocol))
             }
             Field::TcpFlags => tcp_flags.as_ref().map(|wanted| fits_flags(wanted, packet)),
-            Field::Icmp if later => given(icmp).map(|wanted| goes_on && could_be_icmp(wanted, packet)),
+            Field::Icmp if later => given(icmp).map(|wanted| accepts_later && could_be_icmp(wanted, packet)),
             Field::Icmp => given(icmp).map(|wanted| wanted.iter().any(|one| fits_icmp(one, packet))),
-            Field::Payload => {
-                given(payload).map(|wanted| wanted.iter().all(|one| payload::holds(one, packet, goes_on)))
+            Field::Payload => given(payload)
+                .map(|wanted| wanted.iter().all(|one| payload::holds(one, packet, accepts_later))),
+            Field::Dns if later => {
+                dns.as_ref().map(|_| accepts_later && packet.protocol == Some(protocol::UDP))
             }
-            Field::Dns if later => dns.as_ref().map(|_| goes_on && packet.protocol == Some(protocol::UDP)),
             Field::Dns => dns.as_ref().map(|wanted| dns::matches(wanted, packet)),
-            Field::P0f if later => given(p0f).map(|_| goes_on && packet.protocol == Some(protocol::TCP)),
+            Field::P0f if later => {
+                given(p0f).map(|_| accepts_later && packet.protocol == Some(protocol::TCP))
+            }
             Field::P0f => given(p0f).map(|wanted| p0f::matches(wanted, packet)),
             Field::Pcap => pcap.as_ref().map(|wanted| pcap::matches(wanted, packet)),
             // The interpreter has no flows, like a test run.
@@ -213,12 +216,12 @@ fn given<T>(list: &[T]) -> Option<&[T]> {
     (!list.is_empty()).then_some(list)
 }
 
-/// A packet without the field does not fit.
+/// A packet without the field does not match.
 fn within(ranges: &[RangeInclusive<u16>], value: Option<u16>) -> bool {
     value.is_some_and(|value| ranges.iter().any(|range| range.contains(&value)))
 }
 
-/// Whether the first fragment of this later one could be a wanted message.
+/// Whether this later fragment could belong to one of the ICMP messages.
 fn could_be_icmp(wanted: &[IcmpMatch], packet: &Packet) -> bool {
     packet.ip.is_some_and(|ip| {
         transport::may_be_icmp(packet.protocol, ip.source)
@@ -230,7 +233,7 @@ fn holds(wanted: &PrefixSet, sets: &Sets, address: Option<IpAddr>) -> bool {
     let PrefixSet { v4, v6, sets: names, except_v4, except_v6 } = wanted;
     let Some(address) = address else { return false };
     let in_set = |name: &String| {
-        let set = sets.get(name).expect("filters that name an unknown set are refused before");
+        let set = sets.get(name).expect("the caller rejects filters with unknown sets");
         set.contains(address)
     };
     let in_prefixes = match address {

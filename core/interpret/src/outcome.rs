@@ -1,4 +1,4 @@
-//! What became of a packet, and why.
+//! The verdict for a packet, and its reasons.
 
 use std::net::IpAddr;
 
@@ -8,9 +8,9 @@ use crate::connection::Connection;
 
 /// Counter name of a filter's default action.
 pub const DEFAULT_NAME: &str = "_default";
-/// Counter name of what a filter does with malformed packets.
+/// Counter name of a filter's action for malformed packets.
 pub const MALFORMED_NAME: &str = "_malformed";
-/// Counter name of packets that connections of the node's own take.
+/// Counter name of packets that `allowEstablished` passes.
 pub const ESTABLISHED_NAME: &str = "_established";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,24 +21,26 @@ pub struct Outcome<'w> {
     pub policy: Option<&'w ObjectRef>,
     /// The rule that decided; `None` for a default action, for a filter's other settings and outside filters.
     pub rule: Option<&'w str>,
-    /// The mode of what decided; `None` where nothing did. Audit never decides, see `audited`.
+    /// The mode of the deciding filter, or `None` if no filter decided. Audit mode never decides; see
+    /// `audited`.
     pub mode: Option<Mode>,
-    /// The first Drop that Audit kept from happening.
+    /// The first entry that would have dropped the packet if it were not in Audit mode.
     pub audited: Option<DecidedBy<'w>>,
     pub malformed: bool,
-    /// What rules made of the packet's mark, whatever became of it. Bits outside of the mask are 0 and stay as they were.
+    /// The mark that the rules set, regardless of the verdict. Bits outside the mask are 0 here and unchanged
+    /// in the packet.
     pub mark: Mark,
-    /// As what the failsafe let it through.
+    /// The reason why the failsafe passed the packet.
     pub kept: Option<FailsafeReason>,
     /// Every entry that counted the packet, in order.
     pub matched: Vec<Matched<'w>>,
-    /// Where the balancer may send it; which of them is the ring's business. Empty unless the verdict is Tx.
+    /// The backends that the ring may choose from. Empty unless the verdict is Tx.
     pub backends: Vec<IpAddr>,
     /// Set if the balancer decided.
     pub at_vip: Option<AtVip<'w>>,
 }
 
-/// What a packet to a VIP is to the balancer.
+/// The load balancer's classification of a packet to a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AtVip<'w> {
     Flow {
@@ -69,11 +71,11 @@ pub enum Stage {
     Default,
     /// A filter's malformed setting decided.
     Malformed,
-    /// A connection of the node's own takes it, and a filter lets these be.
+    /// A filter's `allowEstablished` passed the packet.
     Established,
 }
 
-/// Traffic that no rule can cut.
+/// The kinds of traffic that the failsafe protects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailsafeReason {
     Arp,
@@ -93,7 +95,7 @@ pub enum FailsafeReason {
     Bfd,
     Vrrp,
     Ospf,
-    /// From a known endpoint of the control plane or of routing.
+    /// A reply from a known control plane or routing endpoint.
     ControlReply,
     /// A port of the node that stays reachable.
     Port,
@@ -112,20 +114,20 @@ pub struct Matched<'w> {
     pub counted: Counted,
 }
 
-/// As what a counter counted the packet.
+/// The outcome that a counter records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Counted {
     Pass,
     Drop,
     Next,
     Audited,
-    /// Went on with the next rule, as its action says.
+    /// The rule has a non-terminal action, and evaluation continued with the next rule.
     Continue,
     Redirect,
 }
 
 impl Outcome<'_> {
-    pub(crate) fn passed_by_nothing(malformed: bool) -> Self {
+    pub(crate) fn default_pass(malformed: bool) -> Self {
         Outcome {
             verdict: Verdict::Pass,
             stage: Stage::Default,

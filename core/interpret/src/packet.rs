@@ -1,7 +1,7 @@
-//! A frame as the rules see it, read layer by layer.
+//! Parses a frame, layer by layer, into the fields that rules match.
 //!
-//! Fields of intact layers count even where a later layer is broken; `malformed` says that one was. Where headers keep from
-//! rules what Linux finds behind them, the packet is `evasive` as well.
+//! The fields of intact layers are valid even if a later layer is broken, which sets `malformed`. A packet is
+//! also `evasive` if its headers hide contents from the rules that Linux would still process.
 
 mod ethernet;
 mod ipv4;
@@ -36,45 +36,46 @@ pub struct Packet<'f> {
     /// The NIC's receive queue.
     pub queue: u16,
     pub layers: Layers,
-    /// `None` where the frame is too short for them and an EtherType.
+    /// `None` if the frame is shorter than an Ethernet header.
     pub macs: Option<Macs>,
-    /// Of the outer or only tag, or [`NO_VLAN`]; `None` where the frame ends within it or before.
+    /// The id of the outer or only tag, or [`NO_VLAN`]. `None` if the frame is truncated before the tag's
+    /// end.
     pub outer_vlan: Option<u16>,
-    /// Of the second tag, likewise.
+    /// The same for the second tag.
     pub inner_vlan: Option<u16>,
-    /// Behind the VLAN tags; `None` where the frame ends before it.
+    /// The EtherType after the VLAN tags, or `None` if the frame is too short.
     pub ether_type: Option<u16>,
     /// `None` without an intact IP header.
     pub ip: Option<Ip>,
-    /// The upper-layer protocol behind IPv6 extension headers; `None` where it cannot be known.
+    /// The upper-layer protocol after any IPv6 extension headers, or `None` if it is unknown.
     pub protocol: Option<u8>,
     pub fragment: Fragment,
-    /// Of an intact IPv4 header.
+    /// `None` without an intact IPv4 header.
     pub options: Option<Options>,
-    /// Numbers of the extension headers behind an intact IPv6 header, as far as they are whole.
+    /// The protocol numbers of the complete extension headers. `None` without an intact IPv6 header.
     pub extensions: Option<Vec<u8>>,
     pub transport: Transport,
     pub malformed: bool,
-    /// No rule is asked about it.
+    /// The packet is dropped before any rule runs.
     pub evasive: bool,
     /// Several TCP segments with one header, whose IP length field is 0. The packet ends where the frame ends.
     pub merged: bool,
     hook: Hook,
-    /// Bytes from the frame's start on that were read, or would have been if the frame had them. What is behind has no
-    /// say.
+    /// Number of leading bytes that the parser read or tried to read. Later bytes do not affect the parsed
+    /// fields.
     pub headers: usize,
 }
 
-/// Where layers begin in the frame; `None` for those that the packet does not have.
+/// The frame offset of each layer, or `None` if the packet lacks it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Layers {
-    /// Behind the VLAN tags.
+    /// Starts after the VLAN tags.
     pub network: Option<usize>,
-    /// Of no later fragment, and neither is the next.
+    /// Later fragments have neither this layer nor `payload`.
     pub transport: Option<usize>,
-    /// Behind a transport header that is whole; of protocols without fields where `transport` is.
+    /// Starts after a complete transport header. For protocols that are not parsed, it equals `transport`.
     pub payload: Option<usize>,
-    /// Where the IP packet ends, or the frame that has none.
+    /// The end of the IP packet, or of the frame if it is not IP.
     pub end: Option<usize>,
 }
 
@@ -92,7 +93,7 @@ pub struct Ip {
     pub hop_limit: u8,
     /// DSCP and ECN.
     pub traffic_class: u8,
-    /// With the header, as that says; a jumbogram's, whose header does not say it, is what the frame holds.
+    /// The declared IP length, including the header. For a jumbogram, it counts the bytes in the frame.
     pub length: u16,
 }
 
@@ -110,7 +111,7 @@ impl Ip {
 pub struct Options {
     /// The header is longer than 20 bytes.
     pub present: bool,
-    /// Types of the options but padding, up to the first one that is damaged, which counts.
+    /// The option types, excluding padding, up to and including the first malformed option.
     pub kinds: Vec<u8>,
 }
 
@@ -118,13 +119,13 @@ pub struct Options {
 pub enum Fragment {
     /// Not a fragment.
     Whole,
-    /// At offset 0, more to come. Tiny: without its whole layer-4 header.
+    /// The fragment at offset 0. It is tiny if its layer-4 header is incomplete.
     First { tiny: bool },
-    /// At a higher offset. Tiny: at offset 1, from where it could overwrite the header.
+    /// Any other fragment. It is tiny at offset 1, where it could overwrite the header.
     Later { tiny: bool },
 }
 
-/// Layer-4 fields of a whole packet with an intact header, or of a first fragment as far as it has them.
+/// The layer-4 fields of an intact header, or the available ones of a first fragment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     None,

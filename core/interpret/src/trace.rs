@@ -1,4 +1,4 @@
-//! Which rules were held against a packet, and how each of their fields came out.
+//! Records the evaluated rules and the result of each field.
 
 use sluice_policy::{Filter, Rule};
 
@@ -6,12 +6,12 @@ use crate::context::Sets;
 use crate::matching::{Checked, fields};
 use crate::packet::Packet;
 
-/// A rule that was held against a packet.
+/// A rule that was evaluated for a packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Considered<'w> {
     pub filter: &'w Filter,
     pub rule: &'w Rule,
-    /// Every field that the rule restricts; it matches if all of them fit.
+    /// The result of each field that the rule restricts. The rule matches if all of them do.
     pub checked: Vec<Checked>,
 }
 
@@ -21,7 +21,7 @@ impl Considered<'_> {
     }
 }
 
-/// Answers whether rules match, and keeps what led to the answers for those who ask why.
+/// Evaluates rules, and optionally records the results for `explain`.
 pub(crate) enum Watch<'w> {
     Off,
     Keep(Vec<Considered<'w>>),

@@ -1,10 +1,10 @@
-//! Bytes at fixed places.
+//! Payload matches, which compare bytes at fixed offsets.
 
 use sluice_policy::{Layer, PayloadMatch};
 
 use crate::packet::Packet;
 
-/// `takes_later`: what a later fragment lacks counts as there.
+/// `takes_later` is the result for a later fragment that lacks the pattern's layer.
 pub fn holds(wanted: &PayloadMatch, packet: &Packet, takes_later: bool) -> bool {
     if wanted.from.is_layer4() && packet.is_later_fragment() {
         return takes_later;
@@ -16,13 +16,13 @@ pub fn holds(wanted: &PayloadMatch, packet: &Packet, takes_later: bool) -> bool 
 }
 
 impl Packet<'_> {
-    /// What the packet has at the place, if it has all of it.
+    /// Returns the bytes that the pattern compares, or `None` if the packet lacks any of them.
     pub fn bytes_at(&self, wanted: &PayloadMatch) -> Option<&[u8]> {
         let layer = self.frame.get(..self.end_of(wanted.from)?)?.get(self.start_of(wanted.from)?..)?;
         layer.get(wanted.offset.into()..)?.get(..wanted.value.len())
     }
 
-    /// Where in the frame the place ends, whether the packet reaches that far or not.
+    /// Returns the frame offset at which the pattern ends, which may be past the packet's end.
     pub fn place_ends(&self, wanted: &PayloadMatch) -> usize {
         self.start_of(wanted.from).map_or(0, |start| start + usize::from(wanted.offset) + wanted.value.len())
     }

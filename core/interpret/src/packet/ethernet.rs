@@ -6,11 +6,11 @@ use super::{Macs, Packet, ipv4, ipv6, u16_at};
 
 const IPV4: u16 = 0x0800;
 const IPV6: u16 = 0x86dd;
-/// Customer tag, service tag, and the service tag that came before the standard.
+/// The 802.1Q, 802.1ad and legacy QinQ tags.
 const TAGS: [u16; 3] = [0x8100, 0x88a8, 0x9100];
-/// What a tag holds beside priority and drop eligibility.
+/// Masks out a tag's priority and drop eligibility.
 const VLAN_ID: u16 = 0x0fff;
-/// Id of a tag that has a priority alone.
+/// The VLAN id of a priority tag.
 const PRIORITY: u16 = 0;
 /// Destination, source, type.
 const HEADER: usize = 14;
@@ -47,7 +47,7 @@ pub(super) fn read(frame: &[u8], packet: &mut Packet) {
     match ether_type {
         IPV4 => ipv4::read(rest, packet),
         IPV6 => ipv6::read(rest, packet),
-        // A third tag. Linux takes off what has a priority alone, however many there are, and reads on.
+        // This is a third tag. Linux strips any number of priority tags and continues parsing.
         _ if TAGS.contains(&ether_type)
             && [packet.outer_vlan, packet.inner_vlan].contains(&Some(PRIORITY)) =>
         {

@@ -44,7 +44,7 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
     transport::read(protocol, &bytes[header_length..end], packet);
 }
 
-/// The first 20 bytes and the length with options.
+/// Returns the fixed header and the header length including options, if the header is valid.
 fn intact(bytes: &[u8]) -> Option<(&[u8; SHORTEST], usize)> {
     let header = bytes.first_chunk()?;
     let length = usize::from(header[0] & 0x0f) * 4;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fragment_field_tells_the_kind() {
+    fn fragment_field_determines_the_kind() {
         for (field, expected) in [
             (0x0000, Fragment::Whole),
             (0x4000, Fragment::Whole),

@@ -5,8 +5,8 @@ use std::net::Ipv6Addr;
 use super::{Fragment, Ip, Packet, transport, u16_at};
 
 const HEADER: usize = 40;
-const MOST_EXTENSIONS: usize = 8;
-/// How an extension header begins.
+const MAX_EXTENSIONS: usize = 8;
+/// Size of the two fields that start every extension header.
 const NEXT_AND_LENGTH: usize = 2;
 
 /// `bytes`: from the IP header to the end of the frame.
@@ -24,7 +24,7 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
     if payload_length > behind.len() {
         packet.malformed = true;
     }
-    // A jumbogram (RFC 2675) has its length in the hop-by-hop header; a frame that holds it ends where it ends.
+    // A jumbogram (RFC 2675) has its length in the hop-by-hop header. Assume that it ends with the frame.
     let is_jumbogram = payload_length == 0 && Extension::of(next_header) == Some(Extension::HopByHop);
     let end = if is_jumbogram { behind.len() } else { payload_length.min(behind.len()) };
     let length = HEADER + if is_jumbogram { behind.len() } else { payload_length };
@@ -47,12 +47,12 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
     }
 }
 
-/// A header is cut off, or there are more than anybody needs.
+/// A header is truncated, or the chain has too many headers.
 struct BrokenChain;
 
 enum Upper<'p> {
     Readable(u8, &'p [u8]),
-    /// The upper-layer header is in another packet; so is its number if extension headers are fragmented too.
+    /// A later fragment. Its protocol is unknown if the fragmented part begins with an extension header.
     InFirstFragment(Option<u8>),
 }
 
@@ -85,9 +85,9 @@ impl Extension {
     }
 }
 
-/// Follows the chain to the upper layer and notes on the way which fragment this is.
+/// Follows the chain to the upper layer, and records the fragment kind.
 fn walk<'p>(mut number: u8, mut rest: &'p [u8], packet: &mut Packet) -> Result<Upper<'p>, BrokenChain> {
-    for _ in 0..MOST_EXTENSIONS {
+    for _ in 0..MAX_EXTENSIONS {
         let Some(extension) = Extension::of(number) else {
             return Ok(Upper::Readable(number, rest));
         };
@@ -101,7 +101,7 @@ fn walk<'p>(mut number: u8, mut rest: &'p [u8], packet: &mut Packet) -> Result<U
         if extension == Extension::Fragment {
             let field = u16_at(header, 2).ok_or(BrokenChain)?;
             match (field >> 3, field & 1 != 0) {
-                // Atomic (RFC 6946): a packet of its own.
+                // An atomic fragment (RFC 6946) is a complete packet.
                 (0, false) => {}
                 (0, true) => packet.fragment = Fragment::First { tiny: false },
                 (offset, _) => {
@@ -113,7 +113,7 @@ fn walk<'p>(mut number: u8, mut rest: &'p [u8], packet: &mut Packet) -> Result<U
     }
     match Extension::of(number) {
         None => Ok(Upper::Readable(number, rest)),
-        // Linux follows it to the upper layer.
+        // The chain is too long to parse, but Linux would still deliver the packet.
         Some(_) => {
             packet.evade();
             Err(BrokenChain)

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use super::{Fragment, Packet, Ports, Transport, protocol, u16_at};
 
-/// The least of TCP that a first fragment has with the flags: fragments are cut at multiples of eight bytes.
+/// Minimum TCP bytes in a first fragment that includes the flags. Fragments are multiples of eight bytes.
 const TCP_START: usize = 16;
 
-/// `payload`: from the upper-layer header to the end of the IP packet. Puts layer-4 fields into the packet, and what is
-/// wrong with them.
+/// Sets the packet's layer-4 fields and error flags. `payload` runs from the upper-layer header to the end of
+/// the IP packet.
 pub(super) fn read(number: u8, payload: &[u8], packet: &mut Packet) {
     if packet.is_later_fragment() {
         return;
@@ -30,7 +30,7 @@ pub(super) fn read(number: u8, payload: &[u8], packet: &mut Packet) {
                 packet.malformed = true;
             }
         }
-        // The header does not end before the packet does.
+        // The header is truncated or declares an invalid length.
         None => match packet.fragment {
             Fragment::First { .. } => {
                 packet.fragment = Fragment::First { tiny: true };
@@ -45,7 +45,7 @@ pub(super) fn read(number: u8, payload: &[u8], packet: &mut Packet) {
     }
 }
 
-/// What a first fragment has of a header that goes on in the next one.
+/// Reads the available fields of a header that continues in the next fragment.
 fn begun(number: u8, payload: &[u8]) -> Option<Transport> {
     match number {
         protocol::TCP => {
@@ -57,7 +57,7 @@ fn begun(number: u8, payload: &[u8]) -> Option<Transport> {
     }
 }
 
-/// The shortest header; `None`: a protocol without fields that rules could match.
+/// Returns the minimum header length, or `None` for a protocol without fields that rules can match.
 fn header_length(number: u8, is_v4: bool) -> Option<usize> {
     match (number, is_v4) {
         (protocol::TCP, _) => Some(20),
@@ -69,7 +69,7 @@ fn header_length(number: u8, is_v4: bool) -> Option<usize> {
     }
 }
 
-/// Of a header with its options. `None`: one that says to be shorter than the shortest.
+/// Returns the header length including options, or `None` if the header declares less than its minimum.
 fn whole_length(number: u8, header: &[u8]) -> Option<usize> {
     match number {
         protocol::TCP => Some(usize::from(header[12] >> 4) * 4),
@@ -79,7 +79,8 @@ fn whole_length(number: u8, header: &[u8]) -> Option<usize> {
     }
 }
 
-/// `available`: bytes of the packet from the header on. `None`: TCP options do not fit in.
+/// `available` counts the bytes from the header to the packet's end. Returns `None` if TCP's data offset is
+/// invalid.
 fn fields(number: u8, header: &[u8], available: usize) -> Option<Transport> {
     match number {
         protocol::TCP => {
@@ -96,24 +97,24 @@ fn ports(payload: &[u8]) -> Option<Ports> {
     Some(Ports { source: u16_at(payload, 0)?, destination: u16_at(payload, 2)? })
 }
 
-/// The length field counts the header; 0, which IPv6 jumbograms use, is no length that a frame could have.
+/// The length includes the header. The 0 of IPv6 jumbograms is invalid here, because no frame is that long.
 fn udp_length_fits(payload: &[u8]) -> bool {
     u16_at(payload, 4).is_some_and(|length| (8..=payload.len()).contains(&usize::from(length)))
 }
 
-/// Whether a datagram of this protocol has ports, as far as its later fragments tell.
+/// Whether a later fragment with this protocol may belong to a datagram with ports.
 pub(crate) fn may_have_ports(number: Option<u8>) -> bool {
     number.is_none_or(|number| {
         [protocol::TCP, protocol::UDP, protocol::UDP_LITE, protocol::SCTP, protocol::DCCP].contains(&number)
     })
 }
 
-/// Whether a datagram of this protocol has TCP flags.
+/// The same for TCP flags.
 pub(crate) fn may_have_flags(number: Option<u8>) -> bool {
     number.is_none_or(|number| number == protocol::TCP)
 }
 
-/// Whether a datagram of this protocol is ICMP of the family that the address is of.
+/// The same for ICMP of the address's family.
 pub(crate) fn may_be_icmp(number: Option<u8>, address: IpAddr) -> bool {
     let icmp = if address.is_ipv4() { protocol::ICMP } else { protocol::ICMPV6 };
     number.is_none_or(|number| number == icmp)
@@ -123,7 +124,7 @@ pub(crate) fn may_be_icmp(number: Option<u8>, address: IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    /// A cut capture is sure of its verdict exactly when all of this was captured.
+    /// The verdict for a truncated capture is certain only if all of these bytes were captured.
     #[test]
     fn headers_end_where_the_last_field_is_read() {
         let v4 = |number: u8, payload: &[u8]| {
@@ -139,7 +140,7 @@ mod tests {
         assert_eq!(v4(protocol::TCP, &tcp), 54, "options are not read");
         assert_eq!(v4(protocol::UDP, &[0; 30]), 42);
         assert_eq!(v4(47, &[0; 30]), 34, "GRE has no fields");
-        assert_eq!(v4(protocol::TCP, &[0; 4]), 54, "also where the packet has less");
+        assert_eq!(v4(protocol::TCP, &[0; 4]), 54, "a truncated header counts in full");
         assert_eq!(Packet::parse(&[0; 60]).headers, 14, "neither IP nor a tag");
     }
 }

@@ -12,7 +12,7 @@ fn web(name: &str, action: Action) -> sluice_policy::Rule {
 }
 
 #[test]
-fn the_first_match_decides_and_alone_counts() {
+fn only_the_first_match_decides_and_counts() {
     let world = world(vec![filter("f", vec![web("pass", Action::Pass), web("drop", Action::Drop)])]);
     let outcome = on_eth0(&world, &V4::default().frame(6, &tcp(1, 80, 2)));
     assert_eq!((outcome.verdict, outcome.stage, outcome.rule), (Verdict::Pass, Stage::Filter, Some("pass")));
@@ -48,7 +48,7 @@ fn filters_run_by_priority_then_by_name() {
 }
 
 #[test]
-fn next_leaves_the_filter_and_its_default_action() {
+fn next_skips_remaining_rules_and_the_default_action() {
     let mut first = filter("a", vec![web("next", Action::Next), web("never", Action::Drop)]);
     first.default_action = Action::Drop;
     let world = world(vec![first, filter("b", vec![web("second", Action::Pass)])]);
@@ -71,7 +71,7 @@ fn a_default_action_names_its_policy_and_no_rule() {
 }
 
 #[test]
-fn where_nothing_decides_the_packet_passes_with_no_one_named() {
+fn unmatched_packet_passes_without_a_policy() {
     let world = world(vec![filter("f", vec![web("web", Action::Drop)])]);
     let outcome = on_eth0(&world, &V4::default().frame(6, &tcp(1, 81, 2)));
     assert_eq!((outcome.verdict, outcome.stage), (Verdict::Pass, Stage::Default));
@@ -80,7 +80,7 @@ fn where_nothing_decides_the_packet_passes_with_no_one_named() {
 }
 
 #[test]
-fn a_filter_holds_on_its_interfaces_only() {
+fn filter_applies_only_to_its_interfaces() {
     let world = world(vec![everything("f", Action::Drop)]);
     let frame = V4::default().frame(17, &udp(1, 2));
     assert_eq!(evaluate(&world, "eth0", &frame).verdict, Verdict::Drop);
@@ -105,7 +105,7 @@ fn a_counting_rule_counts_and_the_next_one_decides() {
     let mut audited = filter("f", counting());
     audited.mode = Mode::Audit;
     let both = vec![("count".into(), Counted::Audited), ("drop".into(), Counted::Audited)];
-    assert_eq!(counted(vec![audited]), (None, both), "the rules behind it are audited, too");
+    assert_eq!(counted(vec![audited]), (None, both), "later rules are also audited");
     let counts_in_audit = sluice_policy::Rule { mode: Mode::Audit, ..web("count", Action::Count) };
     let (rule, found) = counted(vec![filter("f", vec![counts_in_audit, web("drop", Action::Drop)])]);
     assert_eq!((rule.as_deref(), found[0].1), (Some("drop"), Counted::Audited));
@@ -132,8 +132,8 @@ fn marks_add_up_bit_by_bit_and_audit_marks_nothing() {
     let outcome = on_eth0(&world, &V4::default().frame(6, &tcp(1, 80, 2)));
     assert_eq!((outcome.mark, outcome.rule), (Mark { value: 0xff12, mask: u32::MAX }, Some("then")));
     let counted: Vec<_> = outcome.matched.iter().map(|matched| matched.counted).collect();
-    let [audited, went_on] = [Counted::Audited, Counted::Continue];
-    assert_eq!(counted, [audited, went_on, went_on, went_on, audited, Counted::Drop]);
+    let [audited, continued] = [Counted::Audited, Counted::Continue];
+    assert_eq!(counted, [audited, continued, continued, continued, audited, Counted::Drop]);
     let other = on_eth0(&world, &V4::default().frame(17, &udp(1, 2)));
     assert_eq!(other.mark, Mark { value: 0, mask: 0 });
 }

@@ -30,7 +30,7 @@ fn packet() -> Vec<u8> {
 }
 
 #[test]
-fn an_audited_drop_is_recorded_and_the_next_rule_goes_on() {
+fn audited_drop_is_recorded_and_evaluation_continues() {
     let rules = vec![all("would", Action::Drop, Mode::Audit), all("does", Action::Pass, Mode::Enforce)];
     let (verdict, rule, audited, counted) = seen(vec![filter("f", rules)], &packet());
     assert_eq!((verdict, rule.as_deref(), audited.as_deref()), (Verdict::Pass, Some("does"), Some("would")));
@@ -64,7 +64,7 @@ fn an_audit_filter_above_an_enforcing_one_changes_no_verdict() {
 }
 
 #[test]
-fn an_audit_filter_audits_only_what_it_would_have_decided() {
+fn audit_filter_stops_at_its_first_terminal_match() {
     let rules = vec![all("first", Action::Pass, Mode::Enforce), all("hidden", Action::Drop, Mode::Enforce)];
     let (verdict, _, audited, counted) = seen(vec![in_audit(filter("a", rules))], &packet());
     assert_eq!((verdict, audited), (Verdict::Pass, None));

@@ -123,7 +123,7 @@ pub fn eth0() -> Interfaces {
     Interfaces { names: vec!["eth0".into()], ..Interfaces::default() }
 }
 
-/// With the API's default for later fragments.
+/// Builds a rule with the API's default for later fragments.
 pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
     let later_fragments =
         if action == Action::Pass { LaterFragments::MatchL3 } else { LaterFragments::NoMatch };
@@ -172,7 +172,7 @@ pub fn hits(matches: Match, frame: &[u8]) -> bool {
     on_eth0(&world, frame).rule == Some("r")
 }
 
-/// [`hits`] by a rule with this setting.
+/// Like [`hits`], with an explicit setting for later fragments.
 pub fn hits_later(matches: Match, later_fragments: LaterFragments, frame: &[u8]) -> bool {
     let rule = Rule { later_fragments, ..rule("r", Action::Drop, matches) };
     on_eth0(&world(vec![filter("f", vec![rule])]), frame).rule == Some("r")

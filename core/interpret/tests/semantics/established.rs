@@ -21,7 +21,7 @@ fn closed() -> Filter {
     }
 }
 
-/// The node has connections of TCP to port 443 and of UDP to port 53, both from its port 40000.
+/// The node has a TCP connection to port 443 and a UDP connection to port 53, both from port 40000.
 fn node(filters: Vec<Filter>) -> NodeContext {
     let connection = |protocol, local: &str, remote: &str| {
         let end = |text: &str| text.parse::<SocketAddr>().unwrap();
@@ -53,22 +53,22 @@ fn replies_to_own_connections_pass_before_every_rule() {
 }
 
 #[test]
-fn what_is_of_no_connection_does_not() {
+fn packets_without_a_connection_are_dropped() {
     for (what, frame) in [
         ("another remote port", V4::default().frame(6, &tcp(444, 40_000, ACK))),
         ("another local port", V4::default().frame(6, &tcp(443, 40_001, ACK))),
         ("another protocol", V4::default().frame(17, &udp(443, 40_000))),
         ("another address", V4 { source: "192.0.2.2", ..V4::default() }.frame(6, &tcp(443, 40_000, ACK))),
-        ("what begins a connection", V4::default().frame(6, &tcp(443, 40_000, SYN))),
+        ("a SYN", V4::default().frame(6, &tcp(443, 40_000, SYN))),
         ("a later fragment", V4 { fragment: 9, ..V4::default() }.frame(17, &udp(53, 40_000))),
         ("a broken packet", V4::default().frame(17, &[0, 53, 0x9c, 0x40, 0, 3, 0, 0])),
-        ("an ICMP error about nothing", V4::default().frame(1, &[3, 4, 0, 0, 0, 0, 5, 0])),
+        ("an ICMP error without a quote", V4::default().frame(1, &[3, 4, 0, 0, 0, 0, 5, 0])),
     ] {
         assert!(!passes(&frame), "{what}");
     }
 }
 
-/// Without the Ethernet header; from the node, or from whom it may be.
+/// Builds an outgoing packet without its Ethernet header, for an ICMP error to quote.
 fn sent_v4(source: &'static str, protocol: u8, payload: &[u8]) -> Vec<u8> {
     let ip = V4 { source, destination: "192.0.2.1", ..V4::default() };
     ip.frame(protocol, payload).split_off(14)
@@ -95,30 +95,33 @@ fn errors_about_packets_of_own_connections_pass() {
     assert!(passes(&router_v6.frame(58, &icmp(2, 0, &sent_v6))));
 
     for (what, frame) in [
-        ("no error", router().frame(1, &icmp(8, 0, &sent))),
+        ("an echo request", router().frame(1, &icmp(8, 0, &sent))),
         ("a redirect", router().frame(1, &icmp(5, 1, &sent))),
         ("an error of the other family", router().frame(1, &icmp(1, 0, &sent))),
         ("another connection", router().frame(1, &icmp(3, 4, &sent_v4(node, 6, &tcp(40_001, 443, ACK))))),
         ("another protocol", router().frame(1, &icmp(3, 4, &sent_v4(node, 132, &tcp(40_000, 443, ACK))))),
         (
-            "what another sent",
+            "another host's packet",
             router().frame(1, &icmp(3, 4, &sent_v4("198.51.100.2", 6, &tcp(40_000, 443, ACK)))),
         ),
-        ("an error for another", V4 { destination: "198.51.100.2", ..router() }.frame(1, &icmp(3, 4, &sent))),
+        (
+            "an error for another host",
+            V4 { destination: "198.51.100.2", ..router() }.frame(1, &icmp(3, 4, &sent)),
+        ),
         ("half of the ports", router().frame(1, &icmp(3, 4, &sent[..23]))),
-        ("a later fragment's", {
+        ("a quoted later fragment", {
             let mut later = sent.clone();
             later[7] = 1;
             router().frame(1, &icmp(3, 4, &later))
         }),
-        ("of no version", router().frame(1, &icmp(3, 4, &[&[0x65], &sent[1..]].concat()))),
+        ("a wrong IP version", router().frame(1, &icmp(3, 4, &[&[0x65], &sent[1..]].concat()))),
     ] {
         assert!(!passes(&frame), "{what}");
     }
 }
 
 #[test]
-fn a_filter_that_does_not_say_so_lets_none_be() {
+fn rules_apply_to_connections_without_allow_established() {
     let frame = V4::default().frame(6, &tcp(443, 40_000, ACK));
     let strict = Filter { allow_established: false, ..closed() };
     assert_eq!(on_eth0(&node(vec![strict.clone()]), &frame).rule, Some("no-web"));
@@ -127,7 +130,7 @@ fn a_filter_that_does_not_say_so_lets_none_be() {
 }
 
 #[test]
-fn in_audit_it_is_counted_and_nothing_else() {
+fn audit_mode_only_counts_established_packets() {
     let world = node(vec![Filter { mode: Mode::Audit, ..closed() }]);
     let outcome = on_eth0(&world, &V4::default().frame(6, &tcp(443, 40_000, ACK)));
     assert_eq!((outcome.verdict, outcome.stage, outcome.audited), (Verdict::Pass, Stage::Default, None));

@@ -17,8 +17,8 @@ fn rules_are_considered_in_order_up_to_the_one_that_decides() {
     )]);
     let (outcome, considered) = explain(&world, "eth0", &V4::default().frame(6, &tcp(1, 80, 2)));
     assert_eq!((outcome.stage, outcome.rule), (Stage::Filter, Some("net")));
-    let said: Vec<_> = considered.iter().map(|one| (one.rule.name.as_str(), one.matches())).collect();
-    assert_eq!(said, [("ssh", false), ("net", true)]);
+    let results: Vec<_> = considered.iter().map(|one| (one.rule.name.as_str(), one.matches())).collect();
+    assert_eq!(results, [("ssh", false), ("net", true)]);
     let fields: Vec<_> = considered[0].checked.iter().map(|one| (one.field, one.fits)).collect();
     assert_eq!(
         fields,
@@ -28,7 +28,7 @@ fn rules_are_considered_in_order_up_to_the_one_that_decides() {
 }
 
 #[test]
-fn a_later_fragment_fits_where_its_first_could() {
+fn port_result_of_a_later_fragment_follows_the_setting() {
     let web = Match { destination_ports: ports(80, 80), ..Match::default() };
     let frame = V4 { fragment: 5, ..V4::default() }.frame(17, &[0; 8]);
     for (setting, fits) in [(LaterFragments::MatchL3, true), (LaterFragments::NoMatch, false)] {
@@ -41,7 +41,7 @@ fn a_later_fragment_fits_where_its_first_could() {
 }
 
 #[test]
-fn the_failsafe_says_what_it_keeps_and_asks_no_rule() {
+fn failsafe_reports_its_reason_and_skips_the_rules() {
     let mut world = world(vec![filter("f", vec![rule("all", Action::Drop, Match::default())])]);
     world.failsafe = Some(Default::default());
     let (outcome, considered) = explain(&world, "eth0", &ethernet(0x0806, &[0; 28]));

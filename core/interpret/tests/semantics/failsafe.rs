@@ -43,7 +43,7 @@ fn closed() -> NodeContext {
     }
 }
 
-fn is_let_in(frame: &[u8]) -> bool {
+fn passes_ingress(frame: &[u8]) -> bool {
     let world = closed();
     let outcome = on_eth0(&world, frame);
     assert_eq!(outcome.verdict == Verdict::Pass, outcome.stage == Stage::Failsafe);
@@ -82,7 +82,7 @@ fn link_protocols() {
         ("a type to the bridge group", bridge(0, 0x0600), false),
         ("a length to a host", ethernet(38, &[0x42, 0x42, 3]), false),
     ] {
-        assert_eq!(is_let_in(&frame), expected, "{name}");
+        assert_eq!(passes_ingress(&frame), expected, "{name}");
     }
 }
 
@@ -99,7 +99,7 @@ fn network_protocols() {
     for icmp_type in 0..=255 {
         let is_neighbour = (133..=137).contains(&icmp_type);
         let is_listener = (130..=132).contains(&icmp_type) || icmp_type == 143;
-        assert_eq!(is_let_in(&v6(255, "ff02::1", 58, &icmp(icmp_type))), is_neighbour, "{icmp_type}");
+        assert_eq!(passes_ingress(&v6(255, "ff02::1", 58, &icmp(icmp_type))), is_neighbour, "{icmp_type}");
         for (source, destination, is_on_link) in [
             ("fe80::1", "ff02::1", true),
             ("::", "ff02::16", true),
@@ -108,18 +108,18 @@ fn network_protocols() {
         ] {
             let frame = V6 { source, destination, hop_limit: 1, ..V6::default() }.frame(58, &icmp(icmp_type));
             assert_eq!(
-                is_let_in(&frame),
+                passes_ingress(&frame),
                 is_listener && is_on_link,
                 "{icmp_type} from {source} to {destination}"
             );
         }
-        assert!(!is_let_in(&v6(254, "ff02::1", 58, &icmp(icmp_type))), "{icmp_type}");
-        assert!(!is_let_in(&v4(255, "224.0.0.1", 1, &icmp(icmp_type))), "{icmp_type}");
+        assert!(!passes_ingress(&v6(254, "ff02::1", 58, &icmp(icmp_type))), "{icmp_type}");
+        assert!(!passes_ingress(&v4(255, "224.0.0.1", 1, &icmp(icmp_type))), "{icmp_type}");
     }
     let far = "203.0.113.99";
     for (name, frame, expected) in [
         ("IGMP", v4(1, "224.0.0.1", 2, &[0x11; 8]), true),
-        ("IGMP from afar", v4(2, "224.0.0.1", 2, &[0x11; 8]), false),
+        ("IGMP from off-link", v4(2, "224.0.0.1", 2, &[0x11; 8]), false),
         ("IGMP to the node with a TTL that ends there", v4(1, NODE, 2, &[0x11; 8]), false),
         ("other data to the DHCP client", v4(64, NODE, 17, &udp(67, 68)), false),
         ("other data to the DHCP server", v4(64, NODE, 17, &udp(68, 67)), false),
@@ -134,22 +134,22 @@ fn network_protocols() {
         ("DHCPv6 ports in IPv4", v4(64, far, 17, &udp(547, 546)), false),
         ("DHCP ports in IPv6", v6(64, "fe80::1", 17, &udp(67, 68)), false),
         ("VRRP", v4(255, "224.0.0.18", 112, &[0; 20]), true),
-        ("VRRP from afar", v4(254, "224.0.0.18", 112, &[0; 20]), false),
+        ("VRRP from off-link", v4(254, "224.0.0.18", 112, &[0; 20]), false),
         ("OSPF", v4(1, "224.0.0.5", 89, &[0; 24]), true),
         ("OSPF designated routers", v4(1, "224.0.0.6", 89, &[0; 24]), true),
         ("OSPFv3", v6(1, "ff02::6", 89, &[0; 24]), true),
         ("OSPF to the node", v4(1, NODE, 89, &[0; 24]), true),
         ("OSPFv3 from a routed address", v6(1, "2001:db8::2", 89, &[0; 24]), false),
         ("OSPFv3 between neighbours", between_links.frame(89, &[0; 24]), true),
-        ("OSPF to the node from afar", v4(2, NODE, 89, &[0; 24]), false),
+        ("OSPF to the node from off-link", v4(2, NODE, 89, &[0; 24]), false),
         ("OSPF to a VIP", v4(1, VIP, 89, &[0; 24]), false),
         ("OSPF to a host", v4(1, far, 89, &[0; 24]), false),
-        ("OSPF from afar", v4(2, "224.0.0.5", 89, &[0; 24]), false),
+        ("OSPF from off-link", v4(2, "224.0.0.5", 89, &[0; 24]), false),
         ("BFD", v4(255, NODE, 17, &udp(49152, 3784)), true),
         ("BFD to another host", v4(255, far, 17, &udp(49152, 3784)), false),
-        ("BFD from afar", v4(254, NODE, 17, &udp(49152, 3784)), false),
+        ("BFD from off-link", v4(254, NODE, 17, &udp(49152, 3784)), false),
     ] {
-        assert_eq!(is_let_in(&frame), expected, "{name}");
+        assert_eq!(passes_ingress(&frame), expected, "{name}");
     }
 }
 
@@ -174,59 +174,59 @@ fn dhcp_must_be_a_broadcast_or_name_the_mac_address_of_its_client() {
         ("renewal", dhcp([68, 67], 1, sender, receiver, 300), false, true),
         ("renewal for another client", dhcp([68, 67], 1, stranger, receiver, 300), false, false),
     ] {
-        assert_eq!(is_let_in(&frame), may_enter, "{name}");
+        assert_eq!(passes_ingress(&frame), may_enter, "{name}");
         assert_eq!(on_eth0(&outgoing, &frame).stage == Stage::Failsafe, may_leave, "{name}, outgoing");
     }
 }
 
 #[test]
-fn node_ports_are_kept_for_the_node_alone() {
+fn failsafe_ports_apply_only_to_node_addresses() {
     let to =
         |destination, protocol, payload: &[u8]| V4 { destination, ..V4::default() }.frame(protocol, payload);
-    assert!(is_let_in(&to(NODE, 6, &tcp(40000, 22, 2))));
-    assert!(is_let_in(&to(NODE, 17, &udp(40000, 500))));
-    assert!(is_let_in(&V6::default().frame(6, &tcp(40000, 22, 2))));
-    assert!(!is_let_in(&to(NODE, 17, &udp(40000, 22))), "another protocol");
-    assert!(!is_let_in(&to(NODE, 6, &tcp(22, 40000, 2))), "the source port says nothing");
-    assert!(!is_let_in(&to(VIP, 6, &tcp(40000, 22, 2))), "a VIP is no node address");
-    assert!(!is_let_in(&to("198.51.100.2", 6, &tcp(40000, 22, 2))), "another node");
+    assert!(passes_ingress(&to(NODE, 6, &tcp(40000, 22, 2))));
+    assert!(passes_ingress(&to(NODE, 17, &udp(40000, 500))));
+    assert!(passes_ingress(&V6::default().frame(6, &tcp(40000, 22, 2))));
+    assert!(!passes_ingress(&to(NODE, 17, &udp(40000, 22))), "another protocol");
+    assert!(!passes_ingress(&to(NODE, 6, &tcp(22, 40000, 2))), "the source port is ignored");
+    assert!(!passes_ingress(&to(VIP, 6, &tcp(40000, 22, 2))), "a VIP is not a node address");
+    assert!(!passes_ingress(&to("198.51.100.2", 6, &tcp(40000, 22, 2))), "another node");
 }
 
 #[test]
-fn a_port_with_sources_is_kept_for_them_alone() {
+fn restricted_failsafe_port_passes_only_its_sources() {
     let to_23 = |source| V4 { source, destination: NODE, ..V4::default() }.frame(6, &tcp(40000, 23, 2));
-    assert!(is_let_in(&to_23("192.0.2.0")));
-    assert!(is_let_in(&to_23("192.0.2.255")));
-    assert!(!is_let_in(&to_23("192.0.3.0")));
+    assert!(passes_ingress(&to_23("192.0.2.0")));
+    assert!(passes_ingress(&to_23("192.0.2.255")));
+    assert!(!passes_ingress(&to_23("192.0.3.0")));
     let to_23 = |source| V6 { source, ..V6::default() }.frame(6, &tcp(40000, 23, 2));
-    assert!(is_let_in(&to_23("2001:db8:5::1")));
-    assert!(!is_let_in(&to_23("2001:db8:6::1")));
-    assert!(!is_let_in(&to_23("::ffff:192.0.2.1")), "an IPv4 prefix holds no IPv6 address");
+    assert!(passes_ingress(&to_23("2001:db8:5::1")));
+    assert!(!passes_ingress(&to_23("2001:db8:6::1")));
+    assert!(!passes_ingress(&to_23("::ffff:192.0.2.1")), "an IPv4 prefix holds no IPv6 address");
 }
 
 #[test]
-fn replies_are_known_by_their_exact_endpoint() {
+fn control_replies_must_match_the_exact_endpoint() {
     let reply = |source, destination, source_port, flags| {
         V4 { source, destination, ..V4::default() }.frame(6, &tcp(source_port, 51000, flags))
     };
-    assert!(is_let_in(&reply("192.0.2.1", NODE, 6443, 0x10)));
-    assert!(is_let_in(&reply("192.0.2.1", NODE, 6443, 0x12)));
-    assert!(!is_let_in(&reply("192.0.2.1", NODE, 6443, 0x02)), "without ACK");
-    assert!(!is_let_in(&reply("192.0.2.1", NODE, 6444, 0x10)), "another port");
-    assert!(!is_let_in(&reply("192.0.2.2", NODE, 6443, 0x10)), "a flood from port 6443");
-    assert!(!is_let_in(&reply("192.0.2.1", VIP, 6443, 0x10)), "to a VIP");
+    assert!(passes_ingress(&reply("192.0.2.1", NODE, 6443, 0x10)));
+    assert!(passes_ingress(&reply("192.0.2.1", NODE, 6443, 0x12)));
+    assert!(!passes_ingress(&reply("192.0.2.1", NODE, 6443, 0x02)), "without ACK");
+    assert!(!passes_ingress(&reply("192.0.2.1", NODE, 6444, 0x10)), "another port");
+    assert!(!passes_ingress(&reply("192.0.2.2", NODE, 6443, 0x10)), "a flood from port 6443");
+    assert!(!passes_ingress(&reply("192.0.2.1", VIP, 6443, 0x10)), "to a VIP");
 }
 
 #[test]
 fn broken_packets_and_later_fragments_are_not_exempt() {
     let whole = V4::default().frame(6, &tcp(40000, 22, 2));
-    assert!(is_let_in(&whole));
-    assert!(!is_let_in(&whole[..whole.len() - 1]));
-    assert!(!is_let_in(&V4 { ttl: 1, fragment: 9, ..V4::default() }.frame(2, &[0; 8])));
+    assert!(passes_ingress(&whole));
+    assert!(!passes_ingress(&whole[..whole.len() - 1]));
+    assert!(!passes_ingress(&V4 { ttl: 1, fragment: 9, ..V4::default() }.frame(2, &[0; 8])));
 }
 
 #[test]
-fn above_the_rate_the_rules_judge_again() {
+fn rules_apply_above_the_failsafe_rate() {
     let mut world = closed();
     let ssh = V4::default().frame(6, &tcp(40000, 22, 2));
     world.failsafe.as_mut().unwrap().within_rate = false;
@@ -238,25 +238,22 @@ fn above_the_rate_the_rules_judge_again() {
     assert_eq!(on_eth0(&world, &ethernet(0x0806, &[0; 28])).rule, Some("all"));
 }
 
-/// An egress filter must not cut the answers of what failsafe lets in.
+/// An egress filter must not drop the replies to failsafe traffic.
 #[test]
-fn what_is_let_in_is_answered() {
+fn replies_to_failsafe_traffic_pass_at_egress() {
     let world = closed();
     let filters = world.filters.into_iter().map(|filter| Filter { hook: Hook::TcEgress, ..filter }).collect();
     let world = NodeContext { hook: Hook::TcEgress, filters, ..world };
-    let is_let_out = |source, destination, payload: &[u8]| {
+    let passes_egress = |source, destination, payload: &[u8]| {
         let frame = V4 { source, destination, ..V4::default() }.frame(6, payload);
         on_eth0(&world, &frame).verdict == Verdict::Pass
     };
-    assert!(is_let_out(NODE, "203.0.113.77", &tcp(22, 40_000, 0x12)), "from SSH");
+    assert!(passes_egress(NODE, "203.0.113.77", &tcp(22, 40_000, 0x12)), "from SSH");
     let ospf = V4 { ttl: 1, source: NODE, destination: "192.0.2.1", ..V4::default() }.frame(89, &[0; 24]);
     assert_eq!(on_eth0(&world, &ospf).verdict, Verdict::Pass, "OSPF to a neighbour");
-    assert!(is_let_out(NODE, "192.0.2.1", &tcp(40_000, 6443, 2)), "a connection to a control endpoint");
-    assert!(is_let_out(NODE, "192.0.2.9", &tcp(23, 40_000, 0x12)), "to whom the port is open");
-    assert!(!is_let_out(NODE, "203.0.113.77", &tcp(23, 40_000, 0x12)), "to another");
-    assert!(!is_let_out(NODE, "203.0.113.77", &tcp(40_000, 22, 2)), "to somebody else's SSH");
-    assert!(
-        !is_let_out("198.51.100.9", "203.0.113.77", &tcp(22, 40_000, 0x12)),
-        "from no address of the node"
-    );
+    assert!(passes_egress(NODE, "192.0.2.1", &tcp(40_000, 6443, 2)), "a connection to a control endpoint");
+    assert!(passes_egress(NODE, "192.0.2.9", &tcp(23, 40_000, 0x12)), "to an allowed source");
+    assert!(!passes_egress(NODE, "203.0.113.77", &tcp(23, 40_000, 0x12)), "to another source");
+    assert!(!passes_egress(NODE, "203.0.113.77", &tcp(40_000, 22, 2)), "to a remote SSH server");
+    assert!(!passes_egress("198.51.100.9", "203.0.113.77", &tcp(22, 40_000, 0x12)), "from a foreign address");
 }

@@ -37,9 +37,9 @@ fn kinds_of_fragments() {
     }
 }
 
-/// As `nmap -f` and `nmap -f -f` cut them, and a SYN with options.
+/// Covers the fragment sizes of `nmap -f` and `nmap -f -f`, and a SYN with options.
 #[test]
-fn a_first_fragment_is_judged_by_what_it_has_of_its_header() {
+fn first_fragment_matches_on_its_partial_header() {
     let telnet = Match { protocols: vec![6], destination_ports: ports(23, 23), ..Match::default() };
     let syn = Match { tcp_flags: Some(TcpFlags { set: 2, unset: 16 }), ..Match::default() };
     let mut segment = [tcp(1, 23, 2), vec![1; 20]].concat();
@@ -64,7 +64,7 @@ fn port_rule(later_fragments: LaterFragments, action: Action) -> Rule {
 }
 
 #[test]
-fn a_rule_with_ports_states_what_later_fragments_get() {
+fn port_rule_applies_its_later_fragments_setting() {
     let later = v4(185, 17, &[0; 32]);
     for (setting, action, verdict, counted) in [
         (LaterFragments::MatchL3, Action::Pass, Verdict::Pass, Some(Counted::Pass)),
@@ -116,11 +116,11 @@ fn later_icmp_fragments_keep_the_families_apart() {
     assert!(!hit(IcmpFamily::V6, &v4(185, 1, &[0; 8])));
     assert!(!hit(IcmpFamily::V4, &v6(185, false, 58, &[0; 8])));
     assert!(hit(IcmpFamily::V6, &v6(185, false, 58, &[0; 8])));
-    assert!(!hit(IcmpFamily::V4, &v4(185, 58, &[0; 8])), "ICMPv6 in IPv4 is no ICMP");
+    assert!(!hit(IcmpFamily::V4, &v4(185, 58, &[0; 8])), "ICMPv6 in IPv4 is not ICMP");
 }
 
 #[test]
-fn a_later_ipv6_fragment_knows_its_protocol_only_if_no_extension_is_split() {
+fn later_ipv6_fragment_has_no_protocol_if_extensions_are_fragmented() {
     assert_eq!(Packet::parse(&v6(7, false, 6, &[0; 8])).protocol, Some(6));
     assert_eq!(Packet::parse(&v6(7, false, 60, &[0; 8])).protocol, None);
     assert!(!Packet::parse(&v6(7, false, 60, &[0; 8])).malformed);

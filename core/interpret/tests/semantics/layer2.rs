@@ -8,7 +8,7 @@ fn dns() -> Match {
 }
 
 #[test]
-fn up_to_two_vlan_tags_hide_nothing() {
+fn rules_match_through_two_vlan_tags() {
     let plain = V4::default().frame(17, &udp(9, 53));
     assert!(hits(dns(), &plain));
     for outer in [0x8100, 0x88a8, 0x9100] {
@@ -28,9 +28,9 @@ fn a_third_tag_is_just_another_protocol() {
     assert!(!on_eth0(&world(vec![]), &frame).malformed);
 }
 
-/// Linux takes priority tags off, however many there are, and reads on.
+/// Linux strips any number of priority tags and continues parsing.
 #[test]
-fn a_third_tag_beside_a_priority_tag_hides_nothing_from_rules() {
+fn third_tag_after_a_priority_tag_is_dropped() {
     let third = tag(0x8100, 300, &V4::default().frame(17, &udp(9, 53)));
     let world = world(vec![filter("f", vec![rule("dns", Action::Drop, dns())])]);
     for (outer, inner, expected) in [
@@ -89,9 +89,9 @@ fn vlan_ids_are_those_of_the_two_outermost_tags() {
     }
 }
 
-/// It has no id and is not untagged either.
+/// A truncated tag does not count as untagged either.
 #[test]
-fn a_tag_that_is_cut_off_matches_no_id() {
+fn truncated_tag_matches_no_id() {
     let any = 0..=NO_VLAN;
     let outer = Match { outer_vlan: vec![any.clone()], ..Match::default() };
     let inner = Match { inner_vlan: vec![any], ..Match::default() };
@@ -107,22 +107,22 @@ fn a_tag_that_is_cut_off_matches_no_id() {
 }
 
 #[test]
-fn ether_types_stand_behind_the_tags() {
+fn ether_type_is_read_after_the_tags() {
     let wants = |number| Match { ether_types: vec![number, 0x88cc], ..Match::default() };
     let arp = ethernet(0x0806, &[0; 28]);
     for frame in [&arp, &tag(0x8100, 7, &arp), &tag(0x88a8, 7, &tag(0x8100, 8, &arp))] {
         assert!(hits(wants(0x0806), frame));
-        assert!(!hits(wants(0x8100), frame), "a tag hides nothing");
+        assert!(!hits(wants(0x8100), frame), "the first two tags are skipped");
     }
     assert!(
         hits(wants(0x8100), &tag(0x88a8, 7, &tag(0x8100, 8, &tag(0x8100, 9, &arp)))),
-        "but the third does"
+        "a third tag is the EtherType"
     );
     assert!(!hits(wants(0x0806), &arp[..13]));
 }
 
 #[test]
-fn a_length_is_no_ether_type() {
+fn length_field_matches_no_ether_type() {
     let all = Match { ether_types: (0x0600..=u16::MAX).collect(), ..Match::default() };
     assert!(!hits(all.clone(), &ethernet(0x05ff, &[0; 46])));
     assert!(hits(all, &ethernet(0x0600, &[0; 46])));
@@ -133,7 +133,7 @@ fn mac(address: [u8; 6], mask: [u8; 6]) -> Vec<MacMatch> {
 }
 
 #[test]
-fn ethernet_addresses_agree_where_the_mask_has_ones() {
+fn mac_addresses_are_compared_under_the_mask() {
     const ALL: [u8; 6] = [0xff; 6];
     let frame = tag(0x8100, 7, &V4::default().frame(17, &udp(9, 53)));
     let from = |address, mask| hits(Match { source_macs: mac(address, mask), ..Match::default() }, &frame);
@@ -141,7 +141,7 @@ fn ethernet_addresses_agree_where_the_mask_has_ones() {
     assert!(from([2, 0, 0, 0, 0, 1], ALL) && to([2, 0, 0, 0, 0, 2], ALL));
     assert!(!from([2, 0, 0, 0, 0, 2], ALL) && !to([2, 0, 0, 0, 0, 1], ALL));
     assert!(from([2, 0, 0, 0, 0, 0], [0xff, 0xff, 0xff, 0, 0, 0]));
-    assert!(!to([1, 0, 0, 0, 0, 0], [1, 0, 0, 0, 0, 0]), "no group");
+    assert!(!to([1, 0, 0, 0, 0, 0], [1, 0, 0, 0, 0, 0]), "not a group address");
     assert!(to([0, 0, 0, 0, 0, 2], [1, 0, 0, 0, 0, 2]));
 }
 

@@ -48,18 +48,18 @@ fn the_families_are_kept_apart() {
 }
 
 #[test]
-fn exceptions_take_out_and_alone_mean_all_but() {
+fn exceptions_subtract_from_the_prefixes_or_from_all_addresses() {
     let at = |source| V4 { source, ..V4::default() }.frame(17, &udp(1, 2));
     let some = from(&["192.0.2.0/24"], &["192.0.2.7/32"]);
     assert!(hits(some.clone(), &at("192.0.2.6")) && hits(some.clone(), &at("192.0.2.8")));
     assert!(!hits(some, &at("192.0.2.7")));
     let all_but = from(&[], &["192.0.2.0/24"]);
     assert!(!hits(all_but.clone(), &at("192.0.2.7")) && hits(all_but.clone(), &at("192.0.3.7")));
-    assert!(hits(all_but, &V6::default().frame(17, &udp(1, 2))), "of either family");
+    assert!(hits(all_but, &V6::default().frame(17, &udp(1, 2))), "the other family also matches");
 }
 
 #[test]
-fn both_ends_have_their_field() {
+fn sources_and_destinations_match_separately() {
     let frame = V4::default().frame(17, &udp(1, 2));
     let to = Match { destinations: prefixes(&["198.51.100.0/24"], &[]), ..Match::default() };
     assert!(hits(to, &frame) && !hits(from(&["198.51.100.0/24"], &[]), &frame));

@@ -4,7 +4,7 @@ use sluice_policy::{IcmpFamily, IcmpMatch, Match, PortRange, TcpFlags};
 use crate::build::*;
 
 #[test]
-fn both_ends_of_a_range_are_in_it() {
+fn port_ranges_are_inclusive() {
     for (first, last, port, expected) in [
         (8000, 8100, 7999, false),
         (8000, 8100, 8000, true),
@@ -30,7 +30,7 @@ fn both_ends_of_a_range_are_in_it() {
 }
 
 #[test]
-fn five_protocols_have_ports_and_no_other() {
+fn only_five_protocols_have_ports() {
     let any = || Match { destination_ports: ports(0, 65535), ..Match::default() };
     for number in 0..=255 {
         let payload = [tcp(9, 53, 2), vec![0; 20]].concat();
@@ -57,7 +57,7 @@ fn icmp(family: IcmpFamily, icmp_type: Option<u8>, code: Option<u8>) -> Match {
 }
 
 #[test]
-fn icmp_goes_by_family_type_and_code() {
+fn icmp_matches_on_family_type_and_code() {
     use IcmpFamily::{V4 as Four, V6 as Six};
     let unreachable = V4::default().frame(1, &[3, 4, 0, 0, 0, 0, 0, 0]);
     let neighbour = V6::default().frame(58, &[135, 0, 0, 0, 0, 0, 0, 0]);
@@ -82,7 +82,7 @@ fn icmp_goes_by_family_type_and_code() {
 }
 
 #[test]
-fn icmp_of_the_wrong_family_is_no_icmp_and_no_error() {
+fn icmp_of_the_wrong_family_is_neither_matched_nor_malformed() {
     let frame = V6::default().frame(1, &[8, 0]);
     assert!(!hits(icmp(IcmpFamily::V4, None, None), &frame));
     assert!(!hits(icmp(IcmpFamily::V6, None, None), &frame));

@@ -1,4 +1,4 @@
-//! Each semantic of the API, on a packet.
+//! Tests the meaning of each API field with example packets.
 #![expect(clippy::unwrap_used, reason = "the helpers parse what the tests write")]
 
 mod actions;

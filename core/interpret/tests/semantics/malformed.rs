@@ -9,7 +9,7 @@ fn is_malformed(frame: &[u8]) -> bool {
 }
 
 #[test]
-fn every_cut_of_a_whole_packet_is_malformed_and_no_other() {
+fn truncated_packets_are_malformed_but_padded_ones_are_not() {
     for frame in [
         V4 { options: vec![1; 8], ..V4::default() }.frame(6, &tcp(9, 80, 2)),
         V6 { extensions: vec![(60, vec![0; 8]), fragment_header(0, false)], ..V6::default() }
@@ -17,7 +17,7 @@ fn every_cut_of_a_whole_packet_is_malformed_and_no_other() {
         tag(0x8100, 5, &V4::default().frame(1, &[8, 0, 0, 0, 0, 1, 0, 1])),
     ] {
         assert!(!is_malformed(&frame));
-        assert!(!is_malformed(&[&frame[..], &[0; 7]].concat()), "padding is none of IP's");
+        assert!(!is_malformed(&[&frame[..], &[0; 7]].concat()), "padding is ignored");
         for length in 0..frame.len() {
             assert!(is_malformed(&frame[..length]), "{length} of {}", frame.len());
         }
@@ -40,7 +40,7 @@ fn fields_of_intact_layers_still_match() {
 }
 
 #[test]
-fn a_header_that_lies_is_malformed() {
+fn inconsistent_header_is_malformed() {
     let patched = |at: usize, value: u8| {
         let mut frame = V4::default().frame(6, &tcp(9, 80, 2));
         frame[at] = value;
@@ -72,15 +72,15 @@ fn a_header_that_lies_is_malformed() {
 }
 
 #[test]
-fn what_ends_behind_total_length_is_not_there() {
+fn bytes_past_the_total_length_are_ignored() {
     let mut frame = V4::default().frame(17, &udp(9, 53));
     frame[17] = 24;
     assert!(!hits(Match { destination_ports: ports(53, 53), ..Match::default() }, &frame));
 }
 
-/// Linux follows them to the port.
+/// Linux would parse the whole chain and deliver the packet.
 #[test]
-fn extension_headers_without_end_hide_nothing_from_rules() {
+fn overlong_extension_header_chain_is_dropped() {
     let dns = Match { destination_ports: ports(53, 53), ..Match::default() };
     let world = world(vec![filter("f", vec![rule("dns", Action::Drop, dns)])]);
     for (count, expected) in [(0, Some("dns")), (8, Some("dns")), (9, None), (30, None)] {
@@ -91,7 +91,7 @@ fn extension_headers_without_end_hide_nothing_from_rules() {
 }
 
 #[test]
-fn the_setting_decides_only_where_no_rule_did() {
+fn malformed_setting_applies_only_if_no_rule_decides() {
     let runt = V4::default().frame(6, &[0; 4]);
     for (setting, default, expected) in [
         (Malformed::Pass, Action::Next, (Verdict::Pass, Stage::Default, false)),
@@ -102,8 +102,8 @@ fn the_setting_decides_only_where_no_rule_did() {
     ] {
         let mut filter = filter("f", vec![]);
         (filter.malformed, filter.default_action) = (setting, default);
-        let silent = world(vec![filter.clone()]);
-        let outcome = on_eth0(&silent, &runt);
+        let without_rule = world(vec![filter.clone()]);
+        let outcome = on_eth0(&without_rule, &runt);
         assert_eq!(
             (outcome.verdict, outcome.stage, outcome.policy.is_some()),
             expected,
@@ -111,13 +111,13 @@ fn the_setting_decides_only_where_no_rule_did() {
         );
         assert!(outcome.malformed && outcome.rule.is_none());
         filter.rules = vec![rule("tcp", Action::Drop, Match { protocols: vec![6], ..Match::default() })];
-        let outspoken = world(vec![filter]);
-        assert_eq!(on_eth0(&outspoken, &runt).rule, Some("tcp"));
+        let with_rule = world(vec![filter]);
+        assert_eq!(on_eth0(&with_rule, &runt).rule, Some("tcp"));
     }
 }
 
 #[test]
-fn no_frame_is_too_odd_to_be_read() {
+fn parser_does_not_panic_on_random_frames() {
     let mut state = 1u64;
     for length in 0..400 {
         let mut frame: Vec<u8> = (0..length)

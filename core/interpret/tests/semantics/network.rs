@@ -35,7 +35,7 @@ fn dscp_is_the_upper_part_of_the_class_and_ecn_the_lower() {
 }
 
 #[test]
-fn a_length_is_the_ip_packets_as_its_header_says() {
+fn length_comes_from_the_ip_header() {
     let is =
         |length: u16, frame: &[u8]| hits(Match { length: vec![length..=length], ..Match::default() }, frame);
     assert!(is(32, &V4::default().frame(17, &udp(9, 53))));
@@ -43,14 +43,14 @@ fn a_length_is_the_ip_packets_as_its_header_says() {
     assert!(is(72, &V4 { options: vec![1; 40], ..V4::default() }.frame(17, &udp(9, 53))));
     let mut padded = V4::default().frame(17, &udp(9, 53));
     padded.extend([0; 14]);
-    assert!(is(32, &padded), "padding is not the packet's");
+    assert!(is(32, &padded), "padding is not counted");
     let mut claims = V4::default().frame(17, &udp(9, 53));
     claims[16..18].copy_from_slice(&1500u16.to_be_bytes());
-    assert!(is(1500, &claims), "what the header claims counts");
+    assert!(is(1500, &claims), "the declared length is used");
 }
 
 #[test]
-fn a_jumbograms_length_is_what_the_frame_holds() {
+fn jumbogram_length_comes_from_the_frame() {
     let mut jumbo = V6 { extensions: vec![(0, vec![0; 8])], ..V6::default() }.frame(17, &udp(9, 53));
     jumbo[18..20].copy_from_slice(&[0, 0]);
     assert!(hits(Match { length: vec![60..=60], ..Match::default() }, &jumbo));
@@ -59,12 +59,12 @@ fn a_jumbograms_length_is_what_the_frame_holds() {
     empty[18..20].copy_from_slice(&[0xff, 0xff]);
     assert!(
         hits(Match { length: vec![65535..=65535], ..Match::default() }, &empty),
-        "65575 is more than a range says"
+        "65575 is clamped to 65535"
     );
 }
 
 #[test]
-fn later_fragments_have_them_too() {
+fn ip_fields_match_in_later_fragments() {
     let later = V4 { fragment: 9, ttl: 3, class: 0x28, ..V4::default() }.frame(17, &[0; 8]);
     let wanted =
         Match { hop_limit: vec![3..=3], dscp: vec![10..=10], length: vec![28..=28], ..Match::default() };
@@ -72,7 +72,7 @@ fn later_fragments_have_them_too() {
 }
 
 #[test]
-fn without_an_intact_ip_header_none_matches() {
+fn ip_fields_do_not_match_without_an_intact_header() {
     let all: [RangeInclusive<u16>; 1] = [0..=u16::MAX];
     let mut broken = V4::default().frame(17, &udp(9, 53));
     broken[14] = 0x44;
@@ -89,7 +89,7 @@ fn without_an_intact_ip_header_none_matches() {
 }
 
 #[test]
-fn options_are_found_wherever_they_stand() {
+fn options_match_at_any_position() {
     use IpOption::*;
     let has = |option, options: &[u8]| {
         let frame = V4 { options: options.to_vec(), ..V4::default() }.frame(17, &udp(9, 53));
@@ -112,24 +112,27 @@ fn options_are_found_wherever_they_stand() {
         assert!(!has(Other, &[kind, 4, 0, 0]), "{option:?} has a name");
     }
     assert!(has(Other, &[134, 4, 0, 0]) && has(Other, &[255, 4, 0, 0]));
-    assert!(has(Any, &[1; 40]) && !has(Other, &[1; 40]), "padding is something and no option");
+    assert!(has(Any, &[1; 40]) && !has(Other, &[1; 40]), "padding matches Any but not Other");
     assert!(!has(Any, &[]));
 }
 
 #[test]
-fn a_damaged_option_counts_and_ends_the_walk() {
+fn malformed_option_matches_and_ends_parsing() {
     use IpOption::*;
     for length in [0, 1, 9, 255] {
         let frame =
             V4 { options: vec![131, length, 137, 2, 148, 4, 0, 0], ..V4::default() }.frame(17, &udp(9, 53));
         assert!(hits(Match { ip_options: vec![Lsrr], ..Match::default() }, &frame), "{length}");
         assert!(!hits(Match { ip_options: vec![Ssrr, RouterAlert], ..Match::default() }, &frame), "{length}");
-        assert!(!on_eth0(&world(vec![]), &frame).malformed, "options are not the filter's to judge");
+        assert!(
+            !on_eth0(&world(vec![]), &frame).malformed,
+            "a bad option does not make the packet malformed"
+        );
     }
 }
 
 #[test]
-fn extension_headers_are_found_wherever_they_stand() {
+fn extension_headers_match_at_any_position() {
     use ExtensionHeader::*;
     let all = [
         (0, HopByHop),
@@ -157,9 +160,8 @@ fn extension_headers_are_found_wherever_they_stand() {
     assert!(!has(Any, &V4::default().frame(51, &[17, 4, 0, 0, 0, 0, 0, 0])), "AH is a protocol in IPv4");
 }
 
-/// What is whole counts, also where the chain breaks behind it.
 #[test]
-fn of_a_broken_chain_the_whole_headers_count() {
+fn complete_headers_of_a_broken_chain_match() {
     use ExtensionHeader::*;
     let frame = V6 { extensions: vec![(43, vec![0; 8])], ..V6::default() }.frame(60, &[17, 9, 0, 0]);
     assert!(hits(Match { extension_headers: vec![Routing], ..Match::default() }, &frame));
@@ -169,6 +171,6 @@ fn of_a_broken_chain_the_whole_headers_count() {
     assert!(hits(Match { extension_headers: vec![Fragment], ..Match::default() }, &later));
     assert!(
         !hits(Match { extension_headers: vec![Routing], ..Match::default() }, &later),
-        "it is in the first fragment"
+        "the routing header is in the first fragment"
     );
 }

@@ -1,4 +1,4 @@
-//! Bytes at fixed places.
+//! Payload matches, which compare bytes at fixed offsets.
 
 use sluice_policy::{LaterFragments, Layer, Match, PayloadMatch};
 
@@ -29,7 +29,7 @@ fn each_layer_begins_where_its_header_does() {
 }
 
 #[test]
-fn masked_bits_do_not_count_and_all_patterns_do() {
+fn all_patterns_must_match_under_their_masks() {
     let frame = V4::default().frame(17, &udp(1000, 53));
     let masked =
         |value, mask| PayloadMatch { from: Layer::L3, offset: 0, value: vec![value], mask: vec![mask] };
@@ -39,7 +39,7 @@ fn masked_bits_do_not_count_and_all_patterns_do() {
 }
 
 #[test]
-fn nothing_is_behind_the_end_of_the_packet() {
+fn patterns_do_not_match_past_the_packet_end() {
     let padded = [V4::default().frame(17, &udp(1000, 53)), vec![0; 18]].concat();
     let end = padded.len() - 18;
     for (from, start) in [(Layer::L3, 14), (Layer::L4, 34), (Layer::Payload, 42)] {
@@ -48,7 +48,7 @@ fn nothing_is_behind_the_end_of_the_packet() {
         assert!(!hits(at(from, last, &padded[end - 1..end + 1]), &padded), "{from:?}");
         assert!(!hits(at(from, last + 1, &[0]), &padded), "{from:?}");
     }
-    assert!(hits(at(Layer::L2, end as u16, &[0]), &padded), "padding is the frame's");
+    assert!(hits(at(Layer::L2, end as u16, &[0]), &padded), "L2 includes the padding");
     assert!(!hits(at(Layer::L2, padded.len() as u16, &[0]), &padded));
     let arp = [&[0xff; 12][..], &[8, 6, 0, 1, 0, 0]].concat();
     assert!(hits(at(Layer::L3, 0, &[0, 1]), &arp), "without an IP header the frame's end counts");
@@ -56,7 +56,7 @@ fn nothing_is_behind_the_end_of_the_packet() {
 }
 
 #[test]
-fn later_fragments_are_for_the_rule_to_say() {
+fn layer4_patterns_follow_the_later_fragments_setting() {
     let later = V4 { fragment: 0x0010, ..V4::default() }.frame(17, &udp(1000, 53));
     for from in [Layer::L4, Layer::Payload] {
         for (setting, expected) in
@@ -67,6 +67,6 @@ fn later_fragments_are_for_the_rule_to_say() {
     }
     assert!(
         hits_later(at(Layer::L3, 20, &[0x03]), LaterFragments::NoMatch, &later),
-        "the bytes of L3 are there"
+        "later fragments have L3"
     );
 }

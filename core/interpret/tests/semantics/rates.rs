@@ -5,7 +5,7 @@ use sluice_policy::*;
 
 use crate::build::*;
 
-/// A packet of 46 bytes.
+/// Length of the test frame in bytes.
 const FRAME: u64 = 46;
 
 fn limited(rate: Rate, burst: u64, per: LimitKey) -> Rule {
@@ -20,7 +20,7 @@ fn from(source: &'static str) -> Vec<u8> {
     V4 { source, ..V4::default() }.frame(17, &udp(1, 2))
 }
 
-/// How many of `count` packets, one each `gap`, pass.
+/// Sends `count` packets at intervals of `gap`, and returns the number that pass.
 fn passed(world: &NodeContext, limits: &mut Limits, frame: &[u8], count: u32, gap: Duration) -> u32 {
     let verdicts = (0..count).map(|number| evaluate_at(world, "eth0", frame, gap * number, limits).verdict);
     verdicts.filter(|verdict| *verdict == Verdict::Pass).count() as u32
@@ -29,11 +29,11 @@ fn passed(world: &NodeContext, limits: &mut Limits, frame: &[u8], count: u32, ga
 const AT_ONCE: Duration = Duration::ZERO;
 
 #[test]
-fn a_burst_passes_and_then_the_rate() {
+fn limit_allows_the_burst_and_then_the_rate() {
     let world = packets(10, 5, LimitKey::Rule);
     let frame = from("192.0.2.1");
     assert_eq!(passed(&world, &mut Limits::default(), &frame, 100, AT_ONCE), 5);
-    // Ten seconds of a hundred a second: the burst and what comes in meanwhile.
+    // At 100 packets per second for ten seconds, the burst and the refilled tokens pass.
     assert_eq!(passed(&world, &mut Limits::default(), &frame, 1000, Duration::from_millis(10)), 5 + 99);
     assert_eq!(
         passed(&world, &mut Limits::default(), &frame, 50, Duration::from_millis(100)),
@@ -43,7 +43,7 @@ fn a_burst_passes_and_then_the_rate() {
 }
 
 #[test]
-fn bytes_are_those_of_the_frame() {
+fn byte_rate_counts_the_frame_length() {
     let frame = from("192.0.2.1");
     assert_eq!(frame.len() as u64, FRAME);
     let world = world(vec![filter("f", vec![limited(Rate::BytesPerSecond(1), 3 * FRAME, LimitKey::Rule)])]);
@@ -76,7 +76,7 @@ fn each_key_has_its_own_rate() {
 }
 
 #[test]
-fn what_is_above_the_rate_is_dropped_by_the_rule_and_the_rest_goes_on() {
+fn excess_packets_are_dropped_and_others_continue() {
     let rules = vec![
         limited(Rate::PacketsPerSecond(1), 1, LimitKey::Rule),
         rule("then", Action::Pass, Match::default()),
@@ -91,12 +91,12 @@ fn what_is_above_the_rate_is_dropped_by_the_rule_and_the_rest_goes_on() {
     let within = vec![("limit", Counted::Continue), ("then", Counted::Pass)];
     assert_eq!(seen(&mut limits), (Verdict::Pass, Some("then"), within));
     assert_eq!(seen(&mut limits), (Verdict::Drop, Some("limit"), vec![("limit", Counted::Drop)]));
-    // Alone and without a time, a packet is within every rate.
+    // `evaluate` has no state, so the packet is within all rate limits.
     assert_eq!(evaluate(&world, "eth0", &frame).rule, Some("then"));
 }
 
 #[test]
-fn audit_says_what_would_have_been_dropped() {
+fn audit_mode_records_excess_packets_without_dropping() {
     let limit = limited(Rate::PacketsPerSecond(1), 1, LimitKey::Rule);
     let rule_in_audit = filter("f", vec![Rule { mode: Mode::Audit, ..limit.clone() }]);
     let filter_in_audit = Filter { mode: Mode::Audit, ..filter("f", vec![limit]) };

@@ -79,7 +79,7 @@ fn a_port_range_includes_both_ends() {
 }
 
 #[test]
-fn errors_about_answers_go_where_the_connection_goes() {
+fn icmp_errors_follow_the_quoted_connection() {
     let world = node();
     let error = |icmp_type, source, port| {
         let answer = V4 { source, destination: "192.0.2.1", ..V4::default() }.frame(6, &tcp(port, 40000, 16));
