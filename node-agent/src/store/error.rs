@@ -1,4 +1,4 @@
-//! What can go wrong with the file, and what to do about it.
+//! Errors of the store, with their remedies.
 
 use std::io;
 use std::path::PathBuf;
@@ -39,13 +39,13 @@ impl Error {
     pub(crate) fn io(path: PathBuf, source: io::Error) -> Error {
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull { path },
-            // What redb says of a file that does not start like one of its own.
+            // redb returns this kind for a file without its magic number.
             io::ErrorKind::InvalidData => Error::Corrupt { path, detail: source.to_string() },
             _ => Error::Io { path, source },
         }
     }
 
-    /// The database went down with an earlier I/O error and must be opened anew.
+    /// Whether the database must be reopened because of an earlier I/O error.
     pub(crate) fn is_stale(&self) -> bool {
         matches!(self, Error::Database { source, .. } if matches!(**source, redb::Error::PreviousIo))
     }

@@ -1,4 +1,4 @@
-//! The records that the store itself knows; other crates add keys for their own.
+//! The store's main records. Other modules define further keys.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ use sluice_seal::PlanSignature;
 
 use crate::store::Key;
 
-/// The plan confirmed last: what a starting agent enforces.
+/// The last confirmed plan, which the agent enforces at startup.
 pub const PLAN: Key<StoredPlan> = Key::new("plan");
-/// What proves that the plan and its sets are the operator's. A record of its own: versions that signed nothing wrote
-/// none.
+/// The operator's signature of the plan and its sets. It is a separate record, because early releases did not
+/// sign plans.
 pub const SEAL: Key<PlanSignature> = Key::new("seal");
-/// Encoded manifest of each address set that is in force, by name.
+/// The encoded manifest of each active address set, by name.
 pub const SETS: Key<BTreeMap<String, Vec<u8>>> = Key::new("sets");
-/// What takes the plan's place, and when. A record of its own: versions before kept none.
+/// The plan's expiry schedule. It is a separate record, because early releases had none.
 pub const SUCCESSORS: Key<StoredSuccessors> = Key::new("successors");
 pub const IDENTITY: Key<Identity> = Key::new("identity");
 pub const BOOT: Key<BootFacts> = Key::new("boot");
 
-/// A plan in its canonical encoding, under the number that the control plane gave it.
+/// A plan in its canonical encoding, with its epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredPlan {
     pub epoch: Epoch,
@@ -35,39 +35,39 @@ impl StoredPlan {
         StoredPlan { epoch, hash: Hash::of(&bytes), bytes }
     }
 
-    /// `None` if the bytes are not what their hash says, or no plan in this encoding.
+    /// Returns `None` if the bytes do not match the hash or do not decode with this schema.
     pub fn plan(&self, schema: Schema) -> Option<NodePlan> {
         (Hash::of(&self.bytes) == self.hash).then(|| NodePlan::decode(schema, &self.bytes).ok())?
     }
 
-    /// What it may be: which encoding it has is said by what proves it.
+    /// Yields the plan in each schema that can decode it. The signature determines the correct one.
     pub fn plans(&self) -> impl Iterator<Item = NodePlan> {
         Schema::ALL.into_iter().filter_map(|schema| self.plan(schema))
     }
 }
 
-/// Plans that follow the one that they are stored with, in its encoding.
+/// The plans that replace the stored plan as filters expire. They use the same schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSuccessors {
-    /// How many have had their turn: a clock that is set back brings nothing back.
+    /// Number of switches already made. Setting the clock back therefore cannot reactivate an expired filter.
     pub turns: u32,
-    /// Each with the moment of its turn, in Unix milliseconds.
+    /// Each encoded plan with its activation time, in Unix milliseconds.
     pub next: Vec<(i64, Vec<u8>)>,
 }
 
-/// What the agent shows to the operator; PEM.
+/// The agent's TLS client credentials, in PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub certificate: String,
     pub private_key: String,
-    /// Certificates that the operator's own may be signed by.
+    /// The CA certificates that verify the operator.
     pub authorities: String,
-    /// Unix seconds.
+    /// The certificate's expiry time, in Unix seconds.
     pub not_after: i64,
 }
 
 impl std::fmt::Debug for Identity {
-    /// Without the key: this ends in logs.
+    /// Omits the private key, because the output may be logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Identity").field("not_after", &self.not_after).finish_non_exhaustive()
     }

@@ -12,7 +12,7 @@ use crate::store::store::Store;
 const SHARDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("shards");
 
 impl Store {
-    /// Those of `hashes` that are not there.
+    /// Returns the hashes of the shards that are not stored.
     pub fn missing_shards(&self, hashes: &[Hash]) -> Result<Vec<Hash>> {
         let mut missing = Vec::new();
         self.each_shard(hashes, |hash, bytes| {
@@ -23,7 +23,7 @@ impl Store {
         Ok(missing)
     }
 
-    /// The bytes of each of `hashes`, in their order, `None` where one is not there.
+    /// Returns the shards in the order of `hashes`, with `None` for a missing one.
     pub fn shards(&self, hashes: &[Hash]) -> Result<Vec<Option<Bytes>>> {
         let mut found = Vec::with_capacity(hashes.len());
         self.each_shard(hashes, |_, bytes| found.push(bytes.map(Bytes::copy_from_slice)))?;
@@ -43,7 +43,7 @@ impl Store {
         })
     }
 
-    /// Forgets all others.
+    /// Deletes all shards that are not in `used`.
     pub fn retain_shards(&self, used: &BTreeSet<Hash>) -> Result<()> {
         let is_used = |hash: &[u8]| Hash::from_slice(hash).is_some_and(|hash| used.contains(&hash));
         self.with(|database| {
@@ -68,7 +68,7 @@ impl Store {
         Ok(())
     }
 
-    /// `None` in a file that never had any.
+    /// Returns `None` if the table has not been created yet.
     fn open_shards(
         &self,
         database: &redb::Database,

@@ -1,4 +1,4 @@
-//! The file: typed records under fixed names, several of them changed at once or not at all.
+//! The database file, with typed records under fixed names and atomic updates.
 
 use std::fs;
 use std::marker::PhantomData;
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::store::error::{Error, Result};
 
 const RECORDS: TableDefinition<&str, &[u8]> = TableDefinition::new("records");
-/// Plans are a few megabytes at most; the default of 1 GiB is for databases.
+/// Plans take at most a few megabytes, so redb's default of 1 GiB is too large.
 const CACHE_BYTES: usize = 4 << 20;
 
 /// Name and type of one record.
@@ -31,13 +31,13 @@ impl<T> Key<T> {
 /// One agent's state. Every write is on disk when it returns.
 pub struct Store {
     path: PathBuf,
-    /// `None` only while it is opened anew.
+    /// `None` while the database is being reopened, or after reopening failed.
     database: Mutex<Option<Database>>,
 }
 
 impl Store {
-    /// Opens `agent.redb` in `dir`, making both if need be (0700 and 0600: the file holds a private key). The whole
-    /// file is verified, so that a damaged one is refused instead of believed.
+    /// Opens `agent.redb` in `dir`. If they are missing, creates them with modes 0600 and 0700, because the
+    /// file holds a private key. Verifies the whole file and rejects it if it is corrupt.
     pub fn open(dir: &Path) -> Result<Store> {
         fs::DirBuilder::new()
             .recursive(true)
@@ -49,7 +49,7 @@ impl Store {
         Ok(Store { path, database: Mutex::new(Some(database)) })
     }
 
-    /// `None` if it was never written. A record that does not decode is [`Error::Corrupt`].
+    /// Returns `None` if the record is missing, and [`Error::Corrupt`] if it does not decode.
     pub fn get<T: DeserializeOwned>(&self, key: Key<T>) -> Result<Option<T>> {
         self.with(|database| self.read(database, key.name))?
             .map(|bytes| {
@@ -69,7 +69,7 @@ impl Store {
         self.update(|update| update.remove(&key))
     }
 
-    /// All changes in one step: after a crash either every one is there or none.
+    /// Applies all changes atomically, even if the agent crashes.
     pub fn update(&self, change: impl Fn(&mut Update<'_>) -> Result<()>) -> Result<()> {
         self.with(|database| {
             let transaction = database.begin_write().map_err(|error| self.error(error))?;
@@ -88,7 +88,8 @@ impl Store {
         Ok(found.map(|bytes| bytes.value().to_vec()))
     }
 
-    /// After an I/O error (a full disk, say) redb refuses everything until it is opened again, so that is tried.
+    /// Runs `work`, reopening the database if necessary. After an I/O error such as a full disk, redb fails
+    /// every operation until it is reopened.
     pub(crate) fn with<T>(&self, work: impl Fn(&Database) -> Result<T>) -> Result<T> {
         let mut slot = self.lock();
         if let Some(database) = slot.as_ref() {
@@ -101,7 +102,8 @@ impl Store {
         work(slot.insert(open(&self.path)?))
     }
 
-    /// A panic elsewhere leaves no half-made state here: transactions that were not committed do not exist.
+    /// Ignores poisoning, because a panic discards the uncommitted transaction and leaves the database
+    /// consistent.
     fn lock(&self) -> MutexGuard<'_, Option<Database>> {
         self.database.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -133,7 +135,7 @@ impl Update<'_> {
 }
 
 fn open(path: &Path) -> Result<Database> {
-    // redb would make it readable for others.
+    // Create the file first, because redb would make it readable by other users.
     fs::OpenOptions::new()
         .write(true)
         .create(true)

@@ -1,4 +1,4 @@
-//! The store over real files: restarts, a damaged file, a full disk.
+//! Tests the store with real files: restarts, corruption and a full disk.
 #![allow(clippy::unwrap_used, reason = "a helper of a test fails by panicking too")]
 
 use std::collections::BTreeSet;
@@ -31,15 +31,15 @@ fn records_survive_a_restart() {
         store.put(BOOT, &boot).unwrap();
     }
     let store = Store::open(dir.path()).unwrap();
-    let stored = store.get(PLAN).unwrap().expect("it was written");
-    assert_eq!(stored.plan(Schema::NEWEST).expect("sound").failsafe.packets_per_second, 1);
+    let stored = store.get(PLAN).unwrap().expect("the plan was stored");
+    assert_eq!(stored.plan(Schema::NEWEST).expect("the plan decodes").failsafe.packets_per_second, 1);
     assert_eq!(store.get(BOOT).unwrap(), Some(boot));
     store.remove(BOOT).unwrap();
     assert_eq!(store.get(BOOT).unwrap(), None);
 }
 
 #[test]
-fn an_update_is_whole_or_absent() {
+fn failed_update_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     store.put(PLAN, &plan(1)).unwrap();
@@ -54,7 +54,7 @@ fn an_update_is_whole_or_absent() {
 }
 
 #[test]
-fn the_key_is_for_the_owner_alone_and_stays_out_of_logs() {
+fn private_key_is_owner_only_and_not_logged() {
     let dir = tempfile::tempdir().unwrap();
     let state = dir.path().join("state");
     let store = Store::open(&state).unwrap();
@@ -79,20 +79,20 @@ fn a_second_agent_is_refused() {
 }
 
 #[test]
-fn a_damaged_file_is_refused_with_the_way_out() {
+fn corrupt_file_is_rejected_with_a_remedy() {
     for damage in [Damage::Garbage, Damage::FlippedPage] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("agent.redb");
         Store::open(dir.path()).unwrap().put(PLAN, &plan(7)).unwrap();
         damage.apply(&path);
-        let error = Store::open(dir.path()).err().expect("damage is found");
+        let error = Store::open(dir.path()).err().expect("corruption is detected");
         assert!(matches!(error, Error::Corrupt { .. }), "{damage:?}: {error:?}");
         assert!(error.to_string().contains(&format!("mv {0} {0}.bad", path.display())), "{error}");
     }
 }
 
 #[test]
-fn a_record_of_another_type_is_no_panic() {
+fn record_of_the_wrong_type_is_reported_as_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     store.put(Key::<u8>::new("plan"), &9).unwrap();
@@ -100,7 +100,7 @@ fn a_record_of_another_type_is_no_panic() {
 }
 
 #[test]
-fn shards_stay_until_they_are_forgotten() {
+fn shards_persist_until_they_are_pruned() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let shard = |text: &'static str| (Hash::of(text.as_bytes()), Bytes::from_static(text.as_bytes()));
@@ -119,7 +119,7 @@ fn shards_stay_until_they_are_forgotten() {
 }
 
 #[test]
-fn a_full_disk_is_named_and_the_store_recovers() {
+fn full_disk_is_reported_and_the_store_recovers() {
     if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
         return;
     }
@@ -132,9 +132,9 @@ fn a_full_disk_is_named_and_the_store_recovers() {
     let store = Store::open(dir.path()).unwrap();
     store.put(PLAN, &plan(1)).unwrap();
     let others = dir.path().join("others");
-    fs::write(&others, vec![0; 8 << 20]).expect_err("it fills the disk");
+    fs::write(&others, vec![0; 8 << 20]).expect_err("the file fills the disk");
     let big = Key::<Vec<u8>>::new("big");
-    let error = store.put(big, &vec![1; 4 << 20]).expect_err("it does not fit");
+    let error = store.put(big, &vec![1; 4 << 20]).expect_err("the record does not fit");
     assert!(matches!(error, Error::DiskFull { .. }), "{error:?}");
     fs::remove_file(&others).unwrap();
     store.put(PLAN, &plan(2)).expect("there is space again");
@@ -157,7 +157,7 @@ impl Damage {
     }
 }
 
-/// Changes one bit of `wanted` where the file holds it.
+/// Flips one bit in each occurrence of `wanted` in the file.
 fn flip(path: &Path, wanted: &[u8]) {
     let bytes = fs::read(path).unwrap();
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
