@@ -17,7 +17,7 @@ use sluice_policy::{Balancer, Tunnel};
 use crate::balance::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous};
 use crate::balance::rebalance::Weighted;
 use crate::balance::ring::Ring;
-use crate::balance::rings::Vip;
+use crate::balance::vip::Vip;
 
 /// The drain rules for one VIP at a given time.
 pub(crate) struct DrainRules<'a> {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use sluice_plan::SlotSet;
 
-use crate::balance::rings::Vip;
+use crate::balance::vip::Vip;
 
 /// Maximum number of previous backends of one slot. The eBPF program has the same limit.
 pub const MAX_PREVIOUS: usize = 3;

@@ -1,10 +1,8 @@
 //! The rings of a whole balancer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
 use sluice_policy::Balancer;
 
 use crate::balance::drain_rules::DrainRules;
@@ -12,32 +10,10 @@ use crate::balance::drains::{Drains, IdleSlots, draining_backends};
 use crate::balance::hash;
 use crate::balance::rebalance::{Weighted, repair, repair_draining};
 use crate::balance::ring::Ring;
-
-/// A virtual address with the port and protocol that are balanced on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Vip {
-    pub address: IpAddr,
-    pub port: u16,
-    /// 6 TCP, 17 UDP.
-    pub protocol: u8,
-}
+use crate::balance::vip::Vip;
 
 /// The committed ring of each VIP.
 pub type Rings = BTreeMap<Vip, Ring>;
-
-impl Vip {
-    pub fn is_udp(&self) -> bool {
-        self.protocol == 17
-    }
-}
-
-impl fmt::Display for Vip {
-    /// Uses the format of counter names: `203.0.113.10:443/TCP`, `[2001:db8::10]:443/UDP`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = std::net::SocketAddr::new(self.address, self.port);
-        write!(f, "{address}/{}", if self.is_udp() { "UDP" } else { "TCP" })
-    }
-}
 
 /// The virtual addresses of a balancer: each address with each port, in the object's order.
 pub fn vips(balancer: &Balancer) -> impl Iterator<Item = Vip> + '_ {
