@@ -5,6 +5,7 @@ use sluice_plan::{FilterTables, Filters, LargeTables};
 use sluice_policy::Filter;
 
 use crate::action_params::{Settings, settings};
+use crate::dimensions::look_ups;
 use crate::encode::{Tables, bytes};
 use crate::error::CompileError;
 use crate::flatten::{Flat, flatten, ordered};
@@ -12,7 +13,7 @@ use crate::inline::straight;
 use crate::programs::programs;
 use crate::sets::Split;
 use crate::steering::steering;
-use crate::{addresses, direct, extended, icmp, macs, payload, ports, sets, tree};
+use crate::tree;
 
 /// Returns the filters in evaluation order with their tables, and the number of entries.
 pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
@@ -33,30 +34,4 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
 
 fn rows(flat: &Flat) -> FilterTables {
     look_ups(flat).encode(&flat.entries, flat.entries.len(), LargeTables::default())
-}
-
-/// Builds the bitmap tables of all dimensions, with one bit per entry.
-pub fn look_ups(flat: &Flat) -> Tables {
-    let mut tables = Tables::new();
-    direct::kinds(flat, &mut tables);
-    direct::protocols(flat, &mut tables);
-    addresses::sources(flat, &mut tables);
-    addresses::destinations(flat, &mut tables);
-    ports::source_ports(flat, &mut tables);
-    ports::destination_ports(flat, &mut tables);
-    direct::tcp_flags(flat, &mut tables);
-    icmp::icmp(flat, &mut tables);
-    extended::hop_limits(flat, &mut tables);
-    extended::traffic_classes(flat, &mut tables);
-    extended::lengths(flat, &mut tables);
-    macs::macs(flat, &mut tables);
-    extended::vlans(flat, &mut tables);
-    extended::ether_types(flat, &mut tables);
-    extended::ip_options(flat, &mut tables);
-    extended::extension_headers(flat, &mut tables);
-    payload::payloads(flat, &mut tables);
-    sets::sources(flat, &mut tables);
-    sets::destinations(flat, &mut tables);
-    direct::established(flat, &mut tables);
-    tables
 }

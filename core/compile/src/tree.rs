@@ -18,8 +18,8 @@ mod store;
 
 use sluice_plan::FilterTables;
 
+use crate::dimensions::look_ups;
 use crate::error::CompileError;
-use crate::filters::look_ups;
 use crate::flatten::Flat;
 use forest::Forest;
 use regions::Lists;
