@@ -11,7 +11,6 @@ use sluice_policy::pattern::Connection;
 use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, Rule, Sparing, selection};
 
 use crate::error::CompileError;
-use crate::macs;
 use crate::sets::{self, Split};
 use crate::spec_hash::filter_ref;
 
@@ -78,7 +77,7 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
         }
         // A split rule counts once, because a packet matches at most one of its parts.
         continuing += filter.rules.iter().filter(|rule| rule.continues()).count();
-        mac_ranges += filter.rules.iter().map(macs::ranges).sum::<usize>();
+        mac_ranges += filter.rules.iter().map(mac_range_count).sum::<usize>();
         known.extend(sets::names([*filter]));
         patterns.extend(filter.rules.iter().flat_map(|rule| &rule.matches.payload));
         let counts = Counts { continuing, mac_ranges, patterns: patterns.len(), sets: known.len() };
@@ -87,6 +86,12 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
     }
     flat.sets = known.into_iter().collect();
     Ok(flat)
+}
+
+/// Returns the number of MAC address ranges that a rule adds to the tables.
+fn mac_range_count(rule: &Rule) -> usize {
+    let wanted = rule.matches.source_macs.iter().chain(&rule.matches.destination_macs);
+    wanted.map(|wanted| wanted.ranges() as usize).sum()
 }
 
 /// Running totals of the filters added so far.

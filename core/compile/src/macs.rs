@@ -13,12 +13,6 @@ pub fn macs(flat: &Flat, tables: &mut Tables) {
     addresses(flat, tables, dimension::DESTINATION_MAC, |rule| &rule.matches.destination_macs);
 }
 
-/// Returns the number of MAC address ranges that a rule adds to the tables.
-pub fn ranges(rule: &Rule) -> usize {
-    let wanted = rule.matches.source_macs.iter().chain(&rule.matches.destination_macs);
-    wanted.map(|wanted| wanted.ranges() as usize).sum()
-}
-
 fn addresses(flat: &Flat, tables: &mut Tables, index: usize, wanted: impl Fn(&Rule) -> &[MacMatch]) {
     let Some((users, open)) = extended::users(flat, |rule| !wanted(rule).is_empty()) else { return };
     let accepts: Vec<Accepts<u64>> = users
