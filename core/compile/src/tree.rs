@@ -52,7 +52,7 @@ fn with_border(
 ) -> Result<FilterTables, CompileError> {
     for round in 1.. {
         let split = Split::new(flat, &wide)?;
-        let regions = regions::regions(flat, lists, &split);
+        let regions = regions::regions(flat, lists, &split.column);
         let forest = Forest::grow(&regions, border);
         forest.check(flat, &regions)?;
         if forest.alike.is_empty() {

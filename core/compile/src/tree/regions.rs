@@ -1,10 +1,9 @@
 //! Narrow entries as boxes of intervals: one for each combination of the items in their lists.
 
 use sluice_abi::{family, word};
-use sluice_policy::{LaterFragments, PortRange, PrefixSet, Rule};
+use sluice_policy::{LaterFragments, Match, PortRange, PrefixSet, Rule};
 
 use super::space::{ANY_PORT, ANY_PROTOCOL, MAPPED, Region, Words, everything};
-use super::split::{Split, is_narrow};
 use crate::flatten::Flat;
 use crate::prefixes;
 use crate::sweep::{Span, union};
@@ -32,6 +31,16 @@ pub fn lists(flat: &Flat) -> Vec<Option<Lists>> {
         lists[entry] = Some(Lists::of(rule));
     }
     lists
+}
+
+/// Whether the match restricts a field that trees can cut.
+fn is_narrow(matches: &Match) -> bool {
+    let restricts = |side: &Option<PrefixSet>| side.as_ref().is_some_and(prefixes::restrict);
+    restricts(&matches.sources)
+        || restricts(&matches.destinations)
+        || !matches.protocols.is_empty()
+        || !matches.source_ports.is_empty()
+        || !matches.destination_ports.is_empty()
 }
 
 impl Lists {
@@ -84,9 +93,13 @@ impl Lists {
 }
 
 /// Returns the regions of each family, in entry order.
-pub fn regions(flat: &Flat, lists: &[Option<Lists>], split: &Split) -> [Vec<Region>; family::COUNT] {
+pub fn regions(
+    flat: &Flat,
+    lists: &[Option<Lists>],
+    columns: &[Option<u16>],
+) -> [Vec<Region>; family::COUNT] {
     let narrow: Vec<(usize, &Rule, u16)> =
-        flat.rules().filter_map(|(entry, rule)| Some((entry, rule, split.column[entry]?))).collect();
+        flat.rules().filter_map(|(entry, rule)| Some((entry, rule, columns[entry]?))).collect();
     [family::V4, family::V6].map(|of| {
         let of_entry = |(entry, rule, column): &(usize, &Rule, u16)| {
             let template = Region {

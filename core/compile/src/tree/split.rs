@@ -8,7 +8,6 @@ use sluice_policy::{LaterFragments, Match, Mode, Patterns, PrefixSet, Rule};
 use super::regions::{Lists, MAX_REGIONS};
 use crate::error::CompileError;
 use crate::flatten::{Flat, Matcher};
-use crate::prefixes;
 
 /// An entry with more records than this is made wide if possible.
 const MAX_RECORDS_PER_ENTRY: usize = 64;
@@ -88,16 +87,6 @@ impl Split {
         let (entries, sets) = (vec![Entry::default(); matchers.len()], flat.sets.clone());
         Flat { sets, entries, matchers, parts: Vec::new() }
     }
-}
-
-/// Whether the match restricts a field that trees can cut.
-pub fn is_narrow(matches: &Match) -> bool {
-    let restricts = |side: &Option<PrefixSet>| side.as_ref().is_some_and(prefixes::restrict);
-    restricts(&matches.sources)
-        || restricts(&matches.destinations)
-        || !matches.protocols.is_empty()
-        || !matches.source_ports.is_empty()
-        || !matches.destination_ports.is_empty()
 }
 
 /// Removes the fields that trees match, and normalises the name, mode and fragment setting, so that rules can
