@@ -23,12 +23,8 @@ pub struct NodeAddr {
 impl NodeAddr {
     /// Whether the address has no subnet: its prefix is a /32 or a /128.
     pub fn is_single(&self) -> bool {
-        self.prefix_length == host_prefix_length(self.address)
+        self.prefix_length == vips::host_prefix_length(self.address)
     }
-}
-
-pub(crate) fn host_prefix_length(address: IpAddr) -> u8 {
-    if address.is_ipv4() { 32 } else { 128 }
 }
 
 impl Netlink {

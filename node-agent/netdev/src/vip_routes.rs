@@ -17,8 +17,7 @@ use rtnetlink::sys::AsyncSocket;
 use tokio::task::AbortHandle;
 
 use crate::NetdevError;
-use crate::addresses::host_prefix_length;
-use crate::vips::PROTOCOL;
+use crate::vips::{PROTOCOL, host_prefix_length};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VipRoute {

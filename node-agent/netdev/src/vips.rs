@@ -8,7 +8,6 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
 };
 
-use crate::addresses::host_prefix_length;
 use crate::{NetdevError, Netlink};
 
 /// The loopback is the first device of every namespace.
@@ -77,6 +76,10 @@ fn address(message: &AddressMessage) -> Option<IpAddr> {
         AddressAttribute::Address(address) => Some(*address),
         _ => None,
     })
+}
+
+pub(crate) fn host_prefix_length(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
 }
 
 pub(crate) fn is_ours(message: &AddressMessage) -> bool {
