@@ -11,7 +11,7 @@ use crate::error::CompileError;
 use crate::flatten::{Flat, flatten, ordered};
 use crate::inline::straight;
 use crate::programs::programs;
-use crate::sets::Split;
+use crate::split::Split;
 use crate::steering::steering;
 use crate::tree;
 

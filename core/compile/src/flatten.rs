@@ -11,8 +11,8 @@ use sluice_policy::pattern::Connection;
 use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, Rule, Sparing, selection};
 
 use crate::error::CompileError;
-use crate::sets::{self, Split};
 use crate::spec_hash::filter_ref;
+use crate::split::Split;
 
 /// Maximum number of filters on one node.
 pub const MAX_FILTERS: usize = 64;
@@ -78,7 +78,7 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
         // A split rule counts once, because a packet matches at most one of its parts.
         continuing += filter.rules.iter().filter(|rule| rule.continues()).count();
         mac_ranges += filter.rules.iter().map(mac_range_count).sum::<usize>();
-        known.extend(sets::names([*filter]));
+        known.extend(filter.sets().map(String::as_str));
         patterns.extend(filter.rules.iter().flat_map(|rule| &rule.matches.payload));
         let counts = Counts { continuing, mac_ranges, patterns: patterns.len(), sets: known.len() };
         check(&flat, &filter.object, &counts)?;

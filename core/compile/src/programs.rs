@@ -1,37 +1,16 @@
 //! Compiles the `dns`, `p0f`, `pcap` and `queues` matches of a node's entries to match programs.
 
-use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use sluice_abi::MAX_CHECKED_RULES;
 use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
 use sluice_plan::match_program::{Builder, MAX_SIZE, Program, Relation, Var};
-use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
+use sluice_policy::Patterns;
 use sluice_policy::pattern::{DnsMatch, P0fSignature, PcapFilter};
-use sluice_policy::{Patterns, PortRange, Rule, TcpFlags};
 
 use crate::error::CompileError;
 use crate::flatten::Flat;
-
-const SYN_ALONE: TcpFlags = TcpFlags { set: 0x02, unset: 0x15 };
-
-/// Adds the fields that a rule's patterns imply. The tables then keep other packets from the programs, and apply `laterFragments`.
-pub fn with_implied_fields(mut rule: Cow<'_, Rule>) -> Cow<'_, Rule> {
-    if rule.matches.patterns.dns.is_some() {
-        let wanted = &mut rule.to_mut().matches;
-        wanted.protocols = vec![UDP];
-        if wanted.source_ports.is_empty() && wanted.destination_ports.is_empty() {
-            wanted.destination_ports.push(PortRange { first: 0, last: u16::MAX });
-        }
-    } else if !rule.matches.patterns.p0f.is_empty() {
-        let wanted = &mut rule.to_mut().matches;
-        let TcpFlags { set, unset } = wanted.tcp_flags.unwrap_or_default();
-        wanted.protocols = vec![TCP];
-        wanted.tcp_flags = Some(TcpFlags { set: set | SYN_ALONE.set, unset: unset | SYN_ALONE.unset });
-    }
-    rule
-}
 
 /// # Errors
 /// Names the first filter with which the node exceeds a limit.
