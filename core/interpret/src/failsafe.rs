@@ -1,6 +1,6 @@
 //! The failsafe: traffic that passes before every rule, because the network or the node's management depends on it.
 
-pub(crate) mod dhcp;
+mod dhcp;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

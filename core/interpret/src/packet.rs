@@ -3,6 +3,7 @@
 //! The fields of intact layers are valid even if a later layer is broken, which sets `malformed`. A packet is
 //! also `evasive` if its headers hide contents from the rules that Linux would still process.
 
+pub(crate) mod dhcp;
 mod ethernet;
 mod ipv4;
 mod ipv6;
@@ -13,8 +14,6 @@ use std::net::IpAddr;
 use sluice_policy::Hook;
 #[cfg(doc)]
 use sluice_policy::NO_VLAN;
-
-use crate::failsafe::dhcp;
 
 /// Upper-layer protocol numbers (IANA, Assigned Internet Protocol Numbers).
 pub mod protocol {

@@ -1,19 +1,15 @@
 //! The built-in exception for DHCP (RFC 2131) and DHCPv6 (RFC 8415).
 
 use std::net::Ipv6Addr;
-use std::ops::Range;
 
 use super::is_link_local;
-use crate::packet::{Ip, Packet, protocol};
+use crate::packet::dhcp::{CLIENT_MAC, message};
+use crate::packet::{Ip, Packet};
 
 const ALL_SERVERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
-/// The fixed fields and the magic cookie.
-const MIN_MESSAGE_BYTES: usize = 240;
 /// The first three bytes of a message: `op`, hardware type Ethernet, address length 6.
 const REQUEST: [u8; 3] = [1, 1, 6];
 const REPLY: [u8; 3] = [2, 1, 6];
-/// The position of `chaddr` in a message.
-const CLIENT_MAC: Range<usize> = 28..34;
 const BROADCAST: [u8; 6] = [0xff; 6];
 
 /// Whether a UDP packet is DHCP of this link. `leaves` is true at the egress hook.
@@ -31,17 +27,4 @@ pub(super) fn is_exempt(ip: &Ip, packet: &Packet, leaves: bool) -> bool {
         (546, 547) => ip.destination == ALL_SERVERS,
         _ => false,
     }
-}
-
-/// Returns the end of the bytes that [`is_exempt`] reads behind the UDP header, if it reads any.
-pub(crate) fn reads_to(packet: &Packet) -> Option<usize> {
-    Some(message(packet)?.start + CLIENT_MAC.end)
-}
-
-/// Returns the position of the payload if it could be a DHCP message by its ports and length.
-fn message(packet: &Packet) -> Option<Range<usize>> {
-    let ports = packet.ports().filter(|_| packet.protocol == Some(protocol::UDP))?;
-    let has_ports = matches!((ports.source, ports.destination), (67, 68) | (68, 67));
-    let payload = packet.layers.payload?..packet.layers.end?;
-    (has_ports && packet.ip?.source.is_ipv4() && payload.len() >= MIN_MESSAGE_BYTES).then_some(payload)
 }

@@ -1,0 +1,23 @@
+//! Locates a DHCP message (RFC 2131) in a packet.
+
+use std::ops::Range;
+
+use super::{Packet, protocol};
+
+/// The fixed fields and the magic cookie.
+const MIN_MESSAGE_BYTES: usize = 240;
+/// The position of `chaddr` in a message.
+pub(crate) const CLIENT_MAC: Range<usize> = 28..34;
+
+/// Returns the end of the bytes that the failsafe reads behind the UDP header, if it reads any.
+pub(crate) fn reads_to(packet: &Packet) -> Option<usize> {
+    Some(message(packet)?.start + CLIENT_MAC.end)
+}
+
+/// Returns the position of the payload if it could be a DHCP message by its ports and length.
+pub(crate) fn message(packet: &Packet) -> Option<Range<usize>> {
+    let ports = packet.ports().filter(|_| packet.protocol == Some(protocol::UDP))?;
+    let has_ports = matches!((ports.source, ports.destination), (67, 68) | (68, 67));
+    let payload = packet.layers.payload?..packet.layers.end?;
+    (has_ports && packet.ip?.source.is_ipv4() && payload.len() >= MIN_MESSAGE_BYTES).then_some(payload)
+}
