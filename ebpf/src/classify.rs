@@ -3,6 +3,7 @@
 
 mod bitmaps;
 mod checks;
+mod first;
 mod inline;
 mod limit;
 mod non_terminal;

@@ -7,8 +7,8 @@ use sluice_abi::{Counted, Entry, EntryAction, Feature, MAX_CHECKED_RULES, Mark, 
 
 use super::bitmaps::Rows;
 use super::checks::checks_hold;
+use super::first;
 use super::limit;
-use super::tree::first;
 use super::{DROP, NO_ENTRY, PASS, decision, effective, lowest};
 use crate::barrier::opaque;
 use crate::constants::{enabled, mask, words};
