@@ -18,7 +18,6 @@ pub const SETS: Key<BTreeMap<String, Vec<u8>>> = Key::new("sets");
 /// The plan's expiry schedule. It is a separate record, because early releases had none.
 pub const SUCCESSORS: Key<StoredSuccessors> = Key::new("successors");
 pub const IDENTITY: Key<Identity> = Key::new("identity");
-pub const BOOT: Key<BootFacts> = Key::new("boot");
 
 /// A plan in its canonical encoding, with its epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,13 +70,4 @@ impl std::fmt::Debug for Identity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Identity").field("not_after", &self.not_after).finish_non_exhaustive()
     }
-}
-
-/// Tells a restart of the agent from a restart of the machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BootFacts {
-    /// `/proc/sys/kernel/random/boot_id` at the last start.
-    pub boot_id: String,
-    /// Starts of the agent since the store was made.
-    pub starts: u64,
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use bytes::Bytes;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use sluice_agent::store::{BOOT, BootFacts, Error, IDENTITY, Identity, Key, PLAN, SETS, Store, StoredPlan};
+use sluice_agent::store::{Error, IDENTITY, Identity, Key, PLAN, SETS, Store, StoredPlan};
 use sluice_plan::{Epoch, Failsafe, Hash, NodePlan, Schema};
 
 fn plan(rate: u32) -> StoredPlan {
@@ -23,19 +23,19 @@ fn plan(rate: u32) -> StoredPlan {
 #[test]
 fn records_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let boot = BootFacts { boot_id: "b".into(), starts: 3 };
+    const COUNT: Key<u64> = Key::new("count");
     {
         let store = Store::open(dir.path()).unwrap();
         assert_eq!(store.get(PLAN).unwrap(), None);
         store.put(PLAN, &plan(1)).unwrap();
-        store.put(BOOT, &boot).unwrap();
+        store.put(COUNT, &3).unwrap();
     }
     let store = Store::open(dir.path()).unwrap();
     let stored = store.get(PLAN).unwrap().expect("the plan was stored");
     assert_eq!(stored.plan(Schema::NEWEST).expect("the plan decodes").failsafe.packets_per_second, 1);
-    assert_eq!(store.get(BOOT).unwrap(), Some(boot));
-    store.remove(BOOT).unwrap();
-    assert_eq!(store.get(BOOT).unwrap(), None);
+    assert_eq!(store.get(COUNT).unwrap(), Some(3));
+    store.remove(COUNT).unwrap();
+    assert_eq!(store.get(COUNT).unwrap(), None);
 }
 
 #[test]
