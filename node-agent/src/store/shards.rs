@@ -6,8 +6,8 @@ use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, TableDefinition, TableError};
 use sluice_plan::Hash;
 
+use crate::store::database::Store;
 use crate::store::error::Result;
-use crate::store::store::Store;
 
 const SHARDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("shards");
 
