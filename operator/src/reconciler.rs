@@ -143,7 +143,7 @@ impl Reconciler {
         backend_health::restore(&mut registry, &committed);
         let mut index = Index::restore(state).with_contents(feeds::contents(&committed));
         index.set_held_backends(planner::held_backends(&committed));
-        let mitigations = Mitigations::restore(&committed, &mut index);
+        let mitigations = Mitigations::restore(&committed, &mut index, now());
         let known_nodes = KnownNodes::new(!index.state().nodes.is_empty(), monotonic_ms());
         let (fleet_plan, mut lints) =
             (FleetPlan::committed(index.snapshot(), &committed), LintCache::default());

@@ -1,10 +1,11 @@
 //! Starts the current programs on the stores that earlier releases wrote: see `e2e/fixtures`.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use sluice_crds::XdpMitigation;
+use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::{eventually, run};
+use sluice_e2e::harness::process::{eventually, program, run};
 use sluice_e2e::traffic::{Route, Traffic};
 use sluice_proto::v1::ListRequest;
 use tempfile::TempDir;
@@ -12,6 +13,9 @@ use tempfile::TempDir;
 use crate::releases::fixture;
 
 const PATIENCE: Duration = Duration::from_secs(30);
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The Unix time at which the recording of the stores of release 0.3.0 began.
+const RECORDED_0_3_0: Duration = Duration::from_secs(1_798_320_204);
 
 /// Starts two agents on the stores of a release, and sends traffic that the stored filter must pass and drop.
 fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traffic) {
@@ -77,7 +81,32 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_3_0() {
         serde_json::from_str::<XdpMitigation>(&mitigation.object).unwrap().status.unwrap().rules
     });
     let matches: Vec<_> = rules.map(|rule| rule.matches).collect();
-    assert!(matches.iter().any(|one| one.dns.is_some()), "{matches:#?}");
-    assert!(matches.iter().any(|one| !one.p0f.is_empty()), "{matches:#?}");
+    // The operator forgets a mitigation a week after its end. Its unit tests check these rules on any date.
+    let is_forgotten = matches.is_empty() && UNIX_EPOCH.elapsed().unwrap() > RECORDED_0_3_0 + WEEK;
+    assert!(is_forgotten || matches.iter().any(|one| one.dns.is_some()), "{matches:#?}");
+    assert!(is_forgotten || matches.iter().any(|one| !one.p0f.is_empty()), "{matches:#?}");
+    assert_no_wrong_verdict(traffic);
+}
+
+/// The checks hold before and after the deadlines of the mitigations and of the timed block.
+#[test]
+fn agents_and_operator_resume_from_the_stores_of_release_0_4_0() {
+    let (mut fleet, _directory, traffic) = agents_without_operator("slr4", "0.4.0");
+    fleet.start_operator().unwrap();
+    for policy in ["edge", "egress", "scanners", "sluice-blocked"] {
+        fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+    }
+    let statuses = fleet.statuses().unwrap();
+    let rollout = statuses.iter().find(|status| status.name == "staged").unwrap().rollout.as_ref().unwrap();
+    assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
+
+    let cli = |arguments: &[&str]| {
+        let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
+        output(command.args(arguments).arg("--data").arg(fleet.data())).unwrap()
+    };
+    let blocked = cli(&["blocked"]);
+    assert!(blocked.contains("192.0.2.7/32") && blocked.contains("guesses passwords"), "{blocked}");
+    let unblocked = cli(&["unblock", "192.0.2.7"]);
+    assert!(unblocked.contains("is unblocked on 2 of 2 nodes"), "{unblocked}");
     assert_no_wrong_verdict(traffic);
 }

@@ -3,33 +3,71 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
+use sluice_datapath::{Detour, Detours};
 use sluice_plan::{NodePlan, Schema};
+use tempfile::TempDir;
 
-use super::keys::{CLUSTER, DATAPATH, OPERATORS, SYSCTLS};
+use super::keys::{CLUSTER, DATAPATH, DETOURS, OPERATORS, SYSCTLS};
 use crate::store::{IDENTITY, PLAN, SEAL, SETS, SUCCESSORS, Store};
+
+/// Opens the store of edge-2, which is both a balancer and a backend.
+fn archived_store(file: &str) -> (TempDir, Store) {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = format!("{}/../e2e/fixtures/{file}", env!("CARGO_MANIFEST_DIR"));
+    let mut tar = Command::new("tar");
+    assert!(tar.args(["xf", &archive, "state-edge-2"]).current_dir(&directory).status().unwrap().success());
+    let store = Store::open(&directory.path().join("state-edge-2")).unwrap();
+    (directory, store)
+}
 
 #[test]
 fn the_store_of_release_0_3_0_opens_whole() {
-    let directory = tempfile::tempdir().unwrap();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../e2e/fixtures/0.3.0/stores.tar.xz");
-    let mut tar = Command::new("tar");
-    // This node is both a balancer and a backend.
-    assert!(tar.args(["xf", archive, "state-edge-2"]).current_dir(&directory).status().unwrap().success());
-    let store = Store::open(&directory.path().join("state-edge-2")).unwrap();
-
+    let (_directory, store) = archived_store("0.3.0/stores.tar.xz");
     let stored = store.get(PLAN).unwrap().unwrap();
     let plan = stored.plan(Schema::V4).unwrap();
     assert_eq!((plan.hash(), plan.sections().ids().len()), (stored.hash, 5));
     let successors = store.get(SUCCESSORS).unwrap().unwrap().next;
     let last = NodePlan::decode(Schema::V4, &successors.last().unwrap().1).unwrap();
     assert_eq!(plan.filters.parts.len() - last.filters.parts.len(), 1, "the mitigation expires");
+    assert_other_records_decode(&store, "scanners");
+    assert!(store.get(SYSCTLS).unwrap().is_some());
+}
+
+#[test]
+fn the_store_of_release_0_4_0_opens_whole() {
+    let (_directory, store) = archived_store("0.4.0/stores.tar.xz");
+    let stored = store.get(PLAN).unwrap().unwrap();
+    let plan = stored.plan(Schema::V4).unwrap();
+    assert_eq!((plan.hash(), plan.sections().ids().len(), plan.bgp_peers.len()), (stored.hash, 6, 2));
+    let successors = store.get(SUCCESSORS).unwrap().unwrap().next;
+    let last = NodePlan::decode(Schema::V4, &successors.last().unwrap().1).unwrap();
+    assert!(last.filters.parts.len() < plan.filters.parts.len(), "the mitigations expire");
+
+    let backends = [([10, 80, 1, 2].into(), Detour { is_over: false, has_connections: true })].into();
+    let detours: Vec<_> = store.get(DETOURS).unwrap().unwrap().into_values().collect();
+    assert_eq!(detours, [Detours { backends, may_hand_off: false }]);
+    assert_other_records_decode(&store, "sluice-blocked");
+    assert!(store.get(SYSCTLS).unwrap().is_some());
+}
+
+#[test]
+fn the_cluster_store_of_release_0_4_0_opens_whole() {
+    let (_directory, store) = archived_store("0.4.0/cluster-stores.tar.xz");
+    let stored = store.get(PLAN).unwrap().unwrap();
+    let plan = stored.plan(Schema::V4).unwrap();
+    assert_eq!(plan.hash(), stored.hash);
+    assert_eq!(plan.sections().ids(), ["balancing/1", "services/1", "bgp/1"]);
+    assert!(!store.get(DETOURS).unwrap().unwrap().is_empty());
+    assert_other_records_decode(&store, "growing");
+}
+
+fn assert_other_records_decode(store: &Store, set: &str) {
     assert!(store.get(SEAL).unwrap().is_some());
-    assert!(store.get(SETS).unwrap().unwrap().contains_key("scanners"));
+    assert!(store.get(SETS).unwrap().unwrap().contains_key(set));
 
     let datapath = store.get(DATAPATH).unwrap().unwrap();
     assert!(datapath.slots != Default::default() && !datapath.programs.is_empty(), "{datapath:?}");
     assert!(store.get(IDENTITY).unwrap().unwrap().certificate.starts_with("-----BEGIN CERTIFICATE-----"));
     assert!(!store.get(CLUSTER).unwrap().unwrap().is_empty());
     assert_eq!(store.get(OPERATORS).unwrap().unwrap(), [SocketAddr::from(([10, 80, 2, 1], 9443))]);
-    assert!(store.get(SYSCTLS).unwrap().is_some());
 }

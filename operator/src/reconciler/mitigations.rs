@@ -54,16 +54,16 @@ pub struct Mitigations {
 }
 
 impl Mitigations {
-    pub fn restore(committed: &State, index: &mut Index) -> Mitigations {
+    pub fn restore(committed: &State, index: &mut Index, now: i64) -> Mitigations {
         let counters = Arc::<ProtectionCounters>::default();
         let mitigations = Mitigations {
-            ledger: Ledger::restore(store::read(committed), now()),
+            ledger: Ledger::restore(store::read(committed), now),
             watched: watch::Sender::default(),
             sflow: watch::Sender::default(),
             webhooks: Webhooks::new(counters.clone()),
             counters,
             baseline_samples: BTreeMap::new(),
-            usual: KeptRates::read(committed, now()),
+            usual: KeptRates::read(committed, now),
             committing: Changes::default(),
             replies: Vec::new(),
             tasks: JoinSet::new(),

@@ -46,3 +46,32 @@ impl HistoryFile {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use sluice_crds::Kind;
+
+    use super::*;
+
+    #[test]
+    fn the_history_of_release_0_4_0_opens_whole() {
+        let (directory, file) = (tempfile::tempdir().unwrap(), "operator/policy-history.json");
+        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../e2e/fixtures/0.4.0/stores.tar.xz");
+        assert!(
+            Command::new("tar")
+                .args(["xf", archive, file])
+                .current_dir(&directory)
+                .status()
+                .unwrap()
+                .success()
+        );
+
+        let History { files, lists, owners } = HistoryFile::open(directory.path().join(file)).saved;
+        assert!(files.contains("fleet.yaml") && files.contains("edge.yaml"), "{files:?}");
+        assert_eq!(Vec::from_iter(lists), ["reported.csv"]);
+        let web = (ObjectKey::new(Kind::XdpLoadBalancer, "shop", "web"), "web.yaml".to_owned());
+        assert!(owners.contains(&web), "{owners:?}");
+    }
+}

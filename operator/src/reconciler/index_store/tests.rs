@@ -1,5 +1,6 @@
 //! Tests that the stored index and the records beside it stay compatible across releases, using the raft stores in `e2e/fixtures`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -7,18 +8,24 @@ use sluice_admit::export_mined_match;
 use sluice_crds::Kind;
 use sluice_flood::mitigation::MitigationPhase;
 use sluice_index::rollout::Phase;
-use sluice_index::{IndexState, ObjectKey};
-use sluice_plan::{NodePlan, Schema};
+use sluice_index::{Index, IndexState, ObjectKey};
+use sluice_plan::{Discard, Hash, NodePlan, Schema, ServiceSettings};
 use sluice_raft::{Blob, Options, Raft, State, Successors};
 
 use super::INDEX;
-use crate::planner::{AllDrains, AllRings};
+use crate::planner::{self, AllDrains, AllRings, BackendStates};
+use crate::protection::usual_rates::KeptRates;
 use crate::reconciler::feeds;
+use crate::reconciler::mitigations::Mitigations;
 use crate::{protection, revisions};
 
 async fn released_store(release: &str) -> State {
+    archived_store(&format!("{release}/stores.tar.xz")).await
+}
+
+async fn archived_store(file: &str) -> State {
     let directory = tempfile::tempdir().unwrap();
-    let archive = format!("{}/../e2e/fixtures/{release}/stores.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/../e2e/fixtures/{file}", env!("CARGO_MANIFEST_DIR"));
     let mut tar = Command::new("tar");
     assert!(tar.args(["xf", &archive, "operator/raft"]).current_dir(&directory).status().unwrap().success());
     let options = Options::new(|reason| panic!("the store failed: {reason}"));
@@ -120,6 +127,12 @@ async fn the_mitigations_of_release_0_3_0_open_whole() {
             mitigations[at].patterns.iter().map(|pattern| export_mined_match(&pattern.to_match())).collect();
         let rules = serde_json::to_string(&matches).unwrap();
         assert!(rules.contains(part), "{rules}");
+        let shown: Vec<_> = sluice_status::record_status(&mitigations[at])
+            .rules
+            .into_iter()
+            .map(|rule| rule.matches)
+            .collect();
+        assert!(serde_json::to_string(&shown).unwrap().contains(part), "{shown:?}");
         assert!(!mitigations[at].evidence.is_empty(), "{rules}");
     }
 }
@@ -152,6 +165,162 @@ async fn the_drains_and_plans_of_release_0_3_0_open_whole() {
         assert!(settings.is_gue && !settings.drains.is_empty(), "{settings:?}");
         assert!(!store.succession(stored, 0).1.is_empty(), "the plans without the mitigation");
     }
+}
+
+/// Decodes the index, and checks that writing it back loses nothing.
+fn whole_index(store: &State) -> IndexState {
+    let (index, problems) = IndexState::decode(&store.blobs[INDEX]);
+    assert_eq!(problems, [""; 0]);
+    assert_contains(&as_json(&index.encode()), &as_json(&store.blobs[INDEX]), "index");
+    assert!(index.entries.values().all(|entry| entry.last_valid.is_some()));
+    index
+}
+
+/// Decodes a node's plan, and checks that it encodes to the stored bytes.
+fn whole_plan(store: &State, node: &str) -> NodePlan {
+    let (_, stored) = store.plan_of(node).unwrap();
+    let plan = NodePlan::decode(Schema::V4, &stored.bytes).unwrap();
+    assert_eq!(plan.hash(), stored.hash);
+    plan
+}
+
+#[tokio::test]
+async fn the_index_and_usual_rates_of_release_0_4_0_open_whole() {
+    let store = released_store("0.4.0").await;
+    let index = whole_index(&store);
+    let count = |kind| index.entries.keys().filter(|key| key.kind == kind).count();
+    assert_eq!((index.entries.len(), count(Kind::XdpAddressPool), count(Kind::XdpBgpPeer)), (19, 1, 2));
+    assert!(feeds::contents(&store)["sluice-blocked"].contains("192.0.2.7".parse().unwrap()));
+    assert_eq!(feeds::stored_feeds(&store).len(), 1);
+    assert_eq!(sluice_plan::encode(&AllDrains::of(&store)), store.blobs[AllDrains::KEY]);
+
+    let uid = &index.entries[&ObjectKey::new(Kind::XdpProtection, "", "ddos")].uid;
+    let rates = json!(KeptRates::read(&store, 0).of(uid));
+    assert!(rates.to_string().contains("198.51.100.200/32"), "{rates}");
+    assert_contains(&rates, &as_json(&store.blobs["usual-rates"])[uid], "usual-rates");
+}
+
+#[tokio::test]
+async fn the_mitigations_of_release_0_4_0_open_whole() {
+    let store = released_store("0.4.0").await;
+    let mitigations = protection::store::read(&store);
+    assert_eq!(mitigations.len(), store.blobs.keys().filter(|key| key.starts_with("mitigation/")).count());
+    for mitigation in &mitigations {
+        let (key, written) = protection::store::entry(mitigation);
+        assert_contains(&as_json(&written), &as_json(&store.blobs[&key]), &key);
+    }
+    let found: BTreeSet<_> =
+        mitigations.iter().map(|one| format!("{} {}", one.phase, one.vector())).collect();
+    let expected = [
+        "Announced blackhole",
+        "Announced flowspec",
+        "AwaitingApproval memcached-amplification",
+        "Enforced ack-flood",
+        "Enforced dns-random-subdomains",
+        "Enforced heavy-sources",
+        "Enforced invalid-tcp-flags,udp-fragments",
+        "Enforced ntp-amplification",
+        "Enforced out-of-state-tcp",
+        "Enforced syn-challenge",
+        "Enforced syn-flood",
+        "Enforced unknown-udp",
+        "Enforced unrequested-udp",
+        "Expired ssdp-amplification",
+    ];
+    assert_eq!(Vec::from_iter(found), expected);
+    assert!(mitigations.iter().any(|one| one.sole_witness.as_deref() == Some("edge-1")));
+    assert!(mitigations.iter().flat_map(|one| &one.patterns).any(|pattern| !pattern.spared().is_empty()));
+}
+
+#[tokio::test]
+async fn the_bgp_section_of_release_0_4_0_opens_whole() {
+    let plan = whole_plan(&released_store("0.4.0").await, "edge-1");
+    let peer = |name| &plan.bgp_peers.iter().find(|peer| peer.name == name).unwrap().settings;
+    let (border, core) = (peer("border"), peer("core"));
+    assert_eq!((border.asn, border.local_asn, border.multihop), (64512, 64513, true));
+    assert_eq!((core.password_key.as_deref(), core.local_preference), (Some("core"), Some(200)));
+    assert!(core.takes_flow_rules && !core.takes_blackholes);
+    let vip = "203.0.113.40".parse().unwrap();
+    assert!(border.covers(vip) && !core.covers(vip), "the pool names only one peer");
+
+    let routes = border.announcements.iter().map(|one| match (&one.discard, one.deadline) {
+        (Discard::Flows(_), None) => "filter".to_owned(),
+        (Discard::Flows(_), Some(_)) => "mitigation".to_owned(),
+        (Discard::Blackhole { address, .. }, _) => address.to_string(),
+    });
+    assert_eq!(Vec::from_iter(routes.collect::<BTreeSet<_>>()), ["203.0.113.20", "filter", "mitigation"]);
+}
+
+#[tokio::test]
+async fn the_cluster_store_of_release_0_4_0_opens_whole() {
+    let store = archived_store("0.4.0/cluster-stores.tar.xz").await;
+    let index = as_json(&whole_index(&store).encode());
+    assert_eq!(index["service_facts"]["shop/local"]["health_port"], 30100);
+    assert_eq!(index["kept_filters"][0]["object"]["name"], "kept");
+    assert!(index["pools"].as_array().unwrap().iter().any(|pool| pool["is_retired"] == true));
+
+    let plain = ServiceSettings::default();
+    for (node, is_cordoned) in [("edge-1", false), ("edge-2", true)] {
+        let plan = whole_plan(&store, node);
+        assert_eq!(plan.bgp_peers[0].settings.withdraws_on_exit, is_cordoned);
+        for (name, settings) in [
+            ("local", ServiceSettings { health_port: 30100, ..plain }),
+            ("direct", ServiceSettings { without_tunnel: true, ..plain }),
+            ("empty", ServiceSettings { is_empty: true, ..plain }),
+        ] {
+            let part = plan.balancers.parts.iter().find(|part| part.policy.name.contains(name));
+            assert_eq!(part.unwrap().service, settings, "{name} on {node}");
+        }
+    }
+    let growing =
+        |node| store.sets_of(store.plan_of(node).unwrap().1).collect::<BTreeMap<_, _>>()["growing"].hash;
+    assert_ne!(growing("edge-1"), growing("edge-2"), "edge-2 keeps the earlier addresses");
+}
+
+/// Plans as a new leader would have when the last mitigation started, and compares the bytes with the stored plans.
+async fn assert_records_compile_to_stored_plans(release: &str) {
+    let store = released_store(release).await;
+    let now = protection::store::read(&store).iter().map(|mitigation| mitigation.started).max().unwrap();
+    let mut index = Index::restore(whole_index(&store)).with_contents(feeds::contents(&store));
+    index.set_time(now);
+    index.set_held_backends(planner::held_backends(&store));
+    Mitigations::restore(&store, &mut index, now);
+    let planned = planner::plan(index.snapshot(), &store, &BackendStates::default());
+
+    for node in ["edge-1", "edge-2"] {
+        // A node that merely keeps its previous plan would prove nothing.
+        assert!(planned.degraded.get(node).is_none_or(|degraded| !degraded.keeps_previous), "{node}");
+        let compiled = NodePlan::decode(Schema::V4, &planned.classes[&planned.node_class[node]]).unwrap();
+        let stored = whole_plan(&store, node);
+        assert!(stored.filters.parts.iter().any(|part| part.policy.kind == "XdpMitigation"));
+        assert!(
+            planned.hash_of(node) == Some(stored.hash()),
+            "{node}: {}",
+            first_difference(&compiled, &stored)
+        );
+    }
+    let stored: BTreeSet<_> = store.classes.values().map(|plan| plan.hash).collect();
+    let compiled: BTreeSet<_> = planned.classes.values().map(|bytes| Hash::of(bytes)).collect();
+    assert_eq!(compiled, stored, "the plans after each expiry");
+}
+
+/// A whole plan is too long for a failure message.
+fn first_difference(compiled: &NodePlan, stored: &NodePlan) -> String {
+    let (compiled, stored) = (format!("{compiled:#?}"), format!("{stored:#?}"));
+    let equal = compiled.lines().zip(stored.lines()).take_while(|(one, other)| one == other).count();
+    let excerpt =
+        |text: &str| text.lines().skip(equal.saturating_sub(20)).take(30).collect::<Vec<_>>().join("\n");
+    format!("compiled:\n{}\nstored:\n{}", excerpt(&compiled), excerpt(&stored))
+}
+
+#[tokio::test]
+async fn the_records_of_release_0_3_0_compile_to_the_stored_plans() {
+    assert_records_compile_to_stored_plans("0.3.0").await;
+}
+
+#[tokio::test]
+async fn the_records_of_release_0_4_0_compile_to_the_stored_plans() {
+    assert_records_compile_to_stored_plans("0.4.0").await;
 }
 
 #[tokio::test]
