@@ -15,8 +15,8 @@ TOOLS := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/too
 PYTHON := $(TOOLS)/python/bin/python
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
-# The previous release, 0.3.0. Its chart and stores are in e2e/fixtures. FORMER=00ae517 upgrades from 0.2.0.
-FORMER ?= d70f07cb
+# The previous release, 0.4.0. Its chart and stores are in e2e/fixtures. FORMER=d70f07cb upgrades from 0.3.0.
+FORMER ?= f08f26a4
 WITH_FORMER := SLUICE_FORMER=$(abspath $(TARGET_DIR)/former/debug)
 
 help: ## this list

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::{Cluster, Release};
-use sluice_e2e::harness::process::eventually;
+use sluice_e2e::harness::process::{eventually, run};
 
 use super::disruptions::{Floods, ready_everywhere};
 use super::install::{PATIENT_HELM, chart, values};
@@ -23,7 +23,7 @@ pub fn previous_release() -> anyhow::Result<Release> {
     Ok(Release {
         version: former_release(),
         programs: former_programs().map_or_else(|| Release::this().map(|this| this.programs), Ok)?,
-        // Nobody uninstalls it.
+        // Only the uninstall job and `helm test` need the CLI image, and neither runs with this release.
         images: &["operator", "agent"],
     })
 }
@@ -39,8 +39,18 @@ fn schema(cluster: &Cluster) -> Value {
     cluster.object("crd", "xdpfilters.sluice.dev").unwrap()["spec"]["versions"][0]["schema"].take()
 }
 
-/// Every pod of operator and agents is replaced, one after the other, and the schema of stored objects with them. Replicas of
-/// both versions agree on edits meanwhile.
+/// Whether the XdpFilter CRD differs between the previous chart and this one.
+fn has_new_schema() -> bool {
+    let file = "files/crds/xdpfilters.yaml";
+    let previous = run("tar", &["xOf", &previous_chart(), &format!("sluice/{file}")]).unwrap();
+    let current = std::fs::read_to_string(format!("{}/{file}", chart())).unwrap();
+    let schema =
+        |text: &str| serde_saphyr::from_str::<Value>(text).unwrap()["spec"]["versions"][0]["schema"].take();
+    schema(&previous) != schema(&current)
+}
+
+/// The upgrade replaces the CRDs, and the operator and agent pods one at a time. Replicas of both releases commit edits
+/// meanwhile.
 pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
     let before = cluster.object("xdploadbalancer", "web").unwrap();
     let previous_schema = schema(cluster);
@@ -60,10 +70,10 @@ pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
         closed
     });
     floods.flow();
-    assert!(schema(cluster) != previous_schema, "the upgrade replaces the CRDs");
+    assert_eq!(schema(cluster) != previous_schema, has_new_schema(), "the upgrade replaces the CRDs");
     ready_everywhere(cluster);
     an_edit_reaches_every_node(cluster);
-    println!("{} edits while replicas of two versions agree on them", closed.len());
+    println!("{} edits were committed during the upgrade", closed.len());
     for port in closed {
         assert_eq!(open_on(cluster, port), [""; 0], "the edit that closes port {port} is lost");
     }
@@ -72,28 +82,28 @@ pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
         assert_eq!(
             before.pointer(field),
             after.pointer(field),
-            "{field} of an object that was stored before"
+            "the upgrade changed {field} of an existing object"
         );
     }
 }
 
 const BETWEEN_EDITS: Duration = Duration::from_secs(3);
 
-/// Images that are not there: one replica and one agent are away until somebody rolls back, and their nodes enforce on.
+/// Upgrades to missing images. One replica and one agent are down until the rollback, and their nodes keep enforcing.
 pub fn rolled_back(cluster: &Cluster, floods: &Floods) {
     let upgrade = ["upgrade", "sluice", &chart(), "--set", "image.tag=missing"];
     let mut values = values();
     let at = values.iter().position(|value| *value == PATIENT_HELM).unwrap();
     values[at] = "3s";
-    cluster.helm(&[&upgrade[..], &values, &TAINTED].concat()).expect_err("no image");
-    let away = |what: &str, field: &str| {
+    cluster.helm(&[&upgrade[..], &values, &TAINTED].concat()).expect_err("the images are missing");
+    let await_two_ready = |workload: &str, field: &str| {
         let path = format!("jsonpath={{.status.{field}}}");
         let counted =
-            || Ok((cluster.kubectl(&["get", what, "-n", NAMESPACE, "-o", &path])? == "2").then_some(()));
-        eventually(PATIENCE, counted).unwrap_or_else(|_| panic!("{what}: {}", cluster.log_tails()));
+            || Ok((cluster.kubectl(&["get", workload, "-n", NAMESPACE, "-o", &path])? == "2").then_some(()));
+        eventually(PATIENCE, counted).unwrap_or_else(|_| panic!("{workload}: {}", cluster.log_tails()));
     };
-    away("sts/sluice-operator", "readyReplicas");
-    away("ds/sluice-agent", "numberReady");
+    await_two_ready("sts/sluice-operator", "readyReplicas");
+    await_two_ready("ds/sluice-agent", "numberReady");
     floods.flow();
     cluster
         .helm(&["rollback", "sluice", "--namespace", NAMESPACE, "--wait", "--timeout", PATIENT_HELM])
@@ -109,7 +119,7 @@ pub fn is_ready(object: &Value) -> bool {
 }
 
 fn rolled_out(cluster: &Cluster) {
-    for what in ["sts/sluice-operator", "ds/sluice-agent"] {
-        cluster.kubectl(&["rollout", "status", "-n", NAMESPACE, what, "--timeout=180s"]).unwrap();
+    for workload in ["sts/sluice-operator", "ds/sluice-agent"] {
+        cluster.kubectl(&["rollout", "status", "-n", NAMESPACE, workload, "--timeout=180s"]).unwrap();
     }
 }

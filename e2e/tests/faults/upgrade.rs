@@ -1,10 +1,13 @@
 //! Tests upgrading to another release and rolling back.
 
 use std::fs;
+use std::net::UdpSocket;
+use std::time::Duration;
 
 use serde::Serialize;
 use sluice_agent::store::{Key, PLAN, Store};
 use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_plan::{Epoch, Hash};
 
@@ -12,9 +15,9 @@ use super::probes::{self, Probes};
 use super::{PATIENCE, enforcing, finish, fleet, flow, start};
 use crate::releases::{former_programs, former_release};
 
-/// Each operator meets agents of both versions.
+/// The operator of each release serves agents of both releases.
 #[test]
-fn a_release_is_upgraded_and_taken_back_under_traffic() {
+fn upgrade_and_rollback_under_traffic_cause_no_wrong_verdict() {
     let former = former_programs();
     let (mut fleet, _directory) = fleet("slfu", 2);
     fleet.programs = former.clone();
@@ -55,6 +58,60 @@ fn capture_in_a_mixed_fleet(fleet: &Fleet) -> Process {
     capture
 }
 
+const UNREQUESTED: &str = r#"
+apiVersion: sluice.dev/v1alpha1
+kind: XdpFilter
+metadata: {name: edge}
+spec:
+  interfaces: {names: [eth0]}
+  rules:
+  - {name: NAME, action: Drop, match: {protocols: [UDP], destinationPorts: ["7200"], connection: Unrequested}}
+"#;
+
+/// An agent cannot rebuild UDP flows from sockets, so it must reuse the pinned table with the same hash key and entry layout.
+#[test]
+fn recorded_flows_survive_upgrade_and_rollback() {
+    // Releases before 0.4.0 have no flow table, so the test then only restarts the current programs.
+    let former = former_programs().filter(|_| !["0.2.0", "0.3.0"].contains(&former_release()));
+    let (mut fleet, _directory) = fleet("slfy", 1);
+    fleet.programs = former.clone();
+    fleet.write_policy("edge.yaml", &UNREQUESTED.replace("NAME", "installed")).unwrap();
+    fleet.start().unwrap();
+    let mut hash = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap().hash;
+    let bind = |netns: &Netns, address: &'static str| {
+        netns.spawn(move || UdpSocket::bind(address).unwrap()).join().unwrap()
+    };
+    let (node, unrequested) =
+        (bind(&fleet.edges[0].netns, "10.80.1.2:7200"), bind(&fleet.hub, "10.80.1.1:0"));
+    node.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+    let passes = |sender: &UdpSocket| {
+        sender.send_to(b"reply", node.local_addr().unwrap()).unwrap();
+        std::iter::from_fn(|| node.recv_from(&mut [0; 8]).ok())
+            .any(|(_, from)| from == sender.local_addr().unwrap())
+    };
+
+    let mut peers = Vec::new();
+    for (programs, step) in [(None, "upgraded"), (former, "rolled-back")] {
+        let peer = bind(&fleet.hub, "10.80.1.1:0");
+        // Datagrams in different seconds make a flow last for minutes.
+        for pause in [Duration::ZERO, Duration::from_secs(2)] {
+            std::thread::sleep(pause);
+            node.send_to(b"request", peer.local_addr().unwrap()).unwrap();
+        }
+        peers.push(peer);
+
+        fleet.programs = programs;
+        replace(&mut fleet, "operator");
+        replace(&mut fleet, "edge-1");
+        // The edit makes the new agent load its own program.
+        fleet.write_policy("edge.yaml", &UNREQUESTED.replace("NAME", step)).unwrap();
+        hash = fleet.wait_ready("edge", 1, &hash, PATIENCE).unwrap().hash;
+        // The rule matches nothing until the agent has added the open connections to the table.
+        eventually(PATIENCE, || Ok((!passes(&unrequested)).then_some(()))).unwrap();
+        assert!(peers.iter().all(passes), "the {step} agent has lost a recorded flow");
+    }
+}
+
 fn replace(fleet: &mut Fleet, program: &str) {
     if let Some(edge) = fleet.edges.iter().position(|edge| edge.name == program) {
         fleet.edges[edge].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
@@ -65,7 +122,7 @@ fn replace(fleet: &mut Fleet, program: &str) {
     }
 }
 
-/// As this version writes it, around a plan in an encoding that it does not know.
+/// This release's plan record, for a plan in an unknown encoding.
 #[derive(Serialize)]
 struct LaterPlan {
     epoch: Epoch,
@@ -74,17 +131,17 @@ struct LaterPlan {
 }
 
 #[test]
-fn an_agent_goes_on_from_what_a_later_version_left() {
+fn agent_recovers_from_the_store_and_pins_of_a_later_release() {
     let (mut fleet, _directory, first, probes, traffic) = enforcing("slfv");
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
 
     let bytes = vec![0xff; 64];
     let store = Store::open(&fleet.state(0)).unwrap();
-    let epoch = store.get(PLAN).unwrap().expect("it had a plan").epoch;
+    let epoch = store.get(PLAN).unwrap().expect("the agent has stored a plan").epoch;
     store.put(Key::new("plan"), &LaterPlan { epoch, hash: Hash::of(&bytes), bytes }).unwrap();
     store.put(Key::new("of a later version"), &1u8).unwrap();
     drop(store);
-    // Counters in another shape, and a program with pins of other names.
+    // Pin a counter map with another layout, and a program directory with an unknown pin name.
     let counters = fleet.bpffs(0).join("counters_256");
     fs::remove_file(&counters).unwrap();
     let counters = counters.display().to_string();
@@ -101,11 +158,11 @@ fn an_agent_goes_on_from_what_a_later_version_left() {
     fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
     probes.assert_newest(1);
     let log = fleet.edges[0].agent.as_ref().unwrap().log();
-    for said in [
+    for message in [
         "requesting it from the operator: another release wrote it",
         "a shared map that has another version's layout",
     ] {
-        assert!(log.contains(said), "{said}: {log}");
+        assert!(log.contains(message), "{message}: {log}");
     }
     eventually(PATIENCE, || Ok((!later.exists()).then_some(()))).unwrap();
     flow(&traffic);
