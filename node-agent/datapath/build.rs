@@ -10,8 +10,8 @@ const FLAGS: [&str; 4] = [
     "-Clinker=bpf-linker",
     "-Clink-arg=--btf",
     "-Cdebuginfo=2",
-    // Packet fields lie anywhere; without it each byte of them is a load. The kernel takes it on every CPU that
-    // Sluice is built for.
+    // Packet fields are unaligned, and without this feature each byte needs its own load. The kernel accepts
+    // unaligned access on every CPU that Sluice is built for.
     "-Ctarget-feature=+allows-misaligned-mem-access",
 ];
 
@@ -43,7 +43,7 @@ struct Toolchain {
 }
 
 impl Toolchain {
-    /// What the environment names, else the toolchain that builds this crate, else Debian's second Rust.
+    /// Tries the toolchain in `BPF_RUSTC`, then the one that builds this crate, then Debian's.
     fn find() -> Result<Toolchain, String> {
         if let Ok(rustc) = env::var("BPF_RUSTC") {
             let cargo = env::var("BPF_CARGO").unwrap_or_else(|_| "cargo".into());
@@ -75,7 +75,7 @@ fn build(toolchain: &Toolchain, ebpf: &Path, target_dir: &Path, features: &str) 
         ));
     }
     let mut command = Command::new(&toolchain.cargo);
-    // What the outer build sets is for the host; clippy's wrapper would make the inner build fail.
+    // The outer build sets these for the host target. Clippy's wrapper would make the inner build fail.
     for name in [
         "CARGO",
         "CARGO_BUILD_TARGET",
@@ -94,10 +94,10 @@ fn build(toolchain: &Toolchain, ebpf: &Path, target_dir: &Path, features: &str) 
         .arg(target_dir)
         .args(["--features", features])
         .env("RUSTC", &toolchain.rustc)
-        // -Zbuild-std is not stable yet, and a stable compiler of known version beats any nightly.
+        // -Zbuild-std is unstable. This enables it on a stable compiler of known version, without a nightly.
         .env("RUSTC_BOOTSTRAP", "1")
         .env("CARGO_ENCODED_RUSTFLAGS", FLAGS.join("\x1f"))
-        // The verifier sees what the optimiser made of the program, so every build must make the same.
+        // The verifier checks the optimised code, so every build must produce the same code.
         .env("CARGO_INCREMENTAL", "0")
         .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "3")
         .env("CARGO_PROFILE_RELEASE_DEBUG", "2")
@@ -114,7 +114,7 @@ fn required(name: &str) -> String {
     env::var(name).unwrap_or_else(|_| fail(&format!("cargo did not set {name}")))
 }
 
-/// Ends the build with a message that stands alone, without a backtrace around it.
+/// Fails the build with a message and no backtrace.
 fn fail(reason: &str) -> ! {
     println!("cargo::error={reason}");
     std::process::exit(1);

@@ -24,7 +24,7 @@ pub enum AttachedMode {
     Native,
     Generic,
     Offload,
-    /// In more than one place at once.
+    /// Programs are attached in more than one mode.
     Several,
 }
 
@@ -35,7 +35,8 @@ impl fmt::Display for Attached {
     }
 }
 
-/// `None` where nothing is attached; `ENODEV` where there is no such interface in this network namespace.
+/// Returns `None` if no program is attached. Fails with `ENODEV` if the interface is not in this network
+/// namespace.
 pub fn attached(ifindex: u32) -> io::Result<Option<Attached>> {
     let link = get_link(ifindex)?;
     let nested = link.attributes.into_iter().find_map(|attribute| match attribute {
@@ -49,7 +50,7 @@ pub fn attached(ifindex: u32) -> io::Result<Option<Attached>> {
     }))
 }
 
-/// The name of a program by its id, where the kernel lets us see it.
+/// Returns a program's name, if this process has the privilege to read it.
 fn program_name(id: u32) -> Option<String> {
     let program = bpf::program_by_id(id).ok()?;
     bpf::program_info(program.as_fd()).ok().map(|info| info.name).filter(|name| !name.is_empty())
@@ -63,7 +64,7 @@ fn parse(nested: &[LinkXdp]) -> Option<(AttachedMode, u32)> {
         LinkXdp::Attached(XdpAttached::Multiple) => Some(AttachedMode::Several),
         _ => None,
     })?;
-    // With several programs there is no `ProgId`; any one of them shows whose they are.
+    // With several programs there is no `ProgId`. Any one of their ids identifies the owner.
     let id = nested.iter().find_map(|attribute| match attribute {
         LinkXdp::ProgId(id) | LinkXdp::DrvProgId(id) | LinkXdp::SkbProgId(id) | LinkXdp::HwProgId(id) => {
             Some(*id)

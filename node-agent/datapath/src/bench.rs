@@ -26,31 +26,32 @@ pub use sampler::Sampler;
 const ARRAY: u32 = 2;
 const PROG_ARRAY: u32 = 3;
 
-/// Bytes of a frame that a wrapper restores; a program under test may change no others.
+/// Bytes of a frame that a wrapper restores. The program under test must not change any others.
 pub const RESTORED: usize = 64;
-/// The shortest frame that a wrapper takes: it counts flows behind what it restores.
+/// The minimum frame length. A wrapper keeps its flow counter after the restored bytes.
 pub const SHORTEST: usize = RESTORED + 8;
 
-/// Where the frames of one measurement come from.
+/// The flows that a measurement's frames belong to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Flows {
     One,
-    /// Another IPv4 source address and source port each time; the frame has neither VLAN tags nor options.
+    /// Each run has a different IPv4 source address and source port. The frame must have no VLAN tags or IP
+    /// options.
     Many,
     /// Like `Many`, with unicast sources that also differ from those of earlier runs.
     Forged,
-    /// One of these each time, in an order that looks random; the frame as above.
+    /// Each run picks one of these flows pseudo-randomly. The frame must be as for `Many`.
     Some(Vec<Flow>),
-    /// One of these IPv6 source addresses each time, likewise.
+    /// Each run picks one of these IPv6 source addresses pseudo-randomly.
     SomeV6(Vec<[u8; 16]>),
 }
 
-/// What is written into a frame.
+/// The fields that a wrapper writes into a frame.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
 pub struct Flow {
     pub source: [u8; 4],
-    /// Network byte order, as is the next.
+    /// Both ports are in network byte order.
     pub source_port: [u8; 2],
     pub destination_port: [u8; 2],
 }
@@ -59,19 +60,19 @@ pub struct Flow {
 #[derive(Debug)]
 pub struct Repeatable {
     program: OwnedFd,
-    /// What a wrapper calls; an array of programs empties with its last user.
+    /// The wrapper's tail call map. The kernel empties a program array when its last descriptor is closed.
     _chain: Option<OwnedFd>,
     is_tc: bool,
 }
 
-/// Maps of a wrapper, by descriptor.
+/// The file descriptors of a wrapper's maps.
 struct Maps {
     chain: i32,
     flows: Option<i32>,
 }
 
 impl Repeatable {
-    /// Drops every packet: the unit of cost.
+    /// Loads a program that only drops packets. Costs are measured relative to it.
     pub fn empty() -> Result<Repeatable, LoadError> {
         Ok(Repeatable { program: load(&assembly::empty())?, _chain: None, is_tc: false })
     }
@@ -95,8 +96,8 @@ impl Repeatable {
         wrap(Repeatable::empty()?.program.as_fd(), frame, flows)
     }
 
-    /// Runs `frame` `repeat` times as if it came in on interface `ingress` of this network namespace. It counts as live
-    /// unless `ingress` is 1. The action is that of the last time.
+    /// Runs `frame` `repeat` times as if it arrived on interface `ingress` of this network namespace, and
+    /// returns the last action. The program treats the frame as live traffic unless `ingress` is 1.
     pub fn run(&self, frame: &[u8], repeat: u32, ingress: u32) -> Result<XdpAction, RunError> {
         if self.is_tc {
             return test_run(self.program.as_fd(), frame, &mut [], repeat, None)
@@ -108,7 +109,7 @@ impl Repeatable {
 }
 
 impl Loaded {
-    /// As [`Repeatable::run`], without a wrapper: for programs that do not change the frame.
+    /// Like [`Repeatable::run`], but without a wrapper. The program must not change the frame.
     pub fn repeat(&self, frame: &[u8], repeat: u32, ingress: u32) -> Result<XdpAction, RunError> {
         repeat_run(self.program_fd(), frame, repeat, ingress)
     }

@@ -29,7 +29,7 @@ use std::path::Path;
 const OBJ_PIN: libc::c_int = 6;
 const OBJ_GET: libc::c_int = 7;
 
-/// What a pinned object is.
+/// The type of a BPF object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Map,
@@ -44,7 +44,8 @@ struct ObjectAttr {
     flags: u32,
 }
 
-/// Opens a pinned object. Needs write access to the pin, no capability; `InvalidData` if it is of another kind.
+/// Opens a pinned object. This needs write access to the pin, but no capability. Fails with `InvalidData` if
+/// the object is of another kind.
 pub fn get(path: &Path, kind: Kind) -> io::Result<OwnedFd> {
     let name = CString::new(path.as_os_str().as_bytes())?;
     let fd = call_for_fd(OBJ_GET, &mut ObjectAttr { path: name.as_ptr() as u64, fd: 0, flags: 0 })?;
@@ -55,14 +56,14 @@ pub fn get(path: &Path, kind: Kind) -> io::Result<OwnedFd> {
     Ok(fd)
 }
 
-/// Pins an object: it lives on after this process. bpffs refuses names with dots (`EPERM`).
+/// Pins an object so that it outlives this process. bpffs rejects names that contain dots (`EPERM`).
 pub fn pin(object: BorrowedFd<'_>, path: &Path) -> io::Result<()> {
     let name = CString::new(path.as_os_str().as_bytes())?;
     let mut attr = ObjectAttr { path: name.as_ptr() as u64, fd: object.as_raw_fd() as u32, flags: 0 };
     call(OBJ_PIN, &mut attr).map(drop)
 }
 
-/// Names the object among all of its kind on this machine, as long as it lives.
+/// Returns the kernel's id, which is unique among the existing objects of this kind.
 pub fn id(object: BorrowedFd<'_>, kind: Kind) -> io::Result<u32> {
     match kind {
         Kind::Map => map_info(object).map(|info| info.id),
@@ -71,7 +72,8 @@ pub fn id(object: BorrowedFd<'_>, kind: Kind) -> io::Result<u32> {
     }
 }
 
-/// The info command fills whatever layout the object has, so the kind must be known before it is asked.
+/// Reads the kind from procfs. The info command cannot tell it, because the layout of its result depends on
+/// the kind.
 fn kind_of(fd: &OwnedFd) -> io::Result<Option<Kind>> {
     let target = std::fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd()))?;
     Ok(match target.to_str() {
@@ -82,14 +84,14 @@ fn kind_of(fd: &OwnedFd) -> io::Result<Option<Kind>> {
     })
 }
 
-/// As [`call`], for a command that makes a descriptor.
+/// Like [`call`], for a command that returns a file descriptor.
 pub fn call_for_fd<T>(command: libc::c_int, attr: &mut T) -> io::Result<OwnedFd> {
     let fd = call(command, attr)?;
-    // SAFETY: the commands that use this return a new descriptor that nobody else owns.
+    // SAFETY: the commands that use this return a new descriptor that has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// `attr` must be the `repr(C)` layout that `command` reads, and the memory its addresses name must be valid.
+/// `attr` must have the `repr(C)` layout that `command` expects, and its pointers must be valid.
 pub fn call<T>(command: libc::c_int, attr: &mut T) -> io::Result<RawFd> {
     // SAFETY: the kernel reads and writes at most `size_of::<T>()` bytes at `attr`, which is borrowed for the call.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_mut(attr), size_of::<T>()) };

@@ -22,9 +22,9 @@ pub struct CounterNames {
     pub targets: Vec<SlotKey>,
     /// Each distinct VIP address of each balancer.
     pub addresses: Vec<SlotKey>,
-    /// By limit: rules, which count as entries too.
+    /// By rate limit. These rules also appear in `entries`.
     pub limits: Vec<SlotKey>,
-    /// By the bit of a set.
+    /// By the set's bit number.
     pub sets: Vec<SlotKey>,
 }
 
@@ -37,7 +37,7 @@ impl CounterNames {
         let mut limits: Vec<_> =
             entries.iter().zip(&names.entries).filter(|(entry, _)| limiting(entry)).collect();
         limits.sort_by_key(|(entry, _)| entry.setting);
-        // A rule of several entries has one.
+        // The entries of one rule share a limit.
         limits.dedup_by_key(|(entry, _)| entry.setting);
         names.limits = limits.into_iter().map(|(_, name)| name.clone()).collect();
         names.sets = plan.sets.iter().map(|name| sets::key(name)).collect();
@@ -67,7 +67,7 @@ impl CounterNames {
         }
     }
 
-    /// Rules that limit a rate.
+    /// Returns the rules that have a rate limit.
     pub fn limiting(&self) -> BTreeSet<SlotKey> {
         self.limits.iter().cloned().collect()
     }

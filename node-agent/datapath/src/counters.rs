@@ -12,7 +12,7 @@ use crate::error::{Context, Result};
 use crate::load::{COUNTER_CAPACITIES, counters_pin};
 use crate::slots::{SlotKey, SlotTable};
 
-/// What happened to the packets of one rule, default, VIP or backend since its slot was given out.
+/// The counters of one rule, default action, VIP or backend since its slot was allocated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub pass: Counter,
@@ -20,9 +20,9 @@ pub struct Counts {
     pub next: Counter,
     /// Would have been acted on if the rule or its filter were not in Audit.
     pub audited: Counter,
-    /// Too long for the way to a backend once encapsulated; only a VIP counts these.
+    /// Too long for the path MTU to a backend after encapsulation. Only VIPs have this count.
     pub oversize: Counter,
-    /// Went on with the next rule.
+    /// Continued with the next rule.
     pub continued: Counter,
 }
 
@@ -126,7 +126,7 @@ pub fn read_stats(map: BorrowedFd<'_>) -> Result<Stats> {
     Ok(stats)
 }
 
-/// A statistic as each CPU has it.
+/// Returns a statistic's value on each CPU.
 pub fn read_stat(map: BorrowedFd<'_>, stat: Stat) -> Result<Vec<u64>> {
     let element = bpf::per_cpu_elements(map, stat as u32, 1, cpus()?);
     let element = element.context(|| "reading a statistic".into())?;

@@ -55,23 +55,26 @@ use loaded_program::LoadedProgram;
 use set_audit::AuditCursor;
 use swap::RejectedMode;
 
-/// Holds what the kernel runs for us. Dropping it changes nothing there.
+/// A handle to the node's programs, links and maps. Dropping it leaves them in place.
 ///
 /// # Expected flow
-/// [`Datapath::open`], the setters of what the node knows, then [`Datapath::adopt`] with the plan confirmed last, then
-/// [`Datapath::apply`] for each new plan; address sets that are new to it go before, by [`Datapath::offer_sets`]. After each, the caller persists [`Datapath::state`].
+/// 1. Call [`Datapath::open`], then the setters for the node's addresses, peers and next hops.
+/// 2. Call [`Datapath::adopt`] with the last confirmed plan.
+/// 3. For each new plan, pass its new address sets to [`Datapath::offer_sets`] and call [`Datapath::apply`].
+/// 4. Persist [`Datapath::state`] after each plan.
 ///
 /// # Guarantees
-/// An error leaves the previous plan active on every interface. One link update replaces an interface's program, so no packet
-/// goes unfiltered. A new filter that cannot run on an interface is left out there, and its outcome says why. Another tool's XDP
-/// program is never displaced.
+/// An error leaves the previous plan active on every interface. One link update replaces an interface's
+/// program, so no packet goes unfiltered. A new filter that cannot run on an interface is left out there, and
+/// its outcome gives the reason. Another tool's XDP program is never displaced.
 ///
 /// # Assumptions
-/// Called from a thread in the network namespace of the interfaces. One process per bpffs directory.
+/// The calling thread is in the network namespace of the interfaces. Only one process uses the bpffs
+/// directory.
 pub struct Datapath {
     root: PathBuf,
     state: State,
-    /// As an earlier process left it: what its programs use is part of this.
+    /// The state at startup, which covers every slot that an earlier process's programs may use.
     inherited: State,
     node_maps: NodeMaps,
     pinned: PinnedMaps,
@@ -82,24 +85,24 @@ pub struct Datapath {
     mark_headroom: MarkHeadroom,
     recorders: FlowRecorders,
     clamp: MssClamp,
-    /// Address sets of the plan in force.
+    /// The address sets of the active plan.
     sets: KernelSets,
-    /// For the next plan.
+    /// The address sets offered for the next plan.
     offered: KernelSets,
     current: Option<Current>,
-    /// Let in by an earlier process, whose programs go on until a plan is in force.
+    /// The control peers of an earlier process, whose programs keep running until a plan is applied.
     inherited_peers: Vec<ControlEndpoint>,
-    /// Every program that a link may run: those of the current plan, and those that outlive it somewhere.
+    /// Every program that a link may run: those of the active plan, and older ones that are still attached.
     programs: Vec<Arc<LoadedProgram>>,
     interfaces: Vec<LocalInterface>,
-    /// Those that led to backends when the plan was applied.
+    /// The interfaces that led to backends when the plan was applied.
     egress: BTreeSet<u32>,
     audit: AuditCursor,
-    /// Sets whose maps held something else than their contents, until those made anew are at their places.
+    /// The sets that failed the audit, until their rebuilt maps are installed.
     altered: BTreeSet<String>,
-    /// `None` where the kernel refuses.
+    /// `None` if the kernel rejects the tracepoint programs.
     exceptions: Option<Exceptions>,
-    /// Number of the next directory of pins.
+    /// The number of the next program's pin directory.
     next_dir: u64,
     program_bounds: ProgramLimits,
     capture: Option<Arc<Capture>>,
@@ -107,7 +110,7 @@ pub struct Datapath {
     is_traffic_watched: bool,
 }
 
-/// The plan in force.
+/// The active plan.
 struct Current {
     plan: NodePlan,
     hash: Hash,
@@ -115,8 +118,8 @@ struct Current {
 }
 
 impl Datapath {
-    /// Checks kernel, privileges and bpffs, opens what is pinned below `root` (`/sys/fs/bpf/sluice`), and makes the
-    /// maps that programs share. Changes nothing on any interface.
+    /// Checks the kernel, privileges and bpffs, opens the pins below `root` (`/sys/fs/bpf/sluice`), and
+    /// creates the shared maps. Does not change any interface.
     pub fn open(root: PathBuf, state: State) -> Result<Datapath> {
         preflight::check(&root)?;
         make_dirs(&root)?;
@@ -164,37 +167,38 @@ impl Datapath {
         })
     }
 
-    /// With other bounds of programs than those that are stated.
+    /// Overrides the default limits on program size.
     #[must_use]
     pub fn with_program_bounds(self, program_bounds: ProgramLimits) -> Datapath {
         Datapath { program_bounds, ..self }
     }
 
-    /// Address sets for the next plan, beside those in force; one that is in force already is replaced by its like of the
-    /// same name. A plan that is refused forgets them.
+    /// Provides address sets for the next plan, in addition to the active ones. An offered set replaces an
+    /// active set of the same name. The offer is discarded if the plan is rejected.
     pub fn offer_sets(&mut self, sets: KernelSets) {
         self.offered = sets;
     }
 
-    /// Those that the plan in force names.
+    /// Returns the address sets of the active plan.
     pub fn sets(&self) -> &KernelSets {
         &self.sets
     }
 
-    /// Puts a plan in force: [`Datapath::stage`], then [`Datapath::commit`].
+    /// Activates a plan by calling [`Datapath::stage`] and [`Datapath::commit`].
     pub fn apply(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<Applied> {
         let staged = self.stage(plan, interfaces)?;
         self.commit(staged)
     }
 
-    /// Puts the plan in force on interfaces that came, renamed themselves or lost their program, and forgets those
-    /// that went. `None` before the first plan.
+    /// Reapplies the active plan after interfaces were added, removed or renamed, or lost their program.
+    /// Returns `None` before the first plan.
     pub fn interfaces_changed(&mut self, interfaces: &[LocalInterface]) -> Result<Option<Applied>> {
         let Some(plan) = self.current.as_ref().map(|current| current.plan.clone()) else { return Ok(None) };
         self.apply(&plan, interfaces).map(Some)
     }
 
-    /// This node's own addresses that are no VIP. If that makes it a backend of other VIPs, the plan is applied again.
+    /// Sets the node's own addresses, excluding VIPs. Reapplies the plan, because the node may now be a
+    /// backend of different VIPs.
     pub fn set_node_addresses(&mut self, addresses: BTreeSet<IpAddr>) -> Result<Option<Applied>> {
         self.node_maps.site.addresses = addresses;
         self.node_maps.write_addresses(self.pinned.node_addresses.as_fd())?;
@@ -202,14 +206,14 @@ impl Datapath {
         self.interfaces_changed(&interfaces)
     }
 
-    /// Remote ends of this node's own control connections (operator, API server); those of the plan are added, and before there
-    /// is one those that were let in already.
+    /// Sets the remote ends of this node's control connections (operator, API server). The plan's endpoints
+    /// are added to them. Before the first plan, the earlier process's peers are added instead.
     pub fn set_control_peers(&mut self, peers: BTreeSet<ControlEndpoint>) -> Result<()> {
         self.node_maps.peers = peers;
         self.narrow_peers()
     }
 
-    /// The hash of the plan in force.
+    /// Returns the hash of the active plan.
     pub fn plan_hash(&self) -> Option<Hash> {
         self.current.as_ref().map(|current| current.hash)
     }
@@ -273,7 +277,8 @@ impl Datapath {
         self.interfaces.iter().filter(is_sampled).map(|interface| interface.ifindex).collect()
     }
 
-    /// The end of the process. What is in force stays; where no plan ever was, what [`Datapath::open`] made goes again.
+    /// Prepares for process exit. The active plan stays attached. If no plan was ever applied, removes the
+    /// pins that [`Datapath::open`] created.
     pub fn leave(mut self) {
         if let Err(error) = self.set_capture(None) {
             tracing::warn!(%error, "the capture continues until its lease ends");
@@ -290,7 +295,8 @@ impl Datapath {
         }
     }
 
-    /// Takes our program off every interface and removes every pin: for uninstalling. Returns the interfaces' indices.
+    /// Uninstalls the data plane by detaching all programs and removing all pins. Returns the indexes of the
+    /// affected interfaces.
     pub fn detach_all(mut self) -> Result<Vec<u32>> {
         let interfaces: BTreeSet<u32> = self.links.keys().map(|(ifindex, _)| *ifindex).collect();
         for link in self.links.into_values() {
@@ -313,7 +319,7 @@ impl Datapath {
             pin::remove(&path)?;
         }
         match fs::remove_dir(&self.root) {
-            // It is a mount point, or holds what is not ours.
+            // Keep the directory if it is a mount point or contains another tool's files.
             Err(error)
                 if !matches!(error.raw_os_error(), Some(libc::EBUSY | libc::ENOTEMPTY | libc::EPERM)) =>
             {
@@ -323,14 +329,15 @@ impl Datapath {
         }
     }
 
-    /// What XDP failed at on this node since [`Datapath::open`], by reason; `None` where the kernel does not tell.
+    /// Returns the node's XDP failures since [`Datapath::open`] by reason, or `None` if the tracepoints are
+    /// unavailable.
     pub fn exceptions(&self) -> Result<Option<BTreeMap<String, u64>>> {
         self.exceptions.as_ref().map(Exceptions::read).transpose()
     }
 
-    /// Puts back what others removed and every plan needs.
+    /// Restores the pin directories and the pins of shared maps, if another process has removed them.
     fn keep_shared(&self) -> Result<()> {
-        // It may have been unmounted since.
+        // bpffs may have been unmounted since startup.
         preflight::check_bpffs(&self.root)?;
         make_dirs(&self.root)?;
         self.pinned.ensure_pinned()
@@ -357,7 +364,7 @@ fn attached_interface(
     }
 }
 
-/// What each interface runs in front of the network stack, by its index.
+/// Returns a function from an interface index to the XDP program that runs there.
 fn running_xdp(links: &BTreeMap<AttachPoint, Link>) -> impl Fn(u32) -> Option<Running> + '_ {
     |ifindex| {
         let link = links.get(&(ifindex, Hook::Xdp))?;

@@ -77,7 +77,7 @@ impl DriverError {
         }
     }
 
-    /// States the problem in the driver's words, then the fix.
+    /// Returns the driver's error message, followed by the fix.
     pub fn describe(&self, interface: &str) -> String {
         let problem = match &self.text {
             Some(text) => format!("the kernel reports \"{text}\""),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_driver_is_not_answered_with_a_guess() {
+    fn no_cause_is_guessed_without_a_driver_message() {
         let silent = error(libc::EINVAL, None);
         assert_eq!(silent.cause(), Cause::Other);
         assert!(silent.describe("eth0").ends_with("the kernel log (dmesg) may have one"));

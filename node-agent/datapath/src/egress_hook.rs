@@ -112,7 +112,7 @@ impl EgressHook {
         Ok(())
     }
 
-    /// Another program than `program_id`, such as that of an earlier process, counts as detached.
+    /// Any program other than `program_id`, such as that of an earlier process, counts as detached.
     pub fn damage(&self, ifindex: u32, program_id: u32, filter: Option<BorrowedFd<'_>>) -> Option<Damage> {
         let Some(Attachment { link, pin }) = self.attached.get(&ifindex) else {
             return Some(Damage::Detached);

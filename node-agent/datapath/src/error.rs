@@ -15,7 +15,7 @@ use crate::driver_error::{Cause, DriverError};
 pub use load::LoadError;
 pub use mismatch::Mismatch;
 
-/// Reasons of conditions, one word for programs.
+/// Machine-readable reasons for status conditions.
 pub mod reason {
     pub const INTERFACE_MISSING: &str = "InterfaceMissing";
     pub const INTERFACE_REFUSED: &str = "InterfaceRefused";
@@ -48,15 +48,16 @@ pub mod reason {
     pub const LIMIT_REGIONS_EXHAUSTED: &str = "LimitRegionsExhausted";
     pub const SET_MISSING: &str = "SetMissing";
     pub const SET_PLACES_EXHAUSTED: &str = "SetPlacesExhausted";
-    /// Of the agent: its address sets are more than its memory has room for.
+    /// Reported by the agent when the address sets do not fit its memory.
     pub const TOO_MANY_PREFIXES: &str = "TooManyPrefixes";
     pub const INVALID_PLAN: &str = "InvalidPlan";
-    /// Not an error: Auto runs the program behind the driver, and the message says why.
+    /// A warning: mode Auto fell back to generic XDP. The message gives the cause.
     pub const GENERIC_FALLBACK: &str = "GenericFallback";
     pub const PACKETS_MERGED: &str = "PacketsMerged";
-    /// Not an error: the filter drops and counts as it should, and the message says where its marks are missing.
+    /// A warning: the filter drops and counts correctly, but cannot mark packets on the interfaces in the
+    /// message.
     pub const MARK_NOT_POSSIBLE: &str = "MarkNotPossible";
-    /// Not an error: the protection samples, but cannot tell which flows the node wants.
+    /// A warning: the protection samples, but cannot tell which flows the node wants.
     pub const NO_FLOW_EVIDENCE: &str = "NoFlowEvidence";
 }
 
@@ -184,7 +185,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// One of [`reason`], or the reason of the check that refused the interface.
+    /// Returns a constant from [`reason`], or the reason of the preflight check that rejected the interface.
     pub fn reason(&self) -> &str {
         match self {
             Error::BpffsMissing { .. } => reason::BPFFS_MISSING,
@@ -253,7 +254,8 @@ impl From<LoadError> for Error {
     }
 }
 
-/// An error with its causes on one line; the end of a verifier's log, where it says why, is kept.
+/// Joins an error and its causes. Truncates long text at the start, because a verifier log ends with the
+/// reason.
 fn chain(error: &dyn std::error::Error) -> String {
     const LONGEST: usize = 600;
     let causes = std::iter::successors(error.source(), |cause| cause.source());
@@ -275,7 +277,7 @@ impl<T> Context<T> for io::Result<T> {
     }
 }
 
-/// How to remove what another Sluice left.
+/// Returns instructions for removing the program of another Sluice installation.
 fn unpin(pins: Option<&Path>) -> String {
     match pins {
         Some(pins) => format!("run `rm -r {}`", pins.display()),
@@ -288,7 +290,7 @@ mod tests {
     use super::reason;
 
     #[test]
-    fn what_a_user_can_mend_is_in_the_documentation() {
+    fn user_fixable_reasons_are_documented() {
         let page = include_str!("../../../docs/operations/troubleshooting.md");
         for reason in [
             reason::INTERFACE_MISSING,

@@ -16,7 +16,7 @@ use crate::bpf;
 use crate::error::{Context, Error, Result};
 use crate::load::{TracePrograms, load_trace_programs};
 
-/// Counts from its making on, for as long as it lives.
+/// Counts exceptions until it is dropped.
 pub struct Exceptions {
     counts: MapData,
     _links: Vec<OwnedFd>,
@@ -33,7 +33,7 @@ impl Exceptions {
         Ok(Exceptions { counts, _links: links })
     }
 
-    /// By reason; the usual ones also where there was none.
+    /// Returns the counts by reason. The common reasons are included even if their count is zero.
     pub fn read(&self) -> Result<BTreeMap<String, u64>> {
         let cpus = aya::util::nr_cpus()
             .map_err(|(path, error)| std::io::Error::other(format!("{path}: {error}")))

@@ -30,7 +30,7 @@ pub struct FlowRecorders {
     hook: EgressHook,
     /// Whether every interface that needs the recorder has it.
     is_complete: bool,
-    /// `None` if an interface has got the recorder since then.
+    /// Reset to `None` whenever the recorder is attached to an interface.
     seeded_at: Option<Instant>,
 }
 
@@ -98,7 +98,7 @@ impl FlowRecorders {
         self.hook.interfaces().filter_map(damage).collect()
     }
 
-    /// Returns what the node has done about a packet that arrived `waited` ago. Returns `None` if it cannot tell.
+    /// Returns the node's reaction to a packet that arrived `waited` ago, or `None` if it is unknown.
     pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
         let (recorder, mut bucket): (_, FlowBucket) = (self.recorder.as_ref()?, [0; FLOW_WAYS]);
         let index = flow.key().flow_bucket().to_ne_bytes();

@@ -14,12 +14,13 @@ use sluice_plan::Hook;
 use crate::attached::Attached;
 use crate::object::program;
 
-/// What libxdp calls the program that calls others.
+/// The name of libxdp's dispatcher program.
 const DISPATCHER: &str = "xdp_dispatcher";
-/// Where libxdp pins unless its environment says otherwise.
+/// The default directory of libxdp's pins.
 const LIBXDP_BPFFS: &str = "/sys/fs/bpf";
 
-/// Tells a program of another Sluice, and libxdp's dispatcher, from anybody else's.
+/// Refines [`Error::ForeignProgram`] if the program belongs to another Sluice installation or is libxdp's
+/// dispatcher.
 pub fn name(error: Error, root: &Path, ifindex: u32) -> Error {
     let Error::ForeignProgram { interface, found } = error else { return error };
     if is_dispatcher(root, ifindex, &found) {
@@ -41,7 +42,7 @@ fn is_dispatcher(root: &Path, ifindex: u32, found: &Attached) -> bool {
     is_pinned || found.name.as_deref() == Some(DISPATCHER)
 }
 
-/// The directory of pins beside `root` that holds a link to this program.
+/// Returns the sibling directory of `root` that has a pinned link to this program.
 fn pinned_beside(root: &Path, program_id: u32) -> Option<PathBuf> {
     let beside = fs::read_dir(root.parent()?).ok()?.flatten().map(|entry| entry.path());
     beside.filter(|other| other != root).find(|other| holds_link_to(other, program_id))

@@ -15,14 +15,14 @@ use crate::pin;
 use crate::select::AttachPoint;
 use crate::tcx_order;
 
-/// Dropping it leaves the program attached; only [`Link::detach`] takes it off.
+/// Dropping a link leaves the program attached. Only [`Link::detach`] removes it.
 #[derive(Debug)]
 pub struct Link {
     fd: OwnedFd,
     pin: PathBuf,
     ifindex: u32,
     mode: LinkMode,
-    /// What the driver said when Auto ended behind it, if that was in this process.
+    /// The driver's error, if this process fell back to generic mode.
     fallback: Option<String>,
 }
 
@@ -44,12 +44,13 @@ impl Link {
             Hook::TcEgress => create_tcx(program, interface, ifindex, LinkMode::TcEgress, mark_link)?,
         };
         let pin = dir.join(pin_name_at(interface, ifindex, hook));
-        // A pin of this name can only be left from an interface that is gone: a living link would have been adopted.
+        // An existing pin with this name belongs to a removed interface, because a live link would have been
+        // adopted.
         pin::ensure(&pin, fd.as_fd(), Kind::Link)?;
         Ok(Link { fd, pin, ifindex, mode, fallback })
     }
 
-    /// Every link pinned in `dir`; those whose interface is gone are unpinned.
+    /// Opens every link pinned in `dir`, and unpins those whose interface is gone.
     pub fn adopt_all(dir: &Path) -> Result<Vec<Link>> {
         pin::remove_staged(dir)?;
         let mut links = Vec::new();
@@ -95,7 +96,7 @@ impl Link {
         self.mode
     }
 
-    /// Whether this link already runs the way `wanted` asks.
+    /// Whether the link's mode satisfies `wanted`.
     pub fn satisfies(&self, wanted: AttachMode) -> bool {
         match wanted {
             _ if self.hook() != Hook::Xdp => true,
@@ -105,7 +106,7 @@ impl Link {
         }
     }
 
-    /// Why the program runs behind the driver although Auto would have it inside.
+    /// Returns the reason if mode Auto has fallen back to generic XDP.
     pub fn fallback(&self, wanted: AttachMode) -> Option<String> {
         let fell_back = wanted == AttachMode::Auto && self.mode == LinkMode::Generic;
         let earlier = || {
@@ -116,7 +117,7 @@ impl Link {
         fell_back.then(|| self.fallback.clone().unwrap_or_else(earlier))
     }
 
-    /// The interface is gone and the link with it, or somebody detached it.
+    /// Whether the interface was removed or the link was detached.
     pub fn is_dead(&self) -> bool {
         bpf::link_info(self.fd.as_fd()).map_or(true, |info| info.ifindex == 0)
     }
@@ -145,7 +146,7 @@ impl Link {
         pin::is_of(&self.pin, self.fd.as_fd(), Kind::Link)
     }
 
-    /// Pins again where somebody removed the pin.
+    /// Restores the pin if it was removed.
     pub fn ensure_pinned(&self) -> Result<()> {
         pin::ensure(&self.pin, self.fd.as_fd(), Kind::Link)
     }
@@ -156,13 +157,13 @@ impl Link {
         Ok(info.program_id)
     }
 
-    /// One atomic swap, refused unless the link runs `old`, where that is known.
+    /// Replaces the program atomically. Fails if `old` is given and the link runs a different program.
     pub fn replace(&self, new: BorrowedFd<'_>, old: Option<BorrowedFd<'_>>) -> Result<()> {
         bpf::link_update(self.fd.as_fd(), new, old)
             .context(|| format!("replacing the expected program of {}", self.pin.display()))
     }
 
-    /// Removes what is left of a link whose interface is gone.
+    /// Removes the pin of a link whose interface is gone.
     pub fn forget(self) {
         if let Err(error) = pin::remove(&self.pin) {
             tracing::warn!(%error, "cannot remove the pin of a defunct link");
@@ -211,15 +212,15 @@ fn create(
     mode: AttachMode,
 ) -> Result<(OwnedFd, LinkMode, Option<String>)> {
     let first = if mode == AttachMode::Generic { LinkMode::Generic } else { LinkMode::Native };
-    let refused = match bpf::link_create(program, ifindex, first) {
+    let rejection = match bpf::link_create(program, ifindex, first) {
         Ok(fd) => return Ok((fd, first, None)),
         Err(error) => explain(error, program, interface, ifindex, first),
     };
-    if mode != AttachMode::Auto || !matches!(refused, Error::AttachRefused { .. }) {
-        return Err(refused);
+    if mode != AttachMode::Auto || !matches!(rejection, Error::AttachRefused { .. }) {
+        return Err(rejection);
     }
     match bpf::link_create(program, ifindex, LinkMode::Generic) {
-        Ok(fd) => Ok((fd, LinkMode::Generic, Some(refused.to_string()))),
+        Ok(fd) => Ok((fd, LinkMode::Generic, Some(rejection.to_string()))),
         Err(error) => Err(explain(error, program, interface, ifindex, LinkMode::Generic)),
     }
 }
@@ -255,7 +256,7 @@ fn mode_of(ifindex: u32) -> Option<LinkMode> {
     }
 }
 
-/// One for each hook of an interface.
+/// Returns a distinct name for each hook of an interface.
 fn pin_name_at(interface: &str, ifindex: u32, hook: Hook) -> String {
     let name = pin_name(interface, ifindex);
     match hook {
@@ -265,7 +266,7 @@ fn pin_name_at(interface: &str, ifindex: u32, hook: Hook) -> String {
     }
 }
 
-/// The index keeps names apart across renames; bpffs refuses dots.
+/// The index keeps names unique when interfaces are renamed. bpffs does not allow dots.
 pub(crate) fn pin_name(interface: &str, ifindex: u32) -> String {
     format!("{}-{ifindex}", interface.replace('.', "_"))
 }

@@ -74,13 +74,13 @@ pub(crate) use {
 };
 
 /// # Errors
-/// [`LoadError::Plan`] and [`LoadError::Pin`] before anything is made in the kernel; what the kernel made is gone with
-/// the error, except pins that were missing.
+/// [`LoadError::Plan`] and [`LoadError::Pin`] occur before any kernel object is created. After other errors,
+/// all new objects are released, except newly pinned shared maps.
 pub fn load(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded, LoadError> {
     load_patched(plan, spec, &[])
 }
 
-/// [`load`] with a program that is not as it was built.
+/// Like [`load`], but patches the compiled program first.
 pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Result<Loaded, LoadError> {
     let addressed = addressed(plan, spec)?;
     let config = constants::config(plan, spec, &addressed)?;

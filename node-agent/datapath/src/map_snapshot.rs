@@ -35,7 +35,7 @@ struct Table {
 }
 
 impl MapSnapshot {
-    /// What the kernel must hold for this plan on these terms.
+    /// Returns the expected kernel state for this plan and these load parameters.
     pub fn expected(plan: &NodePlan, config: Config, spec: &LoadSpec) -> Result<MapSnapshot, LoadError> {
         let filters = &plan.filters.tables;
         let mut tables = BTreeMap::new();
@@ -68,8 +68,9 @@ impl MapSnapshot {
         Ok(MapSnapshot { config: bytemuck::pod_read_unaligned(constants), tables })
     }
 
-    /// Returns the plan with the filter tables and constants of this snapshot. The rest comes from `parts`: names, selections,
-    /// what an interface without filters leaves out, and the balancers, whose image is read back separately.
+    /// Returns the plan with the filter tables and constants of this snapshot. The rest comes from `parts`:
+    /// names, selections, the features that this interface omits, and the balancers, whose image is read back
+    /// separately.
     pub fn plan(&self, parts: &NodePlan, peers: impl Fn(&sluice_plan::ControlEndpoint) -> bool) -> NodePlan {
         let mut plan = parts.clone();
         plan.filters.tables = self.filter_tables(&parts.filters.tables);
@@ -125,7 +126,7 @@ impl MapSnapshot {
         }
     }
 
-    /// What does not apply on this interface is not in its constants.
+    /// The constants lack the comparisons of other interfaces, so those are taken from the plan.
     fn straight(&self, old: &[u8]) -> Vec<u8> {
         let here = self.config.straight.iter().map(|entry| Straight { slot: 0, ..*entry });
         let old = old.chunks_exact(size_of::<Straight>());
@@ -138,12 +139,12 @@ impl MapSnapshot {
 
     fn bytes(&self, name: &str, old: &[u8]) -> Vec<u8> {
         let found = &self.tables[name].bytes;
-        // What makes a table as long as a power of two is not the plan's.
+        // Remove the padding to a power of two, which is not part of the plan.
         let own = found.get(..old.len()).filter(|own| !own.is_empty()).unwrap_or(found);
         unless_absent(own, old)
     }
 
-    /// Intervals, of which the kernel has the row of each port.
+    /// Rebuilds the port intervals from the kernel's table, which has one row number per port.
     fn ports(&self, name: &str, old: &[u8]) -> Vec<u8> {
         let rows = &self.tables[name].bytes;
         let row = |port: u32| {
@@ -151,13 +152,13 @@ impl MapSnapshot {
         };
         let found = old.chunks_exact(size_of::<Bound32>()).map(|bound| {
             let Bound32 { start, row: own } = bytemuck::pod_read_unaligned(bound);
-            // The interval behind the last port, which no packet has.
+            // The kernel's table does not cover the interval after the last port.
             Bound32 { start, row: row(start).unwrap_or(own) }
         });
         bytemuck::cast_slice(&found.collect::<Vec<_>>()).to_vec()
     }
 
-    /// The first element that is not as expected.
+    /// Returns the first constant or element that differs.
     pub fn difference(&self, expected: &MapSnapshot) -> Option<Mismatch> {
         config_difference(&self.config, &expected.config).or_else(|| {
             program::tables()
@@ -166,7 +167,7 @@ impl MapSnapshot {
     }
 }
 
-/// The kernel has no array without elements: an empty table is one zeroed element there.
+/// The kernel does not allow empty arrays, so an empty table has one zeroed element.
 fn at_least_one(bytes: &[u8], element: usize) -> Vec<u8> {
     if bytes.is_empty() { vec![0; element] } else { bytes.to_vec() }
 }
@@ -267,7 +268,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
     same.into_iter().find(|(_, same)| !same).map(|(field, _)| Mismatch::Constant { field })
 }
 
-/// Where `CONFIG` lies in `.rodata`.
+/// Returns the offset of `CONFIG` in `.rodata`.
 fn config_offset(hook: Hook) -> Option<usize> {
     static OFFSETS: [OnceLock<Option<usize>>; 2] = [const { OnceLock::new() }; 2];
     *OFFSETS[usize::from(hook != Hook::Xdp)].get_or_init(|| {

@@ -11,7 +11,7 @@ use crate::bpf::LinkMode;
 use crate::counters::read_stat;
 use crate::error::Result;
 
-/// An XDP program where it runs: another one, or the same at another place, may find room.
+/// An attached XDP program. A different program or attach mode may have headroom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Running {
     pub program_id: u32,
@@ -20,14 +20,14 @@ pub struct Running {
 
 #[derive(Debug)]
 pub struct MarkHeadroom {
-    /// Packets that were counted on each CPU.
+    /// The last count of unmarked packets on each CPU.
     counted: Vec<u64>,
     /// By interface index.
     found: BTreeMap<u32, Running>,
 }
 
 impl MarkHeadroom {
-    /// Of packets from now on.
+    /// Ignores the packets that were counted before this call.
     pub fn new(stats: BorrowedFd<'_>) -> Result<MarkHeadroom> {
         Ok(MarkHeadroom { counted: read_stat(stats, Stat::Unmarked)?, found: BTreeMap::new() })
     }
@@ -45,16 +45,16 @@ impl MarkHeadroom {
         let places = read_stat(stats, Stat::UnmarkedAt)?;
         let before = std::mem::replace(&mut self.counted, counted);
         let grown = self.counted.iter().zip(before).zip(places).filter(|((now, before), _)| **now > *before);
-        let mut news = false;
+        let mut found_new = false;
         for ((_, _), ifindex) in grown {
             let ifindex = attached(ifindex as u32);
             let Some(program) = running(ifindex) else { continue };
-            news |= self.found.insert(ifindex, program) != Some(program);
+            found_new |= self.found.insert(ifindex, program) != Some(program);
         }
-        Ok(news)
+        Ok(found_new)
     }
 
-    /// Forgets what is true of programs that do not run any more, and the packets that they met last.
+    /// Discards the findings for replaced programs, and the packets counted since the last check.
     pub fn renew(&mut self, stats: BorrowedFd<'_>, running: impl Fn(u32) -> Option<Running>) -> Result<()> {
         self.counted = read_stat(stats, Stat::Unmarked)?;
         self.found.retain(|ifindex, program| running(*ifindex) == Some(*program));

@@ -31,11 +31,11 @@ pub struct Marks {
 struct MarkLink {
     fd: OwnedFd,
     pin: PathBuf,
-    /// It runs this build's program.
+    /// The link runs this build's program.
     current: bool,
 }
 
-/// Whether some rule leaves marks in front of the frames of an interface.
+/// Whether any rule on the interface writes a mark into XDP metadata.
 pub fn marks(plan: &NodePlan, selection: &Selection) -> Result<bool> {
     for filter in selection.filters.iter().filter_map(|position| plan.filters.parts.get(*position)) {
         if filter_marks(plan, filter)? {
@@ -45,9 +45,9 @@ pub fn marks(plan: &NodePlan, selection: &Selection) -> Result<bool> {
     Ok(false)
 }
 
-/// Whether some rule of the filter does.
+/// Whether any rule of the filter writes a mark into XDP metadata.
 pub fn filter_marks(plan: &NodePlan, filter: &FilterPart) -> Result<bool> {
-    // Behind XDP a packet has a mark that the program itself can set.
+    // At a tc hook, the filter program sets the packet's mark directly.
     if plan.filters.tables.marks.is_empty() || filter.hook != Hook::Xdp {
         return Ok(false);
     }
@@ -57,7 +57,7 @@ pub fn filter_marks(plan: &NodePlan, filter: &FilterPart) -> Result<bool> {
 }
 
 impl Marks {
-    /// With the links that are pinned there; those whose interface is gone are unpinned.
+    /// Opens the links pinned in `dir`, and unpins those whose interface is gone.
     pub fn open(dir: PathBuf) -> Result<Marks> {
         fs::create_dir_all(&dir).context(|| format!("creating {}", dir.display()))?;
         pin::remove_staged(&dir)?;
@@ -85,7 +85,7 @@ impl Marks {
         }
         let fd = attach(program(&mut self.program)?, interface, ifindex)?;
         let pin = self.dir.join(pin_name(interface, ifindex));
-        // One of an interface that is gone may be there.
+        // This replaces any stale pin of a removed interface.
         pin::ensure(&pin, fd.as_fd(), Kind::Link)?;
         self.links.insert(ifindex, MarkLink { fd, pin, current: true });
         Ok(())
@@ -108,7 +108,7 @@ impl Marks {
         gone.iter().filter_map(|ifindex| self.links.remove(ifindex)).try_for_each(detach)
     }
 
-    /// Interfaces whose link somebody took away, or whose pin.
+    /// Returns the interfaces whose link was detached or unpinned.
     pub fn lost(&self) -> impl Iterator<Item = u32> {
         let whole = |link: &MarkLink| {
             let fd = link.fd.as_fd();
@@ -131,7 +131,7 @@ impl MarkLink {
         link::detach(std::mem::replace(&mut self.fd, fd).as_fd(), &self.pin)
     }
 
-    /// The program may be another build's, and somebody may have removed the pin.
+    /// Replaces the program of an earlier process, and restores the pin if it was removed.
     fn renew(&mut self, program: BorrowedFd<'_>) -> Result<()> {
         if !self.current {
             let updated = bpf::link_update(self.fd.as_fd(), program, None);
@@ -147,7 +147,7 @@ fn attach(program: BorrowedFd<'_>, interface: &str, ifindex: u32) -> Result<Owne
         .map_err(|source| Error::MarksRefused { interface: interface.to_owned(), source })
 }
 
-/// Loaded when it is needed first.
+/// Loads the program on first use.
 fn program(loaded: &mut Option<OwnedFd>) -> Result<BorrowedFd<'_>> {
     if loaded.is_none() {
         *loaded = Some(load_mark_program()?);
@@ -155,7 +155,7 @@ fn program(loaded: &mut Option<OwnedFd>) -> Result<BorrowedFd<'_>> {
     Ok(loaded.as_ref().expect("it was just loaded").as_fd())
 }
 
-/// `None` where the interface is gone, or somebody detached the link.
+/// Returns `None` if the interface was removed or the link was detached.
 fn interface_of(link: BorrowedFd<'_>) -> Option<u32> {
     bpf::link_info(link).ok().map(|info| info.ifindex).filter(|ifindex| *ifindex != 0)
 }

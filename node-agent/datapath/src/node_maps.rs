@@ -14,11 +14,11 @@ use crate::error::{Context, Result};
 #[derive(Clone, Debug, Default)]
 pub struct NodeMaps {
     pub site: Site,
-    /// Operator and API server as this node dials them.
+    /// The operator and API server endpoints that this node connects to.
     pub peers: BTreeSet<ControlEndpoint>,
 }
 
-/// Descriptors of what the kernel knows of the peers.
+/// The maps of the control peers.
 #[derive(Debug)]
 pub struct Peers<F = OwnedFd> {
     pub set: F,
@@ -45,7 +45,8 @@ impl NodeMaps {
         write_set(map, &wanted.collect(), "node addresses")
     }
 
-    /// The filter of ports always covers the set: it grows before it and shrinks after it.
+    /// The port filter must always cover the peer set, so it is widened before the update and narrowed
+    /// afterwards.
     pub fn write_peers<F: AsFd>(&self, maps: &Peers<F>, plan: &[ControlEndpoint]) -> Result<()> {
         let wanted: BTreeSet<ControlPeer> = self.peers.iter().chain(plan).map(control_peer).collect();
         let ports = wanted.iter().fold(0, |ports, peer| ports | failsafe_bit(peer.port.into()));
@@ -55,7 +56,8 @@ impl NodeMaps {
     }
 }
 
-/// What stays is never absent. What is too much goes first: the map may be full.
+/// Updates a set without touching the keys that remain. Deletes before it inserts, because the map may be
+/// full.
 fn write_set<K: bytemuck::Pod + Ord>(map: BorrowedFd<'_>, wanted: &BTreeSet<K>, what: &str) -> Result<()> {
     let elements = bpf::read_all(map).context(|| format!("reading the {what}"))?;
     let present: BTreeSet<K> = elements.iter().map(|(key, _)| bytemuck::pod_read_unaligned(key)).collect();

@@ -5,13 +5,13 @@ use sluice_plan::Hook;
 /// ELF object with the XDP program and all of its maps, and [`MARK_PROGRAM`], which has none.
 pub static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("OUT_DIR"), "/sluice.o"));
 
-/// The same for tcx.
+/// The ELF object built for tcx.
 static TC_OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("OUT_DIR"), "/sluice_tc.o"));
 
-/// Programs of the trace points that they are named after; their only map is [`EXCEPTIONS_MAP`].
+/// Each program is named after its tracepoint. Their only map is [`EXCEPTIONS_MAP`].
 pub const TRACE_PROGRAMS: [&str; 4] = ["xdp_exception", "xdp_bulk_tx", "xdp_devmap_xmit", "xdp_redirect_err"];
 
-/// No other program has it.
+/// Only the tracepoint programs use this map.
 pub const EXCEPTIONS_MAP: &str = "EXCEPTIONS";
 
 pub const CAPTURE_SETTINGS: &str = ".data.capture";

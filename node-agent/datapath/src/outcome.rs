@@ -14,19 +14,19 @@ use crate::sets::SetOutcome;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// What the kernel returned; `None` if the plan selects no interface of this node, so that nothing is loaded.
+    /// `None` if the plan selects no interface of this node, so that no program is loaded.
     pub read_back: Option<ReadBack>,
     pub interfaces: Vec<InterfaceOutcome>,
     pub policies: Vec<PolicyOutcome>,
-    /// Address sets that the plan names, read back when they were made.
+    /// The plan's address sets, which were read back when they were created.
     pub sets: BTreeMap<String, SetOutcome>,
-    /// The program of those in force that the verifier walked longest.
+    /// The active program with the most verified instructions.
     pub program: Option<ProgramFacts>,
-    /// What a plain packet of a stranger costs the dearest of them, in nanoseconds.
+    /// The slowest program's time for a plain packet from an unrelated host, in nanoseconds.
     pub ns_per_packet: Option<u32>,
-    /// Programs loaded for it; 0 when all that was there fitted.
+    /// The number of newly loaded programs.
     pub loaded: usize,
-    /// From the call until every link runs the plan.
+    /// The time from the start of staging until every link ran the plan.
     pub took: Duration,
 }
 
@@ -35,9 +35,10 @@ pub struct Applied {
 pub struct InterfaceOutcome {
     pub name: String,
     pub ifindex: u32,
-    /// `None` where nothing of ours runs. Without a problem either the interface went while the plan was put in force.
+    /// `None` if no Sluice program is attached. If `problem` is also `None`, the interface was removed during
+    /// the apply.
     pub attachment: Option<Attachment>,
-    /// Why the plan is not in force here; what ran before still does.
+    /// The reason why the plan is not active on this interface. Any previous program keeps running.
     pub problem: Option<Problem>,
 }
 
@@ -45,51 +46,51 @@ pub struct InterfaceOutcome {
 pub struct Attachment {
     pub program_id: u32,
     pub mode: LinkMode,
-    /// Why `attach.mode: Auto` ended behind the driver.
+    /// The reason why `attach.mode: Auto` fell back to generic XDP.
     pub fallback: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyOutcome {
     pub policy: PolicyRef,
-    /// Where it is in force: of an interface with several hooks, that of its own.
+    /// The interfaces on which the policy is active, each with the outcome at the policy's hook.
     pub interfaces: Vec<InterfaceOutcome>,
-    /// How many it selects, those that are missing with them.
+    /// The number of selected interfaces, including missing ones.
     pub selected: usize,
-    /// Empty: programmed.
+    /// Empty if the policy is programmed.
     pub problems: Vec<Problem>,
-    /// Worth saying, and no failure.
+    /// Warnings that do not fail the policy.
     pub notes: Vec<Problem>,
 }
 
 impl PolicyOutcome {
-    /// What a policy meets on the interfaces that it selects, beside what it is missing.
+    /// Combines the outcomes of a policy's interfaces with the errors for its missing interfaces.
     pub(crate) fn new(
         policy: &PolicyRef,
         missing: &[Error],
         selected: &[&InterfaceOutcome],
     ) -> PolicyOutcome {
-        // One that went meanwhile has neither.
+        // An interface that was removed during the apply has neither an attachment nor a problem.
         let is_there =
             |outcome: &&&InterfaceOutcome| outcome.attachment.is_some() || outcome.problem.is_some();
         let selected: Vec<&InterfaceOutcome> = selected.iter().filter(is_there).copied().collect();
         let mut problems: Vec<Problem> = missing.iter().map(Problem::from).collect();
         problems.extend(selected.iter().filter_map(|outcome| outcome.problem.clone()));
-        let in_force = selected.iter().filter(|outcome| outcome.problem.is_none());
+        let active = selected.iter().filter(|outcome| outcome.problem.is_none());
         let fallback = |outcome: &&&InterfaceOutcome| outcome.attachment.as_ref()?.fallback.clone();
         PolicyOutcome {
             policy: policy.clone(),
-            interfaces: in_force.clone().map(|outcome| (*outcome).clone()).collect(),
+            interfaces: active.clone().map(|outcome| (*outcome).clone()).collect(),
             selected: missing.len() + selected.len(),
             problems,
-            notes: in_force
+            notes: active
                 .filter_map(|outcome| fallback(&outcome))
                 .map(|detail| Problem { reason: reason::GENERIC_FALLBACK.into(), detail })
                 .collect(),
         }
     }
 
-    /// Beside what is wrong with the interfaces that it selects.
+    /// Adds problems to those of the selected interfaces.
     pub(crate) fn with_problems(mut self, found: &[Error]) -> PolicyOutcome {
         self.problems.extend(found.iter().map(Problem::from));
         self
@@ -127,13 +128,13 @@ impl PolicyOutcome {
         self
     }
 
-    /// Notes the interfaces where it is in force and packets pass without the marks that it gives them.
+    /// Adds a warning for each interface on which the policy is active but cannot mark packets.
     pub(crate) fn without_marks<'a>(
         mut self,
         interfaces: impl Iterator<Item = &'a InterfaceOutcome>,
     ) -> PolicyOutcome {
-        let in_force = interfaces.filter(|outcome| outcome.problem.is_none());
-        let notes = in_force.map(|InterfaceOutcome { name, .. }| Problem {
+        let active = interfaces.filter(|outcome| outcome.problem.is_none());
+        let notes = active.map(|InterfaceOutcome { name, .. }| Problem {
             reason: reason::MARK_NOT_POSSIBLE.into(),
             detail: format!(
                 "interface {name}: packets pass unmarked because the driver has no metadata headroom: set \

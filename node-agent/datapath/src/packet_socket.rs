@@ -20,7 +20,7 @@ impl PacketSocket {
     /// those of XDP do.
     pub fn open(ether_type: u16) -> io::Result<PacketSocket> {
         let kind = libc::SOCK_RAW | libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
-        // SAFETY: a system call on numbers.
+        // SAFETY: the call takes no pointers.
         let fd = check(unsafe { libc::socket(libc::AF_PACKET, kind, ether_type.to_be().into()) })?;
         // SAFETY: the descriptor is new and has no other owner.
         let socket = PacketSocket(unsafe { OwnedFd::from_raw_fd(fd) });

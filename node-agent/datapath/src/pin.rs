@@ -13,7 +13,7 @@ use crate::error::{Context, Result};
 /// Temporary name of a pin that is about to replace another. Pins of links have an interface index in their name.
 const STAGING: &str = "staging";
 
-/// Whether this object is pinned there, and no other.
+/// Whether the pin at `path` refers to this object.
 pub fn is_of(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> bool {
     let there = || {
         let found = bpf::get(path, kind)?;
@@ -22,7 +22,7 @@ pub fn is_of(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> bool {
     there().unwrap_or(false)
 }
 
-/// Pins the object there, if it is not. Directories are made anew where somebody removed them.
+/// Pins the object at `path`, unless it is already pinned there. Recreates missing directories.
 pub fn ensure(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> Result<()> {
     if is_of(path, object, kind) {
         return Ok(());
@@ -46,7 +46,7 @@ pub fn remove_staged(dir: &Path) -> Result<()> {
     remove(&dir.join(STAGING))
 }
 
-/// It may be gone already.
+/// Succeeds if the pin does not exist.
 pub fn remove(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

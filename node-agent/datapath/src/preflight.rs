@@ -70,7 +70,7 @@ fn missing_privileges(status: &str) -> Vec<&'static str> {
     .collect()
 }
 
-/// The directory itself may not exist yet; the nearest one above it that does must be on a bpffs.
+/// The directory may not exist yet, so this checks its nearest existing ancestor.
 pub fn check_bpffs(bpffs: &Path) -> Result<()> {
     let existing = bpffs.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let found = statfs(existing)
@@ -82,8 +82,10 @@ pub fn check_bpffs(bpffs: &Path) -> Result<()> {
     Err(Error::BpffsMissing { path: bpffs.to_owned() })
 }
 
-/// Whether programs can be linked at tcx, which the hooks behind XDP and marks need: Linux has it from 6.6 on, if it was
-/// built with it. A kernel that knows the place asks next for the interface, and there is none with index 0.
+/// Whether the kernel supports tcx, which the tc hooks and marks need. It is a build option since Linux 6.6.
+///
+/// The probe queries interface 0, which never exists. Only a kernel that knows the attach type returns
+/// `ENODEV`.
 pub fn tcx() -> bool {
     bpf::tcx_programs(0, bpf::ATTACH_TCX_INGRESS)
         .is_err_and(|error| error.raw_os_error() == Some(libc::ENODEV))
@@ -115,8 +117,8 @@ mod tests {
     }
 
     #[test]
-    fn an_ordinary_directory_is_no_bpffs() {
-        let error = check_bpffs(Path::new("/proc/sluice")).expect_err("proc is no bpffs");
+    fn a_directory_outside_bpffs_is_rejected() {
+        let error = check_bpffs(Path::new("/proc/sluice")).expect_err("procfs is not a bpffs");
         assert_eq!(error.reason(), "BpffsMissing");
         assert!(error.to_string().contains("mount -t bpf"));
     }

@@ -18,10 +18,10 @@ use crate::load::{self, Loaded, ProgramFacts};
 use crate::object::RODATA;
 use crate::pin;
 
-/// Tables that the program looks elements up in.
+/// The tables that the program accesses by map lookup.
 const LOOKED_UP: [&str; 5] = ["PATTERNS", "LIMITS", "MARKS", "REDIRECTS", "REGIONS"];
-/// What a program writes down for itself, and a test run reads.
-const NOTES: [&str; 4] = ["DETAILS", "FOUND", "SCRATCH", "TRACE"];
+/// The program's scratch maps, including the trace that a test run reads.
+const SCRATCH_MAPS: [&str; 4] = ["DETAILS", "FOUND", "SCRATCH", "TRACE"];
 const PROGRAM_PIN: &str = "program";
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Program {
         Ok(program)
     }
 
-    /// Pins what is not pinned, or no longer.
+    /// Creates any missing pins.
     pub fn ensure_pinned(&self) -> Result<()> {
         for (name, map) in &self.maps {
             pin::ensure(&self.dir.join(pin_name(name)), map.as_fd(), Kind::Map)?;
@@ -55,13 +55,13 @@ impl Program {
         pin::ensure(&self.dir.join(PROGRAM_PIN), self.fd.as_fd(), Kind::Program)
     }
 
-    /// As a whole, for the next process.
+    /// Whether the program and all its maps are pinned, so that the next process can adopt them.
     pub fn is_pinned(&self) -> bool {
         let program = pin::is_of(&self.dir.join(PROGRAM_PIN), self.fd.as_fd(), Kind::Program);
         program && self.maps.keys().all(|name| self.dir.join(pin_name(name)).exists())
     }
 
-    /// Opens what [`Program::pin`] left there, perhaps in another process.
+    /// Opens the pins that [`Program::pin`] created, possibly in another process.
     pub fn open(dir: &Path) -> Result<Program> {
         let open = |name: &str, kind| {
             let path = dir.join(pin_name(name));
@@ -88,7 +88,7 @@ impl Program {
         load::program_facts(self.fd()).context(|| "querying the program".into())
     }
 
-    /// Where it is pinned.
+    /// Returns the pin directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -97,7 +97,7 @@ impl Program {
         self.fd.as_fd()
     }
 
-    /// Ingress and egress of tcx run the same.
+    /// Returns `TcIngress` for both tc hooks, which use the same object file.
     pub fn hook(&self) -> Hook {
         if self.info.kind == bpf::PROG_TYPE_XDP { Hook::Xdp } else { Hook::TcIngress }
     }
@@ -123,7 +123,7 @@ impl Program {
         self.maps[name].as_fd()
     }
 
-    /// Nobody can change the tables from now on, short of loading another program.
+    /// Makes the tables permanently read-only.
     pub fn freeze(&self) -> Result<()> {
         for table in tables() {
             let map = self.map(table);
@@ -146,16 +146,16 @@ pub fn remove_dir(dir: &Path) -> Result<()> {
     }
 }
 
-/// What belongs to one load and never changes after it.
+/// Yields the names of the maps that belong to one load and never change afterwards.
 pub fn tables() -> impl Iterator<Item = &'static str> {
     table::NAMES.into_iter().chain(LOOKED_UP)
 }
 
 fn all_maps() -> impl Iterator<Item = &'static str> {
-    tables().chain([IMAGE, RODATA]).chain(NOTES)
+    tables().chain([IMAGE, RODATA]).chain(SCRATCH_MAPS)
 }
 
-/// bpffs refuses names with dots.
+/// bpffs does not allow dots in names.
 fn pin_name(map: &str) -> &str {
     map.trim_start_matches('.')
 }

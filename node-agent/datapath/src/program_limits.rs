@@ -3,7 +3,8 @@
 use crate::error::{Error, Result};
 use crate::load::ProgramFacts;
 
-/// Most that a program may take, stated below what a kernel takes: the same plan is to load wherever it goes.
+/// Limits on a program's size. They are below the kernel's own, so that a plan loads on every supported
+/// kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProgramLimits {
     /// Instructions that the verifier walks. Linux gives up at 1,000,000.
@@ -19,7 +20,7 @@ impl Default for ProgramLimits {
 }
 
 impl ProgramLimits {
-    /// A program that is over a bound is refused with both numbers. `interface` is the one that it is for.
+    /// Rejects a program that exceeds a limit. `interface` is used only in the error.
     pub(crate) fn check(&self, found: &ProgramFacts, interface: &str) -> Result<()> {
         let counted = [
             ("verifier instructions", found.verified_instructions, self.verified_instructions),

@@ -15,7 +15,7 @@ use crate::object::CAPTURE_MAPS;
 use crate::pinned_maps::{PinnedMaps, map_id};
 use crate::program::Program;
 
-/// What was read.
+/// The result of a successful read-back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadBack {
     /// Hash of the plan as rebuilt from the kernel's bytes.
@@ -23,7 +23,7 @@ pub struct ReadBack {
     pub program_tag: [u8; 8],
 }
 
-/// Reads `program` and compares it with `expected`; the inner error is what differs.
+/// Reads `program` and compares it with `expected`. The inner error describes the first difference.
 pub fn read_back(
     program: &Program,
     plan: &NodePlan,
@@ -49,8 +49,8 @@ pub fn read_back(
     Ok(mismatch.map_or(Ok(read), Err))
 }
 
-/// The tables are only worth reading if the program's instructions refer to no others. It need not use all of them: code
-/// that the plan has no use for is not part of it.
+/// Finds a map that the program uses but the read-back does not cover. Unused maps are allowed, because
+/// specialisation removes the code that a plan does not need.
 fn other_map(
     program: &Program,
     shared: &PinnedMaps,

@@ -14,7 +14,8 @@ use crate::error::Error;
 use crate::outcome::InterfaceOutcome;
 use crate::select::LocalInterface;
 
-/// What keeps a balancer's packets from its backends. `met` are the interfaces where it balances, among `all` that run programs.
+/// Returns an error for each interface that cannot transmit a balancer's packets to its backends. `met` has
+/// the balancer's interfaces, and `all` has every interface with a program.
 pub fn closed(
     part: &BalancerPart,
     met: &[&InterfaceOutcome],
@@ -22,15 +23,15 @@ pub fn closed(
     interfaces: &[LocalInterface],
     next_hops: &BTreeMap<IpAddr, NextHop>,
 ) -> Vec<Error> {
-    // Behind the driver frames leave as all others do, by any interface.
+    // Generic XDP transmits through the network stack, which works on any interface.
     if !part.balances || part.service.without_tunnel || !met.iter().any(|outcome| is_in_driver(outcome)) {
         return Vec::new();
     }
-    // The others are sent nothing.
+    // Unhealthy backends receive no packets.
     let served = part.targets.iter().filter(|target| target.healthy);
     let hops = served.filter_map(|target| next_hops.get(&target.backend));
     let used: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
-    // What is known of an interface may be older than our program there.
+    // The interface's facts may have been read before Sluice attached its program.
     let opened = |ifindex: u32| all.iter().any(|outcome| outcome.ifindex == ifindex && is_in_driver(outcome));
     let closed = interfaces.iter().filter(|interface| {
         used.contains(&interface.ifindex) && interface.forwards == Some(false) && !opened(interface.ifindex)
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn backends_behind_an_interface_that_takes_no_frames_are_out_of_reach() {
+    fn an_egress_interface_without_xdp_transmit_is_reported() {
         let backend: IpAddr = "192.0.2.1".parse().expect("an address");
         let part = BalancerPart {
             policy: Default::default(),
@@ -82,11 +83,11 @@ mod tests {
         let named = running(ETH1, LinkMode::Native);
         for (what, all, forwards, ifindex, expected) in [
             ("a program on eth0 alone", vec![native.clone()], Some(false), ETH1, 1),
-            ("the way back out of eth0", vec![native.clone()], Some(false), ETH0, 0),
-            ("a driver that takes them", vec![native.clone()], Some(true), ETH1, 0),
-            ("a driver that nothing is known of", vec![native.clone()], None, ETH1, 0),
+            ("egress on the ingress interface", vec![native.clone()], Some(false), ETH0, 0),
+            ("a driver that transmits XDP frames", vec![native.clone()], Some(true), ETH1, 0),
+            ("an unknown driver", vec![native.clone()], None, ETH1, 0),
             ("a program on both", vec![native, named], Some(false), ETH1, 0),
-            ("a program behind the driver", vec![generic], Some(false), ETH1, 0),
+            ("a program in generic mode", vec![generic], Some(false), ETH1, 0),
         ] {
             let interface = |name: &str, ifindex| LocalInterface {
                 name: name.into(),

@@ -22,7 +22,7 @@ pub fn request(request: RouteNetlinkMessage) -> io::Result<Reply> {
     request_with(request, 0)
 }
 
-/// The same with more `NLM_F_` flags.
+/// Like [`request`], with additional `NLM_F_` flags.
 pub fn request_with(request: RouteNetlinkMessage, flags: u16) -> io::Result<Reply> {
     let (reply, _) = netlink::send(NETLINK_ROUTE, request, NLM_F_ACK | flags)?.recv_from_full()?;
     match NetlinkMessage::deserialize(&reply).map_err(io::Error::other)?.payload {

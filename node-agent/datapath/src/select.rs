@@ -19,21 +19,20 @@ pub struct LocalInterface {
     /// `interfaces.names` matches these too. Patterns do not: udev gives most NICs several, such as `enp…` and `enx…`.
     pub alt_names: Vec<String>,
     pub ifindex: u32,
-    /// A default route leaves by it.
+    /// A default route uses this interface.
     pub default_route: bool,
-    /// It has an address in a subnet that is not the pods', so other routes may leave by it.
+    /// The interface has an address outside the pod subnets, so other routes may use it.
     pub has_subnet: bool,
-    /// What it carries has no Ethernet header, which every program reads first.
+    /// Packets on this interface have no Ethernet header, which the programs require.
     pub without_ethernet: bool,
-    /// Bytes of the largest IP packet.
     pub mtu: u32,
-    /// Takes frames that programs of other interfaces send out by it; `None` where nobody knows.
+    /// Whether the driver transmits XDP frames redirected from other interfaces. `None` if unknown.
     pub forwards: Option<bool>,
     /// It is a veth whose peer discards the frames that native XDP transmits.
     pub peer_discards: bool,
     /// The commands that stop GRO below this interface, if it would merge packets before generic XDP.
     pub merging_fix: Option<String>,
-    /// Set if VLAN tags are removed before XDP sees a frame: how to stop that.
+    /// Instructions for disabling VLAN tag stripping, if tags are removed before XDP sees a frame.
     pub vlan_stripping_fix: Option<String>,
     /// The driver offers a stripped VLAN tag as XDP metadata.
     pub has_vlan_metadata: bool,
@@ -43,7 +42,7 @@ pub struct LocalInterface {
     pub related: Vec<u32>,
     /// For a bond, the indexes of its members. A native XDP program on the bond sees the member as a packet's interface.
     pub members: Vec<u32>,
-    /// Why nothing may be attached to it: what the card does to packets.
+    /// Set if a NIC setting makes the interface unsuitable for XDP.
     pub rejection: Option<InterfaceRejection>,
 }
 
@@ -60,13 +59,13 @@ impl LocalInterface {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InterfaceRejection {
-    /// A condition's reason, one word.
+    /// The reason for the status condition.
     pub reason: String,
-    /// With the command that mends it.
+    /// The message, including the command that fixes the problem.
     pub detail: String,
 }
 
-/// What one interface has to run.
+/// The policies to run at one hook of an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     pub interface: LocalInterface,
@@ -87,7 +86,7 @@ pub struct Exclusion {
     pub problem: Problem,
 }
 
-/// What tells one program of a generation from another.
+/// The parameters that distinguish the programs of one plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Variant {
     pub hook: Hook,
@@ -111,7 +110,6 @@ pub struct Conflict {
 }
 
 impl Selection {
-    /// Of the one link that it needs.
     pub fn place(&self) -> AttachPoint {
         (self.interface.ifindex, self.variant.hook)
     }
@@ -131,7 +129,7 @@ impl Variant {
     }
 }
 
-/// Index and hook of an interface.
+/// An interface index and a hook.
 pub type AttachPoint = (u32, Hook);
 
 const HOOKS: [Hook; 3] = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress];
@@ -142,7 +140,7 @@ impl Conflict {
         (self.interface.ifindex, Hook::Xdp)
     }
 
-    /// Whether it keeps policies of this hook off such interfaces.
+    /// Whether the conflict blocks a policy with this hook and interface selection.
     pub fn concerns(&self, hook: Hook, wanted: &Interfaces) -> bool {
         hook == Hook::Xdp && selects(wanted, &self.interface)
     }
@@ -166,7 +164,7 @@ pub fn select(
         plan.balancers.parts.iter().map(|part| balancers::interfaces(part, interfaces, site)).collect();
     interfaces
         .iter()
-        // Test runs count apart by the loopback's index, so nothing may ever run there.
+        // The program recognises test runs by the loopback's index, so it must never be attached there.
         .filter(|interface| interface.ifindex != 1)
         .flat_map(|interface| HOOKS.map(|hook| (interface, hook)))
         .filter_map(|(interface, hook)| {
@@ -323,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_those_of_the_shell() {
+    fn patterns_are_shell_globs() {
         for (pattern, name, expected) in [
             ("eth*", "eth10", true),
             ("eth?", "eth10", false),
@@ -355,11 +353,11 @@ mod tests {
         assert!(text.contains("Native by a") && text.contains("Generic by b"), "{text}");
         let concerned = |hook, name| conflict.concerns(hook, &named(&[name]));
         assert!(concerned(Hook::Xdp, "eth0") && !concerned(Hook::Xdp, "eth1"));
-        assert!(!concerned(Hook::TcIngress, "eth0"), "it is in force there");
+        assert!(!concerned(Hook::TcIngress, "eth0"), "tc filters are unaffected");
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn missing_interfaces_are_reported() {
         let have = [interface("eth0", 2, false)];
         let texts = |wanted| missing(&wanted, &have).iter().map(ToString::to_string).collect::<Vec<_>>();
         assert!(texts(named(&["eth0"])).is_empty());

@@ -27,7 +27,7 @@ use trees::Trees;
 
 pub use probe::unmatched_packets;
 
-/// Entries at each end of the list that are tried.
+/// The number of entries to test at each end of the list.
 const TRIED: usize = 8;
 
 /// `slots` has the counter slot of each entry. [`Error::SelfTestFailed`] names the rule and the result of its packet.
@@ -76,7 +76,7 @@ fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
 fn compare(expected: &Expected, outcome: &Outcome) -> std::result::Result<(), String> {
     let Outcome { verdict, trace, .. } = outcome;
     if trace.stage == Stage::Failsafe as u8 {
-        // It happened to look like a protocol that no rule can cut.
+        // The test packet happens to match the failsafe, which overrides the rules.
         return Ok(());
     }
     let balanced = trace.stage == Stage::Balancer as u8;

@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 pub use kernel_set::{KernelSet, KernelSets, SetOutcome};
 pub(crate) use places::{SetSlots, key};
 
-/// Those of a plan; their order is that of the bits.
+/// Returns the plan's sets, in the order of their bits.
 pub(crate) fn of_plan(plan: &NodePlan, sets: &KernelSets) -> Result<KernelSets> {
     let find = |name: &String| {
         let set = sets.get(name).cloned().ok_or_else(|| Error::SetMissing { name: name.clone() })?;

@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// Whose counter it is.
+/// The owner of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotKey {
-    /// `metadata.uid` of the object: one that is deleted and made again counts anew.
+    /// The object's `metadata.uid`, so that a recreated object starts with new counters.
     pub policy: String,
     /// A rule's name, `_default`, `_malformed`, `_established`, `VIP`, `VIP:PORT/PROTO` or `VIP:PORT/PROTO>BACKEND`.
     pub name: String,
 }
 
-/// Which (policy, name) owns which slot of an array. Plain data: the caller persists it after each apply.
+/// Maps each owner to its slot in an array. The caller persists it after each apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotTable {
     slots: BTreeMap<SlotKey, u32>,
@@ -44,13 +44,13 @@ impl SlotTable {
         self.slots.values().copied()
     }
 
-    /// Gives an owner to a slot that is in use, so that nobody else gets it.
+    /// Reserves a slot that is already in use, so that it is not allocated again.
     pub(crate) fn claim(&mut self, key: SlotKey, slot: u32) {
         self.slots.insert(key, slot);
     }
 
-    /// Gives every key a slot, keeping those that have one; returns the slots given out now. Changes nothing if there
-    /// are too few, and says how many are wanted.
+    /// Allocates a slot for each key that has none, and returns the new slots. If the capacity is too small,
+    /// changes nothing and returns the required number as the error.
     pub(crate) fn allocate(&mut self, keys: &BTreeSet<SlotKey>, capacity: u32) -> Result<Vec<u32>, usize> {
         let new: Vec<_> = keys.iter().filter(|key| !self.slots.contains_key(key)).collect();
         let wanted = self.slots.len() + new.len();
@@ -63,7 +63,7 @@ impl SlotTable {
         Ok(given)
     }
 
-    /// Frees the slots of every key that is not listed, but for those that are `used` all the same, and returns them.
+    /// Frees and returns the slots of all keys not in `keys`, except the slots in `used`.
     pub(crate) fn retain(&mut self, keys: &BTreeSet<SlotKey>, used: &BTreeSet<u32>) -> Vec<u32> {
         let slots = std::mem::take(&mut self.slots).into_iter();
         let (kept, gone) = slots.partition(|(key, slot)| keys.contains(key) || used.contains(slot));
@@ -87,10 +87,10 @@ mod tests {
     #[test]
     fn a_rule_keeps_its_slot_while_others_come_and_go() {
         let mut table = SlotTable::default();
-        assert_eq!(table.allocate(&keys([1, 2, 3]), 9).expect("room"), [0, 1, 2]);
+        assert_eq!(table.allocate(&keys([1, 2, 3]), 9).expect("enough slots"), [0, 1, 2]);
         assert_eq!(table.retain(&keys([3]), &BTreeSet::from([1])), [0]);
         assert_eq!(table.retain(&keys([3]), &BTreeSet::new()), [1]);
-        assert_eq!(table.allocate(&keys([0, 3]), 9).expect("room"), [0]);
+        assert_eq!(table.allocate(&keys([0, 3]), 9).expect("enough slots"), [0]);
         assert_eq!((slot(&table, 0), slot(&table, 3), slot(&table, 1)), (Some(0), Some(2), None));
     }
 
@@ -98,14 +98,14 @@ mod tests {
     fn one_name_in_two_policies_is_two_counters() {
         let mut table = SlotTable::default();
         let both = ["a", "b"].map(|policy| SlotKey { policy: policy.into(), name: "web".into() });
-        table.allocate(&both.clone().into(), 9).expect("room");
+        table.allocate(&both.clone().into(), 9).expect("enough slots");
         assert_ne!(table.get(&both[0]), table.get(&both[1]));
     }
 
     #[test]
-    fn a_full_table_refuses_and_stays_as_it_is() {
+    fn a_failed_allocation_leaves_the_table_unchanged() {
         let mut table = SlotTable::default();
-        table.allocate(&keys(0..9), 9).expect("room");
+        table.allocate(&keys(0..9), 9).expect("enough slots");
         let before = table.clone();
         assert_eq!(table.allocate(&keys([usize::MAX]), 9), Err(10));
         assert_eq!(table, before);

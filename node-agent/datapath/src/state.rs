@@ -8,23 +8,23 @@ use sluice_plan::{Hash, Hook};
 use crate::object::object;
 use crate::slots::SlotTable;
 
-/// Plain data; the caller persists it after each apply, together with the plan.
+/// The caller persists this after each apply, together with the plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     pub slots: SlotTable,
-    /// Whose region of buckets is which.
+    /// The bucket region of each rate limit.
     pub regions: SlotTable,
-    /// Whose place in the map of address sets is which.
+    /// The index of each address set.
     #[serde(default)]
     pub set_places: SlotTable,
-    /// Of the hash by which keys find their bucket; 0 before there is one.
+    /// The seed of the hash that maps keys to buckets, or 0 if none has been generated.
     pub limit_seed: u64,
-    /// In force.
+    /// The programs of the active plan.
     #[serde(default)]
     pub programs: Vec<ProgramIdentity>,
 }
 
-/// What a program was made from, and what became of it.
+/// The inputs of a program, and the tag that they produced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ProgramIdentity {
     /// Hash of the object file that it came from.
@@ -36,7 +36,7 @@ pub struct ProgramIdentity {
 }
 
 impl State {
-    /// With a seed that nobody outside can know.
+    /// Generates an unpredictable seed, unless the state has one.
     pub(crate) fn seeded(mut self) -> State {
         if self.limit_seed == 0 {
             self.limit_seed = RandomState::new().build_hasher().finish();
@@ -44,7 +44,7 @@ impl State {
         self
     }
 
-    /// Nothing was ever put in force.
+    /// Whether the state records no programs and no allocations.
     pub(crate) fn is_unused(&self) -> bool {
         State { limit_seed: 0, ..self.clone() } == State::default()
     }

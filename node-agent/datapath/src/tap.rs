@@ -38,7 +38,7 @@ pub struct Tap {
 }
 
 impl Tap {
-    /// Opens the pins, turns the tap off and discards what an earlier process left in the ring.
+    /// Opens the pins, turns the tap off and discards an earlier process's samples.
     pub fn open(root: &Path) -> Result<Tap> {
         let path = root.join(SharedMap::Samples.pin());
         let open = || RingBuf::try_from(Map::from_map_data(MapData::from_pin(&path)?)?);

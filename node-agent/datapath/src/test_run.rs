@@ -19,20 +19,20 @@ use crate::node_maps::{NodeMaps, Peers};
 /// The kernel runs nothing shorter than an Ethernet header (`ETH_HLEN`).
 pub const MIN_FRAME: usize = 14;
 
-/// Interface of test runs: the loopback, which nothing is ever attached to.
+/// The interface index of test runs. It is the loopback, to which Sluice never attaches.
 pub(crate) const STAGED: u32 = 1;
 
-/// When time begins for test runs that have one, in ns.
+/// The clock's start value for timed test runs, in nanoseconds.
 const EPOCH: u64 = 1_000_000_000;
 
-/// What a program of tcx returns.
+/// Return values of a tcx program.
 const TCX_NEXT: u32 = -1i32 as u32;
 const TCX_DROP: u32 = 2;
 
 /// Key of the only element.
 const FIRST: [u8; 4] = [0; 4];
 
-/// Room that a tunnel header may take in front.
+/// Extra bytes in the output buffer for a tunnel header.
 const HEADROOM: usize = 256;
 
 /// Verdict of an XDP program.
@@ -45,7 +45,7 @@ pub enum XdpAction {
     Redirect,
 }
 
-/// What one packet met.
+/// The result of one test run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     pub verdict: XdpAction,
@@ -56,7 +56,7 @@ pub struct Outcome {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// No kernel runs it; such a frame is malformed and has no fields, so only an interpreter can judge it.
+    /// The kernel cannot run such a frame, so only the interpreter can evaluate it.
     #[error("the frame has {0} bytes; the kernel needs at least {MIN_FRAME} bytes for a test run")]
     TooShort(usize),
     #[error("the program returned {0}, which is not a valid action for its hook")]
@@ -84,15 +84,15 @@ impl RunError {
 }
 
 impl Loaded {
-    /// Runs one frame, staged, within every rate.
+    /// Runs one frame with the staged counters. The frame never exceeds a rate limit.
     pub fn run(&self, frame: &[u8]) -> Result<Outcome, RunError> {
         self.run_timed(frame, 0, Layout::Plain)
     }
 
-    /// Runs one frame, staged, as if it came at this time, and takes what it costs from the buckets of rate limits. Only
-    /// for private maps.
+    /// Runs one frame with the staged counters as if it arrived at `time`, and charges it to the rate limits.
+    /// The program must have private maps.
     pub fn run_at(&self, frame: &[u8], time: Duration, layout: Layout) -> Result<Outcome, RunError> {
-        // Not 0, which is no time.
+        // The offset avoids 0, which means that the run has no timestamp.
         self.run_timed(frame, time.as_nanos() as u64 + EPOCH, layout)
     }
 
@@ -124,8 +124,8 @@ impl Loaded {
         Ok((XdpAction::try_from(result.action)?, frame_out))
     }
 
-    /// Runs one frame as if it came in on interface `ingress` and had so many bytes of metadata in front, which `bytes` begin
-    /// with. It counts as live unless `ingress` is 1.
+    /// Runs one frame as if it arrived on interface `ingress`. The first `metadata` bytes are XDP metadata.
+    /// The frame counts as live unless `ingress` is 1.
     pub fn run_behind_metadata(
         &self,
         metadata: u32,
@@ -136,7 +136,7 @@ impl Loaded {
         XdpAction::try_from(result.map_err(RunError::Run)?.action)
     }
 
-    /// What a node knows beside its plan: its own addresses, and the plan's control endpoints as peers.
+    /// Fills the node-local maps with `addresses` and the plan's control endpoints.
     pub fn set_surroundings(&self, plan: &NodePlan, addresses: &[IpAddr]) -> Result<(), crate::error::Error> {
         let local = NodeMaps {
             site: Site { addresses: addresses.iter().copied().collect(), ..Site::default() },

@@ -19,7 +19,7 @@ use sluice_plan::{FilterTables, NodePlan};
 
 use crate::error::{Error, Result};
 
-/// The bytes of a table as its elements, whatever their alignment.
+/// Decodes a table from bytes of any alignment.
 pub fn elements<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>> {
     if !bytes.len().is_multiple_of(size_of::<T>()) {
         let detail = format!("{} bytes, not a multiple of the element size {}", bytes.len(), size_of::<T>());
@@ -45,7 +45,7 @@ pub const BOUNDS: [(usize, &str, usize); 13] = [
     (dimension::DESTINATION_MAC, "DESTINATION_MAC", size_of::<Bound64>()),
 ];
 
-/// Where each directly indexed dimension lies in the one table.
+/// The range of each directly indexed dimension in the `direct` table.
 const DIRECT: [(usize, std::ops::Range<u32>); 8 + dimension::PAYLOAD_GROUPS] = [
     (dimension::KIND, dimension::DIRECT_KIND..dimension::DIRECT_KIND + kind::KINDS),
     (dimension::PROTOCOL, dimension::DIRECT_PROTOCOL..dimension::DIRECT_TCP_FLAGS),
@@ -61,7 +61,7 @@ const DIRECT: [(usize, std::ops::Range<u32>); 8 + dimension::PAYLOAD_GROUPS] = [
     (dimension::ESTABLISHED, dimension::DIRECT_ESTABLISHED..dimension::DIRECT_LEN),
 ];
 
-/// Every index in the tables points into them.
+/// Checks that every index in the plan's tables is in bounds.
 pub fn check(plan: &NodePlan) -> Result<()> {
     let entries = check_entries(plan)?;
     let is_large = plan.filters.tables.features & Feature::Large.bits() != 0;
@@ -81,7 +81,7 @@ fn check_entries(plan: &NodePlan) -> Result<usize> {
         [("limits", limits, EntryAction::RateLimit), ("marks", marks, EntryAction::Mark)]
     {
         let users = entries.iter().filter(|entry| entry.action == action as u8);
-        // A rule of several entries has one.
+        // The entries of one rule share a setting.
         let mut settings: Vec<usize> = users.map(|entry| entry.setting.into()).collect();
         settings.dedup();
         ensure(settings.into_iter().eq(0..length), table, || {
@@ -118,8 +118,8 @@ fn check_rows(plan: &NodePlan, bits: usize) -> Result<()> {
             None => Ok(()),
         };
     let direct: Vec<u32> = elements("direct", &tables.direct)?;
-    // A dimension that no entry uses is not looked up, nor is any for entries that are constants: what its part of the
-    // table holds says nothing.
+    // The program does not look up unused dimensions, or any dimension if the rules are inlined. Those parts
+    // of the table need no check.
     let looked_up = if tables.features & Feature::Straight.bits() != 0 { 0 } else { tables.features };
     let used = |index: usize| looked_up & features::dimension(index) != 0;
     for (_, part) in DIRECT.into_iter().filter(|(index, _)| used(*index)) {
@@ -145,9 +145,9 @@ fn check_rows(plan: &NodePlan, bits: usize) -> Result<()> {
 
 fn check_patterns(tables: &FilterTables, dimensions: &[Dimension]) -> Result<()> {
     let patterns: Vec<Pattern> = elements("patterns", &tables.patterns)?;
-    let said = dimensions.get(dimension::PAYLOADS).map_or(0, |dimension| dimension.intervals as usize);
-    ensure(patterns.len() == said && said <= MAX_PATTERNS, "patterns", || {
-        format!("{} where the dimension specifies {said}, at most {MAX_PATTERNS}", patterns.len())
+    let declared = dimensions.get(dimension::PAYLOADS).map_or(0, |dimension| dimension.intervals as usize);
+    ensure(patterns.len() == declared && declared <= MAX_PATTERNS, "patterns", || {
+        format!("{} where the dimension specifies {declared}, at most {MAX_PATTERNS}", patterns.len())
     })?;
     let sound = |one: &Pattern| {
         (1..=PATTERN_BYTES as u32).contains(&one.length) && one.layer <= PatternLayer::Payload as u32
@@ -196,7 +196,8 @@ pub fn vips(plan: &NodePlan) -> Result<Vec<(VipKey, Vip)>> {
     Ok(all.into_iter().map(|Element(key, vip)| (key, vip)).collect())
 }
 
-/// The bits of the rows that belong to the filters, by their position in the plan, which are selected.
+/// Returns the row bits that belong to the selected filters. `selected` takes a filter's position in the
+/// plan.
 pub fn mask(plan: &NodePlan, selected: impl Fn(usize) -> bool) -> [u64; WORDS] {
     let mut mask = [0; WORDS];
     let tables = &plan.filters.tables;
@@ -214,7 +215,6 @@ pub fn mask(plan: &NodePlan, selected: impl Fn(usize) -> bool) -> [u64; WORDS] {
     mask
 }
 
-/// Bit `index` set in a mask of words.
 pub fn set_bit(mask: &mut [u64], index: usize) {
     mask[index / 64] |= 1 << (index % 64);
 }
@@ -237,7 +237,7 @@ mod tests {
         tables.direct = vec![0; 4 * dimension::DIRECT_LEN as usize];
         assert!(check(&plan).is_ok());
         plan.filters.tables.features |= features::dimension(dimension::PROTOCOL);
-        let error = check(&plan).expect_err("a look-up would end nowhere");
+        let error = check(&plan).expect_err("a lookup would use a missing row");
         assert!(error.to_string().contains("direct: row 0 of 0"), "{error}");
     }
 }

@@ -1,4 +1,5 @@
-//! A node's own changes to the planned rings, which lead around the backends that its checks find dead. No I/O.
+//! A node's local changes to the planned rings, which bypass the backends that fail its health checks. No
+//! I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -52,7 +53,7 @@ impl Detours {
                 (false, false, _) => receivers.push(other),
                 (false, true, 0) => receivers.extend([other, own]),
                 (true, false, _) => receivers.extend([own, other]),
-                // The last receiver takes the connections that nobody has recorded.
+                // The last receiver takes the connections that no receiver has recorded.
                 (true, true, 0) => receivers.extend([own, other, own]),
                 (_, true, _) => receivers.push(own),
             }

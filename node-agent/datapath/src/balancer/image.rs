@@ -17,7 +17,7 @@ use crate::addresses::address_bytes;
 /// Elements start on a cache line.
 const ALIGNMENT: usize = 64;
 
-/// What the node adds to the plan.
+/// The node-local inputs to an image.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
     /// This node's own addresses that are not VIPs.

@@ -18,7 +18,8 @@ const ARRAY: u32 = 2;
 const ARRAY_OF_MAPS: u32 = 12;
 const FIRST: [u8; 4] = [0; 4];
 
-/// Returns the capacity for an image of this size. The room to spare lets backends come and go without a new program.
+/// Returns the capacity for an image of this size. It has spare space, so that adding backends rarely needs a
+/// new program.
 pub fn capacity_for(bytes: u32) -> u64 {
     (u64::from(bytes) * 5 / 4 + (64 << 10)).next_power_of_two()
 }

@@ -25,7 +25,7 @@ pub struct Ring {
     pub previous: Vec<u64>,
     /// The position of each list in `previous`.
     positions: BTreeMap<u64, u16>,
-    /// Some slot names the target behind the port's own ones, which is this node's kube-proxy.
+    /// Some slot refers to the extra target after the port's backends, which is this node's kube-proxy.
     pub hands_off: bool,
 }
 
@@ -43,11 +43,11 @@ impl Ring {
             return Ring { slots: vec![this_node.into()], hands_off: true, ..ring };
         }
         // Without a backend, kube-proxy refuses the connection.
-        let nobody = if port.part.settings.is_service { this_node } else { NO_BACKEND };
+        let fallback = if port.part.settings.is_service { this_node } else { NO_BACKEND };
         let number = |slot: &[u8; 4]| {
             let found =
                 port.targets.binary_search_by_key(&(u32::from_ne_bytes(*slot) as usize), |(_, index)| *index);
-            found.map_or(nobody, |number| number as u16)
+            found.map_or(fallback, |number| number as u16)
         };
         ring.slots = planned.iter().map(|slot| number(slot).into()).collect();
         let numbers: BTreeMap<IpAddr, u16> =

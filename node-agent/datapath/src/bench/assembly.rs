@@ -45,11 +45,12 @@ const XDP_TX: i32 = 3;
 const DATA: i16 = 0;
 const DATA_END: i16 = 4;
 
-/// Behind Ethernet, and behind an IPv4 header without options.
+/// Offsets in an untagged Ethernet frame without IPv4 options.
 const SOURCE_ADDRESS: i16 = 14 + 12;
 const SOURCE_PORT: i16 = 14 + 20;
 const SOURCE_ADDRESS_V6: i16 = 14 + 8;
-/// Of a 16-bit number in memory: its first byte is 64 to 95, which no special IPv4 address begins with.
+/// These masks force the first byte of a 16-bit value into 64 to 95. No special-purpose IPv4 address begins
+/// with such a byte.
 const SPECIAL: i32 = 0xff1f;
 const UNSPECIAL: i32 = 0x0040;
 /// Odd, so that the product visits every number (2^32 divided by the golden ratio).
@@ -74,7 +75,7 @@ fn always(action: i32) -> [bpf_insn; 2] {
     [one(MOVE_CONSTANT, 0, 0, 0, action), one(EXIT, 0, 0, 0, 0)]
 }
 
-/// Drops IPv4 without options from the prefixes of a tree, whose keys are a length and an address.
+/// Drops IPv4 packets whose source is in an LPM trie. The trie's keys are a prefix length and an address.
 pub fn trie(map: BorrowedFd<'_>) -> Vec<bpf_insn> {
     const KEY: i16 = -8;
     const IP_END: i32 = 14 + 20;
@@ -131,7 +132,7 @@ pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Vec<bpf_i
         one(LOAD_U32, 3, 1, DATA_END, 0),
         one(MOVE, 4, 2, 0, 0),
         one(ADD_CONSTANT, 4, 0, 0, RESTORED as i32),
-        // Over the writing and the two instructions behind it.
+        // Skip the stores and the two instructions after them.
         one(IF_ABOVE, 4, 3, written.len() as i16 + 2, 0),
     ];
     code.extend(written);
@@ -146,7 +147,7 @@ pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
         one(MOVE, 6, 1, 0, 0),
         one(LOAD_U32, 2, 6, DATA, 0),
         one(LOAD_U32, 3, 6, DATA_END, 0),
-        // What the frame has grown by is taken off its head.
+        // Remove the bytes that the previous run has prepended to the frame.
         one(MOVE, 4, 3, 0, 0),
         one(SUBTRACT, 4, 2, 0, 0),
         one(SUBTRACT_CONSTANT, 4, 0, 0, frame.len() as i32),
@@ -162,7 +163,7 @@ pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
     code.extend([
         one(MOVE, 4, 2, 0, 0),
         one(ADD_CONSTANT, 4, 0, 0, super::SHORTEST as i32),
-        // Over the restoring and the five instructions of the tail call.
+        // Skip the restoring stores and the five instructions of the tail call.
         one(IF_ABOVE, 4, 3, restored.len() as i16 + 5, 0),
     ]);
     code.extend(restored);
@@ -187,7 +188,7 @@ fn restore(frame: &[u8]) -> Vec<bpf_insn> {
     restored.collect()
 }
 
-/// Register 4 gets the number of the frame, spread over 32 bits, where flows vary.
+/// Emits the code that varies the flow. Register 4 holds the frame's number, spread over 32 bits.
 fn vary(flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
     let number = [
         one(LOAD_U32, 4, 2, RESTORED as i16, 0),
@@ -221,7 +222,8 @@ fn vary(flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
     }
 }
 
-/// The flow at `register 4 / 2^32` of the table, after another round of mixing: words of it, and where they go.
+/// Mixes register 4 again, scales it to a table index and copies that flow into the frame. `words` pairs each
+/// offset in the table element with its offset in the frame.
 fn look_up(flows: usize, table: i32, words: &[(i16, i16)]) -> Vec<bpf_insn> {
     let mut code = vec![
         one(MOVE, 5, 4, 0, 0),

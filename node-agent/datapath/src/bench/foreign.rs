@@ -14,7 +14,7 @@ use crate::bpf;
 use crate::load::{LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, program_facts};
 use crate::test_run::{RunError, XdpAction};
 
-/// The XDP program of an object, in the kernel with maps of its own.
+/// A loaded third-party XDP program with its private maps.
 #[derive(Debug)]
 pub struct Foreign {
     program: OwnedFd,
@@ -22,7 +22,8 @@ pub struct Foreign {
 }
 
 impl Foreign {
-    /// The program alone: maps are not pinned, and what the object tells a dispatcher (libxdp's priorities) is not read.
+    /// Loads the object's first program. Does not pin maps, and ignores dispatcher metadata such as libxdp's
+    /// priorities.
     pub fn load(bytes: &[u8]) -> Result<Foreign, LoadError> {
         let mut object = Object::parse(bytes).map_err(broken)?;
         if let Some(features) = aya::features().btf() {
@@ -53,7 +54,7 @@ impl Foreign {
         Ok(Foreign { program: super::load(&assembly::grow())?, maps: BTreeMap::new() })
     }
 
-    /// Drops what comes from these prefixes, by the kernel's own tree for them.
+    /// Loads a program that drops packets from these prefixes, using the kernel's LPM trie.
     pub fn trie(prefixes: &[Ipv4Net]) -> Result<Foreign, LoadError> {
         const NAME: &str = "trie";
         const LPM_TRIE: u32 = 11;
@@ -82,7 +83,7 @@ impl Foreign {
         program_facts(self.program_fd()).map_err(|source| failed("program", "ask for its facts", source))
     }
 
-    /// Gives elements of a map of per-CPU counters the same value on every CPU; `keys` are in a row.
+    /// Sets elements of a per-CPU map to `value` on every CPU. `keys` holds the concatenated keys.
     pub fn fill(&self, map: &str, keys: &[u8], value: u64) -> Result<(), LoadError> {
         let found = self.maps.get(map);
         let found = found.ok_or_else(|| failed(map, "look up", io::ErrorKind::NotFound.into()))?;

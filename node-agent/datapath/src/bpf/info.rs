@@ -22,7 +22,7 @@ struct InfoAttr {
 pub const PROG_TYPE_XDP: u32 = 6;
 pub const LINK_TYPE_TCX: u32 = 11;
 
-/// `struct bpf_link_info` of an XDP or tcx link; a longer union arm would only be cut off.
+/// `struct bpf_link_info` of an XDP or tcx link. The kernel truncates the longer variants of its union.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkInfo {
@@ -32,7 +32,7 @@ pub struct LinkInfo {
     reserved: u32,
     /// 0 once the interface is gone.
     pub ifindex: u32,
-    /// Of tcx.
+    /// Set only for tcx links.
     pub attach_type: u32,
     padding: [u32; 10],
 }
@@ -64,7 +64,7 @@ pub struct ProgramInfo {
     pub name: String,
 }
 
-/// `struct bpf_map_info`, first part.
+/// A prefix of `struct bpf_map_info`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MapInfo {
@@ -104,7 +104,7 @@ pub fn program_info(program: BorrowedFd<'_>) -> io::Result<ProgramInfo> {
     })
 }
 
-/// Opens any program of the machine; needs `CAP_SYS_ADMIN`, which the agent does without.
+/// Opens a program by id. This needs `CAP_SYS_ADMIN`, which the agent does not require.
 pub fn program_by_id(id: u32) -> io::Result<OwnedFd> {
     #[repr(C)]
     struct ById {

@@ -19,16 +19,16 @@ const HARDWARE: u32 = 8;
 /// The update fails with `EPERM` unless the link runs the named old program.
 const REPLACE: u32 = 4;
 
-/// Where an XDP program runs.
+/// The hook and mode of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkMode {
-    /// In the driver.
+    /// XDP in the driver.
     Native,
-    /// Behind the driver, after the packet buffer was allocated.
+    /// Generic XDP, after the kernel has allocated the socket buffer.
     Generic,
-    /// Not XDP: in the network stack, on packets that come in.
+    /// The tcx ingress hook.
     TcIngress,
-    /// Likewise, on packets that go out.
+    /// The tcx egress hook.
     TcEgress,
 }
 
@@ -63,14 +63,21 @@ impl LinkMode {
     }
 }
 
-/// `EBUSY` or `EEXIST`: some program is there already, or `EEXIST`: above it; `EOPNOTSUPP`: the driver has no XDP; `ERANGE`: the
-/// MTU is too large for it.
+/// Creates an XDP link.
+///
+/// # Errors
+/// * `EBUSY` or `EEXIST`: the interface already has a program.
+/// * `EEXIST`: an upper interface has a program.
+/// * `EOPNOTSUPP`: the driver does not support XDP.
+/// * `ERANGE`: the MTU is too large for the driver's XDP mode.
 pub fn link_create(program: BorrowedFd<'_>, ifindex: u32, mode: LinkMode) -> io::Result<OwnedFd> {
     xdp_link_create(program, ifindex, mode.flags())
 }
 
-/// Whether an interface above this one runs an XDP program, for then the kernel attaches none here. It looks for that before it
-/// asks the card for `XDP_FLAGS_HW_MODE`, which refuses a program that was not made for it (`dev_xdp_attach` in net/core/dev.c).
+/// Whether an upper interface runs an XDP program, in which case the kernel attaches none to this one.
+///
+/// The probe is an attach with `XDP_FLAGS_HW_MODE`, which always fails because the program was not loaded for
+/// offload. The kernel checks upper interfaces first (`dev_xdp_attach` in net/core/dev.c).
 pub fn is_below_program(program: BorrowedFd<'_>, ifindex: u32) -> bool {
     let refused = xdp_link_create(program, ifindex, HARDWARE);
     refused.is_err_and(|error| error.raw_os_error() == Some(libc::EEXIST))
@@ -88,8 +95,8 @@ fn xdp_link_create(program: BorrowedFd<'_>, ifindex: u32, flags: u32) -> io::Res
     call_for_fd(LINK_CREATE, &mut attr)
 }
 
-/// Swaps the program in one step, without a packet in between; refused with `EPERM` if the link runs another than
-/// `old`, if that is given.
+/// Replaces the link's program atomically. Fails with `EPERM` if `old` is given and the link runs a different
+/// program.
 pub fn link_update(link: BorrowedFd<'_>, new: BorrowedFd<'_>, old: Option<BorrowedFd<'_>>) -> io::Result<()> {
     #[repr(C)]
     struct Update {
@@ -107,7 +114,7 @@ pub fn link_update(link: BorrowedFd<'_>, new: BorrowedFd<'_>, old: Option<Borrow
     call(LINK_UPDATE, &mut attr).map(drop)
 }
 
-/// Takes the program off the interface whoever else holds the link.
+/// Detaches the link, even if another process holds it open.
 pub fn link_detach(link: BorrowedFd<'_>) -> io::Result<()> {
     let mut fd = link.as_raw_fd() as u32;
     call(LINK_DETACH, &mut fd).map(drop)

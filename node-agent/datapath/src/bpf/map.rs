@@ -104,13 +104,13 @@ pub fn lookup(map: BorrowedFd<'_>, key: &[u8], value: &mut [u8]) -> io::Result<(
 
 /// Sets the values of all CPUs of some elements of a per-CPU array to zero.
 pub fn zero_per_cpu(map: BorrowedFd<'_>, indices: &[u32], cpus: usize) -> io::Result<()> {
-    /// Bounds the values, which are as many as there are CPUs.
-    const AT_ONCE: usize = 1024;
+    /// Limits the size of the buffer, which holds one value per element and CPU.
+    const BATCH_SIZE: usize = 1024;
     let info = map_info(map)?;
     check_len(size_of::<u32>(), info.key_size)?;
     let stride = (info.value_size as usize).next_multiple_of(8) * cpus;
-    let zeros = vec![0u8; stride * AT_ONCE.min(indices.len())];
-    for indices in indices.chunks(AT_ONCE) {
+    let zeros = vec![0u8; stride * BATCH_SIZE.min(indices.len())];
+    for indices in indices.chunks(BATCH_SIZE) {
         let mut attr = BatchAttr {
             keys: indices.as_ptr() as u64,
             values: zeros.as_ptr() as u64,
@@ -123,7 +123,7 @@ pub fn zero_per_cpu(map: BorrowedFd<'_>, indices: &[u32], cpus: usize) -> io::Re
     Ok(())
 }
 
-/// Sets elements of a map that is per CPU, each on all CPUs to the same value; `keys` are one after another.
+/// Sets elements of a per-CPU map to `value` on every CPU. `keys` holds the concatenated keys.
 #[cfg(feature = "bench")]
 pub fn update_per_cpu(map: BorrowedFd<'_>, keys: &[u8], value: &[u8], cpus: usize) -> io::Result<()> {
     let info = map_info(map)?;
@@ -167,13 +167,13 @@ pub fn remove_inner(outer: BorrowedFd<'_>, index: u32) -> io::Result<()> {
     }
 }
 
-/// From now on nobody in user space can change the map.
+/// Makes the map permanently read-only to user space.
 pub fn freeze(map: BorrowedFd<'_>) -> io::Result<()> {
     let mut fd = map.as_raw_fd() as u32;
     call(MAP_FREEZE, &mut fd).map(drop)
 }
 
-/// Freezing twice is `EBUSY`, so it is asked before.
+/// Callers check this before [`freeze`], which fails with `EBUSY` on a frozen map.
 pub fn is_frozen(map: BorrowedFd<'_>) -> io::Result<bool> {
     let info = std::fs::read_to_string(format!("/proc/thread-self/fdinfo/{}", map.as_raw_fd()))?;
     Ok(info.lines().any(|line| line.strip_prefix("frozen:").is_some_and(|value| value.trim() == "1")))
@@ -200,14 +200,16 @@ pub fn array_values(map: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     Ok(read_range(map, &info, 0, info.max_entries, info.value_size as usize)?.1)
 }
 
-/// Whether these are the values of an array, one after another.
+/// Whether an array's concatenated values equal `values`.
 pub fn holds(map: BorrowedFd<'_>, values: &[u8]) -> io::Result<bool> {
-    /// Elements that are read at once, so that what is read stays in the cache until it is compared.
-    const AT_ONCE: u32 = 64;
+    /// Elements per read. A small batch stays in the CPU cache until it is compared.
+    const BATCH_SIZE: u32 = 64;
     let info = map_info(map)?;
     check_len(values.len(), info.value_size * info.max_entries)?;
     let stride = info.value_size as usize;
-    for (first, expected) in (0..).step_by(AT_ONCE as usize).zip(values.chunks(AT_ONCE as usize * stride)) {
+    for (first, expected) in
+        (0..).step_by(BATCH_SIZE as usize).zip(values.chunks(BATCH_SIZE as usize * stride))
+    {
         let count = (expected.len() / stride) as u32;
         if read_range(map, &info, first, count, stride)?.1 != expected {
             return Ok(false);
@@ -216,8 +218,8 @@ pub fn holds(map: BorrowedFd<'_>, values: &[u8]) -> io::Result<bool> {
     Ok(true)
 }
 
-/// `count` elements of a per-CPU array from `first` on; each value is one `value_size` block (rounded up to 8) per
-/// possible CPU.
+/// Reads `count` elements of a per-CPU array, starting at `first`. Each has one value per possible CPU,
+/// padded to a multiple of 8 bytes.
 pub fn per_cpu_elements(
     map: BorrowedFd<'_>,
     first: u32,
@@ -230,7 +232,7 @@ pub fn per_cpu_elements(
     Ok(values.chunks_exact(stride).map(<[u8]>::to_vec).collect())
 }
 
-/// One batched look-up of `count` elements behind `first` (arrays), or of the whole map (hashes, `first` = 0).
+/// Reads `count` elements in one batch, starting at index `first`. For a hash map, `first` must be 0.
 fn read_range(
     map: BorrowedFd<'_>,
     info: &MapInfo,
@@ -243,7 +245,7 @@ fn read_range(
     }
     let mut keys = vec![0u8; count as usize * info.key_size as usize];
     let mut values = vec![0u8; count as usize * stride];
-    // Arrays go on behind the given key, hashes keep a bucket number there; both fit 8 bytes or the key.
+    // The batch cursor is the previous key for an array, and a bucket number for a hash map.
     let before = first.wrapping_sub(1).to_ne_bytes();
     let mut position = vec![0u8; (info.key_size as usize).max(8)];
     let mut attr = BatchAttr {
@@ -256,7 +258,7 @@ fn read_range(
         ..BatchAttr::default()
     };
     match call(LOOKUP_BATCH, &mut attr) {
-        // `ENOENT` is the end of the map: what was there has been read.
+        // `ENOENT` marks the end of the map. The elements before it have been read.
         Err(error) if error.raw_os_error() != Some(libc::ENOENT) => return Err(error),
         _ => {}
     }
@@ -265,7 +267,7 @@ fn read_range(
     Ok((keys, values))
 }
 
-/// The kernel reads as many bytes as the map says, whatever the slice holds.
+/// The kernel takes key and value sizes from the map, so a shorter slice would be accessed out of bounds.
 fn check_len(found: usize, wanted: u32) -> io::Result<()> {
     if found == wanted as usize {
         return Ok(());

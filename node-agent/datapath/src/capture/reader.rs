@@ -1,4 +1,4 @@
-//! Reads captured packets from the kernel's ring and names what decided them.
+//! Reads captured packets from the kernel's ring and attributes each to the rule or stage that decided it.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -28,7 +28,7 @@ pub struct CapturedPackets {
     pub packets: Vec<CapturedPacket>,
 }
 
-/// Where packets were captured, and what decided them.
+/// The interface and hook at which packets were captured, with their verdict and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PacketOrigin {
     pub interface: String,
@@ -86,7 +86,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the number of packets for which there was no room to set them aside.
+    /// Returns the number of packets that were discarded because `waiting` was full.
     pub fn discarded(&self) -> u64 {
         self.discarded
     }

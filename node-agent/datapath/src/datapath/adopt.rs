@@ -20,14 +20,14 @@ use crate::state::State;
 use crate::validate;
 
 impl Datapath {
-    /// Puts the plan confirmed last in force at start. Programs that are pinned, of this build, and hold exactly this
-    /// plan on these terms are kept: nothing is loaded and no link touched. Everything else is repaired.
+    /// Applies the last confirmed plan at startup. A pinned program of this build that matches the plan and
+    /// its load parameters is kept, without a load or a link update. Other programs are replaced.
     pub fn adopt(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<Applied> {
         self.recognise(plan, interfaces)?;
         self.apply(plan, interfaces)
     }
 
-    /// Gives terms to the pinned programs that prove to hold them.
+    /// Assigns load parameters to each pinned program whose read-back matches them.
     fn recognise(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<()> {
         validate::check(plan)?;
         let code = code_hash(plan);
@@ -45,7 +45,7 @@ impl Datapath {
             self.handle_stripped_tags(plan, &mut selection);
             selection
         });
-        // Each once, however many interfaces it is for.
+        // Check each variant once, even if several interfaces share it.
         let variants: BTreeMap<Variant, String> =
             selections.map(|selection| (selection.variant, selection.interface.name)).collect();
         for (variant, interface) in variants {
@@ -80,8 +80,8 @@ impl Datapath {
     }
 }
 
-/// The programs pinned in `dir`, and the number behind the highest directory in use. One that cannot be opened whole is
-/// left out: the next commit removes its pins.
+/// Returns the programs pinned in `dir` and the next free directory number. Skips a program whose pins are
+/// incomplete; the next commit removes them.
 pub fn pinned(dir: &Path) -> Result<(Vec<Arc<LoadedProgram>>, u64)> {
     let mut members = Vec::new();
     let mut next = 0;

@@ -25,10 +25,10 @@ use crate::slots::SlotKey;
 use crate::{program, redirect_targets, sets};
 
 impl Datapath {
-    /// Freezes the tables, reads every element back, and only then swaps each interface by one link update. After an
-    /// error, the former plan runs everywhere.
+    /// Freezes the tables, reads every element back, and then swaps each interface's program with one link
+    /// update. After an error, the previous plan stays active on all interfaces.
     pub fn commit(&mut self, staged: Staged) -> Result<Applied> {
-        // What packets met until now is true of the programs that run now.
+        // Attribute the unmarked packets so far to the running programs, before they are replaced.
         let looked = self.find_unmarked();
         let read_back = tracing::info_span!("read-back");
         let read_back = looked.and_then(|_| read_back.in_scope(|| self.read_back(&staged)));
@@ -49,7 +49,8 @@ impl Datapath {
         }
     }
 
-    /// Removes what a plan that was not put in force left behind. The error that led here is the one to tell.
+    /// Removes the sets and pins of a rejected plan. Only logs its own errors, so that the caller can return
+    /// the original one.
     pub(super) fn clean_up(&mut self) {
         self.offered.clear();
         let (places, owned) = (self.pinned.set_places(), &self.state.set_places);
@@ -61,7 +62,7 @@ impl Datapath {
         }
     }
 
-    /// Frozen tables cannot change after they were read, so what is read here is what will run.
+    /// Freezes the tables first, so they cannot change after the read-back.
     fn read_back(&mut self, staged: &Staged) -> Result<Option<ReadBack>> {
         let mut read = None;
         let mut done = BTreeSet::new();
@@ -71,7 +72,7 @@ impl Datapath {
             }
             member.program.freeze()?;
             member.program.ensure_pinned()?;
-            let params = member.params.as_ref().expect("a staged program has terms");
+            let params = member.params.as_ref().expect("a staged program has load parameters");
             let found =
                 params.read_back(&member.program, &staged.plan, &self.pinned, &selection.interface.name)?;
             read = read.or(Some(found));
@@ -166,12 +167,12 @@ impl Datapath {
         self.programs.iter().try_for_each(|member| member.program.ensure_pinned())
     }
 
-    /// A slot is free once no program counts in it any more, and a region once none takes from it.
+    /// Frees the counter slots, rate limit regions and set indexes that no program uses any more.
     fn free_slots(&mut self, owners: &BTreeSet<SlotKey>, limiting: &BTreeSet<SlotKey>) -> Result<()> {
         let hash = self.plan_hash();
-        let former = self.programs.iter().filter(|member| member.plan_hash() != hash);
+        let outdated = self.programs.iter().filter(|member| member.plan_hash() != hash);
         let [mut slots, mut regions, mut places]: [BTreeSet<u32>; 3] = Default::default();
-        for member in former {
+        for member in outdated {
             if let Some(LoadParams { spec, .. }) = &member.params {
                 slots.extend(&spec.entry_slots);
                 slots.extend(
@@ -184,7 +185,7 @@ impl Datapath {
                 regions.extend(&spec.limit_regions);
                 places.extend(&spec.set_places);
             } else {
-                // Of one that was found pinned nobody knows what it uses of all that was given out then.
+                // An unverified program of an earlier process may use any of that process's allocations.
                 slots.extend(self.inherited.slots.taken());
                 regions.extend(self.inherited.regions.taken());
                 places.extend(self.inherited.set_places.taken());
@@ -223,7 +224,7 @@ impl Datapath {
 }
 
 impl Staged {
-    /// Interfaces that some policy selects, whether it can be put in force there or not.
+    /// Returns the attach points that any policy selects, even if the policy cannot be applied there.
     fn keep(&self) -> BTreeSet<AttachPoint> {
         let selected = self.selections.iter().map(|(selection, _)| selection.place());
         selected.chain(self.conflicts.iter().map(Conflict::place)).collect()
@@ -231,7 +232,8 @@ impl Staged {
 }
 
 impl Staged {
-    /// Interfaces where rules mark, and those that still run what they ran before, which may.
+    /// Returns the interfaces with Mark rules, and those that keep a previous program, which may have such
+    /// rules.
     fn marking(&self, outcomes: &[InterfaceOutcome]) -> Result<BTreeSet<u32>> {
         let mut marking: BTreeSet<u32> =
             self.conflicts.iter().map(|conflict| conflict.interface.ifindex).collect();

@@ -7,19 +7,19 @@ use crate::attached;
 use crate::link::Link;
 use crate::select::LocalInterface;
 
-/// Something that is not as the last apply left it; [`Datapath::interfaces_changed`] repairs it.
+/// An external change since the last apply. [`Datapath::interfaces_changed`] repairs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Drift {
-    /// The interface went, and the link with it.
+    /// The interface was removed, together with its link.
     InterfaceGone {
         interface: String,
     },
-    /// Which policies select it may be another matter now.
+    /// Different policies may select the interface under its new name.
     InterfaceRenamed {
         interface: String,
         from: String,
     },
-    /// Somebody detached the link.
+    /// Another process detached the link.
     LinkGone {
         interface: String,
     },
@@ -31,11 +31,11 @@ pub enum Drift {
     Displaced {
         interface: String,
     },
-    /// Without its pin the link ends with this process.
+    /// Without its pin, the link would be detached when this process exits.
     LinkUnpinned {
         interface: String,
     },
-    /// Packets would go without the mark of a rule.
+    /// The mark program is missing, so Mark rules have no effect.
     MarksGone {
         interface: String,
     },
@@ -43,24 +43,24 @@ pub enum Drift {
     ProgramUnpinned {
         program_id: u32,
     },
-    /// Without its pin a map that programs share would be made anew: counters and rates would begin at 0.
+    /// Without its pin, a shared map would be recreated, which resets counters and rate limits.
     SharedUnpinned,
-    /// Somebody put another map where programs look up an address set.
+    /// Another process replaced the map of an address set.
     OtherSet {
         set: String,
     },
-    /// The maps of an address set did not hold what was written to them.
+    /// The contents of an address set's maps have changed.
     AlteredSet {
         set: String,
     },
     /// A program no longer has the balancer image that the agent gave it.
     OtherBalancerImage,
-    /// The plan in force was applied to other interfaces than there are, or than lead to backends.
+    /// The node's interfaces, or those that lead to backends, have changed since the plan was applied.
     OtherInterfaces,
 }
 
 impl Drift {
-    /// One word for metrics; `None` where nobody touched what is ours.
+    /// Returns the metric label, or `None` if the change did not affect Sluice's own kernel objects.
     pub fn what(&self) -> Option<&'static str> {
         Some(match self {
             Drift::InterfaceGone { .. } => "interface_gone",
@@ -79,7 +79,7 @@ impl Drift {
         })
     }
 
-    /// The interface or the address set; empty of what belongs to the whole node.
+    /// Returns the name of the interface or address set, or an empty string for node-wide drift.
     pub fn place(&self) -> &str {
         match self {
             Drift::InterfaceGone { interface }
@@ -99,7 +99,8 @@ impl Drift {
 }
 
 impl Datapath {
-    /// Asks every link and looks at every pin: a few system calls for each interface, to be done some times a second.
+    /// Checks every link and pin. This takes a few system calls per interface, so it can run several times a
+    /// second.
     pub fn drift(&self, interfaces: &[LocalInterface]) -> Vec<Drift> {
         let mut found: Vec<Drift> =
             self.links.values().filter_map(|link| self.drift_of(link, interfaces)).collect();
@@ -115,7 +116,7 @@ impl Datapath {
             found.push(Drift::SharedUnpinned);
         }
         found.extend(self.altered.iter().map(|set| Drift::AlteredSet { set: set.clone() }));
-        // A map that does not answer has lost them all.
+        // If the outer map cannot be read, treat its sets as lost.
         let lost = self.pinned.set_places().lost(&self.sets, &self.state.set_places);
         let lost = lost.unwrap_or_else(|_| self.sets.keys().next().map(String::as_str));
         let replaced = lost.filter(|set| !self.altered.contains(*set));
@@ -162,14 +163,14 @@ impl Datapath {
         known.then(|| Drift::InterfaceRenamed { interface: now.name.clone(), from: interface })
     }
 
-    /// As the last apply knew it.
+    /// Returns the interface's name at the last apply.
     pub(super) fn name_of(&self, ifindex: u32) -> String {
         let known = self.interfaces.iter().find(|interface| interface.ifindex == ifindex);
         known.map_or_else(|| format!("index {ifindex}"), |interface| interface.name.clone())
     }
 }
 
-/// A link is the same whether its interface went or somebody detached it.
+/// Whether the interface exists. A link's info does not distinguish a removed interface from a detached link.
 pub(super) fn is_there(ifindex: u32) -> bool {
     !attached::attached(ifindex).is_err_and(|error| error.raw_os_error() == Some(libc::ENODEV))
 }

@@ -1,4 +1,4 @@
-//! Keeps the flow recorder on the interfaces by which a protected node answers.
+//! Keeps the flow recorder attached to the interfaces on which a protected node sends replies.
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
@@ -25,7 +25,7 @@ impl Datapath {
         self
     }
 
-    /// Returns what the node has done about a sampled packet that arrived `waited` ago. Returns `None` if it cannot tell.
+    /// Returns the node's reaction to a sampled packet that arrived `waited` ago, or `None` if it is unknown.
     pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
         self.recorders.reaction(flow, waited)
     }
@@ -35,9 +35,10 @@ impl Datapath {
         self.recorders.seed(now)
     }
 
-    /// Follows the active plan, and returns the warnings for its protections.
+    /// Attaches the recorders that the active plan needs, and returns the warnings for its protections.
     ///
-    /// Answers may leave by another interface than the request came in on, so all that lead to a network get the recorder.
+    /// A reply may leave on a different interface than its request arrived on, so every interface with a
+    /// default route or a subnet gets the recorder.
     pub(super) fn attach_recorders(&mut self) -> Result<Vec<Problem>> {
         let mut sampled = self.sampled_interfaces();
         sampled.extend(self.interfaces_matching_connections());

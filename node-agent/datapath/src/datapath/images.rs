@@ -60,8 +60,9 @@ impl Datapath {
             .collect()
     }
 
-    /// Returns the records if all that matter are of this node's own connections. While a backend without an agent takes part in a
-    /// drain or a detour, the node also records that backend's connections.
+    /// Returns the connection records, or `None` if they may include other nodes' connections. While a
+    /// backend without an agent takes part in a drain or a detour, the node also records that backend's
+    /// connections.
     pub fn own_connection_records(&self) -> Option<ConnectionRecords> {
         let records_others = |part: &BalancerPart| {
             let is_changing = !part.settings.drains.is_empty()

@@ -17,7 +17,7 @@ use crate::state::ProgramIdentity;
 
 pub struct LoadedProgram {
     pub program: Program,
-    /// `None` for one that was found pinned and not verified.
+    /// `None` for an earlier process's program that has not been verified.
     pub params: Option<LoadParams>,
     serving: Mutex<Option<Serving>>,
     cost: OnceLock<u32>,
@@ -41,7 +41,7 @@ pub fn code_hash(plan: &NodePlan) -> Hash {
     .hash()
 }
 
-/// What a program was loaded for.
+/// The parameters that a program was loaded with.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LoadParams {
     /// See [`code_hash`].
@@ -49,7 +49,7 @@ pub struct LoadParams {
     pub spec: LoadSpec,
     pub config: Config,
     pub fingerprint: Hash,
-    /// As the kernel gave it when the program was loaded.
+    /// The tag that the kernel reported at load time.
     pub tag: [u8; 8],
 }
 
@@ -58,7 +58,8 @@ impl LoadParams {
         ProgramIdentity::of(self.spec.hook, self.fingerprint, self.tag)
     }
 
-    /// Reads every element of `program` back and compares; [`Error::ReadBackMismatch`] names the first that differs.
+    /// Reads every element of `program` back and compares it with the plan. [`Error::ReadBackMismatch`]
+    /// reports the first difference.
     pub fn read_back(
         &self,
         program: &Program,

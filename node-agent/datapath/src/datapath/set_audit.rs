@@ -10,15 +10,16 @@ use super::Datapath;
 use crate::error::Result;
 use crate::sets::KernelSet;
 
-/// Which set is to be read next: one at a time, so that a node with many large ones does not stand still for them.
+/// Schedules the audit one set at a time, so that many large sets do not block the data plane's thread.
 #[derive(Default)]
 pub struct AuditCursor {
     read: BTreeMap<String, Instant>,
 }
 
 impl AuditCursor {
-    /// The one that was read longest ago, if half of `period` has passed since then: with room for the others' turns,
-    /// each is read within the period. A set that is new was read when it was made.
+    /// Returns the least recently read set, if half of `period` has passed since that read. The other half
+    /// leaves time to read the remaining sets within the period. A new set counts as read, because its
+    /// creation includes a read-back.
     fn next<'a>(
         &mut self,
         sets: impl Iterator<Item = &'a String> + Clone,
@@ -39,18 +40,19 @@ impl AuditCursor {
 }
 
 impl Datapath {
-    /// Reads every byte of the set whose turn it is, so that each is read within `period` where this is called often
-    /// enough. One whose maps hold something else is made anew from its contents; [`Datapath::drift`] names it until
-    /// [`Datapath::interfaces_changed`] puts it at its place.
+    /// Verifies every byte of the next set that is due. Frequent calls cover all sets within `period`.
+    ///
+    /// An altered set is rebuilt from its contents. [`Datapath::drift`] reports it until
+    /// [`Datapath::interfaces_changed`] installs the new maps.
     pub fn recheck_sets(&mut self, period: Duration, now: Instant) -> Result<()> {
         let Some(name) = self.audit.next(self.sets.keys(), period, now).cloned() else { return Ok(()) };
         let Some(set) = self.sets.get(&name) else { return Ok(()) };
         if set.is_intact()? {
             return Ok(());
         }
-        let anew = KernelSet::make(set.hash(), set.contents().clone())?;
+        let rebuilt = KernelSet::make(set.hash(), set.contents().clone())?;
         self.altered.insert(name.clone());
-        self.sets.insert(name, Arc::new(anew));
+        self.sets.insert(name, Arc::new(rebuilt));
         Ok(())
     }
 }

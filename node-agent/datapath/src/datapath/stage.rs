@@ -22,8 +22,8 @@ use crate::sets::{self, KernelSets};
 use crate::slots::{SlotKey, SlotTable};
 use crate::{self_test, validate};
 
-/// A plan whose programs are loaded, pinned and self-tested, and run nowhere yet. Not committing it leaves pins behind
-/// that the next commit removes.
+/// A plan whose programs are loaded, pinned and self-tested, but not attached. If it is never committed, the
+/// next commit removes its pins.
 pub struct Staged {
     pub(super) plan: NodePlan,
     pub(super) hash: Hash,
@@ -31,7 +31,7 @@ pub struct Staged {
     /// Each program once, with the balancer image that it gets.
     pub(super) images: Vec<(Arc<LoadedProgram>, Option<Arc<KernelImage>>)>,
     pub(super) interfaces: Vec<LocalInterface>,
-    /// With the program that each interface gets.
+    /// Each selected interface with its program.
     pub(super) selections: Vec<(Selection, Arc<LoadedProgram>)>,
     pub(super) conflicts: Vec<Conflict>,
     pub(super) rejected: RejectedFilters,
@@ -47,7 +47,7 @@ pub struct Staged {
     pub(super) begun: Instant,
 }
 
-/// What is whose on this node.
+/// The node's allocations of counter slots, rate limit regions and set indexes.
 pub(super) struct Allocations<'a> {
     pub slots: &'a SlotTable,
     pub regions: &'a SlotTable,
@@ -59,15 +59,15 @@ impl Staged {
         Allocations { slots: &self.slots, regions: &self.regions, set_places: &self.set_places }
     }
 
-    /// Directories with the pins of the programs that the plan gets, tables included.
+    /// Returns the directories in which the staged programs and their tables are pinned.
     pub fn pins(&self) -> Vec<&std::path::Path> {
         self.selections.iter().map(|(_, member)| member.program.dir()).collect()
     }
 }
 
 impl Datapath {
-    /// Loads one program for each set of policies that some interface needs, unless one is there already, and sends
-    /// test packets through it. What is in force stays so.
+    /// Loads and self-tests one program for each combination of policies that an interface needs, reusing
+    /// loaded programs where possible. The active plan keeps running.
     pub fn stage(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<Staged> {
         self.try_stage(plan, interfaces).inspect_err(|_| self.clean_up())
     }
@@ -121,7 +121,7 @@ impl Datapath {
         Ok(staged)
     }
 
-    /// Gives each rate limit its buckets. A rule keeps those that it has.
+    /// Allocates buckets for each rate limit. An existing rule keeps its buckets.
     fn place_limits(&self, plan: &NodePlan, names: &CounterNames) -> Result<SlotTable> {
         let (mut regions, buckets) = (self.state.regions.clone(), self.pinned.buckets());
         let given = regions.allocate(&names.limiting(), LIMIT_REGIONS);
@@ -231,7 +231,7 @@ impl Datapath {
         allocations: &Allocations<'_>,
         variant: &Variant,
     ) -> LoadSpec {
-        // Every owner has its own: they were allocated from these names.
+        // Every lookup succeeds, because the slots were allocated from these names.
         let of = |table: &SlotTable, keys: &[SlotKey]| keys.iter().filter_map(|key| table.get(key)).collect();
         LoadSpec {
             hook: variant.hook,
@@ -253,13 +253,14 @@ impl Datapath {
         }
     }
 
-    /// Peers of the plan in force and of the new one: neither may lose its connections while both run.
+    /// Allows the control peers of both the active and the new plan, so that no control connection breaks
+    /// during the swap.
     pub(super) fn widen_peers(&self, plan: &NodePlan) -> Result<()> {
         let endpoints = [self.active_endpoints(), &plan.failsafe.control_endpoints[..]].concat();
         self.node_maps.write_peers(&self.pinned.peers, &endpoints)
     }
 
-    /// Before there is a plan, everybody whom the earlier process let in.
+    /// Returns the active plan's control endpoints, or those of the earlier process before the first plan.
     pub(super) fn active_endpoints(&self) -> &[ControlEndpoint] {
         match &self.current {
             Some(current) => &current.plan.failsafe.control_endpoints,

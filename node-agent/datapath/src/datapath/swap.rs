@@ -16,19 +16,19 @@ use crate::marks::marks;
 use crate::outcome::{Attachment, InterfaceOutcome};
 use crate::select::{AttachPoint, Selection};
 
-/// Who asked for a mode of attachment that an interface did not take, its MTU, and what it said.
+/// A failed change of attach mode, with the filters that requested it and the interface's MTU at the time.
 pub(super) struct RejectedMode {
     filters: Vec<PolicyRef>,
     mtu: u32,
     problem: Problem,
 }
 
-/// How to take one step back.
+/// One step of a rollback.
 enum Undo {
-    /// Swap this place's link back to the program that it ran.
+    /// Swaps the link back to its previous program.
     Swap(AttachPoint, Arc<LoadedProgram>, Option<Arc<LoadedProgram>>),
     Detach(AttachPoint),
-    /// Put back what ran in another mode, where nothing runs any more.
+    /// Reattaches the program that was detached for a mode change.
     Attach(Box<Selection>, Arc<LoadedProgram>),
 }
 
@@ -40,7 +40,8 @@ impl Datapath {
         for (selection, member) in &staged.selections {
             match self.swap_one(&staged.plan, selection, member, &mut undo) {
                 Ok(outcome) if outcome.problem.is_none() => outcomes.push(outcome),
-                // Pods' interfaces go at any moment: that nothing runs on one that is gone is no failure.
+                // A pod's interface can disappear at any time. Failing to attach to a removed interface is
+                // not an error.
                 _ if !is_there(selection.interface.ifindex) => {
                     if let Some(link) = self.links.remove(&selection.place()) {
                         link.forget();
@@ -57,7 +58,7 @@ impl Datapath {
         Ok(outcomes)
     }
 
-    /// An interface that takes no program is an outcome; one whose link does not do as told is an error.
+    /// A rejected attach is reported in the outcome. A failed update of an existing link is an error.
     fn swap_one(
         &mut self,
         plan: &NodePlan,
@@ -66,23 +67,23 @@ impl Datapath {
         undo: &mut Vec<Undo>,
     ) -> Result<InterfaceOutcome> {
         let interface = &selection.interface;
-        // The kernel would attach it, and it would take addresses for EtherTypes.
+        // The kernel would attach the program, which would then misread IP addresses as EtherTypes.
         if interface.without_ethernet {
             let error = Error::NoEthernet { interface: interface.name.clone() };
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
         }
-        // What the card does to packets matters in front of the stack, which undoes it.
-        if let Some(refusal) = &interface.rejection
+        // NIC offloads affect only XDP. The network stack compensates for them before the tc hooks.
+        if let Some(rejection) = &interface.rejection
             && selection.variant.hook == Hook::Xdp
         {
             let error = Error::InterfaceRefused {
                 interface: interface.name.clone(),
-                reason: refusal.reason.clone(),
-                detail: refusal.detail.clone(),
+                reason: rejection.reason.clone(),
+                detail: rejection.detail.clone(),
             };
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
         }
-        // Before the first packet is marked.
+        // Attach the mark program before the filter marks its first packet.
         if marks(plan, selection)?
             && let Err(error) = self.marks.ensure(&interface.name, interface.ifindex)
         {
@@ -164,8 +165,10 @@ impl Datapath {
         Ok(())
     }
 
-    /// Native and generic exclude each other in the kernel, so this is the one change that packets can slip through;
-    /// where the new mode is refused, the old one comes back. The interface is not asked again before something is another.
+    /// Switches between native and generic mode, and restores the old mode if the new one is rejected.
+    ///
+    /// The kernel does not allow both modes at once, so this is the only change during which packets pass
+    /// unfiltered. A rejected mode is not retried until the filters or the MTU change.
     fn change_mode(
         &mut self,
         plan: &NodePlan,
@@ -175,12 +178,12 @@ impl Datapath {
     ) -> Result<InterfaceOutcome> {
         let filters = selection.filters.iter().map(|position| plan.filters.parts[*position].policy.clone());
         let (filters, mtu): (Vec<_>, _) = (filters.collect(), selection.interface.mtu);
-        if let Some(refused) = self.rejected_modes.get(&selection.place())
-            && (&refused.filters, refused.mtu) == (&filters, mtu)
+        if let Some(rejected) = self.rejected_modes.get(&selection.place())
+            && (&rejected.filters, rejected.mtu) == (&filters, mtu)
         {
-            return Ok(self.outcome(selection, Some(refused.problem.clone())));
+            return Ok(self.outcome(selection, Some(rejected.problem.clone())));
         }
-        // What is taken off there would not come back in either mode.
+        // While an upper interface has a program, a detached program could not be reattached in either mode.
         if bpf::is_below_program(member.program.fd(), selection.interface.ifindex) {
             let error = Error::BelowProgram { interface: selection.interface.name.clone() };
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
@@ -198,11 +201,11 @@ impl Datapath {
             return Ok(self.outcome(selection, None));
         };
         if let Some(back) = back {
-            self.step_back(back)?;
+            self.undo_step(back)?;
         }
         let problem = Problem::from(&error);
-        let refused = RejectedMode { filters, mtu, problem: problem.clone() };
-        self.rejected_modes.insert(selection.place(), refused);
+        let rejected = RejectedMode { filters, mtu, problem: problem.clone() };
+        self.rejected_modes.insert(selection.place(), rejected);
         Ok(self.outcome(selection, Some(problem)))
     }
 
@@ -220,16 +223,16 @@ impl Datapath {
         }
     }
 
-    /// Best effort in reverse order: an interface that does not go back is said so, and the next apply repairs it.
+    /// Undoes the steps in reverse order. A failed step is logged, and the next apply repairs it.
     fn roll_back(&mut self, undo: Vec<Undo>) {
         for step in undo.into_iter().rev() {
-            if let Err(error) = self.step_back(step) {
+            if let Err(error) = self.undo_step(step) {
                 tracing::error!(%error, "cannot roll an interface back to its previous program");
             }
         }
     }
 
-    fn step_back(&mut self, step: Undo) -> Result<()> {
+    fn undo_step(&mut self, step: Undo) -> Result<()> {
         match step {
             Undo::Swap(place, new, Some(old)) => match self.links.get(&place) {
                 Some(link) => link.replace(old.program.fd(), Some(new.program.fd())),

@@ -22,7 +22,7 @@ pub fn add(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> 
     match qdisc_kind(ifindex)?.as_deref() {
         None => create(Message::NewQueueDiscipline(message(ifindex, TcHandle::CLSACT, QDISC, "clsact")))?,
         Some("clsact") => {}
-        // It would take the filter, and run it on incoming packets.
+        // An ingress qdisc would accept the filter, but run it on incoming packets.
         Some(_) => {
             return Err(io::Error::other(
                 "the interface has an ingress qdisc: replace it with a clsact qdisc",

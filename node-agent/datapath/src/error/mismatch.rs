@@ -4,7 +4,6 @@ use std::fmt;
 
 use sluice_plan::Hash;
 
-/// The first thing that is not as the plan has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mismatch {
     Element {
@@ -21,7 +20,7 @@ pub enum Mismatch {
     Constant {
         field: &'static str,
     },
-    /// The program uses a map that is neither a table pinned beside it nor one that the node's programs share.
+    /// The program uses a map that is neither one of its pinned tables nor a shared map.
     OtherMap {
         id: u32,
     },
@@ -30,16 +29,16 @@ pub enum Mismatch {
         found: String,
         expected: String,
     },
-    /// The link runs another program than the one that was read.
+    /// The link does not run the program that was read back.
     OtherProgram {
         found: u32,
         expected: u32,
     },
-    /// Another map is at the place of this address set.
+    /// The index of this address set holds a different map.
     OtherSet {
         set: String,
     },
-    /// Every byte that was compared agrees and the hash does not.
+    /// All compared bytes are equal, but the hash differs.
     PlanHash {
         found: Hash,
         expected: Hash,

@@ -27,7 +27,7 @@ impl Completeness {
         }
     }
 
-    /// Notes that the table has got the open connections.
+    /// Notes that the open connections have been added to the table.
     pub fn set_seeded(&self) {
         let is_recording = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
         self.write(FLOWS_COMPLETE, u64::from(*is_recording));

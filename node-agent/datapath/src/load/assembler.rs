@@ -215,7 +215,7 @@ impl Assembler {
         self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
     }
 
-    /// Copies a function that calls no other. Where it would return, the code continues behind the copy.
+    /// Copies a function that calls no other. Each return becomes a jump to the end of the copy.
     pub fn inline(&mut self, function: impl IntoIterator<Item = Instruction>) {
         if self.is_unreachable {
             return;

@@ -1,4 +1,5 @@
-//! The room that a program needs for its balancer image, and the image of a program that only runs test packets.
+//! Computes the capacity that a program needs for its balancer image, including a program that only runs test
+//! packets.
 
 use sluice_abi::{HopState, NextHop};
 use sluice_plan::{BalancerPart, NodePlan};
@@ -6,7 +7,7 @@ use sluice_plan::{BalancerPart, NodePlan};
 use super::elements::Counts;
 use crate::balancer::{BalancerMask, BalancerSlots, Image, Site};
 
-/// The least that a program must have room for. The loader adds some to spare.
+/// The minimum capacity. The loader adds spare space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImageNeeds {
     pub bytes: u32,

@@ -22,7 +22,7 @@ use crate::error::LoadError;
 /// Look-ups that a program omits if no entry of its interface needs them.
 pub const OPTIONAL_FEATURES: u64 = features::DETAILS & !features::PAYLOADS;
 
-/// [`config`], where the tables are not needed themselves.
+/// Like [`config`], for callers that do not need the tables.
 pub fn config_of(plan: &NodePlan, spec: &LoadSpec) -> Result<Config, LoadError> {
     config(plan, spec, &addressed(plan, spec)?)
 }
@@ -90,7 +90,7 @@ fn plan_features(tables: &FilterTables, spec: &LoadSpec, bits: usize, straight: 
     if !(0..bits.min(MAX_BITS)).any(selected) {
         return 0;
     }
-    tables.features & !unasked(tables, &spec.mask, straight)
+    tables.features & !unused_features(tables, &spec.mask, straight)
 }
 
 fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
@@ -139,13 +139,13 @@ pub fn matches_on_field(tables: &FilterTables, mask: &[u64; WORDS], field: usize
 }
 
 /// Returns the [`OPTIONAL_FEATURES`] that no entry of this interface needs.
-fn unasked(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) -> u64 {
+fn unused_features(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) -> u64 {
     let is_here = |row: &Row| row.iter().zip(mask).any(|(row, mask)| row & mask != 0);
     let row = |place: u32| -> Row {
         let row: Option<u32> = element(&tables.direct, place as usize);
         row.and_then(|row| element(&tables.rows, row as usize)).unwrap_or([0; WORDS])
     };
-    // What asks for a set has its bit in the set's row.
+    // A set's row has the bits of the entries that match on the set.
     let sets = |side: usize, first: u32| {
         let used = element::<Dimension>(&tables.dimensions, side).unwrap_or_default().intervals;
         (0..MAX_SETS as u32).any(|set| used >> set & 1 == 1 && is_here(&row(first + set)))
@@ -166,10 +166,10 @@ fn unasked(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) ->
         (dimension::ESTABLISHED, tests::ESTABLISHED, is_here(&connections)),
     ];
     let by_constants = |test: u16| straight.iter().any(|entry| entry.tests & test != 0);
-    let unasked = by_rows.into_iter().filter(|(_, test, asked)| !asked && !by_constants(*test));
+    let unused_features = by_rows.into_iter().filter(|(_, test, asked)| !asked && !by_constants(*test));
     let fields = (dimension::FIRST_DETAIL..dimension::PAYLOADS)
         .filter(|field| !matches_on_field(tables, mask, *field));
-    unasked.map(|(index, ..)| index).chain(fields).map(features::dimension).sum()
+    unused_features.map(|(index, ..)| index).chain(fields).map(features::dimension).sum()
 }
 
 /// Capacity of the program's counter array: exact for a private array, else the smallest shared size that fits.
@@ -194,7 +194,7 @@ fn words(plan: &NodePlan, count: &Counts) -> Result<u32, LoadError> {
     Ok(words as u32)
 }
 
-/// The comparisons of entries that apply on this interface, each with its entry's counter.
+/// Returns the inlined comparisons of this interface's entries, each with its entry's counter slot.
 fn straight(plan: &NodePlan, spec: &LoadSpec) -> Result<[Straight; MAX_STRAIGHT], LoadError> {
     let table = "straight";
     let comparisons: Vec<Straight> = array(table, &plan.filters.tables.straight)?;

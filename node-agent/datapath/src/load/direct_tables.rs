@@ -9,7 +9,7 @@ use super::trie;
 use crate::error::LoadError;
 use crate::validate::BOUNDS;
 
-/// As long as a power of two of its elements, the last ones zero.
+/// A table that is padded with zeros to a power-of-two number of elements.
 pub struct DirectTable {
     pub name: &'static str,
     pub bytes: Vec<u8>,
@@ -23,7 +23,7 @@ impl DirectTable {
     }
 }
 
-/// In the order of [`table`].
+/// Returns the tables in the order of [`table`].
 pub fn addressed(plan: &NodePlan, spec: &LoadSpec) -> Result<Vec<DirectTable>, LoadError> {
     let contents =
         (0..table::COUNT).map(|number| Ok((number, contents(&plan.filters.tables, spec, number)?)));
@@ -33,7 +33,7 @@ pub fn addressed(plan: &NodePlan, spec: &LoadSpec) -> Result<Vec<DirectTable>, L
             let problem = format!("{} bytes, not a multiple of {element}", bytes.len());
             return Err(LoadError::Plan { table: name, problem });
         }
-        // The kernel has no map without elements.
+        // The kernel does not allow empty maps.
         bytes.resize((bytes.len() / element).max(1).next_power_of_two() * element, 0);
         Ok(DirectTable { name, bytes, element })
     };
@@ -52,10 +52,12 @@ fn contents(tables: &FilterTables, spec: &LoadSpec, number: usize) -> Result<Vec
         table::CHILDREN => large.children.clone(),
         table::RECORDS4 => with_slots(&large.records_v4, size_of::<RecordV4>(), &spec.entry_slots),
         table::RECORDS6 => with_slots(&large.records_v6, size_of::<RecordV6>(), &spec.entry_slots),
-        table::SPORT => made_of(tables, dimension::SOURCE_PORT, |bounds| Some(trie::ports(bounds)))?,
-        table::DPORT => made_of(tables, dimension::DESTINATION_PORT, |bounds| Some(trie::ports(bounds)))?,
-        table::SOURCE_TRIE => made_of(tables, dimension::SOURCE_V4, trie::addresses)?,
-        table::DESTINATION_TRIE => made_of(tables, dimension::DESTINATION_V4, trie::addresses)?,
+        table::SPORT => from_intervals(tables, dimension::SOURCE_PORT, |bounds| Some(trie::ports(bounds)))?,
+        table::DPORT => {
+            from_intervals(tables, dimension::DESTINATION_PORT, |bounds| Some(trie::ports(bounds)))?
+        }
+        table::SOURCE_TRIE => from_intervals(tables, dimension::SOURCE_V4, trie::addresses)?,
+        table::DESTINATION_TRIE => from_intervals(tables, dimension::DESTINATION_V4, trie::addresses)?,
         _ => searched(number)
             .and_then(|(dimension, _)| tables.bounds.get(dimension))
             .cloned()
@@ -63,14 +65,15 @@ fn contents(tables: &FilterTables, spec: &LoadSpec, number: usize) -> Result<Vec
     })
 }
 
-/// Behind the last entry nothing is left: a packet may go on from there.
+/// Appends a sentinel rank, because a packet may continue after the last entry.
 fn ranks(ranks: &[u8]) -> Vec<u8> {
     let end = if ranks.is_empty() { Vec::new() } else { (MAX_BITS as u32).to_ne_bytes().to_vec() };
     [ranks, &end].concat()
 }
 
-/// Empty where the plan has no intervals, or nothing can be made of them.
-fn made_of(
+/// Builds a table from a dimension's intervals. The table is empty if there are none, or if `make` returns
+/// `None`.
+fn from_intervals(
     tables: &FilterTables,
     dimension: usize,
     make: impl Fn(&[Bound32]) -> Option<Vec<u32>>,
@@ -101,7 +104,7 @@ pub fn element_size(number: usize) -> usize {
     }
 }
 
-/// The dimension whose intervals a table holds, and their size.
+/// Returns the dimension whose intervals a table holds, and the size of one interval.
 fn searched(number: usize) -> Option<(usize, usize)> {
     let found = BOUNDS.iter().find(|(_, name, _)| *name == table::NAMES[number]);
     found.map(|(dimension, _, element)| (*dimension, *element))
@@ -111,9 +114,9 @@ fn searched(number: usize) -> Option<(usize, usize)> {
 mod tests {
     use super::*;
 
-    /// Whoever made them: a search would only have found a wrong row.
+    /// A search in unsorted intervals would silently find the wrong row.
     #[test]
-    fn intervals_that_are_not_in_order_are_refused() {
+    fn unsorted_intervals_are_rejected() {
         for dimension in [dimension::DESTINATION_PORT, dimension::SOURCE_V4] {
             for (starts, sound) in [([0, 7], true), ([7, 0], false), ([0, 0], false), ([1, 7], false)] {
                 let mut plan = NodePlan::default();
@@ -127,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_as_long_as_a_power_of_two() {
+    fn tables_are_padded_to_a_power_of_two() {
         let mut plan = NodePlan::default();
         plan.filters.tables.direct = vec![1; 4 * 5];
         let tables = addressed(&plan, &LoadSpec::default()).expect("sound");
         assert_eq!((tables[table::DIRECT].last(), &tables[table::DIRECT].bytes[20..]), (7, &[0; 12][..]));
-        assert_eq!(tables[table::ROWS].last(), 0, "one element where there is none");
+        assert_eq!(tables[table::ROWS].last(), 0, "an empty table has one element");
     }
 }

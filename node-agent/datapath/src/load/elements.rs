@@ -8,10 +8,10 @@ use sluice_plan::NodePlan;
 
 use crate::error::LoadError;
 
-/// How many elements the plan's tables have.
+/// The number of elements in the plan's tables.
 pub struct Counts {
     pub entries: usize,
-    /// Bits of a row in use.
+    /// The number of used bits in a row.
     pub bits: usize,
     pub limits: usize,
     pub sets: usize,
@@ -39,7 +39,7 @@ pub fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
     bytes.chunks_exact(size_of::<T>()).nth(index).map(bytemuck::pod_read_unaligned)
 }
 
-/// The records with the counter slots of their entries, which are this node's; zero where there are none.
+/// Returns the records with this node's counter slots filled in. An entry without a slot gets zero.
 pub fn with_slots(records: &[u8], size: usize, slots: &[u32]) -> Vec<u8> {
     const { assert!(offset_of!(RecordV4, record) == 0 && offset_of!(RecordV6, record) == 0) };
     let mut records = records.to_vec();
@@ -52,7 +52,7 @@ pub fn with_slots(records: &[u8], size: usize, slots: &[u32]) -> Vec<u8> {
     records
 }
 
-/// As [`with_slots`], for the entries themselves.
+/// Like [`with_slots`], for the entries themselves.
 pub fn entries_with_slots(entries: &[u8], slots: &[u32]) -> Vec<u8> {
     let mut entries = entries.to_vec();
     for (number, one) in entries.chunks_exact_mut(size_of::<Entry>()).enumerate() {
@@ -63,7 +63,7 @@ pub fn entries_with_slots(entries: &[u8], slots: &[u32]) -> Vec<u8> {
     entries
 }
 
-/// The bytes as elements, wherever they lie in memory.
+/// Decodes a table from bytes of any alignment.
 pub fn array<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>, LoadError> {
     if !bytes.len().is_multiple_of(size_of::<T>()) {
         let problem = format!("{} bytes, not a multiple of {}", bytes.len(), size_of::<T>());

@@ -39,7 +39,7 @@ fn parse(hook: Hook) -> Result<Object, String> {
     let maps = std::mem::take(&mut object.maps).into_iter();
     object.maps =
         maps.map(|(section, map)| (table_of(&section).map_or(section, str::to_owned), map)).collect();
-    // Source lines are most of what would be copied and relocated for each load, and the kernel has no use for them.
+    // Line info is most of the data that each load would copy and relocate, and the kernel does not need it.
     for function in object.functions.values_mut() {
         function.line_info.line_info.clear();
     }
@@ -75,7 +75,7 @@ pub fn definition(name: &str) -> Result<aya_obj::Map, LoadError> {
     parsed(Hook::Xdp)?.maps.get(name).cloned().ok_or_else(|| LoadError::Object(format!("no map {name}")))
 }
 
-/// The object's types in the kernel, which the verifier needs for functions that it checks on their own.
+/// Returns the object's loaded BTF. The verifier needs it for global functions, which it checks separately.
 pub fn btf(hook: Hook) -> Result<BorrowedFd<'static>, LoadError> {
     let btf = &source(hook).btf;
     if let Some(fd) = btf.get() {

@@ -40,7 +40,7 @@ pub fn put(failsafe: &Failsafe, config: &mut Config) -> Result<(), LoadError> {
     Ok(())
 }
 
-/// What the constants say of the ports.
+/// Decodes the failsafe ports from the constants.
 pub fn ports(config: &Config) -> Vec<FailsafeEntry> {
     let ports = config.failsafe_ports.iter().enumerate();
     let used = ports.filter(|(_, port)| port.port != 0 || port.protocol != 0);
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_put_comes_back() {
+    fn failsafe_ports_round_trip() {
         let nets = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("a prefix")).collect();
         let entry = |port, sources: &[&str]| FailsafeEntry { port, protocol: 6, sources: nets(sources) };
         let failsafe = Failsafe {

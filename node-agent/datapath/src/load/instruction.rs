@@ -4,12 +4,12 @@ use aya_obj::Function;
 use aya_obj::generated::bpf_insn;
 
 pub const REGISTERS: usize = 11;
-/// The register with the address of the frame's end.
+/// The frame pointer, which holds the address of the stack frame's end.
 pub const FRAME: u8 = 10;
 /// The longest jump that still fits its 16 bits after constant blinding. With `net.core.bpf_jit_harden=2`, the kernel turns an
 /// instruction with a constant into three, and a wide load into seven.
 pub const MAX_JUMP: usize = 9_000;
-/// Bytes of a register.
+/// The size of a register in bytes.
 pub const SLOT: i32 = 8;
 
 pub mod class {
@@ -24,7 +24,7 @@ pub mod class {
 }
 
 pub mod op {
-    /// The bits that say which.
+    /// The mask of the operation bits.
     pub const ALL: u8 = 0xf0;
 
     pub const ADD: u8 = 0x00;
@@ -64,22 +64,22 @@ const MODE: u8 = 0xe0;
 pub const MODE_MEM: u8 = 0x60;
 const MODE_ATOMIC: u8 = 0xc0;
 const SIZE: u8 = 0x18;
-/// 64 bits at once, in two slots.
+/// Loads a 64-bit immediate. The instruction takes two slots.
 pub const LDDW: u8 = 0x18;
-/// What the number of a [`LDDW`] means.
+/// Values of `src` that give the meaning of a [`LDDW`] immediate.
 pub const MAP_FD: u8 = 1;
 pub const MAP_VALUE: u8 = 2;
 const FUNCTION: u8 = 4;
-/// What the number of a call means.
+/// The value of `src` in a call to a BPF function.
 pub const LOCAL: u8 = 1;
 const FETCH: i32 = 1;
 
-/// Registers, as bits.
+/// A bit set of registers.
 pub type Registers = u16;
 const ARGUMENTS: Registers = 0b11_1110;
 const CLOBBERED: Registers = 0b11_1111;
 
-/// Of one slot.
+/// One 8-byte instruction slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Instruction {
     pub code: u8,
@@ -122,12 +122,12 @@ impl Instruction {
         self.code & 7
     }
 
-    /// Of arithmetic and jumps.
+    /// Valid only for arithmetic and jump instructions.
     pub fn op(self) -> u8 {
         self.code & op::ALL
     }
 
-    /// It takes two slots.
+    /// Whether the instruction takes two slots.
     pub fn is_wide(self) -> bool {
         self.code == LDDW
     }
@@ -141,7 +141,7 @@ impl Instruction {
         matches!(self.class(), class::ALU | class::ALU64)
     }
 
-    /// Where it goes on depends on a comparison.
+    /// Whether this is a conditional jump.
     pub fn is_branch(self) -> bool {
         matches!(self.class(), class::JMP | class::JMP32)
             && !matches!(self.op(), op::JA | op::CALL | op::EXIT)
@@ -159,7 +159,7 @@ impl Instruction {
         self.code == class::JMP | op::EXIT
     }
 
-    /// From memory, without a sign.
+    /// Whether this is a memory load without sign extension.
     pub fn is_load(self) -> bool {
         self.class() == class::LDX && self.code & MODE == MODE_MEM
     }
@@ -173,7 +173,7 @@ impl Instruction {
         }
     }
 
-    /// It moves a whole register from memory or to it, without arithmetic.
+    /// Whether this is a non-atomic 64-bit load or store.
     pub fn is_word(self) -> bool {
         matches!(self.class(), class::LDX | class::ST | class::STX)
             && self.code & MODE == MODE_MEM
@@ -188,7 +188,7 @@ impl Instruction {
         }
     }
 
-    /// Moves this register, whole, to another.
+    /// Whether this copies all 64 bits of `register` to another register.
     pub fn copies(self, register: u8) -> bool {
         self.code == class::ALU64 | op::MOV | BY_REGISTER && self.src == register && self.off == 0
     }
@@ -197,7 +197,7 @@ impl Instruction {
         self.code == class::ALU64 | op::ADD
     }
 
-    /// The register that arithmetic or a comparison takes its right side from.
+    /// Returns the register that holds the right operand of an arithmetic operation or a comparison.
     pub fn operand(self) -> Option<usize> {
         let takes = (self.is_alu() && !matches!(self.op(), op::NEG | op::END)) || self.is_branch();
         (takes && self.code & BY_REGISTER != 0).then(|| usize::from(self.src))
@@ -209,7 +209,7 @@ impl Instruction {
             class::LD => 0,
             class::LDX => src,
             class::ST => dst,
-            // A compare-and-exchange takes one side from register 0.
+            // A compare-and-exchange reads the expected value from register 0.
             class::STX if self.code & MODE == MODE_ATOMIC => dst | src | 1,
             class::STX => dst | src,
             _ if self.is_call() => ARGUMENTS,
@@ -226,20 +226,20 @@ impl Instruction {
         let (dst, src) = (1 << self.dst, 1 << self.src);
         match self.class() {
             class::LD | class::LDX | class::ALU | class::ALU64 => dst,
-            // That it may fetch into either is enough to know nothing of them.
+            // A fetch writes either `src` or register 0, so treat both as overwritten.
             class::STX if self.code & MODE == MODE_ATOMIC && self.imm & FETCH != 0 => src | 1,
             _ if self.is_call() => CLOBBERED,
             _ => 0,
         }
     }
 
-    /// Something else than its registers and where it goes on.
+    /// Whether the instruction does more than write a register or jump unconditionally.
     pub fn has_effects(self) -> bool {
         !(self.is_alu() || self.is_wide() || self.class() == class::LDX || self.is_jump())
     }
 }
 
-/// A whole program, its functions one behind the other.
+/// The concatenated functions of a program.
 pub struct Code(pub Vec<Instruction>);
 
 impl Code {
@@ -251,7 +251,7 @@ impl Code {
         1 + usize::from(self.0[place].is_wide())
     }
 
-    /// Where an instruction names another: where a jump or a branch goes, the function that is called or pointed to.
+    /// Returns the target of a jump, branch, call or function pointer.
     pub fn target(&self, place: usize) -> Option<usize> {
         let one = self.0[place];
         let distance = if one.is_jump() || one.is_branch() {
@@ -271,7 +271,7 @@ impl Code {
 
     pub fn retarget(&mut self, place: usize, distance: i64) {
         let one = &mut self.0[place];
-        // Code only becomes shorter, so that what could be named before can be named now.
+        // The code only shrinks, so the new distance always fits.
         if one.is_jump() || one.is_branch() {
             one.off = distance as i16;
         } else {
@@ -279,12 +279,12 @@ impl Code {
         }
     }
 
-    /// Whether it names a function.
+    /// Whether the instruction's target is a function.
     pub fn calls(&self, place: usize) -> bool {
         self.0[place].is_call() || self.0[place].is_wide()
     }
 
-    /// Whether the instruction behind it is reached from it.
+    /// Whether execution can continue with the next instruction.
     pub fn falls_through(&self, place: usize) -> bool {
         !(self.0[place].is_jump() || self.0[place].is_exit())
     }

@@ -84,7 +84,7 @@ pub fn load_linked(object: &Object, spec: &LoadSpec) -> Result<OwnedFd, LoadErro
     load_one(object, program(spec.hook), kind, btf(spec.hook)?)
 }
 
-/// The program behind XDP, which has no maps.
+/// Loads the tcx program that applies the marks from XDP. It has no maps.
 pub fn load_mark_program() -> Result<OwnedFd, LoadError> {
     let mut object = parsed(Hook::Xdp)?.clone();
     object.programs.retain(|name, _| name == MARK_PROGRAM);
@@ -119,7 +119,7 @@ pub fn load_flow_recorder(
 }
 
 pub struct TracePrograms {
-    /// That they count in.
+    /// The map that the programs count in.
     pub counts: MapData,
     /// By trace point.
     pub programs: Vec<(&'static str, OwnedFd)>,
@@ -160,7 +160,7 @@ fn load_alone(name: &str, kind: ProgramKind, map_name: &str, map: &MapData) -> R
     load_one(&object, name, kind, btf(Hook::Xdp)?)
 }
 
-/// The program of that name, whose calls and maps are relocated.
+/// Loads the named program. Its calls and maps must already be relocated.
 pub fn load_one(
     object: &Object,
     name: &str,

@@ -38,7 +38,7 @@ impl Loaded {
         self.program.as_fd()
     }
 
-    /// Id, tag and sizes of the program, asked by its descriptor (no CAP_SYS_ADMIN).
+    /// Returns the program's id, tag and sizes. This does not need `CAP_SYS_ADMIN`.
     pub fn facts(&self) -> Result<ProgramFacts, LoadError> {
         let failed =
             |source| LoadError::Map { name: "program".into(), action: "query its properties", source };
@@ -114,7 +114,7 @@ impl Loaded {
         .map_err(failed)
     }
 
-    /// Adds what an agent would put into the shared maps: the buckets of rate limits, and a balancer image.
+    /// Adds the rate limit buckets and the balancer image, which the agent would otherwise provide.
     pub(super) fn prepare_private_maps(&self, plan: &NodePlan, spec: &LoadSpec) -> Result<(), LoadError> {
         let (tokens, tables) = (self.shared(SharedMap::Tokens)?, self.shared(SharedMap::LimitTables)?);
         let failed =
@@ -123,7 +123,7 @@ impl Loaded {
         if self.config.image_mask == 0 { Ok(()) } else { self.put_balancers(plan, spec, &test_site(plan)) }
     }
 
-    /// Puts what is in the plan's address sets where this program looks them up. Only for private maps.
+    /// Installs the plan's address sets. The program must have private maps.
     pub fn put_sets(&self, plan: &NodePlan, contents: &BTreeMap<String, AddressSet>) -> Result<(), Error> {
         let mut made = KernelSets::new();
         for (name, contents) in contents {
@@ -131,14 +131,15 @@ impl Loaded {
         }
         let mut places = SlotTable::default();
         let keys = plan.sets.iter().map(|name| sets::key(name)).collect();
-        // They are sorted, and so are the keys: every set gets the place that it was loaded with.
+        // The sets and the keys are both sorted, so each set gets the index that the program was loaded with.
         let given = places.allocate(&keys, SET_PLACES);
         given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
         let (blocks, fronts) = (self.shared(SharedMap::Sets)?, self.shared(SharedMap::SetFronts)?);
         sets::SetSlots { blocks, fronts }.put(&sets::of_plan(plan, &made)?, &places)
     }
 
-    /// Replaces the image of a program with private maps. Such a program starts with a next hop without limits for each backend.
+    /// Replaces the image of a program with private maps. In the initial image, every backend has a next hop
+    /// without an MTU limit.
     pub fn put_balancers(&self, plan: &NodePlan, spec: &LoadSpec, site: &Site) -> Result<(), LoadError> {
         let slots = numbered_slots(plan);
         let bytes = Image::build(&plan.balancers, &spec.balancers, &slots, site, 0);
@@ -152,7 +153,8 @@ impl Loaded {
         self.counter((VERDICTS + counted as u32) * self.config.slots + slot)
     }
 
-    /// The same of live packets, which test runs on an interface are, too ([`Loaded::repeat`]).
+    /// Returns a slot's counter for live packets, which include test runs on an interface
+    /// ([`Loaded::repeat`]).
     pub fn live_counter(&self, slot: u32, counted: Counted) -> Result<Counter, LoadError> {
         self.counter(counted as u32 * self.config.slots + slot)
     }

@@ -4,7 +4,8 @@ use aya_obj::Object;
 
 use crate::error::LoadError;
 
-/// Another constant in every instruction that has this opcode and this constant, in a function whose symbol ends so.
+/// Replaces the constant `from` with `to` in every instruction with this opcode, in functions whose name ends
+/// with `function`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patch {
     pub function: &'static str,

@@ -36,7 +36,7 @@ pub fn new(name: &str, definition: aya_obj::Map, btf: BorrowedFd<'_>) -> Result<
     let map = MapData::create(definition, name, Some(btf)).map_err(|error| failed(name, "create", error))?;
     if let Some(bytes) = constants {
         let fd = map.fd().as_fd();
-        // The verifier only takes values as constants that nobody can change any more.
+        // The verifier treats values as constants only if the map is frozen.
         let written = bpf::update(fd, &0u32.to_ne_bytes(), &bytes).and_then(|()| bpf::freeze(fd));
         written.map_err(|source| LoadError::Map {
             name: name.into(),
@@ -62,7 +62,7 @@ fn failed(name: &str, action: &'static str, error: impl Into<MapFailure>) -> Loa
     LoadError::Map { name: name.into(), action, source: error.into().0 }
 }
 
-/// aya's map errors hide the system's error in different places; the number is what tells EPERM from ENOMEM.
+/// Extracts the OS error from aya's map errors, so that callers can distinguish `EPERM` from `ENOMEM`.
 struct MapFailure(io::Error);
 
 impl From<MapError> for MapFailure {

@@ -19,7 +19,7 @@ const ATTACH_TYPE_XDP: u32 = 37;
 const XDP_HAS_FRAGS: u32 = 1 << 5;
 /// The program is bound to a device without being offloaded to it.
 const XDP_DEV_BOUND_ONLY: u32 = 1 << 6;
-/// The verifier's statistics and, on refusal, its last steps.
+/// The log level that gives the verifier's statistics and, after a rejection, its last steps.
 const LOG: u32 = 1 | 4;
 const LOG_SIZE: usize = 16 << 20;
 
@@ -50,7 +50,7 @@ pub struct ProgramRequest<'a> {
     pub instructions: &'a [bpf_insn],
     pub license: &'a CStr,
     pub btf: BorrowedFd<'a>,
-    /// Records that name the type of each function, and the size of one.
+    /// The `bpf_func_info` records, each `function_size` bytes long.
     pub functions: &'a [u8],
     pub function_size: u32,
 }
@@ -76,7 +76,8 @@ struct LoadAttr {
     padding: u32,
 }
 
-/// Loads without a log first, because writing one costs more than verifying; on refusal again, for the reason.
+/// Loads without a log first, because logging costs more than verifying. After a rejection, retries with a
+/// log to get the reason.
 pub fn load(request: &ProgramRequest<'_>) -> Result<OwnedFd, (io::Error, String)> {
     let source = match load_once(request, &mut []) {
         Ok(fd) => return Ok(fd),
@@ -148,7 +149,7 @@ pub fn load_btf(types: &[u8]) -> io::Result<OwnedFd> {
     call_for_fd(BTF_LOAD, &mut attr)
 }
 
-/// What the kernel says of a program. Sizes are in bytes.
+/// The properties that the kernel reports for a program. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProgramFacts {
     pub id: u32,

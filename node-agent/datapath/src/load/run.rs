@@ -13,7 +13,7 @@ pub struct TestRun {
     pub action: u32,
     /// Length of the frame as the program left it.
     pub size: usize,
-    /// Of one run, in nanoseconds: the mean of all repeats.
+    /// The mean time per run, in nanoseconds.
     pub duration: u32,
 }
 
@@ -41,7 +41,7 @@ pub enum Layout {
     Merged,
 }
 
-/// `struct __sk_buff` up to `gso_size`. The kernel reads the fields behind it as zero.
+/// `struct __sk_buff` up to `gso_size`. The kernel treats the remaining fields as zero.
 #[repr(C)]
 struct SkBuff {
     unused: [u32; 44],
@@ -72,8 +72,9 @@ struct Attr {
     padding: u32,
 }
 
-/// Runs a frame of at least 14 bytes as if it came in on interface `ingress`, which must exist in this network
-/// namespace; `None` for a program of tcx, whose interface is the loopback. `frame_out` may be empty.
+/// Runs a frame of at least 14 bytes as if it arrived on interface `ingress`, which must exist in this
+/// network namespace. Pass `None` for a tcx program, which runs on the loopback interface. `frame_out` may be
+/// empty.
 pub fn test_run(
     program: BorrowedFd<'_>,
     frame: &[u8],
@@ -103,7 +104,8 @@ pub fn test_run_as(
     run(program, Some(&context), frame, frame_out, repeat)
 }
 
-/// As [`test_run`], once, with a frame that begins with so many bytes of metadata, a multiple of four.
+/// Like [`test_run`], for one run of a frame whose first `metadata` bytes are XDP metadata. That length must
+/// be a multiple of four.
 pub fn test_run_behind_metadata(
     program: BorrowedFd<'_>,
     metadata: u32,
@@ -136,8 +138,8 @@ fn run<C>(
     Ok(TestRun { action: attr.action, size: attr.size_out as usize, duration: attr.duration })
 }
 
-/// Makes `count` real frames of which the program decides: `XDP_TX` sends one out of interface `egress`. A frame may come
-/// back as the program and the receiver left it. Since Linux 5.18.
+/// Runs `count` live frames, whose verdicts take effect: `XDP_TX` transmits on interface `egress`. A recycled
+/// frame may still have the changes of the program and the receiver. Needs Linux 5.18.
 #[cfg(feature = "bench")]
 pub fn live_run(program: BorrowedFd<'_>, frame: &[u8], count: u32, egress: u32) -> io::Result<()> {
     const LIVE_FRAMES: u32 = 1 << 1;

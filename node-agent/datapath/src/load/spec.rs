@@ -14,7 +14,6 @@ use crate::balancer::BalancerMask;
 /// The settings of a load that the plan leaves to the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadSpec {
-    /// Where the program is to run.
     pub hook: Hook,
     /// Bits of the rows that belong to the filters that select this interface ([`crate::mask`]).
     pub mask: [u64; WORDS],
@@ -24,9 +23,9 @@ pub struct LoadSpec {
     pub entry_slots: Vec<u32>,
     /// Set if the interface balances, or receives tunnels for a backend on this node.
     pub image: Option<ImageNeeds>,
-    /// Where each limit of the plan keeps its buckets.
+    /// The bucket region of each rate limit in the plan.
     pub limit_regions: Vec<u32>,
-    /// Where each address set of the plan is.
+    /// The node's index of each address set in the plan.
     pub set_places: Vec<u32>,
     /// See [`Config::limit_seed`](sluice_abi::Config::limit_seed).
     pub limit_seed: u64,
@@ -39,7 +38,8 @@ pub struct LoadSpec {
     pub capture: Option<Arc<CaptureParts>>,
     /// Leaves the generated fast path out, so that tests can compare the two.
     pub without_fast_path: bool,
-    /// Directory on bpffs with the pins of the [shared maps](sluice_abi::SharedMap); they are made if missing. `None`: private maps.
+    /// The bpffs directory of the [shared maps](sluice_abi::SharedMap), which are created if missing. With
+    /// `None`, the maps are private.
     pub pins: Option<PathBuf>,
 }
 

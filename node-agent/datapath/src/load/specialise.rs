@@ -16,10 +16,10 @@ use aya_obj::Function;
 use super::instruction::Code;
 pub use const_propagation::Constants;
 
-/// For a program whose maps and calls are relocated.
+/// The program's maps and calls must already be relocated.
 pub fn specialise(program: &mut Function, constants: &Constants) {
     let mut code = Code::of(program);
-    // Numbers first: they decide what is reached, and only of that it matters what it reads.
+    // Fold constants first. They determine the reachable code, and liveness considers only that code.
     let reached = const_propagation::fold(&mut code, constants);
     let needed = liveness::needed(&code, &reached);
     let compacted = dead_code::compact(code, needed);

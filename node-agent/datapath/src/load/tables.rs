@@ -23,7 +23,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// The kernel has no map without elements.
+    /// The kernel does not allow empty maps.
     pub fn max_entries(&self) -> u32 {
         self.count.max(1) as u32
     }

@@ -15,7 +15,7 @@ pub fn ports(bounds: &[Bound32]) -> Vec<u32> {
     rows
 }
 
-/// See [`trie`]. `None` if it would be too large.
+/// Builds the structure that [`trie`] describes. Returns `None` if it would be too large.
 pub fn addresses(bounds: &[Bound32]) -> Option<Vec<u32>> {
     let mut trie = Trie(vec![0; trie::ROOT]);
     for (at, bound) in bounds.iter().enumerate() {
@@ -28,14 +28,14 @@ pub fn addresses(bounds: &[Bound32]) -> Option<Vec<u32>> {
 struct Trie(Vec<u32>);
 
 impl Trie {
-    /// Gives the row to the addresses from `first` to `last`, which lie below the elements from `block` on; each of these
-    /// stands for addresses that differ in `below` bits.
+    /// Assigns `row` to the addresses `first..=last` within the block that starts at `block`. Each element of
+    /// that block covers `2^below` addresses.
     fn put(&mut self, block: usize, first: u32, last: u32, below: u32, row: u32) -> Option<()> {
         let length = if below == 16 { trie::ROOT } else { trie::BLOCK_LEN };
         let place = |address: u32| block + (address as usize >> below) % length;
         let rest = (1 << below) - 1;
         let (mut from, mut to) = (place(first), place(last) + 1);
-        // Elements at the ends that are not whole.
+        // A partly covered element at either end needs a child block.
         if first & rest != 0 || (from + 1 == to && last & rest != rest) {
             let block = self.block(from)?;
             let end = if from + 1 == to { last } else { first | rest };
@@ -51,7 +51,7 @@ impl Trie {
         Some(())
     }
 
-    /// The block below an element.
+    /// Returns an element's child block, and creates it if necessary.
     fn block(&mut self, place: usize) -> Option<usize> {
         let found = self.0[place];
         if found & trie::BLOCK != 0 {
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn both_end_where_a_search_does() {
+    fn trie_and_port_table_agree_with_binary_search() {
         let tables: [&[u32]; 6] = [
             &[0],
             &[0, 0xc000_0200, 0xc000_0300],
@@ -121,8 +121,8 @@ mod tests {
     }
 
     #[test]
-    fn random_intervals_too() {
-        // Crowded ones, spread ones, and some of both.
+    fn trie_agrees_with_binary_search_on_random_intervals() {
+        // The masks give dense, sparse and mixed intervals.
         for (seed, mask) in [(1u32, 0x0000_ffff), (2, 0xffff_ffff), (3, 0x0f00_0fff)] {
             let mut random = seed;
             let mut next = || {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_too_large_is_none() {
+    fn an_oversized_trie_is_not_built() {
         let spread: Vec<u32> = (0..3000).map(|number| number * 0x0010_1011).collect();
         assert_eq!(addresses(&bounds(&spread)), None);
     }

@@ -43,7 +43,7 @@ fn update(
     let wanted = encode(rules)?;
     let unreadable = |answer| Cause::Read(answer).of(rules.first().map(|rule| rule.name.as_str()));
     let table = match driver.table() {
-        // The filters went with the device, or when ntuple was turned off.
+        // The filters were deleted with the device, or when ntuple was turned off.
         Err(answer) if matches!(answer.raw_os_error(), Some(libc::ENODEV | libc::EOPNOTSUPP)) => {
             locations.clear();
             return if rules.is_empty() { Ok(()) } else { Err(unreadable(answer)) };

@@ -24,11 +24,11 @@ pub struct Tables {
     pub patterns: Vec<Pattern>,
     pub programs: MatchPrograms,
     pub sets: Sets,
-    /// Where there are more entries than bits.
+    /// Set if the plan has more entries than a row has bits.
     pub trees: Option<Trees>,
 }
 
-/// What the tables make of a packet.
+/// The expected result for a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
     pub drops: bool,
@@ -41,7 +41,7 @@ impl Tables {
         self.bit_of(entry).is_some_and(|at| bit(&self.config.mask, at))
     }
 
-    /// The bit of the rows that an entry has; with many, narrow ones share that of their column.
+    /// Returns an entry's bit in the rows. With decision trees, narrow entries share their column's bit.
     pub fn bit_of(&self, entry: usize) -> Option<usize> {
         self.trees.as_ref().map_or(Some(entry), |trees| trees.bit_of(entry))
     }
@@ -61,7 +61,7 @@ impl Tables {
         self.first_match(packet, &matched)
     }
 
-    /// What the entries compare with, as constants, if that is the form of the plan.
+    /// Returns the inlined comparisons, if the plan uses them.
     pub fn straight(&self) -> Option<&[Straight]> {
         (self.config.has(Feature::Straight)).then_some(&self.config.straight)
     }
@@ -99,7 +99,7 @@ impl Tables {
                 audited = audited.or(Some(found));
             }
             at = match () {
-                () if rule_audited || goes_on(entry) => found + 1,
+                () if rule_audited || is_non_terminal(entry) => found + 1,
                 () if filter_audited || entry.action == EntryAction::Next as u8 => {
                     usize::from(entry.next_filter)
                 }
@@ -162,7 +162,7 @@ impl Tables {
             (dimension::OUTER_VLAN, Some(self.searched(dimension::OUTER_VLAN, dimension::NO_VLAN))),
             (dimension::INNER_VLAN, Some(self.searched(dimension::INNER_VLAN, dimension::NO_VLAN))),
             (dimension::ETHER_TYPE, Some(self.searched(dimension::ETHER_TYPE, packet.ether_type().into()))),
-            // Test packets are no connection's.
+            // Test packets belong to no connection.
             (dimension::ESTABLISHED, Some(self.direct_row(dimension::DIRECT_ESTABLISHED))),
         ];
         rows.into_iter()
@@ -219,8 +219,8 @@ impl Tables {
     }
 }
 
-/// Test runs without a time are within every rate.
-fn goes_on(entry: &Entry) -> bool {
+/// Whether evaluation continues after this entry. A test run without a timestamp never exceeds a rate limit.
+fn is_non_terminal(entry: &Entry) -> bool {
     let actions = [
         EntryAction::Count,
         EntryAction::RateLimit,

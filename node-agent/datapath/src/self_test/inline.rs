@@ -16,13 +16,14 @@ pub fn matched(comparisons: &[Straight], sets: &Sets, packet: &Packet) -> Row {
     row
 }
 
-/// One for the first comparison of the entry that a packet can be made for.
+/// Builds a packet for the first comparison of the entry that a test packet can satisfy.
 pub fn packet_for(entry: usize, comparisons: &[Straight], sets: &Sets) -> Option<Packet> {
     comparisons.iter().filter(|one| usize::from(one.entry) == entry).find_map(|one| satisfying(one, sets))
 }
 
-/// `None` for one that wants malformed packets or those of a connection, ports of a protocol that has none, a protocol that is a
-/// header on the way to others, or sets without IPv4 addresses.
+/// Returns `None` if the comparison needs a malformed packet, an established connection, ports of a protocol
+/// without ports, an IPv6 extension header as the protocol, or a set without addresses of the packet's
+/// family.
 fn satisfying(entry: &Straight, sets: &Sets) -> Option<Packet> {
     let asks = |test: u16| entry.tests & test != 0;
     if !asks(tests::APPLIES) || asks(tests::MALFORMED) || asks(tests::ESTABLISHED) {

@@ -35,7 +35,7 @@ pub fn checks_hold(programs: &MatchPrograms, entry: usize, packet: &Packet) -> b
     })
 }
 
-/// The packet is whole, untagged and fills its frame.
+/// Assumes an unfragmented, untagged packet without frame padding.
 fn holds(pattern: &Pattern, packet: &Packet, frame: &[u8]) -> bool {
     let transport = ETHERNET + packet.network_header();
     let start = match pattern.layer {

@@ -17,19 +17,19 @@ const SCTP: u8 = 132;
 const DCCP: u8 = 33;
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
-/// In IPv6 these are headers on the way to the protocol.
+/// The protocol numbers of IPv6 extension headers.
 pub const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
 const SYN: u8 = 2;
-/// Source and destination where no rule asks for others.
+/// The default source and destination ports.
 const PORTS: (u16, u16) = (40_000, 40_001);
-/// Ethernet addresses as numbers, likewise.
+/// The default source and destination MAC addresses.
 const MACS: (u64, u64) = (0x0200_0000_0002, 0x0200_0000_0001);
 const HOP_LIMIT: u8 = 64;
-/// Echo requests: neighbour discovery would be failsafe's.
+/// ICMP defaults to echo requests, because the failsafe would pass neighbour discovery.
 const ECHO: u32 = 8 << 8;
 const ECHO_V6: u32 = 0x1_8000;
 
-/// A whole, sound packet.
+/// A well-formed, unfragmented packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packet {
     pub source: IpAddr,
@@ -46,7 +46,8 @@ pub struct Packet {
     pub traffic_class: u8,
 }
 
-/// `None` for entries that want a fragment, a malformed packet, or what no packet has.
+/// Returns `None` if the entry needs a fragment, a malformed packet or another property that test packets
+/// lack.
 pub fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
     let at = tables.bit_of(entry)?;
     let narrow = tables.trees.as_ref().filter(|trees| !trees.is_wide(entry));
@@ -79,7 +80,7 @@ pub fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
     })
 }
 
-/// A packet of a protocol, TCP unless said, that has all the fields of its kind.
+/// Builds a packet with default values in all fields of its protocol. The default protocol is TCP.
 pub fn with_defaults(v4: bool, protocol: Option<u8>) -> Packet {
     let protocol = protocol.unwrap_or(TCP);
     Packet {
@@ -103,7 +104,7 @@ pub fn has_ports(protocol: u8) -> bool {
     matches!(protocol, TCP | UDP | UDP_LITE | SCTP | DCCP)
 }
 
-/// Plain packets between addresses that are set aside for documentation, TCP and UDP over either family.
+/// Returns TCP and UDP frames of both IP families, between addresses that are reserved for documentation.
 pub fn unmatched_packets() -> Vec<Vec<u8>> {
     let between = [true, false].map(|v4| (default_address(v4, 1), default_address(v4, 2)));
     let packets = between.into_iter().flat_map(|(source, destination)| {
@@ -122,7 +123,7 @@ pub fn unmatched_packets() -> Vec<Vec<u8>> {
     packets.map(|packet| packet.frame()).collect()
 }
 
-/// An ARP request, which nothing may cut.
+/// Returns an ARP request, which the failsafe passes by default.
 pub fn arp() -> Vec<u8> {
     let mut frame = vec![0xff; 6];
     frame.extend([2, 0, 0, 0, 0, 2, 0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1]);
@@ -130,7 +131,7 @@ pub fn arp() -> Vec<u8> {
     frame
 }
 
-/// Those with layer-4 fields first: they can satisfy most rules.
+/// Yields the protocols with transport fields first, because they satisfy the most rules.
 fn protocols(v4: bool) -> impl Iterator<Item = u8> {
     let first = [TCP, UDP, if v4 { ICMP } else { ICMPV6 }, UDP_LITE, SCTP, DCCP];
     let others = (0..=u8::MAX).filter(move |protocol| !first.contains(protocol));
@@ -191,7 +192,7 @@ fn with_protocol(
         (dimension::ETHER_TYPE, packet.ether_type().into()),
     ];
     let fits = |(dimension, value)| !tables.uses(dimension) || bit(&tables.searched(dimension, value), entry);
-    // It has neither options nor extension headers.
+    // The packet has neither IP options nor extension headers.
     let without = if source.is_ipv4() {
         [(dimension::IP_OPTIONS, Some(dimension::DIRECT_IP_OPTIONS)), (dimension::EXTENSION_HEADERS, None)]
     } else {
@@ -210,7 +211,8 @@ fn with_protocol(
         .then_some(packet)
 }
 
-/// The start of an interval of prefixes or an address of a set, whichever has the entry's bit among prefixes and sets.
+/// Finds an address that matches both the entry's prefixes and its sets. The candidates are the interval
+/// starts and one member of each set.
 fn address(
     tables: &Tables,
     entry: usize,
@@ -248,7 +250,7 @@ fn mac(tables: &Tables, entry: usize, dimension: usize, default: u64) -> Option<
     tables.intervals_mac(dimension).into_iter().find(|(_, row)| bit(row, entry)).map(|(start, _)| start)
 }
 
-/// The start of an interval in `range` with the entry's bit, or the range's own start if it lies in one.
+/// Returns the lowest value in `range` whose row has the entry's bit.
 fn interval(
     tables: &Tables,
     entry: usize,
@@ -266,7 +268,7 @@ fn interval(
     inside.filter(|found| !found.is_empty()).map(|found| found.start).next()
 }
 
-/// A value of a dimension that a byte indexes.
+/// Returns a value that the entry accepts in a byte-indexed dimension.
 fn byte(tables: &Tables, entry: usize, dimension: usize, first: u32, default: u8) -> Option<u8> {
     if !tables.uses(dimension) {
         return Some(default);
@@ -283,7 +285,7 @@ impl Packet {
         if self.source.is_ipv4() { 0x0800 } else { 0x86dd }
     }
 
-    /// Of the IP packet.
+    /// Returns the length of the IP packet.
     pub fn length(&self) -> u32 {
         (self.network_header() + self.layer4().len()) as u32
     }
@@ -292,7 +294,8 @@ impl Packet {
         if self.source.is_ipv4() { 20 } else { 40 }
     }
 
-    /// `None` for the header of DCCP, which does not say how long it is.
+    /// Returns the transport header's length, or `None` for DCCP, whose test header has no valid length
+    /// field.
     pub fn transport_header(&self) -> Option<usize> {
         match self.protocol {
             TCP => Some(20),

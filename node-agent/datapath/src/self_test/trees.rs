@@ -12,7 +12,7 @@ use super::probe::Packet;
 use crate::error::Result;
 use crate::validate::elements;
 
-/// What ports are that a packet lacks: no number of 16 bits.
+/// The port value of a packet without ports. It is outside the 16-bit range.
 const NO_PORT: u64 = 1 << 31;
 
 pub struct Trees {
@@ -28,7 +28,7 @@ pub struct Trees {
     bit_of: Vec<Option<usize>>,
 }
 
-/// What a narrow entry asks for beside its column.
+/// The fields that a narrow entry matches on, in addition to its column.
 #[derive(Clone, Copy)]
 pub struct Wanted {
     pub source: IpAddr,
@@ -64,7 +64,7 @@ impl Trees {
         self.records_v4.iter().map(|record| &record.record).chain(v6)
     }
 
-    /// The bit that says whether the entry applies on an interface.
+    /// Returns the entry's bit in the rows and in an interface's mask.
     pub fn bit_of(&self, entry: usize) -> Option<usize> {
         self.bit_of.get(entry).copied().flatten()
     }
@@ -74,7 +74,7 @@ impl Trees {
         self.bit_of(entry).is_some_and(|at| usize::from(self.bits[at].entry) == entry)
     }
 
-    /// What a packet of this family has to be like for a narrow entry; `None` where none can match it.
+    /// Returns a narrow entry's requirements, or `None` if no packet of this family can match it.
     pub fn wanted(&self, entry: usize, v4: bool) -> Option<Wanted> {
         if v4 {
             let of_entry = |found: &&RecordV4| usize::from(found.record.entry) == entry;
@@ -91,7 +91,7 @@ impl Trees {
         Some(Wanted { source, destination, record: found.record })
     }
 
-    /// The first entry from `from` on that matches, where `matched` has the bits that do.
+    /// Returns the first matching entry at or after `from`. `matched` is the result of the bitmap lookups.
     pub fn first(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
         let rank = self.ranks.get(from).map_or(self.bits.len(), |rank| *rank as usize);
         let wide = (rank..self.wide_words * 64).find(|at| bit(matched, *at));
@@ -163,7 +163,7 @@ impl Wanted {
         self.record.flags & record_flags::ANY_PROTOCOL != 0 || self.record.protocol == protocol
     }
 
-    /// Source and destination port; `None` where any will do, none too.
+    /// Returns the source and destination port. `None` means that the entry ignores that port.
     pub fn ports(&self) -> [Option<u16>; 2] {
         let Record { flags, first_source_port, first_destination_port, .. } = self.record;
         let unless = |any: u8, port: u16| (flags & any == 0).then_some(port);

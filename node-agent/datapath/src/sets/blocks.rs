@@ -57,7 +57,7 @@ impl Blocks {
         self.id
     }
 
-    /// What it takes up in the kernel.
+    /// Returns the size of the map's values.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

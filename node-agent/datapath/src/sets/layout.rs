@@ -7,7 +7,7 @@ use sluice_abi::{BucketV4, BucketV6, SET_BLOCK, SET_FRONT, SetHead};
 
 use super::parts::{Bucket, Parts};
 
-/// Whole blocks, one after the other.
+/// The contents of a set's map, padded to whole blocks.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Layout {
     words: Vec<u64>,
@@ -23,7 +23,7 @@ impl Layout {
         Layout::of::<BucketV4>(&bounds(ranges))
     }
 
-    /// As [`Layout::v4`].
+    /// Like [`Layout::v4`], for IPv6.
     pub fn v6(nets: &[Ipv6Net]) -> Option<Layout> {
         let ranges = nets.iter().map(|net| {
             let first = u128::from(net.network());
@@ -73,8 +73,8 @@ impl Layout {
     }
 }
 
-/// Where being in the set begins and ends; neighbours have no bound between them. The end of the last is `None` at the
-/// end of the family.
+/// Returns the addresses at which membership changes, merging adjacent ranges. Each range has an exclusive
+/// end, which is `None` at the end of the address space.
 fn bounds<B: Copy + PartialEq>(ranges: impl ExactSizeIterator<Item = (B, Option<B>)>) -> Vec<B> {
     let mut bounds = Vec::with_capacity(2 * ranges.len());
     for (first, behind) in ranges {
@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    /// As the kernel program does it, step by step.
+    /// Mirrors the kernel program's lookup.
     fn contains<B: Bucket>(layout: &Layout, number: u128) -> bool {
         let from = |block: u32| &layout.bytes()[block as usize * SET_BLOCK..];
         let head: &SetHead = bytemuck::from_bytes(&from(0)[..size_of::<SetHead>()]);
@@ -135,7 +135,7 @@ mod tests {
             }
             node = &nodes[below as usize];
         }
-        panic!("deeper than the kernel goes");
+        panic!("the layout exceeds the maximum depth");
     }
 
     fn is_in(set: &AddressSet, address: IpAddr) -> bool {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_a_prefix_and_of_the_family() {
+    fn lookups_are_exact_at_prefix_and_address_space_boundaries() {
         let all =
             set(&["10.0.0.0/8", "11.0.0.0/9", "255.255.255.255/32", "0.0.0.0/32", "ffff::/16", "::/128"]);
         for (address, expected) in [
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_families_and_none() {
+    fn a_full_set_matches_everything_and_an_empty_set_nothing() {
         for address in ["0.0.0.0", "255.255.255.255", "::", "ffff::"] {
             let address: IpAddr = address.parse().expect("an address");
             assert!(is_in(&set(&["0.0.0.0/0", "::/0"]), address));
@@ -183,7 +183,7 @@ mod tests {
         }
     }
 
-    /// Prefixes of the sizes that lists have, and crowded together as lists are.
+    /// Generates clustered prefixes of mixed lengths, as in real block lists.
     fn nets() -> impl Strategy<Value = Vec<ipnet::IpNet>> {
         let v4 = (any::<u32>(), 0..=3u32, 0..=32u8).prop_map(|(bits, crowd, length)| {
             ipnet::IpNet::new(IpAddr::V4(Ipv4Addr::from(bits >> (8 * crowd))), length).expect("a length")
@@ -194,7 +194,7 @@ mod tests {
         proptest::collection::vec(prop_oneof![v4, v6], 0..300)
     }
 
-    /// Addresses at the edges of prefixes, where one too many or too few shows.
+    /// Returns addresses around a prefix's ends, which expose off-by-one errors.
     fn edges(net: &ipnet::IpNet) -> Vec<IpAddr> {
         match net {
             ipnet::IpNet::V4(net) => {
@@ -210,9 +210,10 @@ mod tests {
         }
     }
 
-    /// Each slice of a node has a crowd and all other crowds are in its first, more levels than there may be.
+    /// Each node's first slice contains all the lower clusters, so splitting them would exceed the maximum
+    /// depth.
     #[test]
-    fn crowds_within_crowds() {
+    fn clusters_nested_beyond_the_maximum_depth_are_found() {
         let crowd = |bits: u32| (0..12u32).map(move |host| (1u128 << bits) + 2 * u128::from(host));
         let addresses: Vec<u128> = (5..127).flat_map(crowd).collect();
         let set: AddressSet = addresses.iter().map(|bits| IpAddr::V6((*bits).into()).into()).collect();
@@ -225,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_layout_holds_what_the_set_holds(nets in nets(), others in proptest::collection::vec(any::<u32>(), 20)) {
+        fn layout_lookups_agree_with_the_set(nets in nets(), others in proptest::collection::vec(any::<u32>(), 20)) {
             let set: AddressSet = nets.iter().copied().collect();
             let others = others.into_iter().map(|bits| IpAddr::V4(bits.into()));
             for address in nets.iter().flat_map(edges).chain(others) {

@@ -3,11 +3,11 @@
 use bytemuck::Pod;
 use sluice_abi::{BucketV4, BucketV6, CUT_BUCKET, SET_CELLS, SET_DEPTH, SetNode};
 
-/// A bucket of one of the families.
+/// An IPv4 or IPv6 bucket.
 pub trait Bucket: Pod {
-    /// An address.
+    /// An address as an integer.
     type Number: Copy + Ord + Into<u128>;
-    /// As it lies in a bucket.
+    /// An address as it is stored in a bucket.
     type Bound: Pod;
 
     const CAPACITY: usize;
@@ -62,7 +62,7 @@ bucket!(BucketV4, u32, u32, 14, |number| number, u128::from);
 bucket!(BucketV6, u128, [u64; 2], 7, halves, |[high, low]: [u64; 2]| u128::from(high) << 64
     | u128::from(low));
 
-/// As they grow.
+/// A lookup structure under construction.
 pub struct Parts<'a, B: Bucket> {
     bounds: &'a [B::Number],
     pub nodes: Vec<SetNode>,
@@ -77,7 +77,7 @@ impl<'a, B: Bucket> Parts<'a, B> {
         Parts { bounds, nodes: Vec::new(), cells: Vec::new(), buckets: Vec::new(), searched: Vec::new() }
     }
 
-    /// Cuts the bounds from `first` to `end`; the number of the node.
+    /// Adds a node that distributes the bounds `first..end` over buckets. Returns the node's index.
     pub fn add_node(&mut self, first: usize, end: usize, level: u32) -> u32 {
         let bounds = &self.bounds[first..end];
         let (lowest, highest) = (bounds[0].into(), bounds[bounds.len() - 1].into());
@@ -96,7 +96,7 @@ impl<'a, B: Bucket> Parts<'a, B> {
             self.nodes.push(node);
             return number as u32;
         }
-        // Half full on average.
+        // The buckets are half full on average.
         let buckets = bounds.len().div_ceil(B::CAPACITY / 2);
         let range = highest - lowest;
         node.first = self.buckets.len() as u32;
@@ -123,7 +123,7 @@ impl<'a, B: Bucket> Parts<'a, B> {
             self.buckets[bucket] = self.one(below, next, level);
             (below, at) = (next, bucket + 1);
         }
-        // The first of two bounds is in the set, and so is what lies before the second.
+        // Each even bound starts a range of members, which ends just before the next bound.
         for inside in (cut.first..cut.end).filter(|bound| bound % 2 == 0) {
             let last = self.bounds.get(inside + 1).filter(|_| inside + 1 < cut.end);
             let from = self.bounds[inside].into();
@@ -145,7 +145,7 @@ impl<'a, B: Bucket> Parts<'a, B> {
         cut.at + (cut.cell(self.bounds[bound].into()) / u64::from(SET_CELLS)) as usize
     }
 
-    /// The cells from one to another of the node whose first bucket this is.
+    /// Sets the cells `from..=to` of the node whose first bucket is `at`.
     fn mark(&mut self, from: u64, to: u64, at: usize) {
         let cells = u64::from(SET_CELLS);
         for bucket in from / cells..=to / cells {
@@ -156,7 +156,7 @@ impl<'a, B: Bucket> Parts<'a, B> {
     }
 }
 
-/// A node's bounds, and how they find their cell.
+/// A node's range of bounds, and its mapping from addresses to cells.
 struct Cut {
     lowest: u128,
     shift: u32,

@@ -1,4 +1,4 @@
-//! Installs address sets at their places in the node's maps of maps.
+//! Installs address sets in the node's maps of maps. A set's index there is called its place.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -19,7 +19,7 @@ struct Sizes {
     records: [usize; family::COUNT],
 }
 
-/// Gives the number of bits.
+/// Returns the number of bits in a row.
 pub fn check(filters: &Filters, entries: usize) -> Result<usize> {
     let tables = &filters.tables.large;
     let bits: Vec<Bit> = elements("bits", &tables.bits)?;
@@ -68,7 +68,7 @@ impl Sizes {
     }
 }
 
-/// Level by level, each node once.
+/// Walks the trees breadth-first, visiting each node once per level.
 fn check_trees(sizes: &Sizes, of: usize, roots: &[u32], nodes: &[Node], children: &[u32]) -> Result<()> {
     let mut level = roots.to_vec();
     for _ in 0..=MAX_DEPTH {

@@ -1,4 +1,4 @@
-//! What stays when the agent goes, and what the next one makes of it.
+//! Tests that programs outlive the agent, and that the next agent adopts them.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -24,7 +24,7 @@ fn a_killed_agent_leaves_the_program_attached() {
     });
 }
 
-/// The agent of the test above: applies a plan, says so, and waits to be killed.
+/// The child process of the test above. It applies a plan, prints a line and waits to be killed.
 #[test]
 #[ignore = "started by another test, as a process of its own"]
 fn agent_process() {
@@ -80,13 +80,13 @@ fn the_same_plan_is_adopted_without_a_load() {
     });
 }
 
-/// Until then the former program goes on, whether the agent could load its plan or not.
+/// The previous program runs until a new plan is applied, even if the agent cannot load its stored plan.
 #[test]
-fn who_was_let_in_stays_so_until_another_plan_is_in_force() {
+fn inherited_control_peers_stay_until_a_plan_is_applied() {
     const PEER: &str = "203.0.113.9";
     const NODE: &str = "198.51.100.1";
     let peer = |port| ControlEndpoint { address: PEER.parse().unwrap(), port };
-    let hears = |port| passes("eth0", &tcp(end(PEER, port), end(NODE, 40_000), ACK));
+    let accepts = |port| passes("eth0", &tcp(end(PEER, port), end(NODE, 40_000), ACK));
     world::run(move |world| {
         let eth = [world.veth("eth0")];
         let everything = Match { protocols: vec![6], ..Match::default() };
@@ -95,20 +95,20 @@ fn who_was_let_in_stays_so_until_another_plan_is_in_force() {
         let mut first = world.open();
         first.set_node_addresses([NODE.parse().unwrap()].into()).unwrap();
         first.apply(&plan, &eth).unwrap();
-        assert!(hears(6443) && !hears(9443));
+        assert!(accepts(6443) && !accepts(9443));
         drop(first);
 
         let mut second = world.open();
         second.set_control_peers([peer(9443)].into()).unwrap();
-        assert!(hears(6443) && hears(9443));
+        assert!(accepts(6443) && accepts(9443));
         plan.failsafe.control_endpoints.clear();
         second.apply(&plan, &eth).unwrap();
-        assert!(!hears(6443) && hears(9443));
+        assert!(!accepts(6443) && accepts(9443));
     });
 }
 
 #[test]
-fn what_differs_is_repaired() {
+fn adopting_a_different_plan_replaces_the_program() {
     world::run(|world| {
         let interfaces = ["eth0", "eth1"].map(|name| world.veth(name));
         let old = drop_ports(&["eth0"], &[7]);
@@ -127,7 +127,7 @@ fn what_differs_is_repaired() {
 }
 
 #[test]
-fn a_program_whose_tag_nobody_recorded_is_not_believed() {
+fn a_program_with_an_unrecorded_tag_is_not_adopted() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let plan = drop_ports(&["eth0"], &[7]);
@@ -143,7 +143,7 @@ fn a_program_whose_tag_nobody_recorded_is_not_believed() {
 }
 
 #[test]
-fn removed_pins_are_noticed_and_made_again() {
+fn removed_pins_are_detected_and_restored() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let plan = drop_ports(&["eth0"], &[7]);
@@ -161,7 +161,7 @@ fn removed_pins_are_noticed_and_made_again() {
     });
 }
 
-/// A link that is detached behind our back is repaired, with the same program.
+/// The repair reuses the pinned program.
 #[test]
 fn a_lost_link_is_repaired() {
     world::run(|world| {
@@ -171,7 +171,7 @@ fn a_lost_link_is_repaired() {
         first.apply(&plan, &eth).unwrap();
         let state = first.state().clone();
         drop(first);
-        // The only reference to the link.
+        // The pin is the only reference to the link.
         std::fs::remove_dir_all(world.root().join("links")).unwrap();
         world::eventually("the end of the link", || attached(eth[0].ifindex).unwrap().is_none());
 

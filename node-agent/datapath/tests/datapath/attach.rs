@@ -1,4 +1,4 @@
-//! Attaching to real interfaces, and what is said where that does not work.
+//! Tests attaching to real interfaces, and the errors when that fails.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -46,7 +46,7 @@ fn each_interface_runs_the_filters_that_select_it() {
 }
 
 #[test]
-fn generic_mode_is_taken_where_it_is_asked_for_and_changed_back() {
+fn attach_mode_switches_between_generic_and_native() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -64,7 +64,7 @@ fn generic_mode_is_taken_where_it_is_asked_for_and_changed_back() {
 
 /// A bridge has no native XDP.
 #[test]
-fn auto_falls_back_to_generic_and_says_why_and_native_refuses() {
+fn without_driver_support_native_fails_and_auto_falls_back() {
     world::run(|world| {
         ip(&["link", "add", "br0", "type", "bridge"]);
         let bridge = [world.interface("br0")];
@@ -112,9 +112,10 @@ fn a_rejected_attach_reports_the_drivers_own_reason() {
     });
 }
 
-/// To ask a bridge for native XDP takes the program off for a moment. Its link would be another then, with another pin.
+/// Each attempt at native mode briefly detaches the program. That creates a new link, which the test detects
+/// by the pin's inode.
 #[test]
-fn a_mode_that_was_refused_is_not_asked_for_again_and_again() {
+fn a_rejected_mode_is_not_retried_until_the_mtu_changes() {
     world::run(|world| {
         ip(&["link", "add", "br0", "type", "bridge"]);
         let bridge = [world.interface("br0")];
@@ -128,16 +129,16 @@ fn a_mode_that_was_refused_is_not_asked_for_again_and_again() {
         let refused = datapath.apply(&plan(AttachMode::Native), &bridge).unwrap();
         assert_eq!(refused.policies[0].problems[0].reason, "AttachRefused");
         let before = pin();
-        let again = datapath.interfaces_changed(&bridge).unwrap().expect("a plan is in force");
+        let again = datapath.interfaces_changed(&bridge).unwrap().expect("a plan is active");
         assert_eq!((again.interfaces, pin()), (refused.interfaces, before));
         let smaller = LocalInterface { mtu: 1400, ..bridge[0].clone() };
         datapath.interfaces_changed(&[smaller]).unwrap();
-        assert_ne!(pin(), before, "it may take it now");
+        assert_ne!(pin(), before, "the mode is retried after an MTU change");
     });
 }
 
 #[test]
-fn a_missing_interface_is_named_and_the_others_are_served() {
+fn a_missing_interface_is_reported_and_does_not_block_others() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -152,16 +153,16 @@ fn a_missing_interface_is_named_and_the_others_are_served() {
         let late = world.veth("eth9");
         assert!(passes("eth9", &udp(7, b"x")));
         let applied =
-            datapath.interfaces_changed(&[eth[0].clone(), late]).unwrap().expect("a plan is in force");
+            datapath.interfaces_changed(&[eth[0].clone(), late]).unwrap().expect("a plan is active");
         assert!(applied.policies[0].problems.is_empty());
         assert_eq!(applied.loaded, 0, "the program of eth0 serves eth9 too");
         assert!(!passes("eth9", &udp(7, b"x")));
     });
 }
 
-/// Pods' interfaces do, between the moment when they are listed and that when they get their program.
+/// A pod's interface can disappear between being listed and being attached to.
 #[test]
-fn an_interface_that_goes_meanwhile_is_no_failure() {
+fn an_interface_removed_during_apply_is_not_an_error() {
     world::run(|world| {
         let eth = ["eth0", "eth1", "eth2"].map(|name| world.veth(name));
         let mut datapath = world.open();
@@ -177,7 +178,7 @@ fn an_interface_that_goes_meanwhile_is_no_failure() {
 }
 
 #[test]
-fn an_interface_that_went_and_came_back_is_protected_again() {
+fn a_recreated_interface_is_protected_again() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -189,17 +190,17 @@ fn an_interface_that_went_and_came_back_is_protected_again() {
 
         let again = [world.veth("eth0")];
         assert_eq!(datapath.drift(&again), [Drift::OtherInterfaces]);
-        let applied = datapath.interfaces_changed(&again).unwrap().expect("a plan is in force");
-        assert_eq!(applied.loaded, 0, "the program waited for it");
+        let applied = datapath.interfaces_changed(&again).unwrap().expect("a plan is active");
+        assert_eq!(applied.loaded, 0, "the loaded program is reused");
         assert!(!passes("eth0", &udp(7, b"x")));
         assert_eq!(std::fs::read_dir(world.root().join("links")).unwrap().count(), 1);
         assert!(datapath.drift(&again).is_empty());
     });
 }
 
-/// Other interfaces with other filters are there all the time.
+/// Another interface with a different filter exists throughout.
 #[test]
-fn an_interface_that_comes_back_beside_others_is_protected_again() {
+fn a_recreated_interface_gets_its_own_program_back() {
     world::run(|world| {
         let [eth0, eth1] = ["eth0", "eth1"].map(|name| world.veth(name));
         let filters = [("a", "eth0", 7), ("b", "eth1", 9)];
@@ -210,14 +211,14 @@ fn an_interface_that_comes_back_beside_others_is_protected_again() {
         ip(&["link", "del", "eth1"]);
         datapath.interfaces_changed(std::slice::from_ref(&eth0)).unwrap();
         let again = [eth0, world.veth("eth1")];
-        let applied = datapath.interfaces_changed(&again).unwrap().expect("a plan is in force");
-        assert_eq!(applied.loaded, 0, "the program waited for it");
+        let applied = datapath.interfaces_changed(&again).unwrap().expect("a plan is active");
+        assert_eq!(applied.loaded, 0, "the loaded program is reused");
         assert!(!passes("eth0", &udp(7, b"x")) && !passes("eth1", &udp(9, b"x")));
     });
 }
 
 #[test]
-fn a_renamed_interface_is_judged_by_its_new_name() {
+fn a_renamed_interface_is_selected_by_its_new_name() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -237,7 +238,7 @@ fn a_renamed_interface_is_judged_by_its_new_name() {
 }
 
 #[test]
-fn a_card_that_alters_packets_is_refused_with_the_check_s_own_words() {
+fn an_unsuitable_nic_is_rejected_with_the_preflight_message() {
     world::run(|world| {
         let refusal = InterfaceRejection {
             reason: "LroOn".into(),
@@ -268,13 +269,13 @@ fn policies_that_are_gone_are_detached_and_uninstalling_leaves_nothing() {
 }
 
 #[test]
-fn a_damaged_plan_is_refused_and_the_former_goes_on() {
+fn a_corrupt_plan_is_rejected_and_the_previous_stays_active() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
         let plan = drop_ports(&["eth0"], &[7]);
         datapath.apply(&plan, &eth).unwrap();
-        // Enough of them that the plan has rows.
+        // Use too many rules to inline, so that the plan has rows.
         let mut damaged = drop_ports(&["eth0"], &Vec::from_iter(100..=100 + MAX_STRAIGHT as u16));
         damaged.filters.tables.direct.fill(0xff);
         let error = datapath.apply(&damaged, &eth).expect_err("a row that is not there");

@@ -1,4 +1,4 @@
-//! A balancer's tables, and what only the node knows of its backends.
+//! Tests a load balancer's tables and the node's next hops to its backends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -44,7 +44,7 @@ fn balancer() -> Balancer {
     }
 }
 
-/// With a filter beside it, on a node that balances or that only has a backend.
+/// Returns the plan of a balancer node, which also has a filter and a protection, or that of a backend.
 pub fn plan(balances: bool) -> NodePlan {
     plan_of(balancer(), balances)
 }
@@ -107,7 +107,7 @@ fn a_balancer_is_read_back_and_follows_its_next_hops_in_place() {
         let forwarded = sampled.iter().find(|sample| sample.verdict == SampleVerdict::Forward).unwrap();
         assert_eq!(forwarded.bytes, frame, "the sample shows the packet before encapsulation");
         let mut tunnelled = Vec::new();
-        world::eventually("the packet's way back", || {
+        world::eventually("the tunnelled packet's arrival", || {
             tunnelled.extend(wire.arrived().into_iter().filter(|seen| seen.len() == frame.len() + 20));
             !tunnelled.is_empty()
         });
@@ -121,7 +121,7 @@ fn a_balancer_is_read_back_and_follows_its_next_hops_in_place() {
         let counts = datapath.counters().unwrap()[&key];
         assert_eq!((counts.pass.packets, counts.drop.packets), (1, 1));
 
-        // The next plan's table begins with what the node knows already.
+        // The next plan's image includes the known next hops.
         let mut next = plan.clone();
         next.failsafe.burst += 1;
         assert_eq!(datapath.apply(&next, &eth).unwrap().loaded, 1);
@@ -176,7 +176,7 @@ fn a_backend_change_loads_no_program_and_keeps_the_counters() {
 }
 
 #[test]
-fn what_cannot_be_transmitted_is_counted_with_its_reason() {
+fn failed_transmits_are_counted_by_reason() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -191,27 +191,26 @@ fn what_cannot_be_transmitted_is_counted_with_its_reason() {
         let before = failed(&datapath);
         Wire::on("xeth0").send(&udp_to(VIP, 80, b"x"));
         world::eventually("a failed transmit", || failed(&datapath) > before);
-        assert_eq!(datapath.stats().unwrap().get(Stat::Transmitted), 1, "so far as the program can tell");
+        assert_eq!(datapath.stats().unwrap().get(Stat::Transmitted), 1, "the program counts the attempt");
     });
 }
 
 #[test]
-fn a_node_opens_tunnels_once_it_has_a_backend_s_address() {
+fn a_node_attaches_while_it_has_a_backend_address() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
         let plan = plan(false);
         let applied = datapath.apply(&plan, &eth).unwrap();
         assert_eq!((applied.loaded, applied.read_back), (0, None));
-        assert!(applied.policies[0].problems.is_empty(), "it is no backend, so nothing is missing");
+        assert!(applied.policies[0].problems.is_empty(), "the node is not a backend yet");
         assert_eq!(attached(eth[0].ifindex).unwrap(), None);
 
         let applied =
-            datapath.set_node_addresses([BACKEND.into()].into()).unwrap().expect("a plan is in force");
+            datapath.set_node_addresses([BACKEND.into()].into()).unwrap().expect("a plan is active");
         assert_eq!(applied.read_back.map(|read| read.plan_hash), Some(plan.hash()));
         assert!(attached(eth[0].ifindex).unwrap().is_some());
-        let again =
-            datapath.set_node_addresses([BACKEND.into()].into()).unwrap().expect("a plan is in force");
+        let again = datapath.set_node_addresses([BACKEND.into()].into()).unwrap().expect("a plan is active");
         assert_eq!(again.loaded, 0);
 
         datapath.set_node_addresses(BTreeSet::new()).unwrap();

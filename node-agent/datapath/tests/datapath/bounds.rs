@@ -1,4 +1,4 @@
-//! Programs that are larger than an agent takes.
+//! Tests the agent's limits on program size.
 
 use sluice_datapath::{ProgramLimits, reason};
 
@@ -7,7 +7,7 @@ use crate::traffic::{Wire, udp};
 use crate::world;
 
 #[test]
-fn a_program_over_a_bound_is_refused_before_any_link_runs_it() {
+fn an_oversized_program_is_rejected_before_it_is_attached() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -15,7 +15,7 @@ fn a_program_over_a_bound_is_refused_before_any_link_runs_it() {
         let found = datapath.apply(&small, &eth).unwrap().program.expect("a program runs");
         assert!(found.verified_instructions > 0 && found.jited_size > 0, "{found:?}");
 
-        // What runs is just within them.
+        // The running program is exactly at the limits.
         let (verified_instructions, jited_bytes) = (found.verified_instructions, found.jited_size);
         let wide = ProgramLimits::default();
         let large = compile(&[filter("edge", &["eth0"], vec![drop_source("203.0.113.0/24"), drop_port(7)])]);
@@ -26,10 +26,10 @@ fn a_program_over_a_bound_is_refused_before_any_link_runs_it() {
             datapath = datapath.with_program_bounds(bounds);
             let error = datapath.apply(&large, &eth).expect_err("a larger program");
             assert_eq!(error.reason(), reason::PROGRAM_TOO_LARGE);
-            let said = error.to_string();
+            let message = error.to_string();
             assert!(
-                said.contains(what) && said.contains(&format!("the agent's limit is {limit}:")),
-                "{said}"
+                message.contains(what) && message.contains(&format!("the agent's limit is {limit}:")),
+                "{message}"
             );
             assert_eq!(datapath.plan_hash(), Some(small.hash()));
             assert_eq!(std::fs::read_dir(world.root().join("programs")).unwrap().count(), 1);

@@ -1,4 +1,4 @@
-//! Who owns a counter, and for how long.
+//! Tests the ownership and lifetime of counters.
 
 use aya::maps::{MapInfo, MapType};
 use sluice_abi::{MAX_SLOTS, Stat, VERDICTS};
@@ -24,13 +24,17 @@ fn a_rule_keeps_its_count_and_a_new_one_begins_at_zero() {
         let before = counts(&datapath, "edge", "port-9").unwrap();
         assert_eq!((before.drop.packets, before.drop.bytes), (1, nine.len() as u64));
 
-        // The order changes, a rule goes, another comes; 9 stays.
+        // Remove one rule and add another. The rule for port 9 only changes its position.
         datapath.apply(&drop_ports(&["eth0"], &[9, 11]), &eth).unwrap();
         assert_eq!(counts(&datapath, "edge", "port-9"), Some(before));
         assert_eq!(counts(&datapath, "edge", "port-7"), None);
-        assert_eq!(counts(&datapath, "edge", "port-11"), Some(Counts::default()), "7's former slot is clean");
+        assert_eq!(
+            counts(&datapath, "edge", "port-11"),
+            Some(Counts::default()),
+            "a new rule starts at zero"
+        );
 
-        // The same rule in another object is another counter.
+        // The same rule in another object has a separate counter.
         datapath.apply(&compile(&[filter("copy", &["eth0"], vec![drop_port(9)])]), &eth).unwrap();
         assert_eq!(counts(&datapath, "copy", "port-9"), Some(Counts::default()));
     });

@@ -32,12 +32,12 @@ fn dropped(datapath: &mut Datapath) -> Dropped {
 }
 
 #[test]
-fn a_sample_says_what_was_dropped_where_and_by_whom() {
+fn a_drop_sample_has_the_packet_interface_and_rule() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
         datapath.apply(&drop_ports(&["eth0"], &[7, 9]), &eth).unwrap();
-        send([udp(9, b"nobody listens")]);
+        send([udp(9, b"before sampling")]);
         datapath.sample_drops(A_MINUTE).unwrap();
         assert_eq!(dropped(&mut datapath), Dropped::default());
 
@@ -45,7 +45,7 @@ fn a_sample_says_what_was_dropped_where_and_by_whom() {
         let (short, long) = (udp(9, b"x"), udp(7, &[1; 1000]));
         send([short.clone(), long.clone()]);
         let found = dropped(&mut datapath);
-        assert_eq!(names(&found), ["port-9", "port-7"], "nothing of what passed");
+        assert_eq!(names(&found), ["port-9", "port-7"], "passed packets are not sampled");
         assert_eq!((found.lost, found.suppressed), (0, 0));
         let [first, second] = &found.packets[..] else { panic!("{found:?}") };
         let DroppedPacket { time, owner, by_balancer, interface, length, weight, bytes } = first;
@@ -56,7 +56,7 @@ fn a_sample_says_what_was_dropped_where_and_by_whom() {
         assert_eq!((second.length as usize, &second.bytes[..]), (long.len(), &long[..SAMPLE_BYTES]));
 
         datapath.sample_drops(Duration::ZERO).unwrap();
-        send([udp(9, b"nobody listens any more")]);
+        send([udp(9, b"after sampling")]);
         assert_eq!(dropped(&mut datapath), Dropped::default());
     });
 }
@@ -103,11 +103,12 @@ fn weights_estimate_a_burst_that_finds_its_bucket_empty() {
 }
 
 #[test]
-fn what_finds_no_room_is_counted() {
+fn samples_lost_to_a_full_ring_are_counted() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
-        // More samples at once than the ring holds, each of a rule of its own.
+        // Produce more samples than the ring holds. Many rules are needed, because each has a sample rate
+        // limit.
         let ports: Vec<u16> = (1000..1150).collect();
         datapath.apply(&drop_ports(&["eth0"], &ports), &eth).unwrap();
         datapath.sample_drops(A_MINUTE).unwrap();
@@ -117,21 +118,21 @@ fn what_finds_no_room_is_counted() {
         let all = found.packets.len() as u64 + found.lost + found.suppressed;
         assert_eq!(all, counted(&datapath));
 
-        // There is room again.
+        // The read has emptied the ring.
         send([udp(1000, b"x")]);
         assert_eq!(names(&dropped(&mut datapath)), ["port-1000"]);
     });
 }
 
 #[test]
-fn another_plan_and_another_process_go_on_sampling() {
+fn sampling_works_across_plan_changes_and_restarts() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
         datapath.apply(&drop_ports(&["eth0"], &[7, 9]), &eth).unwrap();
         datapath.sample_drops(A_MINUTE).unwrap();
         send([udp(7, b"x")]);
-        // 7's slot is freed, and 11's may be the same one.
+        // The slot of port 7 is freed after its sample was taken.
         datapath.apply(&drop_ports(&["eth0"], &[9, 11]), &eth).unwrap();
         send([udp(11, b"x")]);
         assert_eq!(names(&dropped(&mut datapath)), ["port-7", "port-11"]);
@@ -140,7 +141,7 @@ fn another_plan_and_another_process_go_on_sampling() {
         drop(datapath);
         let mut datapath = world.open_with(state);
         datapath.adopt(&drop_ports(&["eth0"], &[9, 11]), &eth).unwrap();
-        send([udp(9, b"nobody listens: who did is gone")]);
+        send([udp(9, b"the restart has stopped sampling")]);
         datapath.sample_drops(A_MINUTE).unwrap();
         send([udp(9, b"x")]);
         assert_eq!(names(&dropped(&mut datapath)), ["port-9"]);
@@ -148,7 +149,7 @@ fn another_plan_and_another_process_go_on_sampling() {
 }
 
 #[test]
-fn nobody_who_left_without_a_word_is_sampled_for() {
+fn sampling_stops_when_its_lease_expires() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();

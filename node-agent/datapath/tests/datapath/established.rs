@@ -1,4 +1,4 @@
-//! Replies to the node's own connections, by real sockets on both sides of the interface.
+//! Tests `allowEstablished` with real sockets on both sides of the interface.
 
 pub mod peer;
 
@@ -13,9 +13,9 @@ use crate::plans::{compile, filter, rule};
 use crate::world::{self, eventually};
 use peer::{ACK, ENDS, Link, MARKER, Peer, SYN, end, error, host, tcp, udp};
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Drops everything but markers, what begins a connection to port 80, and what connections of the node's own take.
+/// Drops everything except marker frames, SYNs to port 80 and packets of the node's connections.
 fn closed(hook: Hook) -> Filter {
     let port = |number| vec![PortRange { first: number, last: number }];
     let begins = Some(TcpFlags { set: SYN, unset: ACK });
@@ -45,11 +45,11 @@ fn a_connection_of_the_node_works_behind_a_filter_that_drops_everything() {
             for (_, remote) in ENDS {
                 let Connection { mut client, mut served } = Connection::to(remote, &peer);
                 served.write_all(b"welcome").unwrap();
-                let mut heard = [0; 7];
-                client.read_exact(&mut heard).unwrap();
-                assert_eq!(&heard, b"welcome");
+                let mut received = [0; 7];
+                client.read_exact(&mut received).unwrap();
+                assert_eq!(&received, b"welcome");
             }
-            // Of each at least the answer to the first segment and what the peer wrote.
+            // Each connection has received at least a SYN-ACK and the peer's data.
             let (passed, dropped) = counted(&datapath, "_established");
             assert!(passed >= 4 && dropped == 0, "{passed} passed, {dropped} dropped");
         });
@@ -64,14 +64,14 @@ struct Connection {
 impl Connection {
     fn to(remote: &'static str, peer: &Peer) -> Connection {
         let server = peer.there(move || TcpListener::bind(end(remote, 443)).unwrap());
-        let client = TcpStream::connect_timeout(&end(remote, 443), PATIENCE).unwrap();
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        let client = TcpStream::connect_timeout(&end(remote, 443), TIMEOUT).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
         Connection { client, served: server.accept().unwrap().0 }
     }
 }
 
 #[test]
-fn segments_of_a_connection_pass_until_it_ends_and_no_others() {
+fn only_segments_of_an_open_connection_pass() {
     world::run(|world| {
         let (eth, peer) = host(world);
         let mut datapath = world.open();
@@ -87,12 +87,12 @@ fn segments_of_a_connection_pass_until_it_ends_and_no_others() {
                 ("one from another port", tcp(end(remote, 444), here, ACK)),
                 ("one to another port", tcp(there, end(local, here.port() ^ 1), ACK)),
                 ("another protocol", udp(there, here)),
-                ("what begins one to a listening socket", tcp(there, listens, SYN)),
-                ("what goes on with one that is none", tcp(there, listens, ACK)),
+                ("a SYN to a listening socket", tcp(there, listens, SYN)),
+                ("an ACK without a connection", tcp(there, listens, ACK)),
             ] {
                 assert!(!link.passes(&frame), "{what}");
             }
-            // In this order nobody on this side has to wait for what may still be on the way.
+            // The peer closes first, so that the node's socket does not enter TIME_WAIT.
             drop(served);
             assert_eq!(client.read(&mut [0; 1]).unwrap(), 0);
             drop(client);
@@ -101,9 +101,9 @@ fn segments_of_a_connection_pass_until_it_ends_and_no_others() {
     });
 }
 
-/// Whether it becomes one is for the rules to say: here they let its first segment in and no other.
+/// The rules decide whether a handshake completes. Here they pass only the SYN.
 #[test]
-fn a_request_for_a_connection_is_none() {
+fn a_half_open_connection_is_not_established() {
     world::run(|world| {
         let (eth, peer) = host(world);
         let mut datapath = world.open();
@@ -130,27 +130,28 @@ fn datagrams_pass_to_sockets_that_are_connected_to_their_source() {
         for (local, remote) in ENDS {
             let socket = UdpSocket::bind(end(local, 0)).unwrap();
             let (here, there) = (socket.local_addr().unwrap(), end(remote, 53));
-            assert!(!link.passes(&udp(there, here)), "to a socket that takes them from everybody");
+            assert!(!link.passes(&udp(there, here)), "to an unconnected socket");
             socket.connect(there).unwrap();
-            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            socket.set_read_timeout(Some(TIMEOUT)).unwrap();
             assert!(link.passes(&udp(there, here)));
             assert_eq!(socket.recv(&mut [0; 64]).unwrap(), b"datagram".len());
             assert!(!link.passes(&udp(end(remote, 54), here)), "from another port");
             assert!(!link.passes(&tcp(there, here, ACK)), "of another protocol");
             drop(socket);
-            closed_for_all(|| !link.passes(&udp(there, here)));
+            wait_for_close(|| !link.passes(&udp(there, here)));
         }
     });
 }
 
-/// A child that another test starts holds a closed socket, too, until it runs a program of its own.
-fn closed_for_all(opens_nothing: impl FnMut() -> bool) {
-    eventually("the socket's end", opens_nothing);
+/// Waits for a close to take effect. A child process of another test holds a copy of the socket until it
+/// calls exec.
+fn wait_for_close(is_closed: impl FnMut() -> bool) {
+    eventually("the socket's end", is_closed);
 }
 
-/// Of routers on the way, which quote the beginning of what was sent.
+/// The errors come from routers on the path, and quote the start of the sent packet.
 #[test]
-fn errors_about_what_connected_sockets_sent_pass() {
+fn icmp_errors_for_connected_sockets_pass() {
     const ROUTERS: [&str; 2] = ["203.0.113.1", "2001:db8:5::1"];
     world::run(|world| {
         let (eth, peer) = host(world);
@@ -176,7 +177,7 @@ fn errors_about_what_connected_sockets_sent_pass() {
                 assert!(!link.passes(&error(router, here, true, &sent)), "{what}");
             }
             drop(socket);
-            closed_for_all(|| !link.passes(&error(router, here, true, &asked)));
+            wait_for_close(|| !link.passes(&error(router, here, true, &asked)));
         }
     });
 }

@@ -24,7 +24,7 @@ fn plan(more: &[Filter]) -> NodePlan {
     compile(&[&[mitigation(vec![drop_port(9)]), protection(&["eth0"])], more].concat())
 }
 
-/// The mitigation matches it.
+/// Returns a frame that the mitigation matches.
 fn incoming(peer: u8) -> Vec<u8> {
     udp_from([192, 0, 2, peer], NODE, 9, b"incoming")
 }
@@ -82,7 +82,7 @@ fn the_recorder_outlives_the_agent_and_ends_with_the_protection() {
 }
 
 #[test]
-fn an_answer_by_another_network_counts() {
+fn replies_on_other_routed_interfaces_are_recorded() {
     with_and_without_tcx(|world, open| {
         let eth = [
             world.veth("eth0"),
@@ -152,7 +152,7 @@ fn without_a_recorder_the_protection_warns_and_its_samples_have_no_flow() {
 }
 
 #[test]
-fn a_sample_tells_what_the_node_did() {
+fn a_sample_reports_the_nodes_reaction() {
     world::run(|world| {
         let (eth, mut datapath) = ([world.veth("eth0")], world.open());
         datapath.apply(&compile(&[protection(&["eth0"])]), &eth).unwrap();

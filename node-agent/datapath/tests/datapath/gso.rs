@@ -1,4 +1,4 @@
-//! Segments of a connection that the network stack handles as one packet (GSO, GRO), at the hooks that see them so.
+//! Tests the tc hooks with TCP segments that the network stack merges into one packet (GSO, GRO).
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -13,14 +13,14 @@ use crate::plans::{compile, filter, rule};
 use crate::world::{self, World, command};
 
 const PORT: u16 = 5000;
-/// What a connection carries.
+/// The number of bytes to send over the connection.
 const BYTES: usize = 4 << 20;
 const ETHERNET: u64 = 14;
 /// IPv4 without options, TCP with timestamps.
 const HEADERS: u64 = ETHERNET + 20 + 32;
 /// The longest frame that is one segment.
 const SEGMENT: u16 = 14 + 1500;
-/// Packets of a rate; the connection has more segments.
+/// The rate limit's burst in packets, which is less than the connection's number of segments.
 const BURST: u64 = 1000;
 const MARK: u32 = 0x10;
 
@@ -41,7 +41,7 @@ fn to_port() -> Match {
     Match { protocols: vec![6], destination_ports: vec![port], ..Match::default() }
 }
 
-/// What tc counts of marked packets: segments, and bytes as each way has them.
+/// A tc filter that counts the segments and bytes of marked packets in one direction.
 struct Oracle(&'static str);
 
 impl Oracle {
@@ -67,13 +67,13 @@ impl Oracle {
     }
 }
 
-/// Packets that went on.
+/// Returns the rule's count of packets that continued to the next rule.
 fn counted(datapath: &Datapath, name: &str) -> Counter {
     let counters = datapath.counters().unwrap();
     counters.into_iter().find(|(key, _)| key.name == name).expect("a counter").1.continued
 }
 
-/// From the node to the peer, or back.
+/// Transfers `BYTES` from the node to the peer, or in the opposite direction.
 fn send(peer: &Peer, is_outgoing: bool) {
     let (node, remote) = ENDS[0];
     let listen = |address: &'static str| TcpListener::bind(end(address, PORT)).unwrap();
@@ -87,14 +87,14 @@ fn send(peer: &Peer, is_outgoing: bool) {
     };
     let mut served = server.accept().unwrap().0;
     let sender = std::thread::spawn(move || client.write_all(&vec![7; BYTES]).unwrap());
-    let mut heard = Vec::new();
-    served.read_to_end(&mut heard).unwrap();
+    let mut received = Vec::new();
+    served.read_to_end(&mut received).unwrap();
     sender.join().unwrap();
-    assert_eq!(heard.len(), BYTES);
+    assert_eq!(received.len(), BYTES);
 }
 
 #[test]
-fn segments_that_are_one_packet_are_counted_measured_and_marked_as_one() {
+fn merged_segments_are_counted_limited_and_marked_as_one_packet() {
     for (hook, direction) in [(Hook::TcIngress, "ingress"), (Hook::TcEgress, "egress")] {
         world::run(move |world| {
             let (eth, peer) = host(world);
@@ -106,10 +106,10 @@ fn segments_that_are_one_packet_are_counted_measured_and_marked_as_one() {
                 ["all", "longer", "limit", "mark"].map(|name| counted(&datapath, name));
             let segments = oracle.counted();
             assert!(longer.packets > 0, "none was merged: {all:?}");
-            assert_eq!([limit, mark], [all; 2], "each takes one packet from a rate");
+            assert_eq!([limit, mark], [all; 2], "a merged packet counts once");
             assert!(segments.packets > BURST && segments.packets > all.packets, "{segments:?}");
-            // What comes in, tc measures from the IP header on: Linux 6.18 with the headers of each packet, 7.3 with those of
-            // each segment, as both do for what goes out.
+            // At ingress, tc counts bytes from the IP header on. Linux 6.18 counts the headers once per
+            // packet there, and 7.3 once per segment. At egress, both count them once per segment.
             let of_segments = all.bytes + (segments.packets - all.packets) * HEADERS;
             let measured = match hook {
                 Hook::TcIngress => {

@@ -7,7 +7,7 @@ use crate::plans::drop_ports;
 use crate::traffic::{passes, udp};
 use crate::world;
 
-/// What an Ethernet header and IP over it leave of 9,000 bytes.
+/// The UDP payload that fills a 9,000-byte IPv4 packet.
 const PAYLOAD: usize = 9000 - 20 - 8;
 
 #[test]
@@ -23,7 +23,7 @@ fn frames_of_nine_thousand_bytes_are_filtered_whole() {
         let attachment = applied.interfaces[0].attachment.as_ref().expect("attached");
         assert_eq!(attachment.mode, LinkMode::Native);
         let payload: Vec<u8> = (0..PAYLOAD).map(|at| at as u8).collect();
-        assert!(passes("eth0", &udp(9, &payload)), "byte by byte as it was sent");
+        assert!(passes("eth0", &udp(9, &payload)), "the frame arrives unchanged");
         assert!(!passes("eth0", &udp(7, &payload)));
         let dropped = datapath
             .counters()

@@ -1,4 +1,5 @@
-//! The kernel program, by hand-made tables and frames. Needs root, or CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON.
+//! Tests the kernel program with directly constructed tables and frames. Needs root, or CAP_BPF,
+//! CAP_NET_ADMIN and CAP_PERFMON.
 
 mod balancer;
 pub mod balancer_node;

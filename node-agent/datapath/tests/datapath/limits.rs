@@ -17,7 +17,7 @@ use crate::plans::{compile, drop_port, filter, rule};
 use crate::traffic::{passes, udp, udp_from};
 use crate::world;
 
-/// Holds one large frame, and takes minutes for the next.
+/// Returns a rate limit whose burst fits one large frame and takes minutes to refill.
 fn slow(name: &str, per: LimitKey) -> Rule {
     let limit = RateLimit { rate: Rate::BytesPerSecond(1), burst: 1518, per };
     let port = PortRange { first: 9, last: 9 };
@@ -30,7 +30,7 @@ fn plan(rules: Vec<Rule>) -> NodePlan {
 }
 
 #[test]
-fn a_rule_keeps_what_it_took_and_a_new_one_begins_with_a_full_bucket() {
+fn a_rule_keeps_its_bucket_and_a_new_rule_starts_full() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -38,20 +38,20 @@ fn a_rule_keeps_what_it_took_and_a_new_one_begins_with_a_full_bucket() {
         let large = |number: u8| udp(9, &[number; 1300]);
         assert!(passes("eth0", &large(1)) && !passes("eth0", &large(2)));
 
-        // Another program, another order, and what it took is still taken.
+        // The bucket stays empty with a new program and a new rule order.
         let edited = vec![drop_port(7), slow("limit", LimitKey::Source)];
         datapath.apply(&plan(edited.clone()), &eth).unwrap();
         assert!(!passes("eth0", &large(3)));
 
-        // So it is for another agent.
+        // The bucket also stays empty after an agent restart.
         let state = datapath.state().clone();
         drop(datapath);
         let mut datapath = world.open_with(state);
         let adopted = datapath.adopt(&plan(edited), &eth).unwrap();
-        assert_eq!(adopted.loaded, 0, "the program is the plan's");
+        assert_eq!(adopted.loaded, 0, "the pinned program is adopted");
         assert!(!passes("eth0", &large(4)));
 
-        // A rule that was not there before, in the room of one that is gone.
+        // A new rule starts with a full bucket, even in the region of a deleted rule.
         datapath.apply(&plan(vec![slow("other", LimitKey::Source)]), &eth).unwrap();
         assert!(passes("eth0", &large(5)) && !passes("eth0", &large(6)));
         datapath.apply(&plan(vec![slow("limit", LimitKey::Source)]), &eth).unwrap();
@@ -59,9 +59,9 @@ fn a_rule_keeps_what_it_took_and_a_new_one_begins_with_a_full_bucket() {
     });
 }
 
-/// An interface that takes no new plan runs the one before for as long as that lasts, through any number of edits.
+/// An interface that rejects new plans keeps its old program through any number of edits.
 #[test]
-fn rules_of_plans_in_between_leave_their_regions() {
+fn regions_of_intermediate_plans_are_freed() {
     world::run(|world| {
         let eth = [world.veth("eth0"), world.veth("eth1")];
         let mut datapath = world.open();
@@ -79,7 +79,7 @@ fn rules_of_plans_in_between_leave_their_regions() {
         assert_eq!(held(&datapath.state().regions), [true, false, false, true]);
         assert_eq!(held(&datapath.state().slots), [true, false, false, true]);
 
-        // The next agent does not know which of the two rules that program has.
+        // After a restart, the agent does not know which of the two rules the old program has.
         let state = datapath.state().clone();
         drop(datapath);
         let mut datapath = world.open_with(state);
@@ -95,7 +95,7 @@ fn rules_of_plans_in_between_leave_their_regions() {
 }
 
 #[test]
-fn a_rate_is_that_of_all_interfaces() {
+fn all_interfaces_share_a_rate_limit() {
     world::run(|world| {
         let eth = [world.veth("eth0"), world.veth("eth1")];
         let mut datapath = world.open();

@@ -1,5 +1,7 @@
-//! The data plane on a real kernel: veth pairs in a network namespace and a bpf file system of each test's own. Needs
-//! root; without it every test fails, unless `SLUICE_SKIP_PRIVILEGED=1` says that it may be skipped.
+//! Tests the data plane on a real kernel. Each test has its own network namespace, veth pairs and bpf file
+//! system.
+//!
+//! The tests fail without root. Set `SLUICE_SKIP_PRIVILEGED=1` to skip those that need a namespace.
 #![allow(clippy::unwrap_used, reason = "a helper of a test fails by panicking too")]
 
 mod adopt;

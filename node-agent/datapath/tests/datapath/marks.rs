@@ -1,5 +1,4 @@
-//! Marks, as they are seen behind XDP: by tc's classifiers, and by filters at another hook; and where there is no room for
-//! them.
+//! Tests that tc classifiers and tc filters see the marks set at XDP, and that missing headroom is reported.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +19,8 @@ fn mark(port: u16, value: u32, mask: u32) -> Rule {
     rule(&format!("mark-{value}"), Action::Mark(Mark { value, mask }), matches)
 }
 
-/// Sends what comes in on eth0 with this mark out of eth1. A classic program of tc reads the mark where `fw` does.
+/// Redirects packets with this mark from eth0 to eth1. A classic BPF filter reads the same mark as the `fw`
+/// classifier.
 fn redirect(value: u32, mask: u32) {
     const MARK: u32 = 0xffff_f000 + 20;
     let program = format!("5,32 0 0 {MARK},84 0 0 {mask},21 0 1 {value},6 0 0 4294967295,6 0 0 0");
@@ -30,14 +30,15 @@ fn redirect(value: u32, mask: u32) {
     command("tc", &[&filter[..], &to].concat());
 }
 
-/// Ports of those frames, sent into eth0, that tc has found marked; none where XDP could not leave a mark.
+/// Sends a frame to each port, and returns the ports of those that tc saw marked. Returns `None` if XDP could
+/// not store a mark.
 fn found_marked(datapath: &Datapath, ports: &[u16]) -> Option<BTreeSet<u16>> {
     let (sender, behind) = (Wire::on("xeth0"), Wire::on("xeth1"));
     let mut seen = Vec::new();
     for port in ports {
         sender.send(&udp(*port, b"x"));
     }
-    // The last one is marked, and comes last.
+    // The final frame is always marked, so its arrival ends the wait.
     let is_last = |frame: &Vec<u8>| *frame == udp(LAST, b"x");
     sender.send(&udp(LAST, b"x"));
     let lost = || datapath.stats().unwrap().get(Stat::Unmarked) > 0;
@@ -49,16 +50,17 @@ fn found_marked(datapath: &Datapath, ports: &[u16]) -> Option<BTreeSet<u16>> {
     (!lost()).then(|| seen.iter().map(port).filter(|port| *port != LAST).collect())
 }
 
-/// These are found marked or, on a kernel that lets XDP leave nothing in front of a frame, the filter says so.
+/// Asserts that exactly the `marked` ports are marked. On a kernel without XDP metadata, asserts that the
+/// filter has a warning instead.
 fn are_marked(datapath: &mut Datapath, eth: &[LocalInterface], ports: &[u16], marked: &[u16]) {
     match found_marked(datapath, ports) {
         Some(found) => assert_eq!(found, marked.iter().copied().collect()),
         None => {
             assert!(datapath.find_unmarked().unwrap());
-            let applied = datapath.interfaces_changed(eth).unwrap().expect("a plan is in force");
-            let told = notes(&applied).into_iter().flatten().map(|note| note.reason.as_str());
-            assert_eq!(told.collect::<Vec<_>>(), ["MarkNotPossible"]);
-            println!("this kernel hands on no marks of XDP; that it is told is all that was seen");
+            let applied = datapath.interfaces_changed(eth).unwrap().expect("a plan is active");
+            let reasons = notes(&applied).into_iter().flatten().map(|note| note.reason.as_str());
+            assert_eq!(reasons.collect::<Vec<_>>(), ["MarkNotPossible"]);
+            println!("this kernel does not support XDP marks, so only the warning was checked");
         }
     }
 }
@@ -86,9 +88,9 @@ fn tc_sees_the_mark_of_a_rule() {
     }
 }
 
-/// Whatever was there first: XDP comes before the network stack.
+/// The XDP mark is applied first, regardless of the order in which the filters were attached.
 #[test]
-fn a_filter_at_tcx_ingress_has_the_last_word_on_a_mark() {
+fn a_tcx_ingress_mark_overrides_an_xdp_mark() {
     world::run(|world| {
         let eth = interfaces(world);
         redirect(0x2, 0x3);
@@ -103,9 +105,9 @@ fn a_filter_at_tcx_ingress_has_the_last_word_on_a_mark() {
     });
 }
 
-/// More entries than a row has bits.
+/// The plan has more entries than a row has bits, so it uses decision trees.
 #[test]
-fn one_of_many_rules_marks() {
+fn marks_work_with_decision_trees() {
     world::run(|world| {
         let eth = interfaces(world);
         redirect(0x10, 0xff);
@@ -117,24 +119,25 @@ fn one_of_many_rules_marks() {
     });
 }
 
-/// A program of the plan that counts where those of the node do meets a frame without room in front.
-fn without_room(world: &World, plan: &NodePlan, ingress: u32) {
+/// Runs a frame without headroom through a second program that shares the node's counters.
+fn run_without_headroom(world: &World, plan: &NodePlan, ingress: u32) {
     let spec = LoadSpec { pins: Some(world.root()), ..LoadSpec::everything(plan) };
     let loaded = load(plan, &spec).unwrap();
-    // Of the 256 bytes in front of a frame the kernel needs 40 for itself: the rest is less than a mark takes.
+    // The kernel reserves 40 of the 256 bytes of headroom. This leaves 8 bytes, which is too little for a
+    // mark.
     const METADATA: u32 = 256 - 40 - 8;
     let bytes = [&[0; METADATA as usize][..], &udp(7, b"x")].concat();
     let verdict = loaded.run_behind_metadata(METADATA, &bytes, ingress);
-    assert_eq!(verdict.unwrap(), XdpAction::Pass, "as if a driver gave no room");
+    assert_eq!(verdict.unwrap(), XdpAction::Pass, "a frame without headroom passes");
 }
 
-/// Of each policy.
+/// Returns the warnings of each policy.
 fn notes(applied: &Applied) -> Vec<&[Problem]> {
     applied.policies.iter().map(|policy| policy.notes.as_slice()).collect()
 }
 
 #[test]
-fn a_filter_whose_marks_find_no_room_says_where_until_another_program_runs_there() {
+fn missing_headroom_is_reported_until_the_program_changes() {
     world::run(|world| {
         let eth = ["eth0", "eth1"].map(|name| world.veth(name));
         let marking = |rules| filter("marking", &["eth0", "eth1"], rules);
@@ -143,21 +146,23 @@ fn a_filter_whose_marks_find_no_room_says_where_until_another_program_runs_there
         assert_eq!(notes(&datapath.apply(&plan, &eth).unwrap()), [&[][..]; 2]);
         assert!(!datapath.find_unmarked().unwrap());
 
-        without_room(world, &plan, eth[0].ifindex);
+        run_without_headroom(world, &plan, eth[0].ifindex);
         assert_eq!(datapath.stats().unwrap().get(Stat::Unmarked), 1);
         assert!(datapath.find_unmarked().unwrap());
-        assert!(!datapath.find_unmarked().unwrap(), "it is known by then");
-        let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is in force");
-        let [[note], []] = notes(&applied)[..] else { panic!("one of one policy: {:?}", applied.policies) };
+        assert!(!datapath.find_unmarked().unwrap(), "the interface is reported only once");
+        let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is active");
+        let [[note], []] = notes(&applied)[..] else {
+            panic!("expected one warning: {:?}", applied.policies)
+        };
         assert_eq!(note.reason, "MarkNotPossible");
         assert!(note.detail.starts_with("interface eth0: packets pass unmarked"), "{}", note.detail);
-        assert!(applied.policies.iter().all(|policy| policy.problems.is_empty()), "it filters as it should");
+        assert!(applied.policies.iter().all(|policy| policy.problems.is_empty()), "it is only a warning");
 
         let edited = compile(&[marking(vec![mark(7, 2, 3)])]);
         assert_eq!(notes(&datapath.apply(&edited, &eth).unwrap()), [&[][..]], "another program");
-        without_room(world, &edited, eth[1].ifindex);
-        // Whoever applies a plan next says so, whether somebody looked before or not.
-        let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is in force");
+        run_without_headroom(world, &edited, eth[1].ifindex);
+        // The next apply reports the interface, even without a call to `find_unmarked`.
+        let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is active");
         assert!(notes(&applied)[0][0].detail.starts_with("interface eth1: "));
         let without = compile(&[marking(vec![drop_port(7)])]);
         assert_eq!(notes(&datapath.apply(&without, &eth).unwrap()), [&[][..]], "no marks");

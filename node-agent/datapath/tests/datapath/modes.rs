@@ -1,4 +1,4 @@
-//! Changing the mode of attachment, for which an interface is without a program for a moment.
+//! Tests changes of the attach mode, which briefly leave an interface without a program.
 
 use sluice_datapath::{LinkMode, attached};
 use sluice_plan::AttachMode;
@@ -8,9 +8,10 @@ use crate::plans::{compile, drop_port, drop_ports, filter, with_attach};
 use crate::traffic::{passes, udp};
 use crate::world::{self, ip};
 
-/// A bridge is above its ports. The kernel attaches nothing below an interface that runs a program, what was there before included.
+/// A bridge is the upper interface of its ports. While it runs a program, the kernel attaches none to a port,
+/// not even the port's previous one.
 #[test]
-fn a_program_is_not_taken_off_where_none_could_follow() {
+fn a_program_is_not_detached_if_it_could_not_be_reattached() {
     world::run(|world| {
         let eth0 = world.veth("eth0");
         ip(&["link", "add", "br0", "type", "bridge"]);
@@ -30,7 +31,7 @@ fn a_program_is_not_taken_off_where_none_could_follow() {
         assert!(problem.detail.contains("an upper interface"), "{}", problem.detail);
         assert_eq!(attached(both[0].ifindex).unwrap(), Some(running));
 
-        // The bridge's goes with the first of these.
+        // The first apply detaches the bridge's program, so the second can change the mode.
         apply(&["eth0"], AttachMode::Generic);
         let changed = apply(&["eth0"], AttachMode::Generic);
         let mode = changed.interfaces[0].attachment.as_ref().map(|attachment| attachment.mode);
@@ -43,7 +44,7 @@ fn a_program_is_not_taken_off_where_none_could_follow() {
 }
 
 #[test]
-fn a_mode_is_changed_back_where_another_interface_fails() {
+fn a_mode_change_is_rolled_back_if_another_interface_fails() {
     world::run(|world| {
         let eth = ["eth0", "eth1"].map(|name| world.veth(name));
         let plan = |attach, port| {
@@ -54,7 +55,7 @@ fn a_mode_is_changed_back_where_another_interface_fails() {
         datapath.apply(&plan(sluice_policy::AttachMode::Generic, 7), &eth).unwrap();
         let running = attached(eth[0].ifindex).unwrap();
 
-        // A link that cannot be pinned is a failure, and eth1 comes after eth0.
+        // Make the pin of eth1 fail, after eth0 has already changed its mode.
         let pin = world.root().join("links").join(format!("eth1-{}", eth[1].ifindex));
         std::fs::remove_file(&pin).unwrap();
         std::fs::create_dir(&pin).unwrap();
@@ -65,9 +66,9 @@ fn a_mode_is_changed_back_where_another_interface_fails() {
     });
 }
 
-/// To ask the driver takes the program off for a moment, which nobody wants of Auto.
+/// Trying native mode would briefly detach the program, which mode Auto must not do.
 #[test]
-fn auto_leaves_a_program_behind_the_driver_and_says_how_to_move_it() {
+fn auto_keeps_generic_mode_and_explains_how_to_switch() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();

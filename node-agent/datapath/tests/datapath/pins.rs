@@ -1,4 +1,4 @@
-//! Pins that somebody removes or replaces: all are as they were after the next look.
+//! Tests that removed or replaced pins are detected and restored.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,7 @@ fn pins_below(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn all_pins_come_back_one_by_one_and_together() {
+fn pins_are_restored_after_single_and_bulk_removal() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -31,7 +31,7 @@ fn all_pins_come_back_one_by_one_and_together() {
             let found = datapath.drift(&eth);
             assert!(found.iter().all(|drift| drift.what() == Some("pin_removed")), "{found:?}");
             assert_eq!(found.len(), 1, "{}", pin.display());
-            let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is in force");
+            let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is active");
             assert_eq!((applied.loaded, &applied.policies[0].problems[..]), (0, &[][..]));
             assert!(pin.exists(), "{}", pin.display());
         }
@@ -44,12 +44,12 @@ fn all_pins_come_back_one_by_one_and_together() {
         drop(datapath);
         let mut datapath = world.open_with(state);
         let applied = datapath.adopt(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
-        assert_eq!(applied.loaded, 0, "what was pinned again is adopted");
+        assert_eq!(applied.loaded, 0, "the restored pins are adopted");
     });
 }
 
 #[test]
-fn a_pin_of_something_else_is_replaced() {
+fn a_pin_of_the_wrong_object_is_replaced() {
     world::run(|world| {
         let interfaces = ["eth0", "eth1"].map(|name| world.veth(name));
         let mut datapath = world.open();

@@ -16,7 +16,7 @@ pub fn compile(filters: &[Filter]) -> NodePlan {
     sluice_compile::compile(&input).unwrap()
 }
 
-/// What an XdpProtection compiles to.
+/// Returns the filter that an XdpProtection compiles to.
 pub fn protection(interfaces: &[&str]) -> Filter {
     let mut protection = filter("protection", interfaces, Vec::new());
     protection.object.kind = "XdpProtection".into();
@@ -78,7 +78,7 @@ pub fn drop_port(port: u16) -> Rule {
     rule(&format!("port-{port}"), Action::Drop, matches)
 }
 
-/// Looks at another dimension than [`drop_port`], so that a plan with it needs another program.
+/// Matches on a different dimension than [`drop_port`], so that a plan with it needs a different program.
 pub fn drop_source(prefix: &str) -> Rule {
     let sources = sluice_policy::PrefixSet { v4: vec![prefix.parse().unwrap()], ..Default::default() };
     let matches = Match { sources: Some(sources), ..Match::default() };

@@ -1,8 +1,8 @@
-//! Replacing filters of ten thousand rules in all under a flood on two processors.
+//! Replaces filters with ten thousand rules in total during a flood from two CPUs.
 //!
-//! A frame of each of three kinds is sent in turn: one that every version drops, each by another rule; one that every
-//! version drops by the same rule; one that every version passes, each by another rule. The kernel's own counters of the
-//! sending end tell how many there were.
+//! The flood alternates between three kinds of frame. Both versions drop the first kind, by different rules.
+//! They drop the second by the same rule, and pass the third by different rules. The interfaces' drop
+//! counters account for frames that are lost in queues.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,13 +17,13 @@ use crate::plans::{compile, drop_port, filter, rule};
 use crate::traffic::{Wire, udp};
 use crate::world::{self, World};
 
-/// With `make soak`; else as many as show that it works.
+/// The environment variable with the number of replacements. `make soak` sets it, and the default is `FEW`.
 const REPLACEMENTS: &str = "SLUICE_REPLACEMENTS";
 const FEW: usize = 8;
 const FILTERS: usize = 20;
-/// Of each filter.
+/// Rules per filter.
 const RULES: u16 = 500;
-/// In all, of two senders that send so many frames of each kind in so long.
+/// The minimum total frame rate. Each of the two senders sends `BURST` frames of each kind per `PAUSE`.
 const PER_SECOND: u64 = 200_000;
 const BURST: usize = 100;
 const PAUSE: Duration = Duration::from_micros(2_500);
@@ -36,8 +36,8 @@ const FRAMES: [u16; 3] = [MOVED, KEPT, PASSED];
 /// Frames of this kind are never sent.
 const NEVER: u16 = 10;
 
-/// What versions have different. Rules that count are in both, so that their counters live on; in which filter the one
-/// that matches is makes the difference.
+/// Both versions have the same named rules, so that their counters survive. They differ in which of these
+/// rules match the flood.
 #[derive(Clone, Copy)]
 struct Version {
     mark: &'static str,
@@ -84,7 +84,7 @@ fn one_filter(version: Version, index: usize) -> Filter {
     filter(&format!("f{index:02}"), &["eth0"], rules)
 }
 
-/// Rules about other packets, of addresses and ports, none of which two versions share.
+/// Returns address and port rules that do not match the flood. The versions share none of them.
 fn filler(version: Version, index: usize) -> Vec<sluice_policy::Rule> {
     let third = if version.mark == "a" { 0 } else { 100 } + index;
     let one = |number: u16| {
@@ -98,13 +98,13 @@ fn filler(version: Version, index: usize) -> Vec<sluice_policy::Rule> {
     (0..RULES).map(one).collect()
 }
 
-/// Two senders at work until told to stop.
+/// The shared state of the two senders.
 #[derive(Default)]
 struct Flood {
     stop: AtomicBool,
     /// By kind of frame.
     sent: [AtomicU64; FRAMES.len()],
-    /// Of both senders, what they had of their processors, and when they wanted none.
+    /// The senders' total CPU time and intended sleep time.
     running_us: AtomicU64,
 }
 
@@ -123,7 +123,7 @@ impl Flood {
             for _ in 0..BURST {
                 self.send_each(&wire, &frames);
             }
-            // What is lost to others is not made up for, or the bursts would grow.
+            // Do not catch up after preemption, because the bursts would grow.
             let rest = PAUSE.saturating_sub(begun.elapsed());
             std::thread::sleep(rest);
             slept += rest;
@@ -135,14 +135,14 @@ impl Flood {
 
     fn send_each(&self, wire: &Wire, frames: &[Vec<u8>; FRAMES.len()]) {
         for (frame, sent) in frames.iter().zip(&self.sent) {
-            // A queue that is full is no verdict.
+            // A frame that finds the queue full never reaches the program.
             if wire.try_send(frame) {
                 sent.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
-    /// Frames per second of both while both have a processor or do not want one.
+    /// Returns the total frames per second, excluding the time that the senders waited for a CPU.
     fn per_second(&self) -> u64 {
         2 * self.sent() * 1_000_000 / self.running_us.load(Ordering::Relaxed).max(1)
     }
@@ -154,7 +154,8 @@ fn on_processor(processor: usize) {
     nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &one).unwrap();
 }
 
-/// Calls `change` so often, with frames of every kind in between; returns frames that came through and must not.
+/// Calls `change` repeatedly during the flood. Returns the number of frames that passed but should have been
+/// dropped.
 fn under_flood(flood: &Flood, times: usize, mut change: impl FnMut(usize)) -> usize {
     let receiver = Wire::on("eth0");
     receiver.only_udp_to([MOVED, KEPT]);
@@ -172,7 +173,8 @@ fn under_flood(flood: &Flood, times: usize, mut change: impl FnMut(usize)) -> us
     receiver.arrived().len()
 }
 
-/// With a queue for each sender, each of which waits where it would overflow (Linux 6.16).
+/// Creates a veth pair with one queue per sender. With a qdisc, a full queue applies backpressure (Linux
+/// 6.16).
 fn interface(world: &World) -> [LocalInterface; 1] {
     let queues = ["numtxqueues", "2", "numrxqueues", "2"];
     let ends = [&["link", "add", "eth0"][..], &queues, &["type", "veth", "peer", "name", "xeth0"], &queues];
@@ -185,7 +187,7 @@ fn interface(world: &World) -> [LocalInterface; 1] {
     [world.interface("eth0")]
 }
 
-/// Frames that met a full queue instead of a verdict.
+/// Returns the number of frames that a full queue dropped before the program saw them.
 fn lost_in_queues() -> u64 {
     let table = std::fs::read_to_string("/proc/thread-self/net/dev").unwrap();
     let number = |name: &str, column: usize| {
@@ -196,7 +198,7 @@ fn lost_in_queues() -> u64 {
     number("xeth0", sent) + number("eth0", received)
 }
 
-/// Packets of a rule, whatever became of them.
+/// Returns the sum of a rule's passed and dropped packets.
 fn counted(datapath: &Datapath, rule: &str) -> u64 {
     let counters = datapath.counters().unwrap();
     let of_rule = counters.iter().filter(|(SlotKey { name, .. }, _)| name == rule);
@@ -204,7 +206,7 @@ fn counted(datapath: &Datapath, rule: &str) -> u64 {
 }
 
 #[test]
-fn every_packet_meets_one_version_or_the_other() {
+fn every_packet_is_filtered_by_exactly_one_version() {
     world::run(|world| {
         let eth = interface(world);
         let mut datapath = world.open();
@@ -237,7 +239,7 @@ fn every_packet_meets_one_version_or_the_other() {
     });
 }
 
-/// What the test above would show if one version went before the other came.
+/// Checks that the test above would detect a non-atomic replacement.
 #[test]
 fn a_replacement_in_two_steps_would_be_seen() {
     world::run(|world| {

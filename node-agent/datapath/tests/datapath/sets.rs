@@ -1,4 +1,4 @@
-//! Address sets: they decide, change without a load, and stay what they are.
+//! Tests matching, replacing, adopting and repairing address sets.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::plans::{compile, drop_port, filter, rule};
 use crate::traffic::{passes, udp_from};
 use crate::world::{self, World};
 
-/// Drops what comes from the set `bad`, and UDP to port 7.
+/// Drops packets from the set `bad`, and UDP to port 7.
 pub fn plan() -> NodePlan {
     let sources = PrefixSet { sets: vec!["bad".into()], ..PrefixSet::default() };
     let bad = rule("bad", Action::Drop, Match { sources: Some(sources), ..Match::default() });
@@ -41,7 +41,7 @@ fn passes_from(source: [u8; 4]) -> bool {
 
 type Blocks = Array<MapData, [u8; 4096]>;
 
-/// The map of all sets; the only one has the first two elements, one for each family.
+/// Opens the map of all sets. A single set occupies the first two elements, one for each IP family.
 fn places(world: &World) -> ArrayOfMaps<MapData, Blocks> {
     let map = MapData::from_pin(world.root().join("sets")).unwrap();
     ArrayOfMaps::try_from(Map::ArrayOfMaps(map)).unwrap()
@@ -69,17 +69,17 @@ fn a_set_changes_without_a_load() {
 }
 
 #[test]
-fn a_plan_without_its_set_is_refused() {
+fn a_plan_without_its_set_is_rejected() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
-        let error = world.open().apply(&plan(), &eth).expect_err("nobody offered the set");
+        let error = world.open().apply(&plan(), &eth).expect_err("the set was not offered");
         assert!(matches!(&error, Error::SetMissing { name } if name == "bad"), "{error}");
         assert_eq!(error.reason(), "SetMissing");
     });
 }
 
 #[test]
-fn a_refused_plan_leaves_the_sets_as_they_were() {
+fn a_rejected_plan_leaves_the_sets_unchanged() {
     world::run(|world| {
         let (mut datapath, eth) = applied(world, &["203.0.113.0/24"]);
         let mut altered = plan();
@@ -87,7 +87,7 @@ fn a_refused_plan_leaves_the_sets_as_they_were() {
         datapath.offer_sets(bad(&["192.0.2.0/24"]));
         datapath.apply(&altered, &eth).expect_err("a damaged plan");
         assert!(!passes_from([203, 0, 113, 7]) && passes_from([192, 0, 2, 1]));
-        // Nor does the next plan get what came with the refused one.
+        // The next plan must not get the set that was offered with the rejected plan.
         datapath.apply(&plan(), &eth).unwrap();
         assert!(!passes_from([203, 0, 113, 7]) && passes_from([192, 0, 2, 1]));
     });
@@ -107,9 +107,9 @@ fn sets_are_adopted_with_the_plan() {
     });
 }
 
-/// Nobody knows any more which set the program that goes on looks up where.
+/// Without its state, the agent does not know which set indexes the running program uses.
 #[test]
-fn sets_of_an_agent_that_lost_its_state_stay_until_a_plan_is_in_force() {
+fn sets_survive_state_loss_until_a_plan_is_applied() {
     world::run(|world| {
         let (datapath, eth) = applied(world, &["203.0.113.0/24"]);
         drop(datapath);
@@ -124,7 +124,7 @@ fn sets_of_an_agent_that_lost_its_state_stay_until_a_plan_is_in_force() {
         let mut damaged = next.clone();
         damaged.filters.tables.words = 99;
         datapath.apply(&damaged, &eth).expect_err("a damaged plan");
-        assert!(!passes_from([203, 0, 113, 7]), "once it is refused");
+        assert!(!passes_from([203, 0, 113, 7]), "after the next plan is rejected");
 
         datapath.offer_sets(contents());
         datapath.apply(&next, &eth).unwrap();
@@ -135,7 +135,7 @@ fn sets_of_an_agent_that_lost_its_state_stay_until_a_plan_is_in_force() {
 }
 
 #[test]
-fn places_of_sets_that_nobody_uses_are_emptied() {
+fn unused_sets_are_removed() {
     world::run(|world| {
         let (mut datapath, eth) = applied(world, &["203.0.113.0/24"]);
         assert!(places(world).get(&0, 0).is_ok());
@@ -154,9 +154,9 @@ fn a_set_in_the_kernel_cannot_be_altered() {
     });
 }
 
-/// The look-ups that others' filters need are no part of an interface's program, and the plan is the same.
+/// A program omits the lookups that only other interfaces need, and its read-back must still match the plan.
 #[test]
-fn an_interface_whose_filters_name_no_set_is_programmed_beside_one_whose_do() {
+fn interfaces_with_and_without_set_rules_share_a_plan() {
     world::run(|world| {
         let interfaces = ["eth0", "eth1"].map(|name| world.veth(name));
         let sources = PrefixSet { sets: vec!["bad".into()], ..PrefixSet::default() };
@@ -170,7 +170,7 @@ fn an_interface_whose_filters_name_no_set_is_programmed_beside_one_whose_do() {
         datapath.offer_sets(bad(&["203.0.113.0/24"]));
         let applied = datapath.apply(&compile(&[asks.clone(), others.clone()]), &interfaces).unwrap();
         assert_eq!(applied.loaded, 2);
-        // So it is with entries that are constants.
+        // The same holds for inlined rules.
         let asks = Filter { rules: vec![drop_port(7)], ..asks };
         let named = Rule { action: Action::Drop, ..from_bad("bad", Match::default()) };
         for rules in [vec![drop_port(7)], vec![named]] {
@@ -182,9 +182,9 @@ fn an_interface_whose_filters_name_no_set_is_programmed_beside_one_whose_do() {
     });
 }
 
-/// As somebody with the same rights could do it.
+/// Any process with the agent's privileges could make these changes.
 #[test]
-fn another_map_at_the_place_of_a_set_is_found_and_replaced() {
+fn a_replaced_set_map_is_detected_and_restored() {
     world::run(|world| {
         let (mut datapath, eth) = applied(world, &["203.0.113.0/24", "2001:db8::/32"]);
         assert_eq!(datapath.drift(&eth), []);

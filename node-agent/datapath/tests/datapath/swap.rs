@@ -18,8 +18,8 @@ fn dropped(datapath: &Datapath) -> u64 {
     datapath.counters().unwrap()[&key].drop.packets
 }
 
-/// Packets that came through although each plan drops them, and packets sent, while the plan is replaced again and
-/// again.
+/// Calls `change` repeatedly during a flood that every plan drops. Returns the numbers of leaked and sent
+/// packets.
 fn flood(datapath: &mut Datapath, mut change: impl FnMut(&mut Datapath, usize)) -> (usize, u64) {
     let receiver = Wire::on("eth0");
     let (stop, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -43,7 +43,7 @@ fn flood(datapath: &mut Datapath, mut change: impl FnMut(&mut Datapath, usize)) 
     (receiver.arrived().len(), sent.load(Ordering::Relaxed))
 }
 
-/// Every other plan has another feature set.
+/// Returns two plans with different features.
 fn plans() -> [NodePlan; 2] {
     let more = vec![drop_source("203.0.113.0/24"), drop_port(7), drop_port(9)];
     [drop_ports(&["eth0"], &[7]), compile(&[filter("edge", &["eth0"], more)])]
@@ -74,7 +74,7 @@ fn no_packet_slips_through_and_no_count_is_lost() {
     });
 }
 
-/// What the test above would show if the swap were no swap.
+/// Checks that the test above would detect a non-atomic swap.
 #[test]
 fn detaching_in_between_would_be_seen() {
     world::run(|world| {
@@ -90,7 +90,8 @@ fn detaching_in_between_would_be_seen() {
     });
 }
 
-/// What is sent comes from an address in all of them; so many others come and go that a set is many blocks.
+/// Every version of the set contains the flood's source. Thousands of other addresses change, so the set
+/// spans many blocks.
 #[test]
 fn no_packet_slips_through_while_a_set_is_replaced() {
     world::run(|world| {
@@ -114,7 +115,7 @@ fn no_packet_slips_through_while_a_set_is_replaced() {
 }
 
 #[test]
-fn applying_what_is_in_force_loads_nothing() {
+fn reapplying_the_active_plan_loads_nothing() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();

@@ -1,4 +1,5 @@
-//! An element altered between load and read-back: the plan is refused, and the former one goes on.
+//! Tests that a table altered between load and read-back fails the plan, and that the previous plan stays
+//! active.
 
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
@@ -19,18 +20,18 @@ fn flip<T: aya::Pod>(pin: &Path, change: impl FnOnce(&mut T)) {
     map.set(0, element, 0).unwrap();
 }
 
-/// The ABI's types as aya wants them.
+/// Implements aya's `Pod` for the ABI's types.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
 struct Plain<T>(T);
 // SAFETY: the ABI's types are plain data without padding.
 unsafe impl<T: bytemuck::Pod> aya::Pod for Plain<T> {}
 
-/// A table, and what is done to its first element.
+/// A table's name, and a function that alters its first element.
 type Alteration = (&'static str, fn(&Path));
 
 const ALTERATIONS: [Alteration; 5] = [
-    // Of both rules.
+    // The map's only value holds the entries of both rules.
     ("ENTRIES", |pin| flip::<Plain<[Entry; 2]>>(pin, |entries| entries.0[0].action ^= 1)),
     ("ROWS", |pin| flip::<Plain<Row>>(pin, |row| row.0[0] ^= 1)),
     ("DIRECT", |pin| flip::<u32>(pin, |row| *row ^= 1)),
@@ -60,13 +61,13 @@ fn an_altered_element_is_found_in_every_table() {
             assert_eq!(datapath.plan_hash(), Some(plan.hash()));
             assert!(
                 !passes("eth0", &udp(7, b"x")) && passes("eth0", &udp(9, b"x")),
-                "the former plan goes on"
+                "the previous plan stays active"
             );
         }
     });
 }
 
-/// As the kernel says it of an open map.
+/// Reads the map's `frozen` flag from procfs.
 fn is_frozen(map: &MapData) -> bool {
     let descriptor = map.fd().as_fd().as_raw_fd();
     let facts = std::fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).unwrap();
@@ -74,7 +75,7 @@ fn is_frozen(map: &MapData) -> bool {
 }
 
 #[test]
-fn what_was_read_back_cannot_be_altered() {
+fn committed_tables_are_frozen() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
@@ -84,7 +85,7 @@ fn what_was_read_back_cannot_be_altered() {
         for table in ["ENTRIES", "ROWS", "DIRECT", "DPORT", "SOURCE_TRIE", "rodata"] {
             let map = MapData::from_pin(dir.join(table)).unwrap();
             assert!(is_frozen(&map), "{table} is not frozen");
-            // That this is what it means is shown where an element is a number.
+            // If the value is a `u32`, also check that a write fails.
             if let Ok(mut map) = Array::<_, u32>::try_from(Map::Array(map)) {
                 map.set(0, 1, 0).expect_err(table);
             }

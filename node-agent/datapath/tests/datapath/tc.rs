@@ -1,4 +1,4 @@
-//! The hooks of the network stack.
+//! Tests the tc ingress and egress hooks.
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -14,7 +14,7 @@ use crate::world::{self, World, eventually, ip};
 pub const HERE: [u8; 4] = [198, 51, 100, 1];
 pub const THERE: [u8; 4] = [192, 0, 2, 1];
 
-/// An interface with an address, and its peer's known to it.
+/// Creates an interface with an address, and a route and neighbour entry for its peer.
 pub fn host(world: &World) -> [LocalInterface; 1] {
     let eth = world.veth("eth0");
     ip(&["link", "set", "eth0", "address", "02:00:00:00:00:01"]);
@@ -33,7 +33,8 @@ pub fn counted(datapath: &Datapath, name: &str) -> u64 {
     counters.iter().filter(|(key, _)| key.name == name).map(|(_, counts)| counts.drop.packets).sum()
 }
 
-/// Whether a frame sent into the other end reaches a socket; one behind it shows that it was not just slow.
+/// Whether a frame from the peer reaches a socket. A marker frame follows it, to distinguish a drop from a
+/// delay.
 pub fn is_received(port: u16) -> bool {
     let (wanted, marker) = (socket(port), socket(65_000));
     let sender = Wire::on("xeth0");
@@ -47,7 +48,8 @@ pub fn is_received(port: u16) -> bool {
     }
 }
 
-/// A child that another test starts holds the former socket of the port, too, until it runs a program of its own.
+/// Retries the bind, because a child process of another test may hold the port's previous socket until it
+/// calls exec.
 pub fn socket(port: u16) -> UdpSocket {
     let mut bound = None;
     eventually("the port is free", || match UdpSocket::bind(("0.0.0.0", port)) {
@@ -62,10 +64,10 @@ pub fn socket(port: u16) -> UdpSocket {
     socket
 }
 
-/// Whether what a socket sends comes out of the other end.
+/// Whether a datagram from a local socket reaches the peer.
 pub fn is_sent(port: u16) -> bool {
     let (socket, receiver) = (socket(0), Wire::on("xeth0"));
-    // A drop on the way out is an error of the socket's to some senders.
+    // An egress drop can make the send fail.
     let _ = socket.send_to(b"wanted", ("192.0.2.1", port));
     socket.send_to(b"marker", ("192.0.2.1", 65_000)).unwrap();
     let mut seen = Vec::new();
@@ -78,7 +80,7 @@ pub fn is_sent(port: u16) -> bool {
 }
 
 #[test]
-fn packets_are_dropped_as_they_come_in() {
+fn packets_are_dropped_at_ingress() {
     world::run(|world| {
         let eth = host(world);
         let mut datapath = world.open();
@@ -86,29 +88,29 @@ fn packets_are_dropped_as_they_come_in() {
         assert_eq!(applied.policies[0].problems, []);
         let mode = applied.interfaces[0].attachment.as_ref().map(|attachment| attachment.mode);
         assert_eq!(mode, Some(LinkMode::TcIngress));
-        assert!(tcx(), "what the kernel is asked for is what it does");
+        assert!(tcx(), "the probe detects tcx");
         assert_eq!(attached(eth[0].ifindex).unwrap(), None, "no XDP program");
         assert!(is_received(8) && !is_received(7));
-        assert!(is_sent(7), "what goes out is another hook's");
+        assert!(is_sent(7), "egress is not filtered");
         assert_eq!(counted(&datapath, "port-7"), 1);
     });
 }
 
 #[test]
-fn packets_are_dropped_as_they_go_out() {
+fn packets_are_dropped_at_egress() {
     world::run(|world| {
         let eth = host(world);
         let mut datapath = world.open();
         datapath.apply(&plan(Hook::TcEgress, vec![drop_port(7)]), &eth).unwrap();
         assert!(is_sent(8) && !is_sent(7));
-        assert!(is_received(7), "what comes in is another hook's");
+        assert!(is_received(7), "ingress is not filtered");
         assert_eq!(counted(&datapath, "port-7"), 1);
     });
 }
 
-/// In front of the hook the kernel takes the tag from the frame, and keeps it beside it.
+/// Before the tc hook, the kernel moves the outer VLAN tag from the frame into the socket buffer's metadata.
 #[test]
-fn a_tag_beside_the_frame_is_its_outer_tag() {
+fn a_stripped_vlan_tag_matches_as_the_outer_tag() {
     world::run(|world| {
         let eth = host(world);
         let outer = Match { outer_vlan: vec![10..=10], ..drop_port(7).matches };
@@ -145,7 +147,7 @@ fn filters_of_all_hooks_share_an_interface_and_outlive_the_agent() {
             let [only] = &policy.interfaces[..] else { panic!("{policy:?}") };
             only.attachment.as_ref().expect("attached").mode
         });
-        assert!(modes.eq([LinkMode::Native, LinkMode::TcIngress, LinkMode::TcEgress]), "each policy's own");
+        assert!(modes.eq([LinkMode::Native, LinkMode::TcIngress, LinkMode::TcEgress]), "one hook per policy");
         let state = datapath.state().clone();
         drop(datapath);
         let verdicts = || ([1, 2, 3].map(is_received), [1, 2, 3].map(is_sent));
@@ -153,7 +155,7 @@ fn filters_of_all_hooks_share_an_interface_and_outlive_the_agent() {
         assert_eq!(verdicts(), expected, "while no agent runs");
 
         let mut datapath = world.open_with(state);
-        assert_eq!(datapath.adopt(&plan, &eth).unwrap().loaded, 0, "all of it was there");
+        assert_eq!(datapath.adopt(&plan, &eth).unwrap().loaded, 0, "all programs are adopted");
         assert_eq!(datapath.drift(&eth), []);
         assert_eq!(verdicts(), expected);
         datapath.apply(&compile(&[at(Hook::TcEgress, "out", 1)]), &eth).unwrap();
@@ -163,9 +165,10 @@ fn filters_of_all_hooks_share_an_interface_and_outlive_the_agent() {
     });
 }
 
-/// The kernel copies a packet for it, and shows the hook the copy without its Ethernet header.
+/// The kernel copies a packet for generic XDP, and the tc hook then sees the copy without its Ethernet
+/// header.
 #[test]
-fn packets_are_seen_whole_behind_generic_xdp() {
+fn tc_sees_whole_packets_after_generic_xdp() {
     world::run(|world| {
         let eth = host(world);
         let mut datapath = world.open();
@@ -185,9 +188,9 @@ fn packets_are_seen_whole_behind_generic_xdp() {
     });
 }
 
-/// The kernel would attach there, too, and programs would take addresses for EtherTypes.
+/// The kernel would attach the program, which would then misread IP addresses as EtherTypes.
 #[test]
-fn an_interface_without_ethernet_is_refused_at_every_hook() {
+fn an_interface_without_ethernet_is_rejected_at_every_hook() {
     world::run(|world| {
         let eth = [LocalInterface { without_ethernet: true, ..world.veth("eth0") }];
         let mut datapath = world.open();

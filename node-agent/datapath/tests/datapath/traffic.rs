@@ -1,4 +1,4 @@
-//! Frames into one end of a veth pair, and those that came through on the other.
+//! Sends frames into one end of a veth pair, and collects those that arrive at the other.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use etherparse::PacketBuilder;
 use nix::errno::Errno;
 
-/// UDP from 192.0.2.1; the payload tells them apart.
+/// Builds a UDP frame from 192.0.2.1. Tests distinguish frames by their payload.
 pub fn udp(port: u16, payload: &[u8]) -> Vec<u8> {
     udp_to(Ipv4Addr::new(198, 51, 100, 1), port, payload)
 }
@@ -31,7 +31,7 @@ pub struct Wire(OwnedFd);
 impl Wire {
     pub fn on(name: &str) -> Wire {
         let protocol = (libc::ETH_P_ALL as u16).to_be();
-        // SAFETY: plain integers; a new descriptor or -1 comes back.
+        // SAFETY: the call takes no pointers, and returns a new descriptor or -1.
         let fd = unsafe {
             libc::socket(
                 libc::AF_PACKET,
@@ -40,7 +40,7 @@ impl Wire {
             )
         };
         assert!(fd >= 0, "{}", io::Error::last_os_error());
-        // SAFETY: `fd` is new and nobody else's.
+        // SAFETY: `fd` is new and has no other owner.
         let wire = Wire(unsafe { OwnedFd::from_raw_fd(fd) });
         wire.bind(name, protocol);
         wire.grow();
@@ -59,7 +59,7 @@ impl Wire {
         assert_eq!(result, 0, "{}", io::Error::last_os_error());
     }
 
-    /// Room for all that a test sends, so that nothing is lost unseen.
+    /// Enlarges the receive buffer, so that it never drops a test's frames.
     fn grow(&self) {
         let bytes: libc::c_int = 64 << 20;
         self.set(libc::SO_RCVBUFFORCE, &bytes);
@@ -83,7 +83,7 @@ impl Wire {
         nix::unistd::write(&self.0, frame).unwrap();
     }
 
-    /// False where a queue is full.
+    /// Returns false if a queue is full.
     pub fn try_send(&self, frame: &[u8]) -> bool {
         match nix::unistd::write(&self.0, frame) {
             Ok(_) => true,
@@ -92,7 +92,7 @@ impl Wire {
         }
     }
 
-    /// Hears nothing but IPv4 without options that carries UDP to one of these ports.
+    /// Receives only frames to these UDP ports. The filter assumes IPv4 without options.
     pub fn only_udp_to(&self, ports: [u16; 2]) {
         let instruction = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
         let (half, word_is, result) = (0x28, 0x15, 0x06);
@@ -107,7 +107,7 @@ impl Wire {
         self.set(libc::SO_ATTACH_FILTER, &filter);
     }
 
-    /// Everything that has arrived, sent frames of its own left out.
+    /// Returns all received frames, which exclude those that this socket sent.
     pub fn arrived(&self) -> Vec<Vec<u8>> {
         let mut frames = Vec::new();
         let mut buffer = [0; 16 << 10];
@@ -118,7 +118,8 @@ impl Wire {
     }
 }
 
-/// Whether a frame sent into `x{name}` comes out of `{name}`. A marker frame behind it shows that it was not just slow.
+/// Whether a frame sent into `x{name}` arrives at `{name}`. A marker frame follows it, to distinguish a drop
+/// from a delay.
 pub fn passes(name: &str, frame: &[u8]) -> bool {
     let (sender, receiver) = (Wire::on(&format!("x{name}")), Wire::on(name));
     let marker = udp(65_000, b"the frame before this one has been judged");

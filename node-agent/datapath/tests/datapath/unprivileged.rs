@@ -1,4 +1,4 @@
-//! With exactly the capabilities that the chart gives the agent.
+//! Tests the data plane with exactly the capabilities that the chart gives the agent.
 
 use std::os::unix::fs::chown;
 use std::path::Path;
@@ -12,9 +12,9 @@ use crate::world::{self, World};
 
 const NOBODY: u32 = 65_534;
 
-/// Runs one of the tests below as nobody.
+/// Runs one of the ignored tests as the user `nobody`.
 fn as_nobody(world: &World, test: &str, capabilities: &str) -> std::process::Output {
-    // Where the build ran may be closed to others.
+    // Other users may have no access to the build directory.
     let exe = world.bpffs().with_extension("exe");
     std::fs::copy(std::env::current_exe().unwrap(), &exe).unwrap();
     let output = Command::new("setpriv")
@@ -54,8 +54,8 @@ fn apply_and_adopt() {
     let plan = drop_ports(&["eth0"], &[7]);
     let mut first = Datapath::open(root.clone().into(), State::default()).unwrap();
     first.apply(&plan, &eth).unwrap();
-    assert!(first.exceptions().unwrap().is_some(), "trace points take no more than that");
-    assert!(tcx(), "nor does asking for tcx");
+    assert!(first.exceptions().unwrap().is_some(), "tracepoints need no further capability");
+    assert!(tcx(), "the tcx probe needs no further capability");
     let state = first.state().clone();
     drop(first);
     let mut second = Datapath::open(root.into(), state).unwrap();
@@ -64,16 +64,16 @@ fn apply_and_adopt() {
 }
 
 #[test]
-fn what_is_missing_is_named() {
+fn missing_capabilities_are_reported() {
     world::run(|world| {
-        let output = as_nobody(world, "says_what_is_missing", "+net_admin");
+        let output = as_nobody(world, "preflight_lists_missing_capabilities", "+net_admin");
         assert!(output.status.success(), "{}", text(&output));
     });
 }
 
 #[test]
 #[ignore = "started by another test, as a process with few capabilities"]
-fn says_what_is_missing() {
+fn preflight_lists_missing_capabilities() {
     let root = std::env::var_os("SLUICE_TEST_ROOT").expect("another test starts this one");
     let error = check_host(Path::new(&root)).expect_err("two capabilities are missing");
     assert_eq!(error.reason(), "NoPrivilege");

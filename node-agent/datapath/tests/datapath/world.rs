@@ -1,4 +1,4 @@
-//! A place for one test: namespaces that end with its thread, so nothing can be left behind.
+//! Isolates each test in namespaces that are destroyed when its thread exits.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -43,7 +43,7 @@ impl World {
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
         let dir = tempfile::tempdir().unwrap();
         mount(Some("bpf"), dir.path(), Some("bpf"), MsFlags::empty(), none).unwrap();
-        // No router solicitations between the packets that a test counts.
+        // Keep router solicitations out of the packets that a test counts.
         std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").unwrap();
         World { dir }
     }
@@ -88,7 +88,7 @@ pub fn command(program: &str, arguments: &[&str]) {
     assert!(output.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Polls until `done`; what is awaited here has no event.
+/// Polls until `done` returns true, for conditions that have no event to wait on.
 pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(5);
     while !done() {

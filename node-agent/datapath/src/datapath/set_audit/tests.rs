@@ -12,12 +12,12 @@ const PERIOD: Duration = Duration::from_secs(60);
 #[test]
 fn every_set_is_read_within_the_period_and_one_at_a_time() {
     let names: Vec<String> = (0..64).map(|number| format!("set-{number}")).collect();
-    let (mut turns, begun) = (AuditCursor::default(), Instant::now());
-    assert_eq!(turns.next(names.iter(), PERIOD, begun), None, "they were read when they were made");
+    let (mut cursor, begun) = (AuditCursor::default(), Instant::now());
+    assert_eq!(cursor.next(names.iter(), PERIOD, begun), None, "new sets count as read");
     let mut last: BTreeMap<&str, Duration> = BTreeMap::new();
     for step in 1..1000 {
         let at = Duration::from_millis(250 * step);
-        if let Some(name) = turns.next(names.iter(), PERIOD, begun + at) {
+        if let Some(name) = cursor.next(names.iter(), PERIOD, begun + at) {
             let before = last.insert(name, at).unwrap_or_default();
             assert!(at - before <= PERIOD, "{name} after {:?}", at - before);
         }
@@ -28,23 +28,25 @@ fn every_set_is_read_within_the_period_and_one_at_a_time() {
 }
 
 #[test]
-fn a_set_that_is_not_what_was_written_is_noticed_and_made_anew() {
+fn an_altered_set_is_detected_and_rebuilt() {
     if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
         return;
     }
-    // Namespaces that end with the thread.
+    // The namespaces are destroyed when the thread exits.
     let test = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
             .expect("namespaces need root; SLUICE_SKIP_PRIVILEGED=1 skips this test");
         let none = None::<&str>;
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).expect("private mounts");
         mount(Some("bpf"), "/sys/fs/bpf", Some("bpf"), MsFlags::empty(), none).expect("a bpf file system");
-        altered_behind_our_back(Datapath::open("/sys/fs/bpf/sluice".into(), State::default()).expect("open"));
+        check_repair_of_altered_set(
+            Datapath::open("/sys/fs/bpf/sluice".into(), State::default()).expect("open"),
+        );
     });
     test.join().expect("the test passes");
 }
 
-fn altered_behind_our_back(mut datapath: Datapath) {
+fn check_repair_of_altered_set(mut datapath: Datapath) {
     let contents = ["192.0.2.0/24".parse::<ipnet::IpNet>().expect("a prefix")].into_iter().collect();
     let set = Arc::new(KernelSet::make_open(Hash([1; 32]), contents).expect("a set"));
     let sets: KernelSets = [("bad".to_owned(), set.clone())].into();
@@ -53,16 +55,16 @@ fn altered_behind_our_back(mut datapath: Datapath) {
     datapath.apply(&plan, &[]).expect("a plan with a set");
     let begun = Instant::now();
     let mut recheck = |after: Duration| {
-        datapath.recheck_sets(PERIOD, begun + after).expect("it can be read");
+        datapath.recheck_sets(PERIOD, begun + after).expect("the set is readable");
         datapath.drift(&[])
     };
     assert_eq!(recheck(Duration::ZERO), []);
-    set.alter().expect("the map is open");
-    assert_eq!(recheck(PERIOD / 4), [], "it is not its turn");
+    set.alter().expect("the map is not frozen");
+    assert_eq!(recheck(PERIOD / 4), [], "the audit is not due yet");
     let altered = Drift::AlteredSet { set: "bad".into() };
     assert_eq!(recheck(PERIOD), [altered]);
     datapath.interfaces_changed(&[]).expect("repaired");
     assert_eq!(datapath.drift(&[]), []);
     let repaired = &datapath.sets()["bad"];
-    assert!(repaired.is_intact().expect("it can be read") && !Arc::ptr_eq(repaired, &set));
+    assert!(repaired.is_intact().expect("the set is readable") && !Arc::ptr_eq(repaired, &set));
 }

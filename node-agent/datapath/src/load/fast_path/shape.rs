@@ -121,7 +121,7 @@ impl Shape {
         self.only_protocol().map_or(!is_extension && (self.is_later() || !has_fields), |only| only == number)
     }
 
-    /// Returns the offset behind the fixed IP header.
+    /// Returns the end of the fixed IP header.
     pub fn network_end(self) -> i16 {
         NETWORK + if self.is_v6 { 40 } else { 20 }
     }

@@ -1,4 +1,4 @@
-//! Says what the fast path does for each stage of the pipeline.
+//! Defines the fast path's handling of each pipeline stage.
 
 use sluice_abi::{Config, FIRST_PROBE_PORT, FastPathRole, Feature, GUE_PORT, PROTOCOL_PORTS};
 

@@ -2,7 +2,7 @@
 
 use crate::load::instruction::{BY_REGISTER, Code, Instruction, MAP_VALUE, REGISTERS, class, op};
 
-/// The bytes of a map that nobody can change, and the descriptor that instructions name it by.
+/// The descriptor and contents of a frozen map.
 pub struct Constants<'a> {
     pub map: i32,
     pub bytes: &'a [u8],
@@ -12,7 +12,7 @@ pub struct Constants<'a> {
 enum Value {
     Unknown,
     Number(u64),
-    /// Address of this byte of the constants.
+    /// A pointer to this offset in the constants.
     Constant(u64),
 }
 
@@ -21,8 +21,8 @@ use Value::{Constant, Number, Unknown};
 type State = [Value; REGISTERS];
 const NOTHING_KNOWN: State = [Unknown; REGISTERS];
 
-/// Puts numbers in place of what comes to them, and a jump or nothing in place of branches that they decide. Tells which
-/// instructions are reached.
+/// Replaces known results with immediates, and constant branches with a jump or a no-op. Returns whether each
+/// instruction is reachable.
 pub fn fold(code: &mut Code, constants: &Constants) -> Vec<bool> {
     let before = propagate(code, constants);
     for (place, state) in before.iter().enumerate() {
@@ -33,12 +33,12 @@ pub fn fold(code: &mut Code, constants: &Constants) -> Vec<bool> {
     before.iter().map(Option::is_some).collect()
 }
 
-/// What is known before each instruction; `None` where it is not reached.
+/// Returns the register state before each instruction, or `None` if the instruction is unreachable.
 fn propagate(code: &Code, constants: &Constants) -> Vec<Option<State>> {
     let mut before = vec![None; code.0.len()];
     let mut open = vec![(0, NOTHING_KNOWN)];
     while let Some((place, state)) = open.pop() {
-        // Nothing is behind the end: the kernel will say so.
+        // Leave a jump beyond the end for the verifier to reject.
         let Some(known) = before.get_mut(place) else { continue };
         let joined = known.map_or(state, |known| join(&known, &state));
         if *known == Some(joined) {
@@ -54,13 +54,13 @@ fn join(one: &State, other: &State) -> State {
     std::array::from_fn(|register| if one[register] == other[register] { one[register] } else { Unknown })
 }
 
-/// Where it goes on from an instruction, with what is known then.
+/// Queues the successors of an instruction with their register states.
 fn follow(code: &Code, place: usize, state: State, constants: &Constants, open: &mut Vec<(usize, State)>) {
     let one = code.0[place];
     let taken = if one.is_branch() { decide(one, &state) } else { None };
     let after = execute(code, place, &state, constants);
     if let Some(target) = code.target(place).filter(|_| taken != Some(false)) {
-        // A function is checked and called with whatever it may be given.
+        // A function may be called with any arguments.
         let is_function = one.is_call() || one.is_wide();
         open.push((target, if is_function { NOTHING_KNOWN } else { after }));
     }
@@ -90,7 +90,7 @@ fn execute(code: &Code, place: usize, state: &State, constants: &Constants) -> S
     after
 }
 
-/// Of a load or of arithmetic.
+/// Returns the result of a load or an arithmetic instruction.
 fn result(one: Instruction, state: &State, constants: &Constants) -> Value {
     if one.is_load() {
         return match state[usize::from(one.src)] {
@@ -101,7 +101,7 @@ fn result(one: Instruction, state: &State, constants: &Constants) -> Value {
         };
     }
     match (one.class(), state[usize::from(one.dst)], right(one, state)) {
-        // A move that extends a sign, and arithmetic with signs, have an offset.
+        // A non-zero offset marks a sign-extending move or signed arithmetic.
         _ if one.off != 0 => Unknown,
         (class::ALU64, _, right) if one.op() == op::MOV => right,
         (class::ALU64, Constant(address), Number(number)) if one.op() == op::ADD => {
@@ -134,7 +134,8 @@ fn load(constants: &Constants, address: u64, length: usize) -> Value {
     Number(u64::from_le_bytes(number))
 }
 
-/// Right side of arithmetic or of a comparison. The kernel extends the sign of a number in an instruction.
+/// Returns the right operand of an arithmetic instruction or a comparison. The kernel sign-extends
+/// immediates.
 fn right(one: Instruction, state: &State) -> Value {
     match one.operand() {
         Some(register) => state[register],
@@ -163,7 +164,7 @@ fn narrow(operation: u8, left: u32, right: u32) -> Option<u32> {
         op::LSH => left << (right & 31),
         op::RSH => left >> (right & 31),
         op::ARSH => (left as i32 >> (right & 31)) as u32,
-        // The low half of the result is the result of the low halves.
+        // For these operations, the low 32 bits of the result depend only on the low 32 bits of the operands.
         _ => wide(operation, left.into(), right.into())? as u32,
     })
 }
@@ -209,7 +210,7 @@ fn rewrite(one: &mut Instruction, state: &State, constants: &Constants) {
         return;
     }
     if one.is_branch() && one.operand().is_some_and(|right| state[right] == Unknown) {
-        turn(one, state[usize::from(one.dst)]);
+        swap_operands(one, state[usize::from(one.dst)]);
     }
     if let Some(Number(number)) = one.operand().map(|register| state[register]) {
         with_number(one, number);
@@ -219,7 +220,7 @@ fn rewrite(one: &mut Instruction, state: &State, constants: &Constants) {
     }
 }
 
-/// An instruction of the same length that puts the number where this one leaves its result.
+/// Returns a one-slot move of `number` to the instruction's destination, if the number fits an immediate.
 fn moves(one: Instruction, number: u64) -> Option<Instruction> {
     let (class, imm) = match (u32::try_from(number), i32::try_from(number as i64)) {
         (Ok(number), _) => (class::ALU, number as i32),
@@ -230,8 +231,8 @@ fn moves(one: Instruction, number: u64) -> Option<Instruction> {
 }
 
 /// Exchanges the sides of a comparison whose left side is known.
-fn turn(one: &mut Instruction, left: Value) {
-    let turned = match one.op() {
+fn swap_operands(one: &mut Instruction, left: Value) {
+    let swapped = match one.op() {
         op::JEQ | op::JNE | op::JSET => one.op(),
         op::JGT => op::JLT,
         op::JLT => op::JGT,
@@ -244,19 +245,19 @@ fn turn(one: &mut Instruction, left: Value) {
         _ => return,
     };
     if matches!(left, Number(_)) {
-        one.code = one.code & !op::ALL | turned;
+        one.code = one.code & !op::ALL | swapped;
         std::mem::swap(&mut one.dst, &mut one.src);
     }
 }
 
-/// The number in place of the register that holds it.
+/// Replaces a register operand with its known value.
 fn with_number(one: &mut Instruction, number: u64) {
     let is_narrow = matches!(one.class(), class::ALU | class::JMP32);
     let imm = if is_narrow { Some(number as i32) } else { i32::try_from(number as i64).ok() };
     let is_shift = one.is_alu() && matches!(one.op(), op::LSH | op::RSH | op::ARSH);
     let is_plain = one.is_branch()
         || matches!(one.op(), op::ADD | op::SUB | op::MUL | op::OR | op::AND | op::XOR)
-        // The kernel refuses shifts by more than there are bits.
+        // The verifier rejects a shift by the register's width or more.
         || (is_shift && number < if is_narrow { 32 } else { 64 });
     if let Some(imm) = imm.filter(|_| is_plain) {
         one.code &= !BY_REGISTER;
@@ -266,7 +267,7 @@ fn with_number(one: &mut Instruction, number: u64) {
 }
 
 fn changes_nothing(one: Instruction) -> bool {
-    // Arithmetic on 32 bits clears the others.
+    // A 32-bit operation is never a no-op, because it clears the upper half.
     one.class() == class::ALU64
         && one.code & BY_REGISTER == 0
         && match one.op() {

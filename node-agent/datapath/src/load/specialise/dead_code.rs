@@ -4,7 +4,7 @@ use crate::load::instruction::{Code, Instruction, MAX_JUMP};
 
 pub struct Compacted {
     pub instructions: Vec<Instruction>,
-    /// Where each instruction of before is now or, if it is gone, the next one that is not.
+    /// The new position of each original instruction. A removed instruction maps to the next remaining one.
     pub places: Vec<u32>,
 }
 
@@ -12,7 +12,7 @@ pub fn compact(mut code: Code, mut kept: Vec<bool>) -> Compacted {
     let targets = thread(&code, &mut kept);
     let mut places = places(&kept);
     loop {
-        // A jump to what has become the next instruction is none; without it, there may be another such jump.
+        // Remove jumps to the next instruction. Each removal can produce another such jump.
         let is_idle = |place: &usize| {
             kept[*place]
                 && code.0[*place].is_jump()
@@ -40,7 +40,7 @@ fn thread(code: &Code, kept: &mut [bool]) -> Vec<Option<usize>> {
     let mut targets: Vec<_> = (0..kept.len()).map(|place| code.target(place)).collect();
     for place in (0..kept.len()).filter(|place| kept[*place] && !code.calls(*place)) {
         let Some(mut target) = targets[place] else { continue };
-        // A loop of jumps alone has no end.
+        // Limit the steps, because the jumps may form a cycle.
         for _ in 0..code.0.len() {
             let found = next[target];
             match code.0.get(found).filter(|one| one.is_jump()).and_then(|_| code.target(found)) {
@@ -66,7 +66,7 @@ fn thread(code: &Code, kept: &mut [bool]) -> Vec<Option<usize>> {
     targets
 }
 
-/// The first instruction from each on that is kept.
+/// Returns the first kept instruction at or after each position.
 fn next_kept(kept: &[bool]) -> Vec<usize> {
     let mut next = vec![kept.len(); kept.len() + 1];
     for place in (0..kept.len()).rev() {

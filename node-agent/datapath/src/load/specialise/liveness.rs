@@ -2,10 +2,10 @@
 
 use crate::load::instruction::{Code, FRAME, Registers, SLOT, class};
 
-/// Those that are reached, and have an effect or a result that is read by one that is needed.
+/// Marks each reachable instruction that has a side effect, or whose result a needed instruction reads.
 pub fn needed(code: &Code, reached: &[bool]) -> Vec<bool> {
     let spills = Spills::of(code, reached);
-    let read = read_behind(code, reached, &spills);
+    let read = live_after(code, reached, &spills);
     let mut needed: Vec<_> =
         (0..code.0.len()).map(|place| reached[place] && spills.is_needed(code, place, read[place])).collect();
     for place in 0..code.0.len() {
@@ -16,7 +16,8 @@ pub fn needed(code: &Code, reached: &[bool]) -> Vec<bool> {
     needed
 }
 
-/// Registers and spilled words whose values are read behind an instruction before they are written.
+/// The live registers and spilled words: those that are read after an instruction before they are
+/// overwritten.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Read {
     registers: Registers,
@@ -24,33 +25,33 @@ struct Read {
     words: u64,
 }
 
-fn read_behind(code: &Code, reached: &[bool], spills: &Spills) -> Vec<Read> {
-    let mut behind = vec![Read::default(); code.0.len()];
+fn live_after(code: &Code, reached: &[bool], spills: &Spills) -> Vec<Read> {
+    let mut after = vec![Read::default(); code.0.len()];
     loop {
         let mut settled = true;
-        // Backwards, so that a program without loops takes one turn.
+        // Iterate backwards, so that a program without loops converges in one pass.
         for place in (0..code.0.len()).rev().filter(|place| reached[*place]) {
             let next = code.falls_through(place).then_some(place + code.slots(place));
-            // What a function reads, the call of it does.
+            // A call already counts as reading its arguments, so do not follow it.
             let target = code.target(place).filter(|_| !code.calls(place));
             let mut read = Read::default();
             for next in next.into_iter().chain(target).filter(|next| *next < code.0.len()) {
-                let before = spills.before(code, next, behind[next]);
+                let before = spills.before(code, next, after[next]);
                 read.registers |= before.registers;
                 read.words |= before.words;
             }
-            settled &= behind[place] == read;
-            behind[place] = read;
+            settled &= after[place] == read;
+            after[place] = read;
         }
         if settled {
-            return behind;
+            return after;
         }
     }
 }
 
-/// What the compiler keeps in the frame because it is short of registers: words below all that anybody has the address of.
+/// Identifies register spills: stack words below the lowest address that their function takes.
 struct Spills {
-    /// Of each instruction's function, how far below the frame's end the lowest such address is.
+    /// For each instruction, the depth in bytes of the lowest stack address that its function takes.
     addressed: Vec<i32>,
 }
 
@@ -71,7 +72,7 @@ impl Spills {
         Spills { addressed }
     }
 
-    /// The word that an instruction reads or writes, if it is one of these.
+    /// Returns the spilled word that an instruction reads or writes.
     fn word(&self, code: &Code, place: usize) -> Option<u32> {
         let one = code.0[place];
         let is_frame = if one.class() == class::LDX { one.src } else { one.dst } == FRAME;
@@ -89,36 +90,37 @@ impl Spills {
         }
     }
 
-    /// What is read from an instruction on, of what is read behind it.
-    fn before(&self, code: &Code, place: usize, behind: Read) -> Read {
-        if !self.is_needed(code, place, behind) {
-            return behind;
+    /// Computes the live set before an instruction from the live set after it.
+    fn before(&self, code: &Code, place: usize, after: Read) -> Read {
+        if !self.is_needed(code, place, after) {
+            return after;
         }
         let one = code.0[place];
-        let registers = behind.registers & !one.writes() | one.reads();
+        let registers = after.registers & !one.writes() | one.reads();
         let words = match self.word(code, place) {
-            Some(word) if one.class() == class::LDX => behind.words | 1 << word,
-            Some(word) => behind.words & !(1 << word),
-            // Another width: all that it may touch.
+            Some(word) if one.class() == class::LDX => after.words | 1 << word,
+            Some(word) => after.words & !(1 << word),
+            // Conservatively assume that any other stack access reads every word.
             None if one.touches_frame() => u64::MAX,
-            None => behind.words,
+            None => after.words,
         };
         Read { registers, words }
     }
 }
 
-/// How far below the frame's end an address is that an instruction makes; the whole frame where that is not plain.
+/// Returns the depth of the stack address that an instruction takes, or the whole frame's size if the depth
+/// is unknown.
 fn address(code: &Code, place: usize) -> i32 {
     const FRAME_SIZE: i32 = 512;
     let one = code.0[place];
     if one.copies(FRAME) {
-        // The compiler goes on by the distance at once.
+        // The compiler adds the offset in the next instruction.
         return match code.0.get(place + 1) {
             Some(next) if next.adds_constant() && next.dst == one.dst && next.imm < 0 => -next.imm,
             _ => FRAME_SIZE,
         };
     }
-    // As a number among others, or stored.
+    // The frame pointer escapes if it is used as an operand or stored.
     let is_operand = one.operand() == Some(FRAME.into()) || (one.class() == class::STX && one.src == FRAME);
     if is_operand { FRAME_SIZE } else { 0 }
 }

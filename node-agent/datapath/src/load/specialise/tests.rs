@@ -4,7 +4,7 @@ use super::*;
 use crate::load::instruction::{Instruction, MAP_VALUE, class, op};
 
 const MAP: i32 = 7;
-/// A number of 32 bits, one of 64, and a short one.
+/// Two 32-bit constants and one 64-bit constant.
 const BYTES: [u8; 16] = [5, 0, 0, 0, 0xff, 0xff, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
 
 /// Loads of 64, 32 and 16 bits.
@@ -53,19 +53,19 @@ fn specialised(code: &[&[Instruction]]) -> Vec<Instruction> {
 }
 
 #[test]
-fn a_constant_becomes_a_number_and_nobody_loads_it() {
+fn a_constant_load_becomes_an_immediate() {
     let code = specialised(&[&address(1, 0), &[load(WORD, 0, 1, 4), exit()]]);
     assert_eq!(code, [number(0, 0xffff), exit()]);
 }
 
 #[test]
-fn a_number_that_fits_no_instruction_is_still_loaded() {
+fn a_constant_too_large_for_an_immediate_is_still_loaded() {
     let code = [&address(1, 8)[..], &[load(WIDE, 0, 1, 0), exit()]].concat();
     assert_eq!(specialised(&[&code]), code);
 }
 
 #[test]
-fn a_decided_branch_is_gone_with_what_it_leads_around() {
+fn a_constant_branch_and_its_dead_arm_are_removed() {
     let rest = [number(0, 1), exit(), number(0, 2), exit()];
     let decided =
         |imm| specialised(&[&address(1, 0), &[load(WORD, 1, 1, 0), branch(op::JEQ, 1, imm, 2)], &rest]);
@@ -74,7 +74,7 @@ fn a_decided_branch_is_gone_with_what_it_leads_around() {
 }
 
 #[test]
-fn what_is_known_on_one_way_only_is_not_known_where_ways_meet() {
+fn values_that_differ_between_paths_are_not_folded() {
     let packet = load(WORD, 2, 1, 0);
     let code = [packet, number(0, 1), branch(op::JEQ, 2, 7, 1), number(0, 2), exit()];
     assert_eq!(specialised(&[&code]), code);
@@ -97,9 +97,9 @@ fn a_known_operand_becomes_part_of_the_instruction() {
 }
 
 #[test]
-fn arithmetic_is_that_of_the_kernel() {
+fn folded_arithmetic_matches_the_kernel() {
     for (code, left, right, expected) in [
-        // The number of 32 bits has no sign here, and their sum fits no instruction.
+        // The 32-bit value is zero-extended, so the sum does not fit an immediate.
         (class::ALU64 | op::ADD, -1, 1, None),
         (class::ALU64 | op::ADD, 2, 1, Some(3)),
         (class::ALU | op::ADD, -1, 2, Some(1)),
@@ -121,7 +121,7 @@ fn arithmetic_is_that_of_the_kernel() {
 }
 
 #[test]
-fn comparisons_know_signs_and_widths() {
+fn comparisons_respect_signedness_and_width() {
     let taken = |class: u8, operation, left, right| {
         let code = [
             number(1, left),
@@ -133,7 +133,7 @@ fn comparisons_know_signs_and_widths() {
         ];
         specialised(&[&code]) == [number(0, 1), exit()]
     };
-    // -1 in 32 bits is a large number in 64, while the other side's sign is extended.
+    // The register holds a zero-extended 32-bit -1, but a 64-bit comparison sign-extends its immediate.
     assert!(!taken(class::JMP, op::JEQ, -1, -1));
     assert!(taken(class::JMP32, op::JEQ, -1, -1));
     assert!(taken(class::JMP32, op::JSLT, -1, 0));
@@ -144,14 +144,14 @@ fn comparisons_know_signs_and_widths() {
 }
 
 #[test]
-fn a_store_stays_and_what_it_stores_too() {
+fn a_store_keeps_its_operand_live() {
     let store = one(STORE, 1, 2, -8, 0);
     let code = [load(WIDE, 2, 1, 0), store, number(0, 0), exit()];
     assert_eq!(specialised(&[&code]), code);
 }
 
 #[test]
-fn a_call_forgets_its_registers_and_functions_move_together() {
+fn calls_preserve_saved_registers_and_are_retargeted() {
     let constant = [address(6, 0).as_slice(), &[load(WORD, 6, 6, 0)]].concat();
     let main =
         [constant.as_slice(), &[number(1, 1), call(3), branch(op::JEQ, 6, 5, 1), call(3), exit()]].concat();
@@ -162,7 +162,7 @@ fn a_call_forgets_its_registers_and_functions_move_together() {
 }
 
 #[test]
-fn a_function_that_nobody_calls_is_gone() {
+fn an_uncalled_function_is_removed() {
     let mut function = Function {
         address: 0,
         name: "main".into(),
@@ -191,18 +191,18 @@ fn a_function_that_nobody_calls_is_gone() {
 }
 
 #[test]
-fn jumps_that_have_become_idle_are_gone_together() {
+fn jumps_to_the_next_instruction_are_removed() {
     let code =
         [load(WORD, 2, 1, 0), branch(op::JEQ, 2, 0, 2), number(0, 1), jump(1), jump(0), number(0, 2), exit()];
     let found = specialised(&[&code]);
-    // Nobody reads the first number; without it the branch leads to the next instruction either way.
+    // The first move is dead. Without it, both outcomes of the branch lead to the next instruction.
     assert_eq!(found, [load(WORD, 2, 1, 0), branch(op::JEQ, 2, 0, 0), number(0, 2), exit()]);
 }
 
 #[test]
-fn a_way_over_jumps_alone_is_one_jump() {
+fn a_chain_of_jumps_is_threaded() {
     let read = load(WORD, 2, 1, 0);
-    // To the third instruction, from there to the last but one.
+    // The branch reaches the second-to-last instruction through two jumps.
     let code = [
         read,
         branch(op::JEQ, 2, 0, 2),
@@ -216,7 +216,7 @@ fn a_way_over_jumps_alone_is_one_jump() {
     ];
     let found = specialised(&[&code]);
     assert_eq!(found, [read, branch(op::JEQ, 2, 0, 2), number(0, 1), exit(), number(0, 2), exit()]);
-    // A loop without an end is left to the verifier.
+    // An infinite loop is left for the verifier to reject.
     let endless = [read, branch(op::JEQ, 2, 0, 2), number(0, 1), exit(), jump(-1)];
     assert_eq!(specialised(&[&endless]), endless);
 }
@@ -226,13 +226,13 @@ fn a_number_on_the_left_becomes_part_of_the_comparison() {
     let read = load(WORD, 2, 1, 0);
     let by_register = one(class::JMP | op::JGT | 8, 3, 2, 2, 0);
     let rest = [number(0, 1), exit(), number(0, 2), exit()];
-    // Is 9 above what was read?
+    // `9 > r2` becomes `r2 < 9`.
     let found = specialised(&[&[read, number(3, 9), by_register], &rest]);
     assert_eq!(found, [[read, branch(op::JLT, 2, 9, 2)].as_slice(), &rest].concat());
 }
 
 #[test]
-fn a_spill_that_nobody_reads_back_is_gone() {
+fn an_unread_spill_is_removed() {
     let spill = |src, off| one(STORE, 10, src, off, 0);
     let back = |dst, off| load(WIDE, dst, 10, off);
     let read = load(WIDE, 2, 1, 0);
@@ -240,22 +240,22 @@ fn a_spill_that_nobody_reads_back_is_gone() {
     assert_eq!(specialised(&[&code]), [number(0, 0), exit()]);
     let code = [read, spill(2, -16), back(0, -16), exit()];
     assert_eq!(specialised(&[&code]), code);
-    // Written over before it is read.
+    // The first spill is overwritten before it is read.
     let code = [read, spill(2, -16), number(3, 1), spill(3, -16), back(0, -16), exit()];
     assert_eq!(specialised(&[&code]), code[2..]);
-    // Half of it is read.
+    // Half of the spilled word is read.
     let code = [read, spill(2, -16), load(WORD, 0, 10, -12), exit()];
     assert_eq!(specialised(&[&code]), code);
 }
 
 #[test]
-fn what_somebody_has_the_address_of_is_no_spill() {
+fn stores_to_address_taken_stack_slots_are_kept() {
     let address = [one(class::ALU64 | op::MOV | 8, 1, 10, 0, 0), one(class::ALU64 | op::ADD, 1, 0, 0, -16)];
     let helper = one(class::JMP | op::CALL, 0, 0, 0, 1);
     let stores = [-8, -16, -24].map(|off| one(STORE, 10, 2, off, 0));
     let read = load(WIDE, 2, 1, 0);
     let code = [[read].as_slice(), &stores, &address, &[helper, number(0, 0), exit()]].concat();
-    // Only what lies below the address can be nobody's.
+    // Only the store below the taken address is a dead spill.
     let expected = [[read].as_slice(), &stores[..2], &address, &[helper, number(0, 0), exit()]].concat();
     assert_eq!(specialised(&[&code]), expected);
 }

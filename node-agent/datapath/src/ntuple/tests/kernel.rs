@@ -109,7 +109,7 @@ fn a_filter_has_the_bytes_of_the_kernel_struct() {
 }
 
 #[test]
-fn a_veth_is_rejected_with_its_own_answer() {
+fn a_veth_is_rejected_with_the_driver_error() {
     if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
         return;
     }

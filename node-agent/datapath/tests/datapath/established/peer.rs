@@ -1,4 +1,4 @@
-//! The other side of the interface: a namespace with sockets of its own, and frames by hand.
+//! The peer of the test interface: a network namespace with its own sockets, and frame builders.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::mpsc::{Sender, channel};
@@ -14,13 +14,13 @@ use crate::world::{World, eventually, ip};
 
 pub const ACK: u8 = 0x10;
 pub const SYN: u8 = 0x02;
-/// Of the node, and of the peer.
+/// The addresses of the node and the peer, for each IP family.
 pub const ENDS: [(&str, &str); 2] = [("198.51.100.1", "198.51.100.2"), ("2001:db8::1", "2001:db8::2")];
-/// The source port of what passes whatever the filter says.
+/// The source port of marker frames, which the test filters pass.
 pub const MARKER: u16 = 65_000;
 const ETHERNET: usize = 14;
 
-/// A network namespace that has the other end of `eth0`; it ends with its thread.
+/// A network namespace that holds the other end of `eth0`. It is destroyed when its thread exits.
 pub struct Peer {
     jobs: Sender<Box<dyn FnOnce() + Send>>,
 }
@@ -39,7 +39,8 @@ impl Peer {
         Peer { jobs }
     }
 
-    /// What a socket is made there for stays there, whoever uses it.
+    /// Runs `make` in the peer's namespace. A socket created there stays in that namespace, even if another
+    /// thread uses it.
     pub fn there<T: Send + 'static>(&self, make: impl FnOnce() -> T + Send + 'static) -> T {
         let (made, result) = channel();
         self.jobs.send(Box::new(move || made.send(make()).unwrap())).unwrap();
@@ -64,7 +65,7 @@ fn set_up(name: &str, [v4, v6]: [&str; 2]) {
     ip(&["addr", "add", &format!("{v6}/64"), "dev", name, "nodad"]);
 }
 
-/// What the peer sends, and what of it comes through the driver.
+/// Sends frames from the peer, and receives those that pass XDP.
 pub struct Link {
     sender: Wire,
     receiver: Wire,
@@ -75,7 +76,7 @@ impl Link {
         Link { sender: peer.there(|| Wire::on("xeth0")), receiver: Wire::on("eth0") }
     }
 
-    /// A marker behind the frame shows that it was not just slow.
+    /// A marker frame follows the frame, to distinguish a drop from a delay.
     pub fn passes(&self, frame: &[u8]) -> bool {
         let marker = udp(end(ENDS[0].1, MARKER), end(ENDS[0].0, 9));
         self.sender.send(frame);
@@ -121,7 +122,7 @@ pub fn tcp(from: SocketAddr, to: SocketAddr, flags: u8) -> Vec<u8> {
     frame
 }
 
-/// A router's to the node: what it sent is too big, or has come too far.
+/// Builds a router's ICMP error about `sent`: either Packet Too Big or Time Exceeded.
 pub fn error(router: SocketAddr, node: SocketAddr, is_too_big: bool, sent: &[u8]) -> Vec<u8> {
     let ethernet = between(router, node);
     let mut frame = Vec::new();

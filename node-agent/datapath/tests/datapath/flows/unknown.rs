@@ -11,7 +11,7 @@ use crate::traffic::{passes, udp_from};
 use crate::world::{self, World};
 
 #[test]
-fn it_matches_once_the_table_is_complete_and_only_unknown_admits_a_retry() {
+fn connection_needs_a_complete_table_and_only_unknown_admits_a_retry() {
     for connection in [Connection::Unrequested, Connection::Unknown] {
         world::run(move |world| {
             let (eth, mut datapath, mut rule) = ([world.veth("eth0")], world.open(), drop_port(9));

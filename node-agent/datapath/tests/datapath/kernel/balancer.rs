@@ -1,4 +1,4 @@
-//! Packets to a VIP: which backend gets them, and what the frame looks like on its way there.
+//! Tests backend selection and encapsulation for packets to a VIP.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -94,7 +94,7 @@ fn either_family_travels_in_either_tunnel_and_comes_out_at_the_backend() {
 
 /// Nodes of different releases must choose the same slot, so the hash has a copy in user space.
 #[test]
-fn flows_go_where_the_ring_says() {
+fn backend_selection_matches_the_userspace_ring() {
     for client_affinity in [false, true] {
         let mut balancer = balancer(&[(BACKENDS[0], 3), (BACKENDS[1], 1)]);
         balancer.options.client_affinity = client_affinity;
@@ -156,7 +156,7 @@ fn icmp_errors_and_fragments_reach_the_backend_of_their_flow() {
 }
 
 #[test]
-fn a_thousand_datagrams_can_be_between_their_fragments() {
+fn a_thousand_fragmented_datagrams_are_tracked_at_once() {
     let node = Node::balancer(&plan(), hop(), &[]);
     for (fragment, payload) in [(MORE_FRAGMENTS, udp(4711, 53, &[0; 8])), (2, vec![0xff; 16])] {
         let frame = V4 { protocol: 17, fragment, ..to_vip() }.frame(&payload);
@@ -203,7 +203,7 @@ fn a_vip_offers_its_listed_ports_only() {
 }
 
 #[test]
-fn a_packet_that_no_backend_can_have_is_dropped_and_counted() {
+fn an_undeliverable_packet_is_dropped_and_counted() {
     let frame = to_vip().frame(&tcp(1, 80, SYN));
     let expect = |node: &Node, frame: &[u8], stat| {
         let outcome = run(&node.loaded, frame);

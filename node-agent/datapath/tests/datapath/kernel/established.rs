@@ -1,4 +1,4 @@
-//! When the kernel is asked for sockets.
+//! Tests that a program looks up sockets only if its filters need that.
 
 use sluice_abi::{EntryAction::*, Feature, Straight, dimension::*, features, tests};
 use sluice_datapath::load::LoadSpec;
@@ -9,18 +9,19 @@ use super::frames::*;
 use super::tables::Tables;
 use super::{loaded_with, run};
 
-const LETS_BE: usize = 0;
+const PASS_ESTABLISHED: usize = 0;
 const CLOSED: usize = 1;
 
-/// An entry for connections and one for everything, by rows and as constants.
+/// Returns a plan that passes established connections and drops the rest, in bitmap form and in inlined form.
 fn plans() -> [NodePlan; 2] {
     let tables = || Tables::new(&[(Pass, 0), (Drop, 0)]);
-    let rows = tables().direct(ESTABLISHED, (DIRECT_ESTABLISHED, 2), &[CLOSED], &[(1, &[LETS_BE, CLOSED])]);
+    let rows =
+        tables().direct(ESTABLISHED, (DIRECT_ESTABLISHED, 2), &[CLOSED], &[(1, &[PASS_ESTABLISHED, CLOSED])]);
     let mut straight = tables().plan();
     let always = Straight { tests: tests::APPLIES, ..Straight::default() };
     let connections = tests::APPLIES | tests::ESTABLISHED;
     let entries = [
-        Straight { entry: LETS_BE as u16, action: Pass as u8, tests: connections, ..always },
+        Straight { entry: PASS_ESTABLISHED as u16, action: Pass as u8, tests: connections, ..always },
         Straight { entry: CLOSED as u16, action: Drop as u8, ..always },
     ];
     straight.filters.tables.features |= Feature::Straight.bits() | features::dimension(ESTABLISHED);
@@ -28,16 +29,17 @@ fn plans() -> [NodePlan; 2] {
     [rows.plan(), straight]
 }
 
-/// The look-up that costs the most: where no filter of the interface lets connections be, it is not made.
+/// The socket lookup is the most expensive one, so a program omits it unless a filter allows established
+/// connections.
 #[test]
-fn sockets_are_asked_for_where_an_entry_of_the_interface_wants_to_know() {
+fn sockets_are_looked_up_only_if_an_entry_needs_them() {
     for plan in plans() {
-        for (entries, is_asked) in [(&[LETS_BE, CLOSED][..], true), (&[CLOSED], false)] {
+        for (entries, has_lookup) in [(&[PASS_ESTABLISHED, CLOSED][..], true), (&[CLOSED], false)] {
             let mut spec = LoadSpec::everything(&plan);
             spec.mask = Default::default();
             entries.iter().for_each(|entry| spec.mask[0] |= 1 << entry);
             let loaded = loaded_with(&plan, spec);
-            assert_eq!(loaded.config().features & features::dimension(ESTABLISHED) != 0, is_asked);
+            assert_eq!(loaded.config().features & features::dimension(ESTABLISHED) != 0, has_lookup);
             // A test run has no connections.
             let outcome = run(&loaded, &V4.frame(&tcp(443, 40_000, ACK)));
             assert_eq!((outcome.trace.entry as usize, outcome.verdict), (CLOSED, XdpAction::Drop));

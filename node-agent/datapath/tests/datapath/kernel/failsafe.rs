@@ -1,4 +1,5 @@
-//! What no rule can cut, and what only looks like it. Every packet that failsafe lets go is dropped by the filter.
+//! Tests the packets that the failsafe protects, and similar ones that it must not. The filter drops every
+//! packet that reaches it.
 
 use sluice_abi::dimension::{DIRECT_PROTOCOL, PROTOCOL};
 use sluice_abi::{EntryAction, Stage, Stat};
@@ -60,7 +61,7 @@ fn from_link(destination: &'static str, next: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_keeps_the_network_and_the_node_alive_passes() {
+fn only_essential_traffic_bypasses_the_rules() {
     let node = node(&plan());
     let cases = [
         ("ARP", true, ethernet(&[], 0x0806, &[0; 28])),
@@ -75,10 +76,10 @@ fn what_keeps_the_network_and_the_node_alive_passes() {
         ("another EtherType", false, ethernet(&[], 0x88cd, &[0; 46])),
         ("STP", true, stp([1, 0x80, 0xc2, 0, 0, 0], 38)),
         ("the last bridge address", true, stp([1, 0x80, 0xc2, 0, 0, 0x0f], 38)),
-        ("behind the bridge addresses", false, stp([1, 0x80, 0xc2, 0, 0, 0x10], 38)),
+        ("above the bridge addresses", false, stp([1, 0x80, 0xc2, 0, 0, 0x10], 38)),
         ("IS-IS of level 1", true, stp([1, 0x80, 0xc2, 0, 0, 0x14], 38)),
         ("IS-IS of level 2", true, stp([1, 0x80, 0xc2, 0, 0, 0x15], 38)),
-        ("behind its addresses", false, stp([1, 0x80, 0xc2, 0, 0, 0x16], 38)),
+        ("above the IS-IS addresses", false, stp([1, 0x80, 0xc2, 0, 0, 0x16], 38)),
         ("a long IS-IS hello", true, stp([1, 0x80, 0xc2, 0, 0, 0x15], 0x8870)),
         ("IS-IS between two routers", true, stp([9, 0, 0x2b, 0, 0, 5], 38)),
         ("an EtherType to a bridge address", false, stp([1, 0x80, 0xc2, 0, 0, 0], 0x0600)),
@@ -114,7 +115,7 @@ fn what_keeps_the_network_and_the_node_alive_passes() {
         ("OSPF to the node", true, ospf(NODE)),
         ("OSPF to the node from afar", false, v4(89, 2, &[0; 24])),
         ("OSPF to another address", false, ospf("203.0.113.2")),
-        ("OSPF to anybody", false, ospf("224.0.0.7")),
+        ("OSPF to another group", false, ospf("224.0.0.7")),
         ("OSPFv3", true, V6 { next: 89, hop_limit: 1, destination: "ff02::5", ..V6 }.frame(&[0; 24])),
         ("BFD", true, v4(17, 255, &udp(49152, 3784, b""))),
         ("BFD to another host", false, v4_to("203.0.113.2", 17, 255, &udp(49152, 3784, b""))),
@@ -179,9 +180,9 @@ fn each_exception_can_be_turned_off_alone() {
 }
 
 #[test]
-fn above_its_rate_a_source_meets_the_rules() {
+fn a_source_above_the_failsafe_rate_is_filtered() {
     let mut plan = plan();
-    // So slow that hardly any comes back while the test runs.
+    // At this rate, the bucket hardly refills during the test.
     plan.failsafe.packets_per_second = 1;
     plan.failsafe.burst = 20;
     let node = node(&plan);
@@ -218,6 +219,6 @@ fn a_flood_from_a_control_port_or_to_a_port_of_a_vip_gains_nothing() {
         }
     }
     assert_eq!(node.staged_stat(Stat::FailsafePassed).expect("a statistic"), 0);
-    // The port is open where it should be, so that the flood was not refused for another reason.
+    // Check that the failsafe port is open, so the flood was not dropped for another reason.
     assert_eq!(run(&node, &v4(6, 64, &tcp(4711, 22, SYN))).verdict, XdpAction::Pass);
 }

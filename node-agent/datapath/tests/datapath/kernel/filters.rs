@@ -1,4 +1,4 @@
-//! Which entry a frame meets.
+//! Tests which entry matches a frame.
 
 use sluice_abi::{Counted, EntryAction::*, Stage, Stat, dimension::*, entry_flags::*, kind};
 use sluice_datapath::test_run::XdpAction;
@@ -18,12 +18,13 @@ const MALFORMED: usize = 6;
 const ALL: usize = 7;
 
 const ANY: &[usize] = &[BAD_NET, WEB, SYN_FLOOD, PING, LATER, DNS, MALFORMED, ALL];
-/// Those that say nothing about ports.
+/// The entries that do not match on ports.
 const NO_PORT: &[usize] = &[BAD_NET, SYN_FLOOD, PING, LATER, MALFORMED, ALL];
 const NO_ADDRESS: &[usize] = &[WEB, SYN_FLOOD, PING, LATER, DNS, MALFORMED, ALL];
 
-/// Drops 192.0.2.0/24 and 2001:db8:bad::/48, passes TCP to ports 80-443, drops what else begins a TCP connection,
-/// pings, later fragments, DNS over UDP (fragments included) and malformed packets, and passes the rest.
+/// The plan drops 192.0.2.0/24 and 2001:db8:bad::/48, and passes TCP to ports 80-443. It then drops other
+/// SYNs, pings, later fragments, DNS over UDP (including fragments) and malformed packets. It passes the
+/// rest.
 pub fn plan() -> NodePlan {
     let whole_web: &[usize] = &[BAD_NET, WEB, SYN_FLOOD, PING, LATER, MALFORMED, ALL];
     let kinds: Vec<(u32, Vec<usize>)> = (0..kind::KINDS)
@@ -119,7 +120,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>, usize)> {
     vec![
         ("first address of the prefix", V4 { source: "192.0.2.0", ..V4 }.frame(&web), BAD_NET),
         ("last address of the prefix", bad.frame(&web), BAD_NET),
-        ("the address behind the prefix", V4 { source: "192.0.3.0", ..V4 }.frame(&web), WEB),
+        ("the address after the prefix", V4 { source: "192.0.3.0", ..V4 }.frame(&web), WEB),
         ("the address before the prefix", V4 { source: "192.0.1.255", ..V4 }.frame(&web), WEB),
         ("the address in IPv6", V6 { source: "2001:db8:bad::", ..V6 }.frame(&web), BAD_NET),
         (
@@ -127,7 +128,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>, usize)> {
             V6 { source: "2001:db8:bad:ffff:ffff:ffff:ffff:ffff", ..V6 }.frame(&web),
             BAD_NET,
         ),
-        ("behind it", V6 { source: "2001:db8:bae::", ..V6 }.frame(&web), WEB),
+        ("the address after the IPv6 prefix", V6 { source: "2001:db8:bae::", ..V6 }.frame(&web), WEB),
         ("the IPv4 prefix mapped into IPv6", V6 { source: "::ffff:192.0.2.1", ..V6 }.frame(&web), WEB),
         ("one VLAN tag", ethernet(&[(0x8100, 7)], 0x0800, &bad.packet(&web)), BAD_NET),
         ("two VLAN tags", ethernet(&[(0x88a8, 7), (0x8100, 8)], 0x0800, &bad.packet(&web)), BAD_NET),
@@ -143,7 +144,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>, usize)> {
         ("above the range", V4.frame(&tcp(9, 444, ACK)), ALL),
         ("above the range, SYN", V4.frame(&tcp(9, 444, SYN)), SYN_FLOOD),
         ("SYN and ACK", V4.frame(&tcp(9, 444, SYN | ACK)), ALL),
-        ("a port range says nothing of UDP", udp_v4.frame(&udp(9, 443, b"x")), ALL),
+        ("UDP to a port of a TCP rule", udp_v4.frame(&udp(9, 443, b"x")), ALL),
         ("DNS", udp_v4.frame(&udp(9, 53, b"x")), DNS),
         (
             "a first fragment of DNS",
@@ -199,7 +200,7 @@ fn malformed(name: &str) -> bool {
 }
 
 #[test]
-fn counters_are_of_the_entry_and_the_frame() {
+fn each_entry_counts_its_packets_and_bytes() {
     let loaded = loaded(&plan());
     let frames = frames();
     for (_, frame, _) in &frames {
@@ -220,9 +221,10 @@ fn counters_are_of_the_entry_and_the_frame() {
     assert_eq!(loaded.staged_stat(Stat::Malformed).expect("a statistic"), malformed);
 }
 
-/// One filter in Audit above one that enforces, with a rule in Audit, one that leaves early, and a row of 2 words.
+/// A filter in Audit mode precedes enforcing filters with an audited rule and a Next rule. The rows are two
+/// words wide.
 #[test]
-fn audit_and_next_go_on() {
+fn evaluation_continues_after_audit_and_next() {
     const AUDITED: usize = 0;
     const AUDITED_RULE: usize = 1;
     const LEAVES: usize = 2;

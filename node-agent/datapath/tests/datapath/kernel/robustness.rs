@@ -1,4 +1,4 @@
-//! Any bytes at all: the program comes to a verdict, and never to `XDP_ABORTED`.
+//! Tests that arbitrary bytes get a verdict other than `XDP_ABORTED`.
 
 use sluice_abi::{Stage, Stat};
 use sluice_datapath::test_run::{MIN_FRAME, RunError, XdpAction};
@@ -6,7 +6,7 @@ use sluice_datapath::test_run::{MIN_FRAME, RunError, XdpAction};
 use super::frames::*;
 use super::{filters, loaded, run, stage};
 
-/// Every prefix of frames with many layers, and every one of their bytes set to others.
+/// Truncates deeply layered frames at every length, and mutates each byte after the MAC addresses.
 #[test]
 fn no_frame_is_aborted() {
     let loaded = loaded(&filters::plan());
@@ -36,9 +36,9 @@ fn no_frame_is_aborted() {
     assert_eq!(loaded.staged_stat(Stat::Packets).expect("a statistic"), runs);
 }
 
-/// The filter passes what none of its rules matches, and Linux would find the port.
+/// Otherwise these packets would evade port rules and pass, although Linux would deliver them to the port.
 #[test]
-fn what_hides_from_rules_is_dropped_before_them() {
+fn evasive_headers_are_dropped_before_the_rules() {
     let loaded = loaded(&filters::plan());
     let web = tcp(1, 80, ACK);
     let nine =

@@ -1,4 +1,5 @@
-//! Tables of a plan by hand: each dimension as intervals with the entries that they satisfy.
+//! Builds a plan's tables without the compiler. Each dimension is given as intervals with their matching
+//! entries.
 
 use sluice_abi::{
     Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Feature, Limit, Pattern, Row, dimension,
@@ -107,7 +108,8 @@ impl Tables {
         self
     }
 
-    /// `values` are those that do not have the set `others`; `length` values begin at `first` of the direct table.
+    /// Fills `length` elements of the direct table, starting at `first`. Values not listed in `values` match
+    /// the entries `others`.
     pub fn direct(
         mut self,
         index: usize,

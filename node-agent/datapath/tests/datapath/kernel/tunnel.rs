@@ -1,4 +1,4 @@
-//! The backend's end: which tunnels are opened, and what comes out.
+//! Tests decapsulation on a backend.
 
 use sluice_abi::{EntryAction, Stage, Stat, dimension::*};
 use sluice_datapath::load::Loaded;
@@ -32,7 +32,7 @@ fn inner() -> V4 {
 }
 
 #[test]
-fn the_inner_packet_comes_out_and_meets_the_filters() {
+fn the_inner_packet_is_decapsulated_and_filtered() {
     let backend = backend();
     for tags in [&[][..], &[(0x8100, 7)], &[(0x88a8, 7), (0x8100, 8)]] {
         for options in [0, 8] {
@@ -56,7 +56,7 @@ fn the_inner_packet_comes_out_and_meets_the_filters() {
 }
 
 #[test]
-fn any_other_tunnel_is_a_packet_like_any_other() {
+fn other_tunnels_are_not_decapsulated() {
     let backend = backend();
     let packet = inner().packet(&tcp(4711, 22, SYN));
     let cases = [
@@ -80,7 +80,7 @@ fn any_other_tunnel_is_a_packet_like_any_other() {
 }
 
 #[test]
-fn congestion_on_the_way_is_passed_on() {
+fn ecn_congestion_marks_propagate_to_the_inner_packet() {
     let backend = backend();
     // (outer ECN, inner ECN, ECN that comes out): RFC 6040, figure 4.
     for (outside, inside, out) in [(0, 2, 2), (2, 2, 2), (3, 2, 3), (3, 1, 3), (3, 3, 3), (3, 0, 0)] {
@@ -100,7 +100,7 @@ fn congestion_on_the_way_is_passed_on() {
 }
 
 #[test]
-fn what_comes_out_of_a_tunnel_is_not_balanced_again() {
+fn a_decapsulated_packet_is_not_balanced_again() {
     let Node { loaded, .. } = Node::balancer(&plan(), hop(), &[BACKEND]);
     let mut packets = (1..100).map(|port| inner().packet(&tcp(port, 80, SYN)));
     let is_forwarded =

@@ -1,4 +1,4 @@
-//! The verifier takes the program whatever the plan's constants are, and does not take long.
+//! Tests that the verifier accepts the program for all kinds of plans, within an instruction budget.
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
@@ -13,14 +13,15 @@ use sluice_plan::{LargeTables, NodePlan};
 use super::balancer_node;
 use super::tables::Tables;
 
-/// Verified instructions that no plan may exceed: the time of a load is theirs.
-const MOST_VERIFIED: u32 = 40_000;
-/// Bytes of a program without match programs.
-const MOST_MACHINE_CODE: u32 = 64 << 10;
-/// Beside trees each of the records of a leaf is one more turn.
-const MOST_VERIFIED_WITH_TREES: u32 = 120_000;
+/// The budget of verified instructions, which determine the load time.
+const MAX_VERIFIED: u32 = 40_000;
+/// The maximum size in bytes of a program without match programs.
+const MAX_MACHINE_CODE: u32 = 64 << 10;
+/// With decision trees, the verifier walks one more loop iteration for each record of a leaf.
+const MAX_VERIFIED_WITH_TREES: u32 = 120_000;
 
-/// All stages on; `entries` entries of which the first continues or not, and `intervals` in each searched dimension.
+/// Builds a plan with a balancer, `entries` entries and `intervals` intervals in each searched dimension.
+/// With `continues`, the first entry is a rate limit.
 pub fn plan(entries: usize, continues: bool, intervals: u32, used: impl Fn(usize) -> bool) -> NodePlan {
     let mut actions = vec![(EntryAction::Drop, 0); entries];
     if continues {
@@ -78,9 +79,9 @@ fn verified(plan: &NodePlan) -> u32 {
     let spec = LoadSpec { samples: true, ..LoadSpec::everything(plan) };
     let loaded = load(plan, &spec).unwrap_or_else(|error| panic!("{error}"));
     let facts = loaded.facts().expect("facts");
-    // Far from what an agent refuses, so that other kernels and machines may take more.
+    // Stay well below the agent's limits, because other kernels and CPUs may need more.
     let bounds = ProgramLimits::default();
-    assert!(facts.jited_size <= MOST_MACHINE_CODE, "{} bytes", facts.jited_size);
+    assert!(facts.jited_size <= MAX_MACHINE_CODE, "{} bytes", facts.jited_size);
     let verified = facts.verified_instructions;
     assert!(verified <= bounds.verified_instructions / 4, "{verified} instructions");
     facts.verified_instructions
@@ -98,13 +99,13 @@ fn plans_of_every_size_are_verified() {
         }
     }
     println!("{most} instructions verified at most");
-    assert!(most <= MOST_VERIFIED, "{most}");
+    assert!(most <= MAX_VERIFIED, "{most}");
 }
 
 #[test]
 fn plans_with_any_dimensions_are_verified() {
     for continues in [false, true] {
-        // Each alone, each left out, and none.
+        // Test each dimension alone, all but that dimension, and no dimension.
         for index in (0..COUNT).filter(|index| ![SOURCE_V6, DESTINATION_V6].contains(index)) {
             verified(&plan(130, continues, 5, |other| other == index));
             verified(&plan(130, continues, 5, |other| other != index));
@@ -114,7 +115,7 @@ fn plans_with_any_dimensions_are_verified() {
 }
 
 #[test]
-fn entries_as_constants_are_verified() {
+fn inlined_rules_are_verified() {
     let every = tests::APPLIES | tests::SOURCE | tests::DESTINATION | tests::PROTOCOL | tests::SOURCE_PORT;
     let every = every | tests::DESTINATION_PORT | tests::LATER | tests::MALFORMED | tests::ESTABLISHED;
     for family in [0, tests::FAMILY_V4, tests::FAMILY_V6] {
@@ -129,7 +130,7 @@ fn entries_as_constants_are_verified() {
         plan.filters.tables.straight = bytemuck::cast_slice(&[straight; MAX_STRAIGHT]).to_vec();
         let most = verified(&plan);
         println!("{most} instructions verified");
-        assert!(most <= MOST_VERIFIED, "{most}");
+        assert!(most <= MAX_VERIFIED, "{most}");
     }
 }
 
@@ -152,23 +153,24 @@ fn plans_with_every_tree_are_verified() {
             };
             let found = verified(&plan);
             println!("{found} instructions verified with trees, {wide_words} words wide");
-            assert!(found <= MOST_VERIFIED_WITH_TREES, "{found}");
+            assert!(found <= MAX_VERIFIED_WITH_TREES, "{found}");
         }
     }
 }
 
-/// Without the verifier's part, which is each kernel's own, and bounded above by what it has to walk.
+/// Excludes the verifier's time, which depends on the kernel and is bounded by the instruction budget.
 #[test]
-fn our_part_of_a_load_is_a_matter_of_milliseconds() {
+fn a_load_takes_milliseconds_in_user_space() {
     const LOADS: i64 = 10;
     let plan = plan(200, true, 100, |_| true);
     let used = || getrusage(UsageWho::RUSAGE_THREAD).expect("this thread").user_time().num_milliseconds();
-    // The first one parses the object.
+    // The first load parses the object file.
     verified(&plan);
     let before = used();
     (0..LOADS).for_each(|_| _ = verified(&plan));
     let each = (used() - before) / LOADS;
     println!("{each} ms in user space for a load");
-    // Far above what it takes, so that a slow machine does not fail it: reading the kernel's BTF again would.
+    // The limit is generous enough for a slow machine, but parsing the kernel's BTF on each load would exceed
+    // it.
     assert!(each < 150, "{each} ms");
 }
