@@ -6,12 +6,15 @@
 
 mod classify;
 mod inline;
+mod packet;
 mod payload;
 mod probe;
+mod row;
 mod sets;
+mod tables;
 mod trees;
 
-use sluice_abi::{Config, Counted, Entry, Feature, Stage, handover};
+use sluice_abi::{Config, Counted, Entry, Stage, handover};
 use sluice_plan::{Exception, NodePlan};
 
 use crate::counter_names::entry_name;
@@ -19,13 +22,11 @@ use crate::error::{Error, Result};
 use crate::load::Loaded;
 use crate::sets::KernelSets;
 use crate::test_run::{Outcome, XdpAction};
-use crate::validate::elements;
-use classify::{Expected, Tables};
-use probe::Packet;
-use sets::Sets;
-use trees::Trees;
+use classify::Expected;
+use packet::Packet;
+use tables::Tables;
 
-pub use probe::unmatched_packets;
+pub use packet::unmatched_packets;
 
 /// The number of entries to test at each end of the list.
 const TRIED: usize = 8;
@@ -40,7 +41,7 @@ pub fn run(
 ) -> Result<()> {
     let failed = |detail: String| Error::SelfTestFailed { interface: interface.to_owned(), detail };
     let run = |frame: &[u8]| loaded.run(frame).map_err(|error| failed(error.to_string()));
-    let arp = run(&probe::arp())?;
+    let arp = run(&packet::arp())?;
     if arp.verdict != XdpAction::Pass && !plan.failsafe.disabled.contains(&Exception::Arp) {
         return Err(failed(format!("an ARP request gave {:?}, not Pass", arp.verdict)));
     }
@@ -117,25 +118,6 @@ fn describe(plan: &NodePlan, entries: &[Entry], entry: usize) -> String {
     match part.and_then(|part| Some((part, entry_name(part, &entries[entry])?))) {
         Some((part, rule)) => format!("filter {} rule {rule}", part.policy.name),
         None => format!("entry {entry}"),
-    }
-}
-
-impl Tables {
-    fn new(plan: &NodePlan, sets: &KernelSets, config: &Config) -> Result<Tables> {
-        let tables = &plan.filters.tables;
-        let entries: Vec<Entry> = elements("entries", &tables.entries)?;
-        let is_large = config.has(Feature::Large);
-        Ok(Tables {
-            config: *config,
-            trees: if is_large { Some(Trees::new(&tables.large, entries.len())?) } else { None },
-            entries,
-            rows: elements("rows", &tables.rows)?,
-            direct: elements("direct", &tables.direct)?,
-            bounds: tables.bounds.clone(),
-            patterns: elements("patterns", &tables.patterns)?,
-            programs: tables.programs.clone(),
-            sets: Sets(sets.values().cloned().collect()),
-        })
     }
 }
 

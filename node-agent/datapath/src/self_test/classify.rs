@@ -2,31 +2,12 @@
 
 use std::net::IpAddr;
 
-use bytemuck::Pod;
-use sluice_abi::{
-    ABSENT, Bound32, Bound64, Bound128, Config, Entry, EntryAction, Feature, Pattern, Row, Straight, WORDS,
-    dimension, entry_flags, features, ip_options, kind,
-};
-use sluice_plan::MatchPrograms;
+use sluice_abi::{Entry, EntryAction, Feature, Row, WORDS, dimension, entry_flags, ip_options};
 
-use super::inline;
-use super::payload;
-use super::probe::Packet;
-use super::sets::{self, Sets};
-use super::trees::Trees;
-
-pub struct Tables {
-    pub config: Config,
-    pub entries: Vec<Entry>,
-    pub rows: Vec<Row>,
-    pub direct: Vec<u32>,
-    pub bounds: Vec<Vec<u8>>,
-    pub patterns: Vec<Pattern>,
-    pub programs: MatchPrograms,
-    pub sets: Sets,
-    /// Set if the plan has more entries than a row has bits.
-    pub trees: Option<Trees>,
-}
+use super::packet::Packet;
+use super::row::{bit, last_from};
+use super::tables::Tables;
+use super::{inline, payload};
 
 /// The expected result for a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,19 +18,6 @@ pub struct Expected {
 }
 
 impl Tables {
-    pub fn applies(&self, entry: usize) -> bool {
-        self.bit_of(entry).is_some_and(|at| bit(&self.config.mask, at))
-    }
-
-    /// Returns an entry's bit in the rows. With decision trees, narrow entries share their column's bit.
-    pub fn bit_of(&self, entry: usize) -> Option<usize> {
-        self.trees.as_ref().map_or(Some(entry), |trees| trees.bit_of(entry))
-    }
-
-    pub fn uses(&self, dimension: usize) -> bool {
-        self.config.features & features::dimension(dimension) != 0
-    }
-
     pub fn evaluate(&self, packet: &Packet) -> Expected {
         let mut matched = match self.straight() {
             Some(comparisons) => inline::matched(comparisons, &self.sets, packet),
@@ -59,11 +27,6 @@ impl Tables {
             matched = [0; WORDS];
         }
         self.first_match(packet, &matched)
-    }
-
-    /// Returns the inlined comparisons, if the plan uses them.
-    pub fn straight(&self) -> Option<&[Straight]> {
-        (self.config.has(Feature::Straight)).then_some(&self.config.straight)
     }
 
     fn matched(&self, packet: &Packet) -> Row {
@@ -169,53 +132,8 @@ impl Tables {
             .filter(|(dimension, _)| self.uses(*dimension))
             .map(|(dimension, row)| row.unwrap_or_else(|| self.absent(dimension)))
             .chain(payload::rows(self, packet))
-            .chain(sets::rows(self, packet.source, packet.destination))
+            .chain(self.set_rows(packet.source, packet.destination))
             .collect()
-    }
-
-    /// The row of packets that have no such field.
-    pub fn absent(&self, dimension: usize) -> Row {
-        self.row(self.config.dimensions[dimension].special + ABSENT)
-    }
-
-    pub fn direct_row(&self, index: u32) -> Row {
-        self.direct.get(index as usize).map_or([0; WORDS], |row| self.row(*row))
-    }
-
-    /// Every interval of a searched dimension of 32 bits.
-    pub fn intervals(&self, dimension: usize) -> Vec<(u32, Row)> {
-        self.all::<Bound32>(dimension).into_iter().map(|bound| (bound.start, self.row(bound.row))).collect()
-    }
-
-    pub fn intervals_mac(&self, dimension: usize) -> Vec<(u64, Row)> {
-        self.all::<Bound64>(dimension).into_iter().map(|bound| (bound.start, self.row(bound.row))).collect()
-    }
-
-    pub fn intervals_v6(&self, dimension: usize) -> Vec<(u128, Row)> {
-        let bounds = self.all::<Bound128>(dimension).into_iter();
-        bounds
-            .map(|bound| (u128::from(bound.high) << 64 | u128::from(bound.low), self.row(bound.row)))
-            .collect()
-    }
-
-    pub fn address_row(&self, dimension: usize, address: IpAddr) -> Row {
-        match address {
-            IpAddr::V4(v4) => self.searched(dimension, u32::from(v4)),
-            IpAddr::V6(v6) => last_from(self.intervals_v6(dimension), u128::from(v6)),
-        }
-    }
-
-    pub fn searched(&self, dimension: usize, value: u32) -> Row {
-        last_from(self.intervals(dimension), value)
-    }
-
-    fn all<T: Pod>(&self, dimension: usize) -> Vec<T> {
-        let bytes = self.bounds.get(dimension).map_or(&[][..], Vec::as_slice);
-        bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect()
-    }
-
-    fn row(&self, index: u32) -> Row {
-        self.rows.get(index as usize).copied().unwrap_or([0; WORDS])
     }
 }
 
@@ -229,20 +147,4 @@ fn is_non_terminal(entry: &Entry) -> bool {
         EntryAction::Challenge,
     ];
     actions.iter().any(|action| entry.action == *action as u8)
-}
-
-/// The row of the interval that holds `value`.
-fn last_from<T: PartialOrd>(intervals: Vec<(T, Row)>, value: T) -> Row {
-    intervals.into_iter().take_while(|(start, _)| *start <= value).last().map_or([0; WORDS], |(_, row)| row)
-}
-
-pub fn bit(row: &Row, entry: usize) -> bool {
-    row.get(entry / 64).is_some_and(|word| word >> (entry % 64) & 1 == 1)
-}
-
-impl Packet {
-    fn kind(&self) -> u32 {
-        let family = if self.source.is_ipv4() { kind::FAMILY_V4 } else { kind::FAMILY_V6 };
-        kind::of(family, kind::WHOLE, false)
-    }
 }

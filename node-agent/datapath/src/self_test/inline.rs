@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use sluice_abi::{Row, Straight, WORDS, tests};
 
-use super::probe::{EXTENSIONS, Packet, with_defaults};
+use super::packet::{EXTENSIONS, Packet, with_defaults};
 use super::sets::Sets;
 
 /// Entries that the packet satisfies.

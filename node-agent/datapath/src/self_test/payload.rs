@@ -4,8 +4,8 @@ use sluice_abi::{PATTERNS_OF_GROUP, Pattern, PatternLayer, Row, dimension};
 use sluice_plan::MatchPrograms;
 use sluice_plan::match_program::Layers;
 
-use super::classify::Tables;
-use super::probe::Packet;
+use super::packet::Packet;
+use super::tables::Tables;
 
 const ETHERNET: usize = 14;
 

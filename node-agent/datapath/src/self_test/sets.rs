@@ -3,9 +3,6 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_abi::{Row, dimension};
-
-use super::classify::Tables;
 use crate::sets::KernelSet;
 
 /// The plan's sets, in the order of their bits.
@@ -26,24 +23,4 @@ impl Sets {
             false => set.contents().v6().first().map(|net| net.network().into()),
         })
     }
-}
-
-/// Yields the rows for the set memberships of a packet's source and destination.
-pub fn rows(tables: &Tables, source: IpAddr, destination: IpAddr) -> impl Iterator<Item = Row> {
-    let sides = [
-        (dimension::SOURCE_SETS, dimension::DIRECT_SOURCE_SETS, source),
-        (dimension::DESTINATION_SETS, dimension::DIRECT_DESTINATION_SETS, destination),
-    ];
-    let used = sides.into_iter().filter(|(dimension, ..)| tables.uses(*dimension));
-    used.map(|(dimension, first, address)| row(tables, dimension, first, address))
-}
-
-/// Returns the row for [`dimension::SOURCE_SETS`] or [`dimension::DESTINATION_SETS`].
-pub fn row(tables: &Tables, dimension: usize, first: u32, address: IpAddr) -> Row {
-    let sets = tables.sets.of(address) & tables.config.dimensions[dimension].intervals;
-    let asking = (0..u32::BITS).filter(|bit| sets >> bit & 1 == 1).map(|bit| tables.direct_row(first + bit));
-    asking.fold(tables.absent(dimension), |mut any, row| {
-        any.iter_mut().zip(row).for_each(|(word, other)| *word |= other);
-        any
-    })
 }

@@ -7,8 +7,8 @@ use sluice_abi::{
 };
 use sluice_plan::LargeTables;
 
-use super::classify::bit;
-use super::probe::Packet;
+use super::packet::Packet;
+use super::row::bit;
 use crate::error::Result;
 use crate::validate::elements;
 
