@@ -4,57 +4,24 @@
 //! changes from the previous run.
 
 mod assembly;
+mod flows;
 mod foreign;
+mod kernel;
 mod live;
 mod sampler;
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-use sluice_abi::MapShape;
-use sluice_plan::Hook;
-
 use crate::bpf;
-use crate::load::{LoadError, Loaded};
-use crate::load::{ProgramKind, ProgramRequest, load_program, prepared_btf, test_run};
+use crate::load::{LoadError, Loaded, test_run};
 use crate::test_run::{RunError, XdpAction};
+use assembly::Maps;
+use kernel::{PROG_ARRAY, load, new_array, new_map, repeat_run};
 
+pub use flows::{Flow, Flows, RESTORED, SHORTEST};
 pub use foreign::Foreign;
 pub use live::{FrameAction, Generator, attach, pass};
 pub use sampler::Sampler;
-
-/// Values of `enum bpf_map_type`.
-const ARRAY: u32 = 2;
-const PROG_ARRAY: u32 = 3;
-
-/// Bytes of a frame that a wrapper restores. The program under test must not change any others.
-pub const RESTORED: usize = 64;
-/// The minimum frame length. A wrapper keeps its flow counter after the restored bytes.
-pub const SHORTEST: usize = RESTORED + 8;
-
-/// The flows that a measurement's frames belong to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Flows {
-    One,
-    /// Each run has a different IPv4 source address and source port. The frame must have no VLAN tags or IP
-    /// options.
-    Many,
-    /// Like `Many`, with unicast sources that also differ from those of earlier runs.
-    Forged,
-    /// Each run picks one of these flows pseudo-randomly. The frame must be as for `Many`.
-    Some(Vec<Flow>),
-    /// Each run picks one of these IPv6 source addresses pseudo-randomly.
-    SomeV6(Vec<[u8; 16]>),
-}
-
-/// The fields that a wrapper writes into a frame.
-#[repr(C)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
-pub struct Flow {
-    pub source: [u8; 4],
-    /// Both ports are in network byte order.
-    pub source_port: [u8; 2],
-    pub destination_port: [u8; 2],
-}
 
 /// A program that can be repeated.
 #[derive(Debug)]
@@ -63,12 +30,6 @@ pub struct Repeatable {
     /// The wrapper's tail call map. The kernel empties a program array when its last descriptor is closed.
     _chain: Option<OwnedFd>,
     is_tc: bool,
-}
-
-/// The file descriptors of a wrapper's maps.
-struct Maps {
-    chain: i32,
-    flows: Option<i32>,
 }
 
 impl Repeatable {
@@ -115,16 +76,6 @@ impl Loaded {
     }
 }
 
-fn repeat_run(
-    program: BorrowedFd<'_>,
-    frame: &[u8],
-    repeat: u32,
-    ingress: u32,
-) -> Result<XdpAction, RunError> {
-    let result = test_run(program, frame, &mut [], repeat, Some(ingress)).map_err(RunError::Run)?;
-    XdpAction::try_from(result.action)
-}
-
 fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatable, LoadError> {
     if frame.len() < SHORTEST {
         let problem = format!("{} bytes, at least {SHORTEST} are needed", frame.len());
@@ -145,35 +96,4 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
     };
     let wrapper = load(&assembly::wrapper(frame, flows, &maps))?;
     Ok(Repeatable { program: wrapper, _chain: Some(chain), is_tc: false })
-}
-
-fn new_map(name: &str, kind: u32, value: usize, entries: u32) -> Result<OwnedFd, LoadError> {
-    let shape = MapShape { kind, key: 4, value: value as u32, entries, flags: 0, inner: None };
-    bpf::create_map(name, &shape).map_err(|source| LoadError::Map {
-        name: name.into(),
-        action: "create",
-        source,
-    })
-}
-
-/// Creates an array with these elements.
-fn new_array(name: &str, values: &[u8], value_size: usize) -> Result<OwnedFd, LoadError> {
-    let count = (values.len() / value_size) as u32;
-    let (map, keys) = (new_map(name, ARRAY, value_size, count)?, Vec::from_iter(0..count));
-    let filled = bpf::update_batch(map.as_fd(), bytemuck::cast_slice(&keys), values, count);
-    filled.map_err(|source| LoadError::Map { name: name.into(), action: "fill", source })?;
-    Ok(map)
-}
-
-fn load(instructions: &[aya_obj::generated::bpf_insn]) -> Result<OwnedFd, LoadError> {
-    let request = ProgramRequest {
-        kind: ProgramKind::Xdp,
-        name: "measure",
-        instructions,
-        license: c"Dual MIT/GPL",
-        btf: prepared_btf(Hook::Xdp)?,
-        functions: &[],
-        function_size: 0,
-    };
-    load_program(&request).map_err(|(source, log)| LoadError::Program { source, log })
 }

@@ -6,11 +6,10 @@
 mod info;
 mod link;
 mod map;
+mod syscall;
 mod tcx;
 
-pub use info::{
-    LINK_TYPE_TCX, MapInfo, PROG_TYPE_XDP, ProgramInfo, link_info, map_info, program_by_id, program_info,
-};
+pub use info::{LINK_TYPE_TCX, PROG_TYPE_XDP, ProgramInfo, link_info, map_info, program_by_id, program_info};
 pub use link::{LinkMode, is_below_program, link_create, link_detach, link_update, raw_tracepoint_open};
 #[cfg(feature = "bench")]
 pub use map::update_per_cpu;
@@ -18,11 +17,12 @@ pub use map::{
     array_values, create_map, delete, freeze, holds, inner_id, is_frozen, lookup, per_cpu_elements, read_all,
     remove_inner, update, update_batch, zero_per_cpu,
 };
+pub use syscall::{call, call_for_fd};
 pub use tcx::{ATTACH_TCX_EGRESS, ATTACH_TCX_INGRESS, tcx_link_create, tcx_programs};
 
 use std::ffi::CString;
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -82,18 +82,4 @@ fn kind_of(fd: &OwnedFd) -> io::Result<Option<Kind>> {
         Some("anon_inode:bpf_link" | "anon_inode:bpf-link") => Some(Kind::Link),
         _ => None,
     })
-}
-
-/// Like [`call`], for a command that returns a file descriptor.
-pub fn call_for_fd<T>(command: libc::c_int, attr: &mut T) -> io::Result<OwnedFd> {
-    let fd = call(command, attr)?;
-    // SAFETY: the commands that use this return a new descriptor that has no other owner.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
-}
-
-/// `attr` must have the `repr(C)` layout that `command` expects, and its pointers must be valid.
-pub fn call<T>(command: libc::c_int, attr: &mut T) -> io::Result<RawFd> {
-    // SAFETY: the kernel reads and writes at most `size_of::<T>()` bytes at `attr`, which is borrowed for the call.
-    let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_mut(attr), size_of::<T>()) };
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as RawFd) }
 }

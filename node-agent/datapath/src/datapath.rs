@@ -50,9 +50,9 @@ use crate::sets::KernelSets;
 use crate::slots::SlotKey;
 use crate::state::State;
 use crate::tap::{Dropped, FlowSamples};
-use exclusion::RejectedFilters;
 use loaded_program::LoadedProgram;
 use set_audit::AuditCursor;
+use stage::RejectedFilters;
 use swap::RejectedMode;
 
 /// A handle to the node's programs, links and maps. Dropping it leaves them in place.

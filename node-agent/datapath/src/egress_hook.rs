@@ -3,6 +3,7 @@
 //! A program attaches in front of all others except Sluice's own egress filter, since a CNI's program can end the chain.
 
 mod clsact;
+mod role;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,18 +14,10 @@ use crate::bpf::{self, Kind};
 use crate::error::{Context, Result};
 use crate::{link, pin, preflight, tcx_order};
 
+pub use role::Role;
+
 /// Ends the name of a pin that stands for a clsact filter.
 const CLSACT: &str = "-clsact";
-
-/// Identifies a helper program's attachments across releases.
-#[derive(Clone, Copy)]
-pub struct Role {
-    pub program: &'static str,
-    /// The directory of the pins, below the root.
-    pub directory: &'static str,
-    /// Tells its clsact filter from others of the same priority.
-    pub handle: u16,
-}
 
 pub struct EgressHook {
     role: Role,

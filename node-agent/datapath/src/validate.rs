@@ -4,12 +4,12 @@
 
 mod programs;
 mod steering;
+mod table;
 mod trees;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use bytemuck::Pod;
 use sluice_abi::{
     Address, Bit, Bound32, Bound64, Bound128, Dimension, Entry, EntryAction, Feature, Limit, MAX_BALANCERS,
     MAX_BITS, MAX_ENTRIES, MAX_PATTERNS, MAX_SERVICES, Mark, NO_TARGET, PATTERN_BYTES, Pattern, PatternLayer,
@@ -18,15 +18,9 @@ use sluice_abi::{
 use sluice_plan::{FilterTables, NodePlan};
 
 use crate::error::{Error, Result};
+use table::ensure;
 
-/// Decodes a table from bytes of any alignment.
-pub fn elements<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>> {
-    if !bytes.len().is_multiple_of(size_of::<T>()) {
-        let detail = format!("{} bytes, not a multiple of the element size {}", bytes.len(), size_of::<T>());
-        return Err(Error::InvalidPlan { table, detail });
-    }
-    Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
-}
+pub use table::elements;
 
 /// The searched dimensions: index, name of the kernel program's map, size of an interval.
 pub const BOUNDS: [(usize, &str, usize); 13] = [
@@ -217,10 +211,6 @@ pub fn mask(plan: &NodePlan, selected: impl Fn(usize) -> bool) -> [u64; WORDS] {
 
 pub fn set_bit(mask: &mut [u64], index: usize) {
     mask[index / 64] |= 1 << (index % 64);
-}
-
-fn ensure(sound: bool, table: &'static str, detail: impl FnOnce() -> String) -> Result<()> {
-    if sound { Ok(()) } else { Err(Error::InvalidPlan { table, detail: detail() }) }
 }
 
 #[cfg(test)]

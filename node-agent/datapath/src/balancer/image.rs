@@ -10,8 +10,10 @@ use sluice_abi::{
 };
 use sluice_plan::{BalancerPart, Balancers};
 
+use super::address_table;
+use super::detours::Detours;
+use super::mask::BalancerMask;
 use super::ring::{Port, Ring};
-use super::{BalancerMask, Detours, address_table};
 use crate::addresses::address_bytes;
 
 /// Elements start on a cache line.

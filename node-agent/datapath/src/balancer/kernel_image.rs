@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use sluice_abi::{Config, IMAGE_SLACK, MapShape};
 use sluice_plan::Hash;
 
-use super::BalancerSlots;
+use super::image::BalancerSlots;
 use crate::bpf;
 
 /// The name of the program's map of maps.

@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use aya_obj::generated::bpf_insn;
 
-use super::{Flows, Maps, RESTORED};
+use super::flows::{Flows, RESTORED, SHORTEST};
 
 const LOAD_U32: u8 = 0x61;
 const STORE_U16: u8 = 0x6b;
@@ -55,6 +55,12 @@ const SPECIAL: i32 = 0xff1f;
 const UNSPECIAL: i32 = 0x0040;
 /// Odd, so that the product visits every number (2^32 divided by the golden ratio).
 const SPREAD: i32 = 0x9e37_79b1_u32.cast_signed();
+
+/// The file descriptors of a wrapper's maps.
+pub struct Maps {
+    pub chain: i32,
+    pub flows: Option<i32>,
+}
 
 pub fn empty() -> Vec<bpf_insn> {
     always(XDP_DROP).to_vec()
@@ -162,7 +168,7 @@ pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
     restored.extend(vary(flows, maps.flows));
     code.extend([
         one(MOVE, 4, 2, 0, 0),
-        one(ADD_CONSTANT, 4, 0, 0, super::SHORTEST as i32),
+        one(ADD_CONSTANT, 4, 0, 0, SHORTEST as i32),
         // Skip the restoring stores and the five instructions of the tail call.
         one(IF_ABOVE, 4, 3, restored.len() as i16 + 5, 0),
     ]);

@@ -9,7 +9,7 @@ use aya_obj::Object;
 use ipnet::Ipv4Net;
 use sluice_abi::MapShape;
 
-use super::assembly;
+use super::{assembly, kernel};
 use crate::bpf;
 use crate::load::{LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, program_facts};
 use crate::test_run::{RunError, XdpAction};
@@ -51,7 +51,7 @@ impl Foreign {
 
     /// Only makes room for a tunnel header, which is the least that any balancer must do.
     pub fn growing() -> Result<Foreign, LoadError> {
-        Ok(Foreign { program: super::load(&assembly::grow())?, maps: BTreeMap::new() })
+        Ok(Foreign { program: kernel::load(&assembly::grow())?, maps: BTreeMap::new() })
     }
 
     /// Loads a program that drops packets from these prefixes, using the kernel's LPM trie.
@@ -67,7 +67,7 @@ impl Foreign {
         let keys: Vec<u8> = prefixes.iter().flat_map(key).collect();
         let filled = bpf::update_batch(map.as_fd(), &keys, &vec![0; 4 * prefixes.len()], entries);
         filled.map_err(|source| failed(NAME, "fill", source))?;
-        Ok(Foreign { program: super::load(&assembly::trie(map.as_fd()))?, maps: BTreeMap::new() })
+        Ok(Foreign { program: kernel::load(&assembly::trie(map.as_fd()))?, maps: BTreeMap::new() })
     }
 
     pub fn program_fd(&self) -> BorrowedFd<'_> {
@@ -76,7 +76,7 @@ impl Foreign {
 
     /// Runs one frame as if it came in on interface `ingress`.
     pub fn run(&self, frame: &[u8], ingress: u32) -> Result<XdpAction, RunError> {
-        super::repeat_run(self.program_fd(), frame, 1, ingress)
+        kernel::repeat_run(self.program_fd(), frame, 1, ingress)
     }
 
     pub fn facts(&self) -> Result<ProgramFacts, LoadError> {

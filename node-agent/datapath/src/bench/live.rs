@@ -4,7 +4,9 @@ mod queue;
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use super::{RESTORED, assembly, load, new_array};
+use super::assembly;
+use super::flows::RESTORED;
+use super::kernel::{load, new_array};
 use crate::bpf::{self, LinkMode};
 use crate::load::{LoadError, live_run};
 

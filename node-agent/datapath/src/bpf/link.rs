@@ -7,7 +7,7 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
-use super::{call, call_for_fd};
+use super::syscall::{call, call_for_fd};
 
 const RAW_TRACEPOINT_OPEN: libc::c_int = 17;
 pub(super) const LINK_CREATE: libc::c_int = 28;

@@ -7,7 +7,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 use sluice_abi::MapShape;
 
-use super::{MapInfo, call, call_for_fd, map_info};
+use super::info::{MapInfo, map_info};
+use super::syscall::{call, call_for_fd};
 
 const MAP_CREATE: libc::c_int = 0;
 const LOOKUP_ELEM: libc::c_int = 1;

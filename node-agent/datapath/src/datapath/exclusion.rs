@@ -3,7 +3,6 @@
 //! A filter that is not active on the interface yet is left out of the program. An active filter is never left out, because that
 //! would stop enforcing it: the interface keeps its previous program instead.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_abi::dimension::{INNER_VLAN, OUTER_VLAN};
@@ -15,11 +14,8 @@ use crate::counter_names::CounterNames;
 use crate::error::{Error, Problem, Result, reason};
 use crate::link::Link;
 use crate::load::{matches_on_field, vlan_metadata};
-use crate::select::{Exclusion, InterfaceRejection, Selection, Variant, selects};
+use crate::select::{Exclusion, InterfaceRejection, Selection, selects};
 use crate::validate::mask;
-
-/// For each variant that could not be loaded, the filter to leave out. Cached because a rejected load can take seconds.
-pub(super) type RejectedFilters = BTreeMap<Variant, Exclusion>;
 
 impl Datapath {
     /// If the interface strips VLAN tags that an XDP filter matches on, reads the tags from XDP metadata or rejects the filter.

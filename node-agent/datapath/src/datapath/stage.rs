@@ -1,6 +1,6 @@
 //! Stages a plan by loading it alongside the active one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,7 +8,6 @@ use sluice_abi::{LIMIT_REGIONS, MAX_SLOTS, SET_PLACES};
 use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
 use super::Datapath;
-use super::exclusion::RejectedFilters;
 use super::loaded_program::{LoadParams, LoadedProgram, code_hash};
 use crate::balancer::KernelImage;
 use crate::counter_names::CounterNames;
@@ -17,10 +16,13 @@ use crate::link::Link;
 use crate::load::{ImageNeeds, LoadSpec, Loaded};
 use crate::pinned_maps::load_replacing_pins;
 use crate::program::Program;
-use crate::select::{Conflict, LocalInterface, Selection, Variant, select};
+use crate::select::{Conflict, Exclusion, LocalInterface, Selection, Variant, select};
 use crate::sets::{self, KernelSets};
 use crate::slots::{SlotKey, SlotTable};
 use crate::{self_test, validate};
+
+/// For each variant that could not be loaded, the filter to leave out. Cached because a rejected load can take seconds.
+pub(super) type RejectedFilters = BTreeMap<Variant, Exclusion>;
 
 /// A plan whose programs are loaded, pinned and self-tested, but not attached. If it is never committed, the
 /// next commit removes its pins.

@@ -9,7 +9,7 @@ use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage as Message;
 use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
-use super::Role;
+use super::role::Role;
 use crate::rtnetlink::{self, Reply};
 
 const QDISC: TcHandle = TcHandle { major: 0xffff, minor: 0 };

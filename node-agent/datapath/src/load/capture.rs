@@ -8,7 +8,7 @@ use sluice_plan::Hook;
 use sluice_plan::match_program::{MAX_SIZE, Program};
 
 use super::{elf_cache, new_map};
-use crate::error::LoadError;
+use crate::error::{Error, LoadError};
 use crate::object::CAPTURE_MAPS;
 
 /// All programs of one capture share it. Its maps are never pinned.
@@ -35,7 +35,7 @@ impl CaptureParts {
         if size > MAX_SIZE {
             return Err(format!("the expression needs {size} instructions, and the limit is {MAX_SIZE}"));
         }
-        let maps = create_maps().map_err(|error| crate::Error::from(error).to_string())?;
+        let maps = create_maps().map_err(|error| Error::from(error).to_string())?;
         Ok(CaptureParts { expression, maps })
     }
 

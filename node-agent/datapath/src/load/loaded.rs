@@ -11,7 +11,9 @@ use sluice_address_set::AddressSet;
 use sluice_plan::{Hash, Hook, NodePlan};
 
 use super::balancer_image::{numbered_slots, test_site};
+use super::link::load_flow_recorder;
 use super::prog_load::{self, ProgramFacts};
+use super::run::test_run;
 use super::spec::LoadSpec;
 use super::stack::CallChain;
 use crate::balancer::{IMAGE, Image, KernelImage, Site};
@@ -89,7 +91,7 @@ impl Loaded {
 
     /// Loads a flow recorder that writes to this program's flow table.
     pub fn flow_recorder(&self) -> Result<OwnedFd, LoadError> {
-        super::load_flow_recorder(
+        load_flow_recorder(
             self.shared(SharedMap::Flows)?,
             self.shared(SharedMap::Defence)?,
             self.config.limit_seed,
@@ -100,7 +102,7 @@ impl Loaded {
     pub fn record_sent(&self, frames: &[Vec<u8>]) -> Result<(), LoadError> {
         let recorder = self.flow_recorder()?;
         let failed = |source| LoadError::Map { name: SharedMap::Flows.name().into(), action: "fill", source };
-        let record = |frame: &Vec<u8>| super::test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
+        let record = |frame: &Vec<u8>| test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
         frames.iter().try_for_each(record).map_err(failed)?;
         if !self.config.has(sluice_abi::Feature::Connections) {
             return Ok(());

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use sluice_plan::BalancerPart;
 
-use super::{LocalInterface, selects};
+use super::interface::{LocalInterface, selects};
 use crate::balancer::Site;
 
 /// A node that balances needs the named interfaces and those that lead to backends: most drivers transmit XDP frames only while

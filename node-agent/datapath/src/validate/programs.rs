@@ -4,7 +4,7 @@ use sluice_abi::{Entry, Feature, entry_flags};
 use sluice_plan::FilterTables;
 use sluice_plan::match_program::MAX_SIZE;
 
-use super::{elements, ensure};
+use super::table::{elements, ensure};
 use crate::error::{Error, Result};
 
 const TABLE: &str = "programs";

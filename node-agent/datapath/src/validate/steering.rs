@@ -4,7 +4,7 @@ use sluice_abi::{Entry, EntryAction, entry_flags};
 use sluice_plan::Filters;
 use sluice_plan::steering::Steering;
 
-use super::{elements, ensure};
+use super::table::{elements, ensure};
 use crate::error::Result;
 
 const TABLE: &str = "steering";

@@ -8,7 +8,7 @@ use sluice_abi::{
 };
 use sluice_plan::Filters;
 
-use super::{elements, ensure};
+use super::table::{elements, ensure};
 use crate::error::Result;
 
 struct Sizes {

@@ -1,0 +1,31 @@
+//! Describes how a wrapper restores and varies the frames of a measurement.
+
+/// Bytes of a frame that a wrapper restores. The program under test must not change any others.
+pub const RESTORED: usize = 64;
+/// The minimum frame length. A wrapper keeps its flow counter after the restored bytes.
+pub const SHORTEST: usize = RESTORED + 8;
+
+/// The flows that a measurement's frames belong to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Flows {
+    One,
+    /// Each run has a different IPv4 source address and source port. The frame must have no VLAN tags or IP
+    /// options.
+    Many,
+    /// Like `Many`, with unicast sources that also differ from those of earlier runs.
+    Forged,
+    /// Each run picks one of these flows pseudo-randomly. The frame must be as for `Many`.
+    Some(Vec<Flow>),
+    /// Each run picks one of these IPv6 source addresses pseudo-randomly.
+    SomeV6(Vec<[u8; 16]>),
+}
+
+/// The fields that a wrapper writes into a frame.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, bytemuck::Pod, bytemuck::Zeroable)]
+pub struct Flow {
+    pub source: [u8; 4],
+    /// Both ports are in network byte order.
+    pub source_port: [u8; 2],
+    pub destination_port: [u8; 2],
+}

@@ -1,0 +1,11 @@
+//! The names under which an egress helper program is attached and pinned.
+
+/// Identifies a helper program's attachments across releases.
+#[derive(Clone, Copy)]
+pub struct Role {
+    pub program: &'static str,
+    /// The directory of the pins, below the root.
+    pub directory: &'static str,
+    /// Tells its clsact filter from others of the same priority.
+    pub handle: u16,
+}

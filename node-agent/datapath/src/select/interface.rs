@@ -1,0 +1,91 @@
+//! Describes a node's interface, and matches it against a policy's interface selection.
+
+use std::ffi::CString;
+use std::net::IpAddr;
+
+use sluice_plan::Interfaces;
+
+/// An interface of this node, as the agent knows it from netlink.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LocalInterface {
+    pub name: String,
+    /// `interfaces.names` matches these too. Patterns do not: udev gives most NICs several, such as `enp…` and `enx…`.
+    pub alt_names: Vec<String>,
+    pub ifindex: u32,
+    /// A default route uses this interface.
+    pub default_route: bool,
+    /// The interface has an address outside the pod subnets, so other routes may use it.
+    pub has_subnet: bool,
+    /// Packets on this interface have no Ethernet header, which the programs require.
+    pub without_ethernet: bool,
+    pub mtu: u32,
+    /// Whether the driver transmits XDP frames redirected from other interfaces. `None` if unknown.
+    pub forwards: Option<bool>,
+    /// It is a veth whose peer discards the frames that native XDP transmits.
+    pub peer_discards: bool,
+    /// The commands that stop GRO below this interface, if it would merge packets before generic XDP.
+    pub merging_fix: Option<String>,
+    /// Instructions for disabling VLAN tag stripping, if tags are removed before XDP sees a frame.
+    pub vlan_stripping_fix: Option<String>,
+    /// The driver offers a stripped VLAN tag as XDP metadata.
+    pub has_vlan_metadata: bool,
+    /// The plan's backend addresses that it holds, including those of its VLAN devices.
+    pub backend_addresses: Vec<IpAddr>,
+    /// Indexes of the interfaces that carry the same packets: its bond or bridge, its members, its VLAN devices and their parent.
+    pub related: Vec<u32>,
+    /// For a bond, the indexes of its members. A native XDP program on the bond sees the member as a packet's interface.
+    pub members: Vec<u32>,
+    /// Set if a NIC setting makes the interface unsuitable for XDP.
+    pub rejection: Option<InterfaceRejection>,
+}
+
+impl LocalInterface {
+    /// Returns every index that a program on this interface may see as a packet's interface.
+    pub fn ingress_indexes(&self) -> impl Iterator<Item = u32> {
+        std::iter::once(self.ifindex).chain(self.members.iter().copied())
+    }
+
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.alt_names.iter().any(|alt_name| alt_name == name)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InterfaceRejection {
+    /// The reason for the status condition.
+    pub reason: String,
+    /// The message, including the command that fixes the problem.
+    pub detail: String,
+}
+
+pub fn selects(wanted: &Interfaces, interface: &LocalInterface) -> bool {
+    (wanted.default_route && interface.default_route)
+        || wanted.names.iter().any(|name| interface.has_name(name))
+        || wanted.patterns.iter().any(|pattern| matches(pattern, &interface.name))
+}
+
+/// fnmatch(3): `*`, `?`, `[a-z]`, `[!a-z]` on the whole name.
+fn matches(pattern: &str, name: &str) -> bool {
+    let (Ok(pattern), Ok(name)) = (CString::new(pattern), CString::new(name)) else { return false };
+    // SAFETY: both are NUL-terminated strings that outlive the call.
+    unsafe { libc::fnmatch(pattern.as_ptr(), name.as_ptr(), 0) == 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_are_shell_globs() {
+        for (pattern, name, expected) in [
+            ("eth*", "eth10", true),
+            ("eth?", "eth10", false),
+            ("ens[0-9]f?", "ens3f1", true),
+            ("[!e]*", "eth0", false),
+            ("eth", "eth0", false),
+            ("vlan.*", "vlan.10", true),
+        ] {
+            assert_eq!(matches(pattern, name), expected, "{pattern} on {name}");
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Decodes a table, and reports an invalid one.
+
+use bytemuck::Pod;
+
+use crate::error::{Error, Result};
+
+/// Decodes a table from bytes of any alignment.
+pub fn elements<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>> {
+    if !bytes.len().is_multiple_of(size_of::<T>()) {
+        let detail = format!("{} bytes, not a multiple of the element size {}", bytes.len(), size_of::<T>());
+        return Err(Error::InvalidPlan { table, detail });
+    }
+    Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
+}
+
+pub fn ensure(sound: bool, table: &'static str, detail: impl FnOnce() -> String) -> Result<()> {
+    if sound { Ok(()) } else { Err(Error::InvalidPlan { table, detail: detail() }) }
+}
