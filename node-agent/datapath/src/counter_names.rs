@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use sluice_abi::{DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, EntryAction, MALFORMED_ENTRY};
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, FilterPart, NodePlan, VipRef};
 
 use crate::balancer::BalancerSlots;
@@ -110,8 +111,8 @@ fn target_name(part: &BalancerPart, vip: u32, backend: IpAddr) -> Result<String>
 
 fn vip_name(vip: &VipRef) -> String {
     let protocol = match vip.protocol {
-        6 => "TCP".into(),
-        17 => "UDP".into(),
+        TCP => "TCP".into(),
+        UDP => "UDP".into(),
         other => other.to_string(),
     };
     format!("{}/{protocol}", SocketAddr::new(vip.address, vip.port))

@@ -8,6 +8,7 @@ use std::path::Path;
 use aya::maps::MapData;
 use sluice_abi::{Target, target};
 use sluice_plan::Balancers;
+use sluice_plan::protocol::TCP;
 
 use crate::addresses::address_bytes;
 use crate::balancer::Site;
@@ -19,7 +20,6 @@ use crate::object::MSS_CLAMP;
 use crate::select::LocalInterface;
 
 pub const ROLE: Role = Role { program: MSS_CLAMP, directory: "clamps", handle: 0x51cf };
-const TCP: u8 = 6;
 const NO_LIMIT: u32 = u16::MAX as u32;
 
 #[derive(Debug, Default)]

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_abi::{MAX_PREVIOUS, NO_BACKEND};
+use sluice_plan::protocol::UDP;
 use sluice_plan::{BalancerPart, TargetRef};
 
 use super::detours::{Detours, Receiver};
-
-const UDP: u8 = 17;
 
 /// One port of one VIP, with its positions in the plan.
 pub struct Port<'a> {

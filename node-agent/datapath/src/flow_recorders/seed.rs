@@ -7,6 +7,8 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
+use sluice_plan::protocol::TCP;
+
 use super::open_connections::{self, Connection};
 use crate::load::test_run;
 
@@ -14,7 +16,6 @@ use crate::load::test_run;
 pub const INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 const NETWORK: usize = 14;
-const TCP: u8 = 6;
 const ACK: u8 = 0x10;
 
 /// Takes several microseconds for each connection.

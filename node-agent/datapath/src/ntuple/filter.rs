@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use bytemuck::{Pod, Zeroable};
 use ipnet::IpNet;
 use sluice_plan::QueueRule;
+use sluice_plan::protocol::{SCTP, TCP, UDP};
 
 /// The IP protocol with its flow types for IPv4 and IPv6, such as `TCP_V4_FLOW` and `TCP_V6_FLOW`.
-const FLOW_TYPES: [(u8, u32, u32); 3] = [(6, 1, 5), (17, 2, 6), (132, 3, 7)];
+const FLOW_TYPES: [(u8, u32, u32); 3] = [(TCP, 1, 5), (UDP, 2, 6), (SCTP, 3, 7)];
 /// `FLOW_EXT` and `FLOW_MAC_EXT`. Some drivers report these flags even if no extended field has a mask.
 const EXTENSION_FLAGS: u32 = 0xc000_0000;
 

@@ -3,14 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use sluice_abi::kind;
+use sluice_plan::protocol::{ICMP, ICMPV6, SCTP, TCP, UDP};
 
-pub const TCP: u8 = 6;
-pub const UDP: u8 = 17;
 pub const UDP_LITE: u8 = 136;
-pub const SCTP: u8 = 132;
 pub const DCCP: u8 = 33;
-pub const ICMP: u8 = 1;
-pub const ICMPV6: u8 = 58;
 /// The protocol numbers of IPv6 extension headers.
 pub const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
 pub const SYN: u8 = 2;

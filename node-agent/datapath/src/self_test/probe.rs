@@ -5,10 +5,11 @@
 use std::net::IpAddr;
 
 use sluice_abi::{dimension, kind};
+use sluice_plan::protocol::{ICMP, ICMPV6, SCTP, TCP, UDP};
 
-use super::packet::{DCCP, ICMP, ICMPV6, SCTP, TCP, UDP, UDP_LITE};
 use super::packet::{
-    ECHO, ECHO_V6, EXTENSIONS, HOP_LIMIT, MACS, PORTS, Packet, SYN, default_address, has_ports,
+    DCCP, ECHO, ECHO_V6, EXTENSIONS, HOP_LIMIT, MACS, PORTS, Packet, SYN, UDP_LITE, default_address,
+    has_ports,
 };
 use super::payload;
 use super::row::bit;

@@ -8,11 +8,12 @@ use sluice_abi::{
     ABSENT, Bound32, Bound128, Config, LATER, PATTERNS_OF_GROUP, Pattern, PatternLayer, WORDS,
     extension_headers, features, ip_options,
 };
+use sluice_plan::protocol::TCP;
 use sluice_plan::{FilterTables, ProgramKind};
 
 use super::from_entry;
 use super::rule::{Action, Rule, Test, ranges};
-use super::shape::{Field, NETWORK, Shape, Transport, protocol, protocol_has_ports};
+use super::shape::{Field, NETWORK, Shape, Transport, protocol_has_ports};
 use crate::load::elements::element;
 
 /// Entries that are examined before giving up, which bounds the time that a load takes.
@@ -103,7 +104,7 @@ impl Reader<'_> {
         let fields = [
             (d::SOURCE_PORT, protocol_has_ports(number)),
             (d::DESTINATION_PORT, protocol_has_ports(number)),
-            (d::TCP_FLAGS, number == protocol::TCP),
+            (d::TCP_FLAGS, number == TCP),
             (d::ICMP, number == self.shape.icmp_protocol()),
         ];
         let accepts = |(dimension, has_field): (usize, bool)| match (has_field, self.shape.is_later()) {

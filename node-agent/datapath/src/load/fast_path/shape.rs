@@ -1,26 +1,22 @@
 //! The kinds of packet that the fast path knows, and the offsets of their fields.
 
 use sluice_abi::kind;
+use sluice_plan::protocol::{ICMP, ICMPV6, SCTP, TCP, UDP};
 
-use protocol::{DCCP, ICMP, ICMPV6, SCTP, TCP, UDP, UDP_LITE};
+use protocol::{DCCP, UDP_LITE};
 
 /// The offset of the IP header from the register `FRAME`.
 pub const NETWORK: i16 = 14;
 
-/// IANA's protocol numbers.
+/// Protocol numbers beyond the common ones in `sluice_plan::protocol`.
 pub mod protocol {
-    pub const ICMP: u8 = 1;
     pub const IGMP: u8 = 2;
     pub const IPIP: u8 = 4;
-    pub const TCP: u8 = 6;
-    pub const UDP: u8 = 17;
     pub const DCCP: u8 = 33;
     pub const IPV6: u8 = 41;
     pub const FRAGMENT: u8 = 44;
-    pub const ICMPV6: u8 = 58;
     pub const OSPF: u8 = 89;
     pub const VRRP: u8 = 112;
-    pub const SCTP: u8 = 132;
     pub const UDP_LITE: u8 = 136;
     /// The IPv6 extension headers that the parser walks.
     pub const EXTENSIONS: [u8; 8] = [0, 43, FRAGMENT, 51, 60, 135, 139, 140];

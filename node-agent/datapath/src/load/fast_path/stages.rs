@@ -1,8 +1,9 @@
 //! Defines the fast path's handling of each pipeline stage.
 
 use sluice_abi::{Config, FIRST_PROBE_PORT, FastPathRole, Feature, GUE_PORT, PROTOCOL_PORTS};
+use sluice_plan::protocol::{ICMPV6, TCP, UDP};
 
-use super::shape::protocol::{ICMPV6, IGMP, IPIP, IPV6, OSPF, TCP, UDP, VRRP};
+use super::shape::protocol::{IGMP, IPIP, IPV6, OSPF, VRRP};
 
 /// The duties of the generated code, besides the rules.
 #[derive(Default)]

@@ -1,6 +1,7 @@
 //! Tests which incoming packets an outgoing one makes wanted, with and without the fast path.
 
 use sluice_datapath::test_run::XdpAction;
+use sluice_plan::protocol::{GRE, TCP, UDP};
 use sluice_policy::{Action, Match};
 
 use crate::kernel::frames::{ACK, FIN, MORE_FRAGMENTS, SYN, V4, V6, ethernet, extension, fragment, tcp, udp};
@@ -9,9 +10,6 @@ use crate::plans::{compile, mitigation, protection, rule};
 use crate::world;
 
 const RST: u8 = 4;
-const TCP: u8 = 6;
-const UDP: u8 = 17;
-const GRE: u8 = 47;
 
 /// Builds a frame from its protocol and its payload.
 type Framer = fn(u8, &[u8]) -> Vec<u8>;

@@ -4,6 +4,7 @@ use sluice_abi::{Counted, handover};
 use sluice_datapath::test_run::XdpAction;
 use sluice_frames::tag;
 use sluice_plan::NodePlan;
+use sluice_plan::protocol::GRE;
 use sluice_policy::{Action, Filter, Mark, Match, Mode, Rule};
 
 use super::cases::{from_set, limit, node, with_set};
@@ -12,8 +13,6 @@ use crate::kernel::balancer_node::{self, VIP_V4, VIP_V6};
 use crate::kernel::frames::*;
 use crate::plans::{compile, drop_port, filter, rule, sparing};
 use crate::world;
-
-const GRE: u8 = 47;
 
 /// Returns a packet of each shape, without a VLAN tag and with one.
 fn floods() -> Vec<Vec<u8>> {
