@@ -5,6 +5,7 @@ mod capturing;
 mod commit;
 mod drift;
 mod exclusion;
+mod flow_evidence;
 mod flow_recording;
 mod images;
 mod loaded_program;
@@ -29,7 +30,7 @@ use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 use crate::addresses::control_endpoint;
 use crate::capture::Capture;
 use crate::counters::{self, Counts, Stats};
-use crate::error::{Context, Result};
+use crate::error::{Context, Problem, Result};
 use crate::exceptions::Exceptions;
 use crate::excluded::ExcludedFilters;
 use crate::flow_recorders::{self, FlowRecorders};
@@ -115,6 +116,8 @@ struct Current {
     plan: NodePlan,
     hash: Hash,
     rejected: RejectedFilters,
+    /// The reasons why the flow table was incomplete when the plan was staged.
+    evidence_gaps: Vec<Problem>,
 }
 
 impl Datapath {
@@ -263,7 +266,7 @@ impl Datapath {
         let attached = attached_interface(&self.links, &self.interfaces);
         for sample in &mut flows.samples {
             sample.ifindex = attached(sample.ifindex);
-            sample.flow = sample.flow.filter(|_| self.recorders.is_complete());
+            sample.flow = sample.flow.filter(|_| self.has_flow_evidence());
         }
         Ok(flows)
     }

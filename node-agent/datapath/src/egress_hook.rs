@@ -6,9 +6,9 @@ mod clsact;
 mod role;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use crate::bpf::{self, Kind};
 use crate::error::{Context, Result};
@@ -125,4 +125,19 @@ impl EgressHook {
             (!pin::is_of(pin, link, Kind::Link)).then_some(Damage::Unpinned)
         }
     }
+}
+
+/// Whether an eBPF program runs at the interface's egress that belongs neither to `own` nor to the egress filter's link.
+pub fn has_other_program(
+    ifindex: u32,
+    own: [&EgressHook; 2],
+    filter: Option<BorrowedFd<'_>>,
+) -> io::Result<bool> {
+    let links =
+        own.iter().filter_map(|hook| Some(hook.attached.get(&ifindex)?.link.as_ref()?.as_fd())).chain(filter);
+    let own_ids: Vec<u32> = links.filter_map(|link| Some(bpf::link_info(link).ok()?.program_id)).collect();
+    let has_tcx = own.iter().any(|hook| hook.has_tcx);
+    let chain = if has_tcx { bpf::tcx_programs(ifindex, bpf::ATTACH_TCX_EGRESS)? } else { Vec::new() };
+    Ok(chain.iter().any(|id| !own_ids.contains(id))
+        || clsact::has_other_program(ifindex, &own.map(|hook| hook.role))?)
 }

@@ -30,6 +30,7 @@ pub struct FlowRecorders {
     hook: EgressHook,
     /// Whether every interface that needs the recorder has it.
     is_complete: bool,
+    failures: Vec<Problem>,
     /// Reset to `None` whenever the recorder is attached to an interface.
     seeded_at: Option<Instant>,
 }
@@ -49,15 +50,20 @@ impl FlowRecorders {
             recorder: None,
             hook: EgressHook::open(root, ROLE)?,
             is_complete: false,
+            failures: Vec::new(),
             seeded_at: None,
         })
+    }
+
+    pub fn hook(&self) -> &EgressHook {
+        &self.hook
     }
 
     pub fn avoid_tcx(&mut self) {
         self.hook.avoid_tcx();
     }
 
-    /// Attaches the recorder to exactly these interfaces. Returns a warning for each one that rejects it.
+    /// Attaches the recorder to exactly these interfaces. [`Self::failures`] lists those that reject it.
     ///
     /// `filter_of` returns the link of an interface's egress filter.
     pub fn attach_to<'a>(
@@ -65,25 +71,29 @@ impl FlowRecorders {
         interfaces: &[&LocalInterface],
         seed: u64,
         filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>,
-    ) -> Result<Vec<Problem>> {
+    ) -> Result<()> {
         self.hook.retain(|ifindex| interfaces.iter().any(|wanted| wanted.ifindex == ifindex))?;
-        let mut problems = Vec::new();
+        self.failures.clear();
         for LocalInterface { name, ifindex, .. } in interfaces {
             if let Err(error) = self.attach(*ifindex, seed, filter_of(*ifindex)) {
                 let detail = format!(
                     "interface {name}: cannot record outgoing flows ({error}), so this node's samples can only cause rules for \
                      reflection vectors and abnormal packets, rules do not spare its own flows, and `connection` matches nothing"
                 );
-                problems.push(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail });
+                self.failures.push(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail });
             }
         }
-        self.is_complete = !interfaces.is_empty() && problems.is_empty();
+        self.is_complete = !interfaces.is_empty() && self.failures.is_empty();
         if let Some(recorder) = &self.recorder {
             recorder.completeness.set_interfaces(self.hook.interfaces());
             recorder.completeness.set_recording(self.is_complete);
         }
         self.seeded_at = self.seeded_at.filter(|_| self.is_complete);
-        Ok(problems)
+        Ok(())
+    }
+
+    pub fn failures(&self) -> &[Problem] {
+        &self.failures
     }
 
     /// Whether the table has every flow that the node sends on.

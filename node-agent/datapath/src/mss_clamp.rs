@@ -79,6 +79,10 @@ impl MssClamp {
         Ok(MssClamp { hook: EgressHook::open(root, ROLE)?, loaded: None, sizes: BTreeMap::new() })
     }
 
+    pub fn hook(&self) -> &EgressHook {
+        &self.hook
+    }
+
     pub fn avoid_tcx(&mut self) {
         self.hook.avoid_tcx();
     }

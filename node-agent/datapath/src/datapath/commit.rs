@@ -103,7 +103,12 @@ impl Datapath {
         let keep = staged.keep();
         let marking = staged.marking(&outcomes)?;
         self.excluded.replace(&staged.plan, staged.selections.iter().map(|(selection, _)| selection))?;
-        self.current = Some(Current { plan: staged.plan, hash: staged.hash, rejected: staged.rejected });
+        self.current = Some(Current {
+            plan: staged.plan,
+            hash: staged.hash,
+            rejected: staged.rejected,
+            evidence_gaps: staged.evidence_gaps,
+        });
         self.interfaces = staged.interfaces;
         self.egress = self.node_maps.site.next_hops.values().map(|hop| hop.ifindex).collect();
         let params = members.iter().filter_map(|member: &Arc<LoadedProgram>| member.params.as_ref());
@@ -122,7 +127,13 @@ impl Datapath {
         if let Err(error) = self.clamp.follow(&needs, egress_filter(&self.links)) {
             tracing::warn!(%error, "cannot clamp the MSS, so uploads to VIPs depend on ICMP");
         }
-        let warnings = self.attach_recorders()?;
+        self.attach_recorders()?;
+        // A gap that has appeared since staging shows as drift, which makes the agent apply the plan again.
+        let warnings: Vec<_> = self
+            .current
+            .iter()
+            .flat_map(|current| self.evidence_gaps(&current.plan, &self.interfaces))
+            .collect();
         let affected =
             policies.iter_mut().filter(|outcome| !warnings.is_empty() && self.needs_flows(&outcome.policy));
         affected.for_each(|outcome| outcome.notes.extend(warnings.clone()));

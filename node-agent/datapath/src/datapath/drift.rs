@@ -57,6 +57,8 @@ pub enum Drift {
     OtherBalancerImage,
     /// The node's interfaces, or those that lead to backends, have changed since the plan was applied.
     OtherInterfaces,
+    /// The flow table has become unreliable or reliable, such as when a CNI has attached or removed an egress program.
+    FlowEvidenceChanged,
 }
 
 impl Drift {
@@ -75,7 +77,7 @@ impl Drift {
             Drift::OtherSet { .. } => "set_replaced",
             Drift::AlteredSet { .. } => "set_altered",
             Drift::OtherBalancerImage => "balancer_replaced",
-            Drift::OtherInterfaces => return None,
+            Drift::OtherInterfaces | Drift::FlowEvidenceChanged => return None,
         })
     }
 
@@ -93,7 +95,8 @@ impl Drift {
             Drift::ProgramUnpinned { .. }
             | Drift::SharedUnpinned
             | Drift::OtherBalancerImage
-            | Drift::OtherInterfaces => "",
+            | Drift::OtherInterfaces
+            | Drift::FlowEvidenceChanged => "",
         }
     }
 }
@@ -127,6 +130,11 @@ impl Datapath {
             .any(|member| member.plan_hash() == self.plan_hash() && member.has_lost_image())
         {
             found.push(Drift::OtherBalancerImage);
+        }
+        if self.current.as_ref().is_some_and(|current| {
+            current.evidence_gaps != self.evidence_gaps(&current.plan, &self.interfaces)
+        }) {
+            found.push(Drift::FlowEvidenceChanged);
         }
         let leads_elsewhere =
             self.node_maps.site.next_hops.values().any(|hop| !self.egress.contains(&hop.ifindex));

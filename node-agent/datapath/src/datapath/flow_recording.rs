@@ -1,17 +1,17 @@
 //! Keeps the flow recorder attached to the interfaces on which a protected node sends replies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use sluice_abi::{Reaction, SampledFlow, entry_flags};
-use sluice_plan::{FilterPart, Hook, PolicyRef};
+use sluice_plan::{FilterPart, Hook, NodePlan, PolicyRef};
 
 use super::drift::is_there;
 use super::{Datapath, Drift};
 use crate::egress_hook::Damage;
-use crate::error::{Problem, Result};
+use crate::error::Result;
 use crate::link::Link;
 use crate::load::entries;
 use crate::select::{AttachPoint, LocalInterface, selects};
@@ -35,23 +35,15 @@ impl Datapath {
         self.recorders.seed(now)
     }
 
-    /// Attaches the recorders that the active plan needs, and returns the warnings for its protections.
-    ///
-    /// A reply may leave on a different interface than its request arrived on, so every interface with a
-    /// default route or a subnet gets the recorder.
-    pub(super) fn attach_recorders(&mut self) -> Result<Vec<Problem>> {
-        let mut sampled = self.sampled_interfaces();
-        sampled.extend(self.interfaces_matching_connections());
-        let is_wanted = |interface: &&LocalInterface| {
-            let may_answer = sampled.contains(&interface.ifindex)
-                || ((interface.default_route || interface.has_subnet) && !sampled.is_empty());
-            may_answer && !interface.without_ethernet && interface.ifindex != 1 && is_there(interface.ifindex)
-        };
-        let wanted: Vec<_> = self.interfaces.iter().filter(is_wanted).collect();
-        let problems =
-            self.recorders.attach_to(&wanted, self.state.limit_seed, egress_filter(&self.links))?;
+    /// Attaches the recorder where the active plan needs it.
+    pub(super) fn attach_recorders(&mut self) -> Result<()> {
+        let mut selected = self.sampled_interfaces();
+        selected.extend(self.interfaces_matching_connections());
+        let wanted =
+            answering_interfaces(&self.interfaces, |interface| selected.contains(&interface.ifindex));
+        self.recorders.attach_to(&wanted, self.state.limit_seed, egress_filter(&self.links))?;
         self.pinned.open_new()?;
-        Ok(problems)
+        Ok(())
     }
 
     /// Whether the policy needs the flow recorder.
@@ -61,9 +53,10 @@ impl Datapath {
     }
 
     fn parts_matching_connections(&self) -> Vec<&FilterPart> {
-        let Some(plan) = self.current.as_ref().map(|current| &current.plan) else { return Vec::new() };
-        let asking = entries(plan).filter(|entry| entry.flags & entry_flags::CONNECTION != 0);
-        asking.filter_map(|entry| plan.filters.parts.get(usize::from(entry.filter))).collect()
+        self.current
+            .iter()
+            .flat_map(|current| parts_with_flags(&current.plan, entry_flags::CONNECTION))
+            .collect()
     }
 
     fn interfaces_matching_connections(&self) -> Vec<u32> {
@@ -84,6 +77,28 @@ impl Datapath {
             }
         })
     }
+}
+
+/// Returns the interfaces that need the recorder. Answers may leave by another interface than the request came in on, so all that
+/// lead to a network need it once one is selected.
+pub(super) fn answering_interfaces(
+    interfaces: &[LocalInterface],
+    is_selected: impl Fn(&LocalInterface) -> bool,
+) -> Vec<&LocalInterface> {
+    let is_any_selected = interfaces.iter().any(&is_selected);
+    let is_wanted = |interface: &&LocalInterface| {
+        let may_answer =
+            is_any_selected && (interface.default_route || interface.has_subnet || is_selected(interface));
+        may_answer && !interface.without_ethernet && interface.ifindex != 1 && is_there(interface.ifindex)
+    };
+    interfaces.iter().filter(is_wanted).collect()
+}
+
+/// Returns the filters that have an entry with any of these flags.
+pub(super) fn parts_with_flags(plan: &NodePlan, flags: u8) -> Vec<&FilterPart> {
+    let positions: BTreeSet<usize> =
+        entries(plan).filter(|entry| entry.flags & flags != 0).map(|entry| entry.filter.into()).collect();
+    positions.into_iter().filter_map(|position| plan.filters.parts.get(position)).collect()
 }
 
 pub(super) fn egress_filter<'a>(

@@ -54,17 +54,40 @@ pub fn remove(role: Role, ifindex: u32) -> io::Result<()> {
 
 /// Returns how many egress filters run before the one with this program, or `None` if there is no such filter.
 pub fn position(ifindex: u32, program_id: u32) -> io::Result<Option<usize>> {
+    Ok(egress_filters(ifindex)?.position(|filter| program_of(&filter) == Some(program_id)))
+}
+
+/// Whether an egress filter runs an eBPF program, apart from the filters of these roles.
+pub fn has_other_program(ifindex: u32, roles: &[Role]) -> io::Result<bool> {
+    let is_own = |filter: &TcMessage| {
+        filter.header.info == INFO
+            && roles.iter().any(|role| filter.header.handle == TcHandle { major: 0, minor: role.handle })
+    };
+    let is_found = egress_filters(ifindex)?.any(|filter| program_of(&filter).is_some() && !is_own(&filter));
+    // An ingress qdisc answers with its filters for incoming packets.
+    Ok(is_found && qdisc_kind(ifindex)?.as_deref() == Some("clsact"))
+}
+
+fn egress_filters(ifindex: u32) -> io::Result<impl Iterator<Item = TcMessage>> {
     let mut request = TcMessage::with_index(ifindex.cast_signed());
     request.header.parent = EGRESS;
-    let mut filters =
-        rtnetlink::dump(Message::GetTrafficFilter(request))?.into_iter().filter_map(|reply| match reply {
-            // A message without a handle describes a priority.
-            Message::NewTrafficFilter(filter) if filter.header.handle != TcHandle::UNSPEC => Some(filter),
-            _ => None,
-        });
-    let own = TcOption::Bpf(TcFilterBpfOption::ProgId(program_id));
-    let is_own = |attribute: &TcAttribute| matches!(attribute, TcAttribute::Options(options) if options.contains(&own));
-    Ok(filters.position(|filter| filter.attributes.iter().any(is_own)))
+    Ok(rtnetlink::dump(Message::GetTrafficFilter(request))?.into_iter().filter_map(|reply| match reply {
+        // A message without a handle describes a priority.
+        Message::NewTrafficFilter(filter) if filter.header.handle != TcHandle::UNSPEC => Some(filter),
+        _ => None,
+    }))
+}
+
+/// Returns `None` for classic BPF and for other classifiers.
+fn program_of(filter: &TcMessage) -> Option<u32> {
+    let mut options = filter.attributes.iter().flat_map(|attribute| match attribute {
+        TcAttribute::Options(options) => &options[..],
+        _ => &[],
+    });
+    options.find_map(|option| match option {
+        TcOption::Bpf(TcFilterBpfOption::ProgId(id)) => Some(*id),
+        _ => None,
+    })
 }
 
 /// Returns the kind of the qdisc that holds the interface's filters.

@@ -29,17 +29,26 @@ fn bpf(command: libc::c_int, attr: &[u32]) -> OwnedFd {
 
 /// Attaches a program that returns `verdict` at the front of the chain. It stays until the returned link is dropped.
 pub fn attach_other(interface: &LocalInterface, hook: Hook, verdict: i32) -> OwnedFd {
+    const BEFORE: u32 = 8;
+    attach_with_flags(interface, hook, verdict, BEFORE)
+}
+
+/// Attaches a program that ends the egress chain, as a CNI does.
+pub fn attach_last_at_egress(interface: &LocalInterface) -> OwnedFd {
+    attach_with_flags(interface, Hook::TcEgress, PASS, 0)
+}
+
+fn attach_with_flags(interface: &LocalInterface, hook: Hook, verdict: i32, flags: u32) -> OwnedFd {
     const PROG_LOAD: libc::c_int = 5;
     const LINK_CREATE: libc::c_int = 28;
     const SCHED_CLS: u32 = 3;
-    const BEFORE: u32 = 8;
     // r0 = verdict; exit
     let code: [u32; 4] = [0xb7, verdict as u32, 0x95, 0];
     let [code_at, license_at] = [code.as_ptr() as u64, c"Apache-2.0".as_ptr() as u64];
     let halves = |address: u64| [address as u32, (address >> 32) as u32];
     let program = bpf(PROG_LOAD, &[[SCHED_CLS, 2], halves(code_at), halves(license_at)].concat());
     let attach_type = if hook == Hook::TcIngress { 46 } else { 47 };
-    bpf(LINK_CREATE, &[program.as_raw_fd() as u32, interface.ifindex, attach_type, BEFORE])
+    bpf(LINK_CREATE, &[program.as_raw_fd() as u32, interface.ifindex, attach_type, flags])
 }
 
 fn passes(hook: Hook, port: u16) -> bool {

@@ -2,6 +2,7 @@
 
 mod balanced;
 mod idle;
+mod later_programs;
 mod shapes;
 mod unknown;
 
