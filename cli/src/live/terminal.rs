@@ -3,6 +3,7 @@
 mod keys;
 mod screen;
 mod sections;
+mod signals;
 mod text;
 
 use std::io::{self, Read, Write};
@@ -11,7 +12,7 @@ use crossterm::cursor::{Hide, MoveTo, Show};
 use crossterm::style::Print;
 use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen};
 use crossterm::{execute, queue};
-use tokio::signal::unix::{SignalKind, signal};
+use futures::StreamExt;
 use tokio::sync::{mpsc, watch};
 
 use super::view::View;
@@ -28,9 +29,7 @@ pub fn report(view: &View) -> String {
 
 /// Runs until the user quits or a signal ends the program. It restores the terminal in both cases.
 pub async fn run(mut views: watch::Receiver<View>) -> anyhow::Result<()> {
-    let mut resized = signal(SignalKind::window_change())?;
-    let (mut terminated, mut interrupted) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut signals = signals::listen()?;
     let _full_screen = FullScreen::enter()?;
     let mut keys = read_keys();
     let (mut screen, mut view) = (Screen::default(), View::default());
@@ -45,9 +44,9 @@ pub async fn run(mut views: watch::Receiver<View>) -> anyhow::Result<()> {
                 None | Some(Key::Quit) => return Ok(()),
                 Some(key) => screen.press(key),
             },
-            _ = resized.recv() => {}
-            _ = terminated.recv() => return Ok(()),
-            _ = interrupted.recv() => return Ok(()),
+            Some(flow) = signals.next() => if flow.is_break() {
+                return Ok(());
+            },
         }
     }
 }
