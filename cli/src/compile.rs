@@ -79,7 +79,7 @@ fn print(report: &Report) -> std::io::Result<()> {
     report.match_programs.as_ref().map_or(Ok(()), programs::Report::print)
 }
 
-/// One node that every given policy selects.
+/// Compiles the plan of a node that all the policies select.
 pub fn plan(policies: &Policies) -> anyhow::Result<NodePlan> {
     let rings = rings(policies);
     let balancers = policies
@@ -95,7 +95,7 @@ pub fn plan(policies: &Policies) -> anyhow::Result<NodePlan> {
     })?)
 }
 
-/// Of each balancer, while all of its backends are healthy.
+/// Returns the rings of each load balancer, assuming that all backends are healthy.
 pub fn rings(policies: &Policies) -> Vec<Rings> {
     let ring = |balancer| sluice_compile::balance::repair_all(&Rings::new(), balancer, &BTreeSet::new());
     policies.balancers.iter().map(ring).collect()

@@ -50,7 +50,7 @@ pub async fn silent_nodes(operator: &mut Operator) -> Option<Vec<String>> {
     )
 }
 
-/// Nothing would ever come of a name that nobody has.
+/// Fails if no policy has this name, because the caller would otherwise show an empty result.
 pub async fn check_name(operator: &mut Operator, wanted: &PolicyName) -> anyhow::Result<()> {
     let request = ListRequest { name: wanted.name.clone() };
     let known = answer(operator.list_policies(request).await)?.policies;

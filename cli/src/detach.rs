@@ -1,4 +1,4 @@
-//! Has every node of a cluster detach: the agents make way for pods that take Sluice off their nodes.
+//! `kubectl sluice detach`: replaces the agents with pods that remove Sluice from their nodes.
 
 mod nodes;
 mod uninstall;
@@ -24,10 +24,10 @@ const AGENT: &str = "sluice-agent";
 const DETACH: &str = "sluice-detach";
 const COMPONENT: &str = "app.kubernetes.io/component";
 const POLL: Duration = Duration::from_millis(250);
-/// A DaemonSet without a status yet does not know its nodes.
-const PLACING: Duration = Duration::from_secs(10);
-/// Within this an operator that runs has said that a policy is no longer in force.
-const SAYING: Duration = Duration::from_secs(15);
+/// How long to wait before trusting a DaemonSet status that counts no nodes.
+const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the operator to report that no policy is Ready.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitCode> {
     if names_directory(connection) {
@@ -40,19 +40,19 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
     let namespace = &connection.namespace;
     let sets: Api<DaemonSet> = Api::namespaced(client.clone(), namespace);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    // Where no pod comes to take its place, nothing else tells of an agent.
+    // Record the agents' nodes first. A node that never gets a detach pod would otherwise go unnoticed.
     let mut nodes = Nodes::default();
     let known = pods_of(&pods, "agent").await?;
     known.iter().filter_map(node_of).for_each(|node| _ = nodes.reach(&node, Stage::Enforces));
     if !replace_agents(&sets).await? {
-        // They may have been detached before the release goes.
+        // The user may have detached the nodes before uninstalling the Helm release.
         if args.ignore_unreached {
             print_line(format_args!("no agents in namespace {namespace}: nothing to detach"))?;
             return Ok(ExitCode::SUCCESS);
         }
         bail!("no DaemonSet {AGENT} in namespace {namespace}: is the chart installed there?");
     }
-    // After an error the next try goes on from there.
+    // An error leaves the detach DaemonSet in place, so that the next attempt can continue with it.
     let wanted = wait(&sets, &pods, args.timeout, &mut nodes).await?;
     if args.uninstall {
         // The DaemonSet is removed afterwards, so that a second attempt can still tell which nodes are detached.
@@ -73,14 +73,14 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
     Ok(if args.ignore_unreached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// False where there are none.
+/// Replaces the agents' DaemonSet with the detach DaemonSet. Returns false if neither exists.
 async fn replace_agents(sets: &Api<DaemonSet>) -> anyhow::Result<bool> {
     let Some(agents) = sets.get_opt(AGENT).await.context("reading DaemonSet sluice-agent")? else {
-        // An earlier try may have been cut short between the two.
+        // An earlier attempt may have been interrupted after it removed the agents.
         return Ok(sets.get_opt(DETACH).await?.is_some());
     };
     remove(sets, DETACH).await?;
-    sets.create(&PostParams::default(), &detaching(agents)?)
+    sets.create(&PostParams::default(), &detach_daemon_set(agents)?)
         .await
         .context("creating DaemonSet sluice-detach")?;
     remove(sets, AGENT).await?;
@@ -95,8 +95,8 @@ async fn remove(sets: &Api<DaemonSet>, name: &str) -> anyhow::Result<()> {
     }
 }
 
-/// The agents' pods with another command: Ready once their node is clean.
-fn detaching(agents: DaemonSet) -> anyhow::Result<DaemonSet> {
+/// Derives the detach DaemonSet from the agents' DaemonSet. Each pod becomes Ready once its node is detached.
+fn detach_daemon_set(agents: DaemonSet) -> anyhow::Result<DaemonSet> {
     let mut spec = agents.spec.with_context(|| format!("DaemonSet {AGENT} has no spec"))?;
     let labels = BTreeMap::from([(COMPONENT.to_owned(), "detach".to_owned())]);
     spec.selector.match_labels = Some(labels.clone());
@@ -116,7 +116,7 @@ fn detaching(agents: DaemonSet) -> anyhow::Result<DaemonSet> {
         Container {
             name: name.to_owned(),
             args: Some(words.chain(more.iter().map(|word| (*word).to_owned())).collect()),
-            // The agents' own are still in use.
+            // The agent still holds these ports.
             ports: None,
             liveness_probe: None,
             readiness_probe: None,
@@ -130,7 +130,8 @@ fn detaching(agents: DaemonSet) -> anyhow::Result<DaemonSet> {
     Ok(DaemonSet { metadata, spec: Some(spec), status: None })
 }
 
-/// Until all nodes are clean, or none has come further for this long. How many there are, as far as the cluster says it.
+/// Waits until all nodes are detached, or none has made progress for `timeout`.
+/// Returns the DaemonSet's desired number of nodes, or 0 if that is unknown.
 async fn wait(
     sets: &Api<DaemonSet>,
     pods: &Api<Pod>,
@@ -138,13 +139,13 @@ async fn wait(
     nodes: &mut Nodes,
 ) -> anyhow::Result<usize> {
     let begun = Instant::now();
-    // A large cluster makes its pods bit by bit.
-    let mut moved = begun;
+    // Progress restarts the timeout, because a large cluster creates its pods gradually.
+    let mut progressed_at = begun;
     loop {
-        let looked = Instant::now();
-        let (wanted, found) = match look(sets, pods).await {
-            Err(error) if moved.elapsed() > timeout => return Err(error),
-            // An API server may be away for a moment.
+        let polled_at = Instant::now();
+        let (wanted, found) = match detach_pods(sets, pods).await {
+            Err(error) if progressed_at.elapsed() > timeout => return Err(error),
+            // The API server may be briefly unavailable.
             Err(_) => {
                 sleep(POLL).await;
                 continue;
@@ -157,14 +158,14 @@ async fn wait(
             if !nodes.reach(&node, stage) {
                 continue;
             }
-            moved = Instant::now();
+            progressed_at = Instant::now();
             if stage == Stage::Clean {
                 print_line(format_args!("{node}: detached"))?;
             }
         }
         let all = wanted.is_some_and(|wanted| nodes.are_clean(wanted));
-        let placed = wanted.is_some_and(|wanted| wanted > 0) || begun.elapsed() > PLACING;
-        if (all && placed) || moved.elapsed() > timeout {
+        let placed = wanted.is_some_and(|wanted| wanted > 0) || begun.elapsed() > SCHEDULING_TIMEOUT;
+        if (all && placed) || progressed_at.elapsed() > timeout {
             return match wanted {
                 None if nodes.is_empty() => bail!(
                     "the DaemonSet controller has not processed DaemonSet {DETACH}: check kube-controller-manager"
@@ -172,13 +173,13 @@ async fn wait(
                 wanted => Ok(wanted.unwrap_or_default()),
             };
         }
-        // Thousands of pods are not asked for all the time.
-        sleep(POLL.max(looked.elapsed() * 5)).await;
+        // Poll less often if listing is slow, as it is with thousands of pods.
+        sleep(POLL.max(polled_at.elapsed() * 5)).await;
     }
 }
 
-/// How many nodes are to have such a pod, once the cluster says it, and those that there are.
-async fn look(sets: &Api<DaemonSet>, pods: &Api<Pod>) -> anyhow::Result<(Option<usize>, Vec<Pod>)> {
+/// Returns the desired number of detach pods, if the controller has reported it, and the existing pods.
+async fn detach_pods(sets: &Api<DaemonSet>, pods: &Api<Pod>) -> anyhow::Result<(Option<usize>, Vec<Pod>)> {
     let status = sets.get(DETACH).await.context("reading DaemonSet sluice-detach")?.status;
     let wanted = status.filter(|status| status.observed_generation.is_some());
     Ok((wanted.map(|status| status.desired_number_scheduled as usize), pods_of(pods, "detach").await?))
@@ -205,7 +206,7 @@ async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
         if !conditions.any(|conditions| is_true(conditions, condition_type::READY)) {
             return Ok(());
         }
-        if begun.elapsed() > SAYING {
+        if begun.elapsed() > STATUS_TIMEOUT {
             println!("the operator has not reported the detached nodes, so policy statuses may be stale");
             return Ok(());
         }
@@ -217,7 +218,7 @@ fn is_true(conditions: &[Condition], kind: &str) -> bool {
     conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True")
 }
 
-/// Also of a pod that its node never took: the DaemonSet names it in the pod's affinity.
+/// Returns the pod's node. For an unscheduled pod, reads the node affinity that the DaemonSet controller sets.
 fn node_of(pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     if let Some(node) = &spec.node_name {

@@ -1,4 +1,4 @@
-//! `kubectl sluice drops`: dropped packets as they come.
+//! `kubectl sluice drops`: streams samples of dropped packets.
 
 mod coverage;
 mod file;
@@ -23,7 +23,7 @@ use crate::pcap::Writer;
 use coverage::Coverage;
 use file::File;
 
-const AGAIN: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which the command looks for disconnected agents.
 const CHECK_NODES: Duration = Duration::from_secs(3);
 /// The limit for the checks at the end, which must not delay Ctrl-C.
@@ -75,8 +75,8 @@ fn request(args: &Drops) -> WatchDropsRequest {
     WatchDropsRequest { policy, rule: args.rule.clone().unwrap_or_default(), node, traffic: false }
 }
 
-/// Waits for an operator that lets it watch. What is dropped meanwhile nobody sees.
-async fn again(
+/// Retries until the operator opens a new stream or denies permission. Drops in the meantime are not shown.
+async fn reopen_stream(
     connection: &Connection,
     reconnected: &watch::Sender<Operator>,
     args: &Drops,
@@ -85,7 +85,7 @@ async fn again(
     let mut outage = Outage::default();
     outage.say(ended);
     loop {
-        sleep(AGAIN).await;
+        sleep(RECONNECT_DELAY).await;
         let dialled = async {
             let mut operator = connect(connection).await?;
             reconnected.send_replace(operator.clone());
@@ -108,12 +108,12 @@ struct Watch<'a> {
     seen: u64,
     /// A node or an interrupted stream has lost samples.
     has_lost: bool,
-    /// By node.
+    /// The number of dropped packets that were not sampled, by node.
     suppressed: BTreeMap<String, u64>,
 }
 
 impl Watch<'_> {
-    /// Until that is enough. With --follow another stream takes the place of one that ends.
+    /// Shows drops until `--count` is reached. With `--follow`, reconnects when the stream ends.
     async fn follow(
         &mut self,
         connection: &Connection,
@@ -127,19 +127,19 @@ impl Watch<'_> {
                     false => continue,
                 },
                 Ok(None) => anyhow!("the operator closed the stream"),
-                // Who may look no more is not let in again.
+                // Reconnecting cannot help a user who has lost permission.
                 Err(status) if status.code() == Code::PermissionDenied => return Err(refusal(&status)),
                 Err(status) => refusal(&status),
             };
             if !self.args.follow {
                 return Err(ended);
             }
-            batches = again(connection, reconnected, self.args, &ended).await?;
+            batches = reopen_stream(connection, reconnected, self.args, &ended).await?;
             self.has_lost = true;
         }
     }
 
-    /// Whether that is enough.
+    /// Shows the batch's selected drops. Returns true once `--count` is reached.
     fn take(&mut self, batch: &DropBatch) -> anyhow::Result<bool> {
         let args = self.args;
         if !args.selects_node(&batch.node) && !batch.node.is_empty() {

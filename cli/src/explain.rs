@@ -1,4 +1,4 @@
-//! `kubectl sluice explain`: which rules a packet meets, and which of their fields fit.
+//! `kubectl sluice explain`: shows the rules that are evaluated for a packet, and which of their fields match.
 
 mod format;
 mod line;
@@ -22,7 +22,7 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
         let frame = packet::frame(description).map_err(|error| anyhow!("packet: {}", printable(&error)))?;
         return explain(&interpreter, args.output, 1, &Frame::whole(frame));
     }
-    let path = args.pcap.as_ref().expect("clap asks for a description or a capture");
+    let path = args.pcap.as_ref().expect("clap requires a description or a capture");
     let mut frames = pcap::open(path)?;
     if let Some(wanted) = args.packet.map(u64::from) {
         return explain(&interpreter, args.output, wanted, &frames.find(wanted)?);
@@ -82,7 +82,7 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
     let style = style(Some(tone));
     let kept = explanation
         .kept
-        .map(|kept| format!(": the failsafe passes {}", format::kept(kept)))
+        .map(|kept| format!(": the failsafe passes {}", format::failsafe_reason(kept)))
         .unwrap_or_default();
     print_line(format_args!("\n{style}{}{style:#}{kept}", printable(&explanation.decision.words())))
 }

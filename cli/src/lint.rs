@@ -25,7 +25,7 @@ struct Report {
 #[derive(Serialize)]
 struct Line {
     policy: String,
-    /// Null: the filter as a whole.
+    /// `None` if the warning is about the whole object.
     rule: Option<String>,
     reason: &'static str,
     message: String,

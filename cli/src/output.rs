@@ -1,4 +1,4 @@
-//! How results are printed.
+//! Prints results as tables, text, JSON or YAML.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -8,7 +8,7 @@ use sluice_crds::printable;
 
 use crate::args::Output;
 
-/// The head of a column; numbers stand at its right.
+/// A column heading. Columns of numbers are right-aligned.
 #[derive(Clone, Copy, Debug)]
 pub enum Head {
     Text(&'static str),
@@ -22,7 +22,7 @@ pub enum Tone {
     Doubtful,
 }
 
-/// A table in kubectl's manner: no lines, upper-case heads; on a terminal no wider than that is.
+/// Creates a table without borders, like kubectl's. On a terminal, cells wrap to fit the width.
 pub fn table(heads: &[Head]) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
@@ -39,14 +39,14 @@ pub fn table(heads: &[Head]) -> Table {
     table
 }
 
-/// One that is as wide as it is: for those who asked for everything.
+/// Creates a table that never wraps, for `-o wide`.
 pub fn wide_table(heads: &[Head]) -> Table {
     let mut table = table(heads);
     table.set_content_arrangement(ContentArrangement::Disabled);
     table
 }
 
-/// For text outside tables; plain where nothing is said, or no colours are wanted.
+/// Returns the style for text outside tables. The style is plain if `tone` is `None` or colours are off.
 pub fn style(tone: Option<Tone>) -> anstyle::Style {
     let style = anstyle::Style::new();
     match tone.filter(|_| colours()) {
@@ -57,7 +57,7 @@ pub fn style(tone: Option<Tone>) -> anstyle::Style {
     }
 }
 
-/// Coloured on a terminal, unless NO_COLOR is set.
+/// Returns a cell that is coloured on a terminal, unless `NO_COLOR` is set.
 pub fn toned(text: impl Into<String>, tone: Tone) -> Cell {
     let cell = Cell::new(text.into());
     if !colours() {
@@ -83,7 +83,7 @@ pub fn print_table(table: &Table) -> io::Result<()> {
     Ok(())
 }
 
-/// A line on standard output. Not `println!`, which panics when the reader has gone.
+/// Prints a line to standard output. Unlike `println!`, it does not panic on a closed pipe.
 pub fn print_line(line: impl std::fmt::Display) -> io::Result<()> {
     writeln!(io::stdout().lock(), "{}", for_terminal(&line.to_string(), colours()))
 }
@@ -106,7 +106,7 @@ pub fn for_terminal(text: &str, keeps_colours: bool) -> String {
     shown
 }
 
-/// JSON or YAML; the table is the caller's.
+/// Prints YAML for `Output::Yaml`, and JSON otherwise.
 pub fn print_structured<T: Serialize>(value: &T, output: Output) -> anyhow::Result<()> {
     let text = match output {
         Output::Yaml => serde_saphyr::to_string(value)?,
@@ -115,7 +115,6 @@ pub fn print_structured<T: Serialize>(value: &T, output: Output) -> anyhow::Resu
     Ok(io::stdout().lock().write_all(text.as_bytes())?)
 }
 
-/// One object on one line.
 pub fn print_json_line<T: Serialize>(value: &T) -> io::Result<()> {
     writeln!(io::stdout().lock(), "{}", serde_json::to_string(value)?)
 }
@@ -124,7 +123,7 @@ pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
-/// 1234567 as 1.2M, as `top` shows it.
+/// Abbreviates a number, such as 1234567 to 1.2M.
 pub fn short(value: f64) -> String {
     match value {
         v if v >= 1e9 => format!("{:.1}G", v / 1e9),
@@ -153,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_stand_at_the_right_and_a_narrow_terminal_wraps() {
+    fn numbers_are_right_aligned_and_narrow_tables_wrap() {
         let mut rows = table(&[Head::Text("RULE"), Head::Number("PACKETS")]);
         rows.add_row(["bad-nets", "7"]).add_row(["a-rule-with-a-long-name", "1234567"]);
         let lines: Vec<String> = rows.lines().map(|line| line.trim_end().to_owned()).collect();

@@ -1,4 +1,4 @@
-//! Packets described in words: `eth / ip src=192.0.2.1 / tcp dport=443 flags=S`.
+//! Builds a packet from a description such as `eth / ip src=192.0.2.1 / tcp dport=443 flags=S`.
 //!
 //! ```text
 //! packet = layer { "/" layer }
@@ -6,8 +6,8 @@
 //! word   = key "=" value | hex digits (of payload)
 //! ```
 //!
-//! Each layer is built around those behind it, so lengths, types and next headers fit unless they are given. Checksums
-//! above IP are left zero: nothing reads them.
+//! Layers are built from the inside out, so lengths, types and next headers are correct unless the description overrides
+//! them. Transport checksums are left zero, because Sluice does not verify them.
 
 mod dns;
 mod extension;
@@ -20,62 +20,62 @@ mod transport;
 
 use layer::Layer;
 
-/// Of every kind of layer, in the order in which they may stand.
+/// The names of all layers, from outermost to innermost.
 const NAMES: [&str; 21] = [
     "eth", "vlan", "arp", "ip", "ip6", "hbh", "dest", "routing", "frag", "ah", "tcp", "udp", "udplite",
     "sctp", "dccp", "icmp", "icmp6", "gre", "esp", "dns", "payload",
 ];
 
-/// What is behind a layer, and how a layer in front of it names that.
+/// The layers built so far, with the EtherType or IP protocol by which the enclosing layer identifies them.
 #[derive(Debug, Default)]
-struct Behind {
+struct Inner {
     bytes: Vec<u8>,
     ether_type: Option<u16>,
     protocol: Option<u8>,
-    /// Of the layer just behind.
+    /// The name of the outermost of these layers.
     name: String,
 }
 
-/// The frame, Ethernet header first; `eth` may be left out.
+/// Builds an Ethernet frame. The description may omit the `eth` layer.
 ///
 /// # Errors
-/// What is wrong with the description, where, and what to write.
+/// The description is invalid. The message names the layer, the problem and the fix.
 pub fn frame(description: &str) -> Result<Vec<u8>, String> {
     let mut layers = text::layers(description)?;
     if layers.first().is_none_or(|layer| layer.name != "eth") {
         layers.insert(0, Layer::new("eth"));
     }
-    let mut behind = Behind::default();
+    let mut inner = Inner::default();
     for (index, layer) in layers.into_iter().enumerate().rev() {
         let name = layer.name.clone();
         if name == "eth" && index > 0 {
             return Err("eth must be the first layer and appear once: remove the other one".to_owned());
         }
-        behind = build(layer, behind).map_err(|error| format!("{name}: {error}"))?;
+        inner = build(layer, inner).map_err(|error| format!("{name}: {error}"))?;
     }
-    Ok(behind.bytes)
+    Ok(inner.bytes)
 }
 
-fn build(mut layer: Layer, behind: Behind) -> Result<Behind, String> {
+fn build(mut layer: Layer, inner: Inner) -> Result<Inner, String> {
     let name = layer.name.clone();
     let mut built = match name.as_str() {
-        "eth" => link::ethernet(&mut layer, &behind)?,
-        "vlan" => link::vlan(&mut layer, &behind)?,
-        "arp" => link::arp(&mut layer, &behind)?,
-        "ip" => ip::v4(&mut layer, &behind)?,
-        "ip6" => ip::v6(&mut layer, &behind)?,
-        "hbh" | "dest" | "routing" | "frag" | "ah" => extension::header(&mut layer, &behind)?,
-        "tcp" => transport::tcp(&mut layer, &behind)?,
-        "udp" => transport::udp(&mut layer, &behind)?,
-        "udplite" | "sctp" | "dccp" => transport::ported(&mut layer, &behind)?,
-        "icmp" | "icmp6" => transport::icmp(&mut layer, &behind)?,
-        "gre" => transport::gre(&mut layer, &behind)?,
-        "esp" => transport::esp(&mut layer, &behind)?,
-        "dns" => dns::message(&mut layer, &behind)?,
-        "payload" => transport::payload(&mut layer, &behind)?,
+        "eth" => link::ethernet(&mut layer, &inner)?,
+        "vlan" => link::vlan(&mut layer, &inner)?,
+        "arp" => link::arp(&mut layer, &inner)?,
+        "ip" => ip::v4(&mut layer, &inner)?,
+        "ip6" => ip::v6(&mut layer, &inner)?,
+        "hbh" | "dest" | "routing" | "frag" | "ah" => extension::header(&mut layer, &inner)?,
+        "tcp" => transport::tcp(&mut layer, &inner)?,
+        "udp" => transport::udp(&mut layer, &inner)?,
+        "udplite" | "sctp" | "dccp" => transport::ported(&mut layer, &inner)?,
+        "icmp" | "icmp6" => transport::icmp(&mut layer, &inner)?,
+        "gre" => transport::gre(&mut layer, &inner)?,
+        "esp" => transport::esp(&mut layer, &inner)?,
+        "dns" => dns::message(&mut layer, &inner)?,
+        "payload" => transport::payload(&mut layer, &inner)?,
         other => return Err(layer::unknown("no such layer", other, &NAMES)),
     };
-    if behind.name == "dns" && name != "udp" {
+    if inner.name == "dns" && name != "udp" {
         return Err("dns cannot follow it: write udp / dns".to_owned());
     }
     layer.finish()?;
@@ -83,8 +83,8 @@ fn build(mut layer: Layer, behind: Behind) -> Result<Behind, String> {
     Ok(built)
 }
 
-impl Behind {
-    /// The number of what is behind, or why there is none.
+impl Inner {
+    /// Returns the IP protocol number, or an error if IP cannot carry these layers.
     fn protocol(&self) -> Result<u8, String> {
         match self.protocol {
             Some(number) => Ok(number),

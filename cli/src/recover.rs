@@ -18,7 +18,7 @@ pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<Exit
     let recovered = if args.lost.is_empty() {
         answer(connect(connection).await?.recover(request).await)?
     } else {
-        tell_who_is_left(connection, &request).await?
+        recover_surviving_replica(connection, &request).await?
     };
     match recovered.epoch {
         Some(epoch) => print_line(format_args!(
@@ -33,8 +33,9 @@ pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// The first replica that has a store. One that lost it waits for others to join, and knows no such call.
-async fn tell_who_is_left(
+/// Sends the request to the first replica that still has its store. A replica without a store waits to join a cluster,
+/// and returns `Unimplemented`.
+async fn recover_surviving_replica(
     connection: &Connection,
     request: &RecoverRequest,
 ) -> anyhow::Result<RecoverResponse> {

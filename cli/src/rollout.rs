@@ -36,13 +36,13 @@ pub async fn run(connection: &Connection, what: &Rollout) -> anyhow::Result<Exit
     }
 }
 
-/// A filter that there is, with its rollout.
+/// Fetches a filter and its rollout. Fails if either does not exist.
 async fn rollout_of(operator: &mut Operator, name: &str) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
     let found = answer(operator.list_policies(ListRequest { name: name.to_owned() }).await)?;
     with_rollout(name, filter_in(found))
 }
 
-/// Of the policies of one name.
+/// Picks the XdpFilter from policies that share a name.
 fn filter_in(found: ListPoliciesResponse) -> Option<PolicyStatus> {
     found.policies.into_iter().find(|policy| policy.kind == Kind::XdpFilter.name())
 }
@@ -53,34 +53,34 @@ fn with_rollout(name: &str, filter: Option<PolicyStatus>) -> anyhow::Result<(Pol
     };
     match filter.rollout.clone() {
         Some(rollout) => Ok((filter, rollout)),
-        None if is_refused(&filter) => {
+        None if is_rejected(&filter) => {
             bail!("the latest generation of XdpFilter {name} is rejected: {}", filter.message)
         }
         None => bail!("XdpFilter {name} has no spec.rollout: changes apply to all nodes at once"),
     }
 }
 
-/// Whether the newest version is on its way to no node; the rollout is then that of the one before.
-fn is_refused(filter: &PolicyStatus) -> bool {
+/// Whether the operator rejected the latest generation. The rollout status then describes an earlier generation.
+fn is_rejected(filter: &PolicyStatus) -> bool {
     let is_older = |rollout| generation(filter, rollout) != filter.generation;
     [reason::INVALID, reason::UNKNOWN_SET].contains(&filter.reason.as_str())
         || filter.rollout.as_ref().is_some_and(is_older)
 }
 
-/// That no wave is left does not say that nodes have it.
-fn is_through(filter: &PolicyStatus) -> bool {
+/// The phase `Done` only means that no wave is left. The nodes must also have programmed the generation.
+fn is_complete(filter: &PolicyStatus) -> bool {
     let is_done = filter.rollout.as_ref().is_some_and(|rollout| rollout.phase == "Done");
-    is_done && !is_refused(filter) && (filter.ready == "True" || filter.programmed == filter.desired)
+    is_done && !is_rejected(filter) && (filter.ready == "True" || filter.programmed == filter.desired)
 }
 
-/// Of the version that the rollout is about. An operator of the version before does not say it.
+/// Returns the generation that is rolling out. An older operator does not report it, so the latest is assumed.
 fn generation(filter: &PolicyStatus, rollout: &RolloutStatus) -> i64 {
     if rollout.generation == 0 { filter.generation } else { rollout.generation }
 }
 
 async fn status(connection: &Connection, args: &Args) -> anyhow::Result<ExitCode> {
     let filters = match (&args.filter, args.wait) {
-        (Some(name), Some(time)) => vec![wait::until_through(connection, name, time).await?],
+        (Some(name), Some(time)) => vec![wait::until_complete(connection, name, time).await?],
         (Some(name), None) => vec![rollout_of(&mut connect(connection).await?, name).await?],
         (None, _) => {
             let found = answer(connect(connection).await?.list_policies(ListRequest::default()).await)?;
@@ -96,8 +96,8 @@ async fn status(connection: &Connection, args: &Args) -> anyhow::Result<ExitCode
         }
         Output::Table | Output::Wide => print(&filters)?,
     }
-    let through = args.wait.is_none() || filters.iter().all(|(filter, _)| is_through(filter));
-    Ok(if through { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let succeeded = args.wait.is_none() || filters.iter().all(|(filter, _)| is_complete(filter));
+    Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
@@ -127,7 +127,7 @@ fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
         print_line(format_args!("\n{}: {}", filter.name, rollout.message))?;
     }
     for (PolicyStatus { name, generation, message, .. }, _) in
-        filters.iter().filter(|(filter, _)| is_refused(filter))
+        filters.iter().filter(|(filter, _)| is_rejected(filter))
     {
         print_line(format_args!("\n{name}: generation {generation} is rejected: {message}"))?;
     }
@@ -146,7 +146,7 @@ fn structured((filter, rollout): &(PolicyStatus, RolloutStatus)) -> Value {
     json!({
         "name": filter.name, "uid": filter.uid, "generation": generation(filter, rollout), "phase": rollout.phase,
         "wave": rollout.wave, "updated": rollout.updated, "total": rollout.total, "message": rollout.message,
-        "newest": filter.generation, "refusal": is_refused(filter).then_some(&filter.message),
+        "newest": filter.generation, "refusal": is_rejected(filter).then_some(&filter.message),
     })
 }
 
@@ -155,13 +155,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_is_about_the_version_that_goes_out() {
+    fn commands_target_the_generation_that_is_rolling_out() {
         let filter = PolicyStatus { generation: 4, ..PolicyStatus::default() };
-        let meant = |said| {
-            let rollout = RolloutStatus { generation: said, ..RolloutStatus::default() };
+        let target = |reported| {
+            let rollout = RolloutStatus { generation: reported, ..RolloutStatus::default() };
             generation(&filter, &rollout)
         };
-        assert_eq!((meant(3), meant(4)), (3, 4));
-        assert_eq!(meant(0), 4, "an operator of the version before does not say it");
+        assert_eq!((target(3), target(4)), (3, 4));
+        assert_eq!(target(0), 4, "an older operator reports no generation");
     }
 }

@@ -93,7 +93,7 @@ fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// The first of them are in the message. Others may fail for the same reason, and have names that end alike.
+/// Whether the policy's message already lists this node. The leading space rules out names with the same suffix.
 fn is_named(failing: &FailingNode, message: &str) -> bool {
     message.contains(&format!(" {}: {}: ", failing.node, failing.reason))
 }
@@ -236,7 +236,7 @@ fn set_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cel
     cells
 }
 
-/// RFC 3339, to the second.
+/// Returns the time of the last fetch in RFC 3339 format, in whole seconds.
 fn fetched(set: &SetStatus) -> Option<String> {
     let at = jiff::Timestamp::from_second(set.last_fetch / 1000).ok()?;
     (set.last_fetch > 0).then(|| at.to_string())
@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_that_fail_for_one_reason_are_told_apart() {
+    fn failing_nodes_are_matched_by_their_whole_name() {
         let silent = "its agent is not responding";
         let message =
             format!("1 of 4 nodes enforce generation 2, 3 unreachable; old-edge: Unreachable: {silent}");

@@ -8,7 +8,7 @@ use crate::args::Connection;
 use crate::connect::{answer, connect};
 use crate::output::print_line;
 
-/// A client without an operator still has a version: that is no failure.
+/// Succeeds even if the operator is unreachable, because the client's version is still useful.
 pub async fn run(connection: &Connection) -> anyhow::Result<ExitCode> {
     print_line(format_args!("client    {}", env!("CARGO_PKG_VERSION")))?;
     let operator = async { answer(connect(connection).await?.version(ListRequest::default()).await) };

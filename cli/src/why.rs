@@ -64,7 +64,7 @@ fn generation(why: &WhyResponse) -> String {
     }
 }
 
-/// As far as the operator that decides now has heard it.
+/// Returns when the current leader first learned that the node enforces this generation.
 fn since(why: &WhyResponse) -> Option<String> {
     let at = jiff::Timestamp::from_millisecond(why.since).ok().filter(|_| why.since > 0)?;
     Some(format!("{at:.0}"))

@@ -19,7 +19,7 @@ pub struct Frame {
     /// Has the frame's original length. Bytes that were not captured are zero.
     pub bytes: Vec<u8>,
     pub captured: usize,
-    /// Since 1970.
+    /// The time since the Unix epoch.
     pub time: Duration,
 }
 

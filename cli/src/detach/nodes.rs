@@ -1,25 +1,25 @@
-//! How far the nodes of a cluster have come.
+//! Tracks each node's progress during a detach.
 
 use std::collections::BTreeMap;
 
-/// Nodes that are named one by one.
-const NAMED: usize = 100;
+/// The maximum number of nodes that a message lists by name.
+const MAX_LISTED: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// By the agent that was there.
+    /// The node had an agent, whose programs are still attached.
     Enforces,
-    /// There is a pod in the agent's place.
+    /// A detach pod exists for the node.
     Replaced,
     Clean,
 }
 
-/// By name.
+/// The stage of each node, by node name.
 #[derive(Debug, Default)]
 pub struct Nodes(BTreeMap<String, Stage>);
 
 impl Nodes {
-    /// Whether that is further than it was; a node never goes back.
+    /// Advances the node to `stage`. Returns false if the node has already reached or passed that stage.
     pub fn reach(&mut self, node: &str, stage: Stage) -> bool {
         let is_further = self.0.get(node).is_none_or(|known| *known < stage);
         if is_further {
@@ -37,16 +37,16 @@ impl Nodes {
         self.0.iter().map(|(node, stage)| (node.clone(), *stage == Stage::Clean)).collect()
     }
 
-    /// `wanted`: how many there are, also of those that nothing was heard of yet.
+    /// `wanted` is the expected number of nodes, including those without a pod so far.
     pub fn are_clean(&self, wanted: usize) -> bool {
         self.unreached(wanted).is_none()
     }
 
-    /// Names those that are not clean, if any.
+    /// Lists the nodes that are not detached, or returns `None` if all are.
     pub fn unreached(&self, wanted: usize) -> Option<String> {
         let unclean = self.0.iter().filter(|(_, stage)| **stage != Stage::Clean);
         let names: Vec<&str> = unclean.map(|(node, _)| node.as_str()).collect();
-        let (named, others) = names.split_at(names.len().min(NAMED));
+        let (named, others) = names.split_at(names.len().min(MAX_LISTED));
         let more = others.len() + wanted.saturating_sub(self.0.len());
         match (named, more) {
             ([], 0) => None,
@@ -68,20 +68,23 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_clean_once_it_was_and_not_because_nothing_is_known_of_it() {
+    fn detached_nodes_stay_detached_and_unknown_nodes_are_unreached() {
         let mut nodes = nodes(Stage::Enforces, ["a", "b"].map(str::to_owned));
-        assert_eq!(nodes.unreached(0).as_deref(), Some("a, b"), "no pod took their agents' place");
+        assert_eq!(nodes.unreached(0).as_deref(), Some("a, b"), "neither node has a detach pod");
         assert!(nodes.reach("a", Stage::Replaced) && nodes.reach("a", Stage::Clean));
-        assert!(!nodes.reach("a", Stage::Replaced), "its pod ends");
+        assert!(!nodes.reach("a", Stage::Replaced), "a terminating pod must not reset the stage");
         assert_eq!(nodes.unreached(2).as_deref(), Some("b"));
         assert!(nodes.reach("b", Stage::Clean) && nodes.are_clean(2));
         assert_eq!(nodes.unreached(5).as_deref(), Some("3 nodes that are not named above"));
     }
 
     #[test]
-    fn of_thousands_the_first_are_named() {
+    fn a_long_list_of_unreached_nodes_is_truncated() {
         let nodes = nodes(Stage::Replaced, (1000..5000).map(|number| format!("n{number}")));
-        let said = nodes.unreached(5000).expect("none is clean");
-        assert!(said.starts_with("n1000, n1001, ") && said.contains(", n1099, and 4900 more"), "{said}");
+        let message = nodes.unreached(5000).expect("no node is detached");
+        assert!(
+            message.starts_with("n1000, n1001, ") && message.contains(", n1099, and 4900 more"),
+            "{message}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Finds out what `drops` cannot see, so that it never claims wrongly that nothing was dropped.
+//! Tracks gaps in the samples, so that `drops` never claims wrongly that nothing was dropped.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub struct Coverage<'a> {
     silent: BTreeSet<String>,
     /// The sum of the selected drop counters at the start.
     dropped: Option<u64>,
-    /// Some check failed, so that more nodes may have been silent.
+    /// A check failed, so more agents may have been disconnected.
     is_unchecked: bool,
 }
 
@@ -35,7 +35,7 @@ impl<'a> Coverage<'a> {
         Ok(coverage)
     }
 
-    /// Names each silent node once, on standard error.
+    /// Reports each disconnected node once, on standard error.
     pub async fn check(&mut self, operator: &mut Operator) {
         let found = silent_nodes(operator).await;
         self.is_unchecked |= found.is_none();

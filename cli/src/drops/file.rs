@@ -1,4 +1,4 @@
-//! Dropped packets as pcapng: an interface for each of each node, and with each packet what dropped it.
+//! Writes dropped packets as pcapng. Each NIC of each node gets an interface, and each packet records why it was dropped.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::pcap::{Frame, Writer};
 
 pub struct File {
     writer: Writer,
-    /// By node and name.
+    /// The pcapng interface IDs, by node and interface name.
     interfaces: HashMap<(String, String), u32>,
 }
 
@@ -37,7 +37,6 @@ impl File {
         self.writer.write(interface, &frame, &decision(drop, sample))
     }
 
-    /// What was written so far can be read.
     pub fn flush(&mut self) -> anyhow::Result<()> {
         self.writer.flush()
     }

@@ -1,4 +1,4 @@
-//! One drop on one line.
+//! Formats a dropped packet as one line of text or JSON.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -7,7 +7,7 @@ use sluice_proto::v1::{Drop, DropSample};
 
 use super::packet::summary;
 
-/// As tcpdump has it, with the local time, and behind it what dropped the packet.
+/// Formats the local time and the packet like tcpdump, followed by the policy and rule that dropped the packet.
 pub fn text(node: &str, drop: &Drop, sample: &DropSample) -> String {
     let time = time(sample).to_zoned(TimeZone::system()).strftime("%H:%M:%S.%6f");
     let DropSample { name, stage, interface, length, packet, .. } = sample;
@@ -26,7 +26,7 @@ pub fn structured(node: &str, drop: &Drop, sample: &DropSample) -> Value {
     })
 }
 
-/// With its namespace, where it has one.
+/// Returns the policy as `NAME` or `NAMESPACE/NAME`.
 pub fn policy(drop: &Drop) -> String {
     match drop.namespace.as_str() {
         "" => drop.policy.clone(),

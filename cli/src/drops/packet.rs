@@ -1,4 +1,4 @@
-//! A packet's headers in tcpdump's manner, as far as they were captured.
+//! Summarises a packet's captured headers in the style of tcpdump.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -90,7 +90,7 @@ fn fragment(offset: u16, more: bool) -> String {
     format!(" fragment at {offset}")
 }
 
-/// In tcpdump's letters and order.
+/// Formats the TCP flags with tcpdump's letters and order.
 fn flags(tcp: &TcpSlice<'_>) -> String {
     let flags = [
         (tcp.fin(), 'F'),
@@ -123,41 +123,46 @@ mod tests {
 
     use super::*;
 
-    fn said(description: &str) -> String {
+    fn summary_of(description: &str) -> String {
         let frame = frame(description).unwrap();
         summary(&frame[..frame.len().min(128)], frame.len() as u32)
     }
 
     #[test]
-    fn what_a_packet_is_reads_as_in_tcpdump() {
+    fn summaries_follow_the_tcpdump_format() {
         let ends = "ip src=192.0.2.1 dst=198.51.100.7";
         assert_eq!(
-            said(&format!("{ends} / tcp sport=4000 dport=443 flags=SYN")),
+            summary_of(&format!("{ends} / tcp sport=4000 dport=443 flags=SYN")),
             "IP 192.0.2.1.4000 > 198.51.100.7.443: TCP [S]"
         );
         assert_eq!(
-            said(&format!("{ends} / udp sport=1 dport=53 / payload {}", "ab".repeat(1000))),
+            summary_of(&format!("{ends} / udp sport=1 dport=53 / payload {}", "ab".repeat(1000))),
             "IP 192.0.2.1.1 > 198.51.100.7.53: UDP"
         );
-        assert_eq!(said(&format!("{ends} / gre")), "IP 192.0.2.1 > 198.51.100.7: protocol 47");
+        assert_eq!(summary_of(&format!("{ends} / gre")), "IP 192.0.2.1 > 198.51.100.7: protocol 47");
         assert_eq!(
-            said("eth / vlan id=7 / ip6 src=2001:db8::1 dst=2001:db8::2 / tcp sport=1 dport=2 flags=SYN,ACK"),
+            summary_of(
+                "eth / vlan id=7 / ip6 src=2001:db8::1 dst=2001:db8::2 / tcp sport=1 dport=2 flags=SYN,ACK"
+            ),
             "vlan 7, IP6 2001:db8::1.1 > 2001:db8::2.2: TCP [S.]"
         );
-        assert_eq!(said("ip6 / icmp6 type=128"), "IP6 2001:db8:1::1 > 2001:db8:2::1: ICMP6 type 128 code 0");
+        assert_eq!(
+            summary_of("ip6 / icmp6 type=128"),
+            "IP6 2001:db8:1::1 > 2001:db8:2::1: ICMP6 type 128 code 0"
+        );
     }
 
     #[test]
     fn a_dns_question_is_shown_if_the_sample_has_all_of_it() {
-        let shown = said("ip / udp / dns name=a\\027.example.uk type=ANY / payload size=900");
+        let shown = summary_of("ip / udp / dns name=a\\027.example.uk type=ANY / payload size=900");
         assert!(shown.ends_with(".53: UDP ANY? a\\027.example.uk"), "{shown}");
         let long = "a".repeat(60);
-        assert!(said(&format!("ip / udp / dns name={long}.{long}.uk")).ends_with(": UDP"));
-        assert!(said("ip / udp dport=54 / dns").ends_with(": UDP"));
+        assert!(summary_of(&format!("ip / udp / dns name={long}.{long}.uk")).ends_with(": UDP"));
+        assert!(summary_of("ip / udp dport=54 / dns").ends_with(": UDP"));
     }
 
     #[test]
-    fn every_length_of_every_packet_has_a_line() {
+    fn every_truncated_packet_has_a_summary() {
         for description in [
             "arp",
             "eth type=0x88cc / payload 0000",
@@ -171,6 +176,6 @@ mod tests {
             }
         }
         assert_eq!(summary(&[0; 9], 9), "no Ethernet header in 9 bytes");
-        assert_eq!(said("eth type=0x88cc / payload 0000"), "ethertype 0x88cc");
+        assert_eq!(summary_of("eth type=0x88cc / payload 0000"), "ethertype 0x88cc");
     }
 }

@@ -1,4 +1,4 @@
-//! Packets and rules in the words of the API.
+//! Formats packets and rules with the API's field names and values.
 
 mod details;
 mod patterns;
@@ -145,7 +145,7 @@ pub fn wanted(field: Field, rule: &Rule, packet: &Packet) -> Vec<String> {
     wanted
 }
 
-/// What came of the rule.
+/// Describes whether the rule matches, and the resulting action.
 pub fn result(considered: &Considered, packet: &Packet) -> String {
     if !considered.matches() {
         return "does not match".to_owned();
@@ -180,7 +180,7 @@ pub fn action(rule: &Rule) -> &'static str {
     }
 }
 
-/// The rule's own, or that of its filter.
+/// Returns `Audit` if either the rule or its filter is in audit mode.
 pub fn mode(considered: &Considered) -> &'static str {
     match (considered.filter.mode, considered.rule.mode) {
         (Mode::Enforce, Mode::Enforce) => "Enforce",
@@ -188,8 +188,8 @@ pub fn mode(considered: &Considered) -> &'static str {
     }
 }
 
-pub fn kept(kept: FailsafeReason) -> &'static str {
-    match kept {
+pub fn failsafe_reason(reason: FailsafeReason) -> &'static str {
+    match reason {
         FailsafeReason::Arp => "ARP",
         FailsafeReason::Heartbeat => "the heartbeats of the VIP election",
         FailsafeReason::SlowProtocol => "LACP",
@@ -209,7 +209,7 @@ pub fn kept(kept: FailsafeReason) -> &'static str {
     }
 }
 
-/// The packet in one line.
+/// Summarises the packet in one line.
 pub fn packet(packet: &Packet) -> String {
     let mut line = match (packet.ip, packet.ether_type) {
         (Some(ip), _) => format!("{} -> {}", ip.source, ip.destination),

@@ -7,7 +7,7 @@ use sluice_interpret::packet::Packet;
 use super::format;
 use crate::evaluate::{Balanced, DecisionLine, Explanation};
 
-/// What `simulate -o json` says of the packet, and why.
+/// The packet's line from `simulate -o json`, extended with the reasons for the verdict.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Line<'a> {
@@ -26,7 +26,7 @@ struct Rule<'a> {
     policy: &'a str,
     rule: &'a str,
     matches: bool,
-    /// What the rule does, whether it matches or not.
+    /// The rule's action, even if the rule does not match.
     action: &'static str,
     mode: &'static str,
     fields: Vec<Field>,
@@ -46,7 +46,7 @@ impl<'a> Line<'a> {
         Line {
             decision: explanation.decision.line(number),
             load_balancer: explanation.balanced.as_ref(),
-            failsafe: explanation.kept.map(format::kept),
+            failsafe: explanation.kept.map(format::failsafe_reason),
             considered: explanation.considered.iter().map(|considered| rule(considered, packet)).collect(),
         }
     }

@@ -7,10 +7,10 @@ use sluice_policy::{Filter, NodeSelector, Protection};
 use crate::policies::Policies;
 
 /// Compiles each group of filters that certainly share a node: those with one selector, and those without any. Returns the
-/// name of the filter that passes the limit, and the warning.
+/// name of each filter that exceeds a limit, with the warning.
 pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
     let (mut selectors, mut found) = (Vec::new(), Vec::new());
-    // A protection takes the place of one filter on its nodes.
+    // A protection counts as one filter on its nodes.
     let sampling: Vec<Filter> = policies.protections.iter().map(Protection::sampling_filter).collect();
     let filters = || policies.filters.iter().chain(&sampling);
     for filter in filters() {

@@ -3,7 +3,7 @@
 use sluice_pattern::dns::{parse_name, parse_type};
 use sluice_policy::pattern::DnsLabel;
 
-use super::Behind;
+use super::Inner;
 use super::layer::Layer;
 
 const DEFAULT_NAME: &[u8] = b"\x07example\x03com\x00";
@@ -11,7 +11,7 @@ const TYPE_A: u16 = 1;
 const CLASS_INTERNET: u16 = 1;
 const RECURSION_DESIRED: u16 = 0x0100;
 
-pub fn message(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
+pub fn message(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let name = layer.take("name", encoded_name)?.unwrap_or_else(|| DEFAULT_NAME.to_vec());
     let query_type = |text: &str| parse_type(text).map_err(|error| format!("is invalid: {error}"));
     let tail = [layer.take("type", query_type)?.unwrap_or(TYPE_A), layer.number("class", CLASS_INTERNET)?];
@@ -24,8 +24,8 @@ pub fn message(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
         0,
     ];
     let (header, tail) = (header.map(u16::to_be_bytes), tail.map(u16::to_be_bytes));
-    let bytes = [header.as_flattened(), &name, tail.as_flattened(), &behind.bytes].concat();
-    Ok(Behind { bytes, ..Behind::default() })
+    let bytes = [header.as_flattened(), &name, tail.as_flattened(), &inner.bytes].concat();
+    Ok(Inner { bytes, ..Inner::default() })
 }
 
 /// Accepts the syntax of `dns.names` without its wildcards.

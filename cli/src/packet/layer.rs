@@ -1,4 +1,4 @@
-//! One layer of a description: values by key, each taken once by whoever builds the layer.
+//! One layer of a packet description. The layer's builder consumes each key once.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::num::ParseIntError;
@@ -9,11 +9,11 @@ use sluice_crds::nearest;
 pub struct Layer {
     pub name: String,
     given: Vec<(String, String)>,
-    /// Keys that were asked for: all that the layer knows.
+    /// The keys that the builder has requested. An error about an unknown key suggests these.
     known: Vec<&'static str>,
 }
 
-/// Under which bare words are kept.
+/// The key that stores words without `=`.
 const BYTES: &str = "";
 
 impl Layer {
@@ -33,7 +33,7 @@ impl Layer {
         self.given.push((BYTES.to_owned(), digits.to_owned()));
     }
 
-    /// All bare words in a row.
+    /// Removes the words without a key and concatenates them.
     pub fn bare(&mut self) -> String {
         let (bare, rest) = std::mem::take(&mut self.given).into_iter().partition(|(key, _)| key == BYTES);
         self.given = rest;
@@ -63,7 +63,7 @@ impl Layer {
         })
     }
 
-    /// A number of fewer bits than its type.
+    /// Reads a number that must fit in `bits` bits. The default is 0.
     pub fn below(&mut self, key: &'static str, bits: u32) -> Result<u16, String> {
         let highest = (1u64 << bits) - 1;
         let parse = |text: &str| match integer(text)? {
@@ -78,7 +78,7 @@ impl Layer {
     }
 
     /// # Errors
-    /// A key that nobody asked for.
+    /// The description has a key that the builder did not consume.
     pub fn finish(self) -> Result<(), String> {
         match self.given.first() {
             None => Ok(()),
@@ -87,7 +87,7 @@ impl Layer {
     }
 }
 
-/// With the nearest of the known names, or all of them.
+/// Formats an error that suggests the closest known name, or lists all names if none is close.
 pub fn unknown(what: &str, found: &str, known: &[&str]) -> String {
     match nearest(found, known.iter().copied()) {
         Some(near) => format!("{what}: \"{found}\": did you mean {near}?"),
@@ -96,7 +96,7 @@ pub fn unknown(what: &str, found: &str, known: &[&str]) -> String {
     }
 }
 
-/// Decimal, or hexadecimal behind `0x`.
+/// Parses a decimal number, or a hexadecimal number with the prefix `0x`.
 pub fn integer(text: &str) -> Result<u64, String> {
     let parsed = match text.strip_prefix("0x") {
         Some(digits) => u64::from_str_radix(digits, 16),

@@ -9,7 +9,7 @@ fn parsed(description: &str) -> Packet<'static> {
 }
 
 #[test]
-fn a_packet_reads_as_it_was_described() {
+fn built_packets_parse_as_described() {
     let packet =
         parsed("eth / vlan id=7 / ip src=10.0.0.1 dst=10.0.0.2 ttl=3 / tcp sport=1 dport=2 flags=S,ACK");
     let ip = packet.ip.expect("an IPv4 header");
@@ -39,15 +39,15 @@ fn a_packet_reads_as_it_was_described() {
     }
 }
 
-/// By a parser that is not this project's.
+/// Uses etherparse as an independent parser.
 #[test]
-fn lengths_and_checksums_fit_unless_they_are_given() {
+fn lengths_and_checksums_are_correct_unless_overridden() {
     let bytes = frame(
         "eth src=02:00:00:00:00:09 / vlan id=2 pcp=7 tpid=0x88a8 / vlan id=3 / ip options=9404 dscp=46 ecn=1 \
          / udp sport=1 dport=2 / payload 61 62 63",
     )
-    .expect("a good description");
-    let packet = SlicedPacket::from_ethernet(&bytes).expect("a packet without a mistake");
+    .expect("a valid description");
+    let packet = SlicedPacket::from_ethernet(&bytes).expect("a well-formed packet");
     let Some(NetSlice::Ipv4(ip)) = &packet.net else { panic!("{packet:?}") };
     let header = ip.header().to_header();
     assert_eq!(header.header_checksum, header.calc_header_checksum());
@@ -78,7 +78,7 @@ fn a_dns_layer_is_a_message_with_one_question() {
 }
 
 #[test]
-fn named_tcp_options_are_their_bytes() {
+fn named_tcp_options_equal_their_hex_form() {
     for (names, bytes) in [
         ("mss:1460,sok,ts,nop,ws:7", "020405b40402080a000000010000000001030307"),
         ("ts:0:0x10,1e02,eol", "080a00000000000000101e0200"),
@@ -89,8 +89,8 @@ fn named_tcp_options_are_their_bytes() {
 }
 
 #[test]
-fn a_mistake_is_named_with_what_to_write() {
-    for (description, says) in [
+fn description_errors_name_the_problem_and_the_fix() {
+    for (description, expected) in [
         ("", "the packet is empty: write one such as `ip src=192.0.2.1"),
         ("ip / / tcp", "an empty layer"),
         ("ip / tcpp", "tcpp: no such layer: \"tcpp\": did you mean tcp?"),
@@ -120,6 +120,6 @@ fn a_mistake_is_named_with_what_to_write() {
         ("ip / eth", "eth must be the first layer"),
     ] {
         let error = frame(description).expect_err(description);
-        assert!(error.contains(says), "{description}: {error}");
+        assert!(error.contains(expected), "{description}: {error}");
     }
 }

@@ -1,4 +1,4 @@
-//! A description as text, cut into layers and words.
+//! Splits a packet description into layers and words.
 
 use super::layer::Layer;
 

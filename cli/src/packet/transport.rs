@@ -1,9 +1,9 @@
-//! What stands behind IP.
+//! Builds transport headers, tunnel headers and the payload.
 
 use etherparse::{TcpHeader, UdpHeader};
 
 use super::layer::{Layer, hex, unknown};
-use super::{Behind, tcp_options};
+use super::{Inner, tcp_options};
 
 const FLAGS: [(&str, &str); 8] = [
     ("F", "FIN"),
@@ -16,11 +16,11 @@ const FLAGS: [(&str, &str); 8] = [
     ("C", "CWR"),
 ];
 
-fn built(protocol: u8, header: &[u8], behind: &Behind) -> Behind {
-    Behind { bytes: [header, &behind.bytes].concat(), protocol: Some(protocol), ..Behind::default() }
+fn built(protocol: u8, header: &[u8], inner: &Inner) -> Inner {
+    Inner { bytes: [header, &inner.bytes].concat(), protocol: Some(protocol), ..Inner::default() }
 }
 
-pub fn tcp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
+pub fn tcp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let (source, destination) = ports(layer, 80)?;
     let mut header =
         TcpHeader::new(source, destination, layer.number("seq", 1)?, layer.number("window", 65535)?);
@@ -32,7 +32,7 @@ pub fn tcp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
     let mut bytes = header.to_bytes().to_vec();
     bytes[12] = layer.number("doff", bytes[12] >> 4)? << 4;
     bytes[13] = layer.take("flags", tcp_flags)?.unwrap_or(0b10);
-    Ok(built(6, &bytes, behind))
+    Ok(built(6, &bytes, inner))
 }
 
 fn tcp_flags(text: &str) -> Result<u8, String> {
@@ -46,15 +46,15 @@ fn tcp_flags(text: &str) -> Result<u8, String> {
     Ok(mask)
 }
 
-pub fn udp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
+pub fn udp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let (source_port, destination_port) = ports(layer, 53)?;
-    let length = layer.number("len", (8 + behind.bytes.len()) as u16)?;
+    let length = layer.number("len", (8 + inner.bytes.len()) as u16)?;
     let header = UdpHeader { source_port, destination_port, length, checksum: 0 };
-    Ok(built(17, &header.to_bytes(), behind))
+    Ok(built(17, &header.to_bytes(), inner))
 }
 
-/// Ports first, then what no rule reads.
-pub fn ported(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
+/// Builds a DCCP, SCTP or UDP-Lite header. All bytes after the ports are zero.
+pub fn ported(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let (protocol, length) = match layer.name.as_str() {
         "dccp" => (33, 12),
         "sctp" => (132, 12),
@@ -63,39 +63,39 @@ pub fn ported(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
     let (source, destination) = ports(layer, 80)?;
     let mut header = [source.to_be_bytes(), destination.to_be_bytes()].concat();
     header.resize(length, 0);
-    Ok(built(protocol, &header, behind))
+    Ok(built(protocol, &header, inner))
 }
 
 fn ports(layer: &mut Layer, destination: u16) -> Result<(u16, u16), String> {
     Ok((layer.number("sport", 40_000)?, layer.number("dport", destination)?))
 }
 
-pub fn icmp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
+pub fn icmp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let (protocol, echo) = if layer.name == "icmp" { (1, 8) } else { (58, 128) };
     let header = [layer.number("type", echo)?, layer.number("code", 0u8)?, 0, 0, 0, 1, 0, 1];
-    Ok(built(protocol, &header, behind))
+    Ok(built(protocol, &header, inner))
 }
 
-pub fn gre(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
-    let inner: u16 = match layer.given_number("type")? {
+pub fn gre(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
+    let ether_type: u16 = match layer.given_number("type")? {
         Some(number) => number,
-        None => behind.ether_type()?,
+        None => inner.ether_type()?,
     };
-    Ok(built(47, &[&[0, 0][..], &inner.to_be_bytes()].concat(), behind))
+    Ok(built(47, &[&[0, 0][..], &ether_type.to_be_bytes()].concat(), inner))
 }
 
-pub fn esp(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
+pub fn esp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let (spi, sequence) = (layer.number("spi", 256u32)?, layer.number("seq", 1u32)?);
-    Ok(built(50, &[spi.to_be_bytes(), sequence.to_be_bytes()].concat(), behind))
+    Ok(built(50, &[spi.to_be_bytes(), sequence.to_be_bytes()].concat(), inner))
 }
 
-/// The last layer: bytes as they are, or as many zeros.
-pub fn payload(layer: &mut Layer, behind: &Behind) -> Result<Behind, String> {
-    if !behind.name.is_empty() {
-        return Err(format!("{} follows it: write payload last", behind.name));
+/// Builds the last layer from the given bytes, followed by `size` zeros.
+pub fn payload(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
+    if !inner.name.is_empty() {
+        return Err(format!("{} follows it: write payload last", inner.name));
     }
     let digits = layer.bare();
     let mut bytes = hex(&digits).map_err(|error| format!("\"{digits}\" {error}"))?;
     bytes.resize(bytes.len() + usize::from(layer.number("size", 0u16)?), 0);
-    Ok(Behind { bytes, ..Behind::default() })
+    Ok(Inner { bytes, ..Inner::default() })
 }

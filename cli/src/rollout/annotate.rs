@@ -1,5 +1,5 @@
-//! Says what is wanted of a rollout, in the object's annotation: by the user's own rights, and not in the spec, which
-//! somebody may keep in version control.
+//! Writes a rollout command to the filter's annotation, with the user's own RBAC permissions. The spec stays unchanged,
+//! because it may be under version control.
 
 use std::process::ExitCode;
 
@@ -17,7 +17,8 @@ use crate::output::print_line;
 
 pub async fn give(connection: &Connection, name: &str, command: RolloutCommand) -> anyhow::Result<ExitCode> {
     let (filter, rollout) = until_read(connection, name).await?;
-    // The newest may be refused: an order about that does nothing now, and would hit it once it goes out.
+    // Target the generation that is rolling out. If the latest one is rejected, a command for it would do nothing now,
+    // and would take effect unexpectedly once that generation rolls out.
     let command = TargetedCommand { command, generation: generation(&filter, &rollout) };
     if !is_cluster(connection) {
         bail!(

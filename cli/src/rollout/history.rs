@@ -59,7 +59,7 @@ fn print_list(versions: &[Version]) -> anyhow::Result<()> {
     Ok(print_table(&rows)?)
 }
 
-/// As `+3 -1`.
+/// Counts the added and removed lines, such as `+3 -1`.
 fn changed(before: &str, after: &str) -> String {
     let diff = TextDiff::from_lines(before, after);
     let count = |tag| diff.iter_all_changes().filter(|change| change.tag() == tag).count();

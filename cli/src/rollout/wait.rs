@@ -8,17 +8,17 @@ use sluice_crds::XdpFilter;
 use sluice_proto::v1::{PolicyStatus, RolloutStatus};
 use tokio::time::{Instant, sleep};
 
-use super::{filter_in, is_refused, is_through, with_rollout};
+use super::{filter_in, is_complete, is_rejected, with_rollout};
 use crate::args::Connection;
 use crate::connect::{Outage, cluster_client, connect, is_cluster, policies};
 
 const POLL: Duration = Duration::from_secs(1);
-/// What a refused version lacks may have been saved right behind it, and an order given right before.
-const MENDING: Duration = Duration::from_secs(10);
+/// Time for the operator to see a recent change, such as a rollout command or an address set that the filter lacked.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Until the newest version is on all nodes, or comes no further by itself. An operator that cannot be reached meanwhile is
-/// waited for.
-pub async fn until_through(
+/// Waits until the latest generation is on all nodes, the rollout stalls, or `time` has passed. Retries if the operator
+/// becomes unreachable.
+pub async fn until_complete(
     connection: &Connection,
     name: &str,
     time: Duration,
@@ -27,7 +27,7 @@ pub async fn until_through(
     let mut operator = Some(connect(connection).await?);
     let mut answer = Ok(policies(connection, &mut operator, name).await?);
     let saved = saved(connection, name).await?;
-    let (mut outage, mut sound) = (Outage::default(), Instant::now());
+    let (mut outage, mut last_active) = (Outage::default(), Instant::now());
     loop {
         let now = Instant::now();
         match answer {
@@ -36,18 +36,17 @@ pub async fn until_through(
             Ok(found) => {
                 outage.end();
                 let filter = filter_in(found);
-                let course = course(saved.as_ref(), filter.as_ref());
-                // Since then it stands.
-                if course != Course::Stands {
-                    sound = now;
+                let progress = progress(saved.as_ref(), filter.as_ref());
+                if progress != Progress::Stalled {
+                    last_active = now;
                 }
-                let end = match course {
-                    Course::Unread | Course::Goes => until,
-                    Course::Stands => until.min(sound + MENDING),
-                    Course::Ended => now,
+                let end = match progress {
+                    Progress::Unread | Progress::Advancing => until,
+                    Progress::Stalled => until.min(last_active + GRACE_PERIOD),
+                    Progress::Ended => now,
                 };
                 if now >= end {
-                    if course == Course::Unread {
+                    if progress == Progress::Unread {
                         bail!("the operator has not read the latest generation of XdpFilter {name} yet");
                     }
                     return with_rollout(name, filter);
@@ -59,18 +58,18 @@ pub async fn until_through(
     }
 }
 
-/// The filter, once the operator has read its newest version.
+/// Returns the filter once the operator has read its latest generation.
 pub async fn until_read(
     connection: &Connection,
     name: &str,
 ) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
     let mut operator = Some(connect(connection).await?);
-    let (saved, until) = (saved(connection, name).await?, Instant::now() + MENDING);
+    let (saved, until) = (saved(connection, name).await?, Instant::now() + GRACE_PERIOD);
     loop {
         let filter = filter_in(policies(connection, &mut operator, name).await?);
-        match course(saved.as_ref(), filter.as_ref()) {
-            Course::Unread if Instant::now() < until => sleep(POLL).await,
-            Course::Unread => {
+        match progress(saved.as_ref(), filter.as_ref()) {
+            Progress::Unread if Instant::now() < until => sleep(POLL).await,
+            Progress::Unread => {
                 bail!("the operator has not read the latest generation of XdpFilter {name} yet: try again")
             }
             _ => return with_rollout(name, filter),
@@ -78,35 +77,34 @@ pub async fn until_read(
     }
 }
 
-/// Where the newest version is.
+/// The progress of the latest generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Course {
-    /// The operator speaks of an older one.
+enum Progress {
+    /// The operator has not read this generation yet.
     Unread,
-    /// Waves bring it to nodes.
-    Goes,
-    /// Nothing moves before somebody does something.
-    Stands,
-    /// On all nodes.
+    Advancing,
+    /// The rollout cannot continue until a user intervenes.
+    Stalled,
+    /// The rollout is complete, or there is none.
     Ended,
 }
 
-fn course(saved: Option<&Saved>, filter: Option<&PolicyStatus>) -> Course {
+fn progress(saved: Option<&Saved>, filter: Option<&PolicyStatus>) -> Progress {
     if saved.is_some_and(|saved| !saved.is_read(filter)) {
-        return Course::Unread;
+        return Progress::Unread;
     }
     let phase = filter.and_then(|filter| filter.rollout.as_ref()).map(|rollout| rollout.phase.as_str());
     match phase {
-        _ if filter.is_some_and(is_refused) => Course::Stands,
-        Some("Advancing" | "Holding") => Course::Goes,
-        Some("Paused" | "Halted" | "RolledBack") => Course::Stands,
-        Some("Done") if filter.is_some_and(|filter| filter.rejected > 0) => Course::Stands,
-        Some("Done") if !filter.is_some_and(is_through) => Course::Goes,
-        _ => Course::Ended,
+        _ if filter.is_some_and(is_rejected) => Progress::Stalled,
+        Some("Advancing" | "Holding") => Progress::Advancing,
+        Some("Paused" | "Halted" | "RolledBack") => Progress::Stalled,
+        Some("Done") if filter.is_some_and(|filter| filter.rejected > 0) => Progress::Stalled,
+        Some("Done") if !filter.is_some_and(is_complete) => Progress::Advancing,
+        _ => Progress::Ended,
     }
 }
 
-/// The newest version, as the API server has it.
+/// The filter's latest generation on the API server.
 struct Saved {
     uid: String,
     generation: i64,
@@ -118,13 +116,13 @@ impl Saved {
     }
 }
 
-/// None where nobody can say: files have no generations, and not everybody may look.
+/// Returns `None` in directory mode, if the user may not list filters, or if the filter does not exist.
 async fn saved(connection: &Connection, name: &str) -> anyhow::Result<Option<Saved>> {
     if !is_cluster(connection) {
         return Ok(None);
     }
     let filters: Api<XdpFilter> = Api::all(cluster_client(connection).await?);
-    // To list is what the operator asks for, too.
+    // Use `list` instead of `get`, because the operator requires that permission too.
     let chosen = ListParams::default().fields(&format!("metadata.name={name}"));
     let found = match filters.list_metadata(&chosen).await {
         Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
@@ -140,7 +138,7 @@ async fn saved(connection: &Connection, name: &str) -> anyhow::Result<Option<Sav
 mod tests {
     use super::*;
 
-    /// Generation 4 of a filter, as it stands while `generation` goes out.
+    /// Returns the status of a filter at generation 4 while `generation` is rolling out.
     fn filter(generation: i64, phase: &str, reason: &str) -> PolicyStatus {
         let rollout = RolloutStatus { generation, phase: phase.to_owned(), ..RolloutStatus::default() };
         PolicyStatus {
@@ -153,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_on_its_way_is_waited_for() {
+    fn only_an_advancing_rollout_is_awaited() {
         let lacking = |rejected, ready: &str| PolicyStatus {
             desired: 3,
             programmed: 2,
@@ -162,43 +160,43 @@ mod tests {
             ..filter(4, "Done", "")
         };
         let cases = [
-            // No wave is left, as after an edit that was reverted or an order to promote.
-            (lacking(0, "False"), Course::Goes),
-            (lacking(1, "False"), Course::Stands),
-            // One may be unreachable.
-            (lacking(0, "True"), Course::Ended),
-            (filter(4, "Holding", "RollingOut"), Course::Goes),
-            (filter(4, "Done", "Programmed"), Course::Ended),
-            (filter(4, "RolledBack", "RolledBack"), Course::Stands),
-            // By an operator that does not say which version it is.
-            (filter(0, "Advancing", "RollingOut"), Course::Goes),
-            (filter(0, "Done", "UnknownSet"), Course::Stands),
-            // Of the version before.
-            (filter(3, "Done", "UnknownSet"), Course::Stands),
-            (filter(3, "Advancing", "Invalid"), Course::Stands),
-            (PolicyStatus { rollout: None, ..filter(0, "", "UnknownSet") }, Course::Stands),
-            (PolicyStatus { rollout: None, ..filter(0, "", "Programmed") }, Course::Ended),
+            // No wave is left, for example after a reverted edit or a promote command.
+            (lacking(0, "False"), Progress::Advancing),
+            (lacking(1, "False"), Progress::Stalled),
+            // The filter can be Ready although a node is unreachable.
+            (lacking(0, "True"), Progress::Ended),
+            (filter(4, "Holding", "RollingOut"), Progress::Advancing),
+            (filter(4, "Done", "Programmed"), Progress::Ended),
+            (filter(4, "RolledBack", "RolledBack"), Progress::Stalled),
+            // An older operator does not report the rollout's generation.
+            (filter(0, "Advancing", "RollingOut"), Progress::Advancing),
+            (filter(0, "Done", "UnknownSet"), Progress::Stalled),
+            // The rollout belongs to the previous generation.
+            (filter(3, "Done", "UnknownSet"), Progress::Stalled),
+            (filter(3, "Advancing", "Invalid"), Progress::Stalled),
+            (PolicyStatus { rollout: None, ..filter(0, "", "UnknownSet") }, Progress::Stalled),
+            (PolicyStatus { rollout: None, ..filter(0, "", "Programmed") }, Progress::Ended),
         ];
         for (filter, expected) in cases {
-            assert_eq!(course(None, Some(&filter)), expected, "{filter:?}");
+            assert_eq!(progress(None, Some(&filter)), expected, "{filter:?}");
         }
-        assert_eq!(course(None, None), Course::Ended);
+        assert_eq!(progress(None, None), Progress::Ended);
     }
 
     #[test]
-    fn what_was_saved_last_has_to_be_read_first() {
+    fn the_operator_must_read_the_latest_generation_first() {
         let (done, saved) = (filter(4, "Done", "Programmed"), |uid: &str, generation| Saved {
             uid: uid.to_owned(),
             generation,
         });
         for (saved, expected) in [
-            (saved("u", 4), Course::Ended),
-            (saved("u", 3), Course::Ended),
-            (saved("u", 5), Course::Unread),
-            (saved("made anew", 1), Course::Unread),
+            (saved("u", 4), Progress::Ended),
+            (saved("u", 3), Progress::Ended),
+            (saved("u", 5), Progress::Unread),
+            (saved("recreated", 1), Progress::Unread),
         ] {
-            assert_eq!(course(Some(&saved), Some(&done)), expected);
+            assert_eq!(progress(Some(&saved), Some(&done)), expected);
         }
-        assert_eq!(course(Some(&saved("u", 1)), None), Course::Unread);
+        assert_eq!(progress(Some(&saved("u", 1)), None), Progress::Unread);
     }
 }

@@ -9,18 +9,18 @@ use crate::args::Connection;
 use crate::connect::{answer, connect};
 use crate::output::print_line;
 
-/// Lets go of what is held, and of what goes wave by wave, if anything is.
+/// Confirms a blocked mass deletion, and applies staged deletions to all nodes at once.
 pub async fn confirm_deletion(connection: &Connection) -> anyhow::Result<ExitCode> {
     let mut operator = connect(connection).await?;
-    // Who may confirm need not be one who may look.
+    // A user may have permission to confirm deletions but not to list policies.
     let seen = operator.list_policies(ListRequest::default()).await.ok();
     answer(operator.confirm_deletion(ListRequest::default()).await)?;
-    print_line(said(seen.as_ref().map(|seen| &seen.get_ref().policies[..])))?;
+    print_line(summary(seen.as_ref().map(|seen| &seen.get_ref().policies[..])))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// What becomes of the policies that there were, as far as they were seen.
-fn said(seen: Option<&[PolicyStatus]>) -> String {
+/// Describes the effect of the confirmation. `seen` has the policies from before it, if they could be listed.
+fn summary(seen: Option<&[PolicyStatus]>) -> String {
     let held = seen.is_none_or(|seen| seen.iter().any(|policy| policy.reason == MASS_DELETION));
     let is_leaving = |policy: &&PolicyStatus| policy.rollout.as_ref().is_some_and(|rollout| rollout.deleted);
     let leaving = seen.into_iter().flatten().filter(is_leaving);
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_is_let_go_of_is_said() {
+    fn the_summary_covers_mass_and_staged_deletions() {
         let policy = |name: &str, reason: &str, deleted| PolicyStatus {
             name: name.to_owned(),
             reason: reason.to_owned(),
@@ -55,13 +55,13 @@ mod tests {
         };
         let (stays, held) = (policy("a", "RollingOut", false), policy("b", MASS_DELETION, false));
         let leaves = policy("c", "RollingOut", true);
-        assert!(said(Some(std::slice::from_ref(&stays))).starts_with("no deletion is waiting"));
+        assert!(summary(Some(std::slice::from_ref(&stays))).starts_with("no deletion is waiting"));
         let vanished =
             "confirmed: the objects that disappeared from the source are being removed from the nodes";
-        assert_eq!(said(Some(&[stays.clone(), held.clone()])), vanished);
-        assert_eq!(said(None), vanished, "nobody could look");
+        assert_eq!(summary(Some(&[stays.clone(), held.clone()])), vanished);
+        assert_eq!(summary(None), vanished, "the policies could not be listed");
         let left = "staged deletions now apply to all nodes at once: c";
-        assert_eq!(said(Some(&[stays, leaves.clone()])), format!("confirmed: {left}"));
-        assert_eq!(said(Some(&[held, leaves])), format!("{vanished}; {left}"));
+        assert_eq!(summary(Some(&[stays, leaves.clone()])), format!("confirmed: {left}"));
+        assert_eq!(summary(Some(&[held, leaves])), format!("{vanished}; {left}"));
     }
 }

@@ -13,45 +13,45 @@ use crate::connect::{Outage, connect, policies};
 use crate::output::{print_json_line, print_line, print_structured};
 
 const POLL: Duration = Duration::from_secs(1);
-/// Clears the terminal and goes to its top.
+/// Clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
-/// Shows the policies whenever something of them changes, until the reader has gone; an operator that cannot be reached is
-/// waited for.
+/// Prints the policies whenever their status changes, until standard output is closed. Retries if the operator becomes
+/// unreachable.
 ///
 /// # Errors
-/// The first connection fails, or nothing can be printed.
+/// The first connection fails, or a write to standard output fails.
 pub async fn watch(connection: &Connection, output: Output) -> anyhow::Result<Infallible> {
     let mut operator = Some(connect(connection).await?);
-    let mut told = Told::default();
+    let mut last = LastOutput::default();
     loop {
         match policies(connection, &mut operator, "").await {
-            Ok(found) if !told.is_news(&found) => {}
+            Ok(found) if !last.needs_printing(&found) => {}
             Ok(found) => {
-                show(&found, output, told.shown.is_none())?;
-                told.shown = Some(found);
+                show(&found, output, last.shown.is_none())?;
+                last.shown = Some(found);
             }
-            Err(error) => told.outage.say(&error),
+            Err(error) => last.outage.say(&error),
         }
         sleep(POLL).await;
     }
 }
 
-/// What the reader knows.
+/// The status and the outage that were last printed.
 #[derive(Default)]
-struct Told {
+struct LastOutput {
     shown: Option<ListPoliciesResponse>,
     outage: Outage,
 }
 
-impl Told {
-    /// The same policies are news after an outage, whose words would stand there for ever.
-    fn is_news(&mut self, found: &ListPoliciesResponse) -> bool {
+impl LastOutput {
+    /// An unchanged status is printed again after an outage, because the error would otherwise remain the last output.
+    fn needs_printing(&mut self, found: &ListPoliciesResponse) -> bool {
         self.outage.end() || self.shown.as_ref() != Some(found)
     }
 }
 
-/// On a terminal in place of what was there; elsewhere one after the other, JSON on a line each.
+/// On a terminal, tables replace the previous output. All other output is appended, with one line per JSON object.
 fn show(found: &ListPoliciesResponse, output: Output, is_first: bool) -> anyhow::Result<()> {
     match output {
         Output::Json => print_json_line(&structured(found))?,
@@ -76,13 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_shown_before_an_outage_is_shown_after_it() {
-        let (found, mut told) = (ListPoliciesResponse::default(), Told::default());
-        assert!(told.is_news(&found));
-        told.shown = Some(found.clone());
-        assert!(!told.is_news(&found));
-        told.outage.say(&anyhow::anyhow!("no operator"));
-        assert!(told.is_news(&found));
-        assert!(!told.is_news(&found));
+    fn an_unchanged_status_is_printed_again_after_an_outage() {
+        let (found, mut last) = (ListPoliciesResponse::default(), LastOutput::default());
+        assert!(last.needs_printing(&found));
+        last.shown = Some(found.clone());
+        assert!(!last.needs_printing(&found));
+        last.outage.say(&anyhow::anyhow!("no operator"));
+        assert!(last.needs_printing(&found));
+        assert!(!last.needs_printing(&found));
     }
 }

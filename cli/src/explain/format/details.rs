@@ -1,4 +1,4 @@
-//! Fields of Ethernet and of the IP header, in words.
+//! Formats the Ethernet, IP header and payload fields of packets and rules.
 
 use std::ops::RangeInclusive;
 
@@ -6,7 +6,7 @@ use sluice_interpret::Field;
 use sluice_interpret::packet::Packet;
 use sluice_policy::{ExtensionHeader, IpOption, MacMatch, Match, NO_VLAN, PayloadMatch};
 
-/// What the packet has there.
+/// Returns the packet's value for the field.
 pub fn found(field: Field, packet: &Packet) -> Option<String> {
     match field {
         Field::SourceMacs => packet.macs.map(|macs| octets(macs.source)),
@@ -28,14 +28,14 @@ pub fn found(field: Field, packet: &Packet) -> Option<String> {
     }
 }
 
-/// What the packet has at each of the places, in their order.
+/// Returns the packet's bytes at the offset of each payload match, in the rule's order.
 pub fn found_bytes(wanted: &[PayloadMatch], packet: &Packet) -> Option<String> {
     let bytes = wanted.iter().map(|one| packet.bytes_at(one).map_or("none".to_owned(), digits));
     let found: Vec<String> = bytes.collect();
     found.iter().any(|one| one != "none").then(|| found.join(", "))
 }
 
-/// What the rule asks for there: any of these, and of payload all.
+/// Returns the rule's conditions on the field. Payload conditions must all match; for other fields, one is enough.
 pub fn wanted(field: Field, matches: &Match) -> Vec<String> {
     match field {
         Field::SourceMacs => matches.source_macs.iter().map(mac).collect(),

@@ -85,7 +85,7 @@ fn a_node_that_sends_drop_samples_never_shows_as_idle() {
 fn old_totals_never_count_as_traffic() {
     let mut model = Model::default();
     model.update(900_000, steady(900_000));
-    // A new leader has not heard from the agent yet.
+    // The agent has not reported to the new leader yet.
     model.update(902_000, answers(902_000, None, vec![dropped("flood", 0)]));
     model.update(904_000, steady(904_000));
     // A policy with a long past becomes visible.
