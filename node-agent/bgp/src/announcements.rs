@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use rustbgpd_wire::{RouteRefreshMessage, UpdateMessage};
 use sluice_plan::FlowRule;
 
+use crate::channels::Assignment;
 use crate::flow_table::FlowTable;
-use crate::speaker::Assignment;
 use crate::table::Table;
 use crate::unsent::{Unsent, UnsentSummary};
 use crate::wire::Family;

@@ -14,7 +14,7 @@ use tracing::warn;
 use self::machine::Machine;
 pub use self::transport::Listeners;
 use self::transport::{MULTIHOP_PORT, SINGLE_HOP_PORT, Transport};
-use crate::speaker::Reporter;
+use crate::channels::Reporter;
 use crate::{Bfd, PeerConfig};
 
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(250);

@@ -7,6 +7,7 @@
 mod announcements;
 mod api;
 mod bfd;
+mod channels;
 mod connection;
 mod failure;
 mod flow_table;

@@ -8,9 +8,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::channels::{Assignment, Assignments, Reporter, set_if_changed};
 use crate::failure::Failure;
 use crate::session::Session;
-use crate::speaker::{Assignment, Assignments, Reporter, set_if_changed};
 use crate::wire::Cease;
 use crate::{PeerConfig, SessionStatus, bfd};
 

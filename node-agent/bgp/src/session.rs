@@ -10,9 +10,9 @@ use sluice_plan::FlowRule;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::announcements::Announcements;
+use crate::channels::{Assignment, Reporter};
 use crate::connection::{Connection, Event};
 use crate::failure::Failure;
-use crate::speaker::{Assignment, Reporter};
 use crate::wire::Cease;
 use crate::wire::open::{self, Negotiated};
 use crate::{PeerConfig, socket};
