@@ -7,8 +7,8 @@ use sluice_plan::Probe;
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UdpSocket};
 
+use crate::attempt::{Deadline, Outcome};
 use crate::check::CANNOT_CONNECT;
-use crate::probe::{Deadline, Outcome};
 use crate::protocol;
 
 /// The rest of a longer UDP reply is ignored.

@@ -1,44 +1,15 @@
 //! Runs one attempt of a check on its route.
 
-use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use sluice_tunnel::{Ports, Session, Sessions, Tunnel};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
 
+use crate::attempt::{Deadline, Outcome};
 use crate::{Check, Route, direct, tunnel};
 
 /// Further checks wait for a kernel socket. The limit is half of the usual limit of 1,024 open files.
 const MAX_SOCKETS: usize = 512;
-
-/// The error is the message for the backend's status. It omits local ports, so it stays the same while the cause does.
-pub(crate) type Outcome = Result<(), String>;
-
-/// The end of an attempt. It displays as the check's timeout.
-#[derive(Clone, Copy)]
-pub(crate) struct Deadline {
-    pub at: Instant,
-    pub timeout: Duration,
-}
-
-impl Deadline {
-    fn after(timeout: Duration) -> Deadline {
-        Deadline { at: Instant::now() + timeout, timeout }
-    }
-
-    /// Returns `None` if the deadline passes first.
-    pub async fn limit<T>(self, work: impl Future<Output = T>) -> Option<T> {
-        timeout_at(self.at, work).await.ok()
-    }
-}
-
-impl fmt::Display for Deadline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ms", self.timeout.as_millis())
-    }
-}
 
 /// The resources that all checks share.
 #[derive(Clone)]

@@ -1,22 +1,16 @@
 //! The application protocols of the probes. They run over any byte stream.
 
+mod client;
 mod grpc;
 mod http;
 mod tls;
 
-use std::error::Error;
 use std::net::SocketAddr;
 
 use sluice_plan::Probe;
-use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::probe::{Deadline, Outcome};
-
-const USER_AGENT: &str = "sluice-health-check";
-
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
+use crate::attempt::{Deadline, Outcome};
+use client::Stream;
 
 /// Runs a probe over an open connection to `address`.
 pub(crate) async fn run(
@@ -50,9 +44,4 @@ pub(crate) fn check_datagram(reply: &[u8], expected: &[u8]) -> Outcome {
         return Ok(());
     }
     Err(format!("the UDP reply does not contain \"{}\"", expected.escape_ascii()))
-}
-
-/// Returns the innermost cause, because the outer errors of hyper and tonic name only a category.
-fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -2,19 +2,20 @@
 
 mod connection;
 mod packets;
+mod resend;
 mod stream;
 
 use std::io;
-use std::time::Duration;
 
 use sluice_abi::signal;
 use sluice_plan::Probe;
 use sluice_tunnel::{Reply, Session, Tunnel};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
 use self::packets::{Answer, Flow};
-use crate::probe::{Deadline, Outcome};
+use crate::attempt::{Deadline, Outcome};
 use crate::protocol;
+use resend::Resend;
 
 /// Runs a probe against the VIP's port.
 pub(crate) async fn probe(probe: &Probe, session: Session, deadline: Deadline) -> Outcome {
@@ -113,22 +114,5 @@ async fn exchange(mut session: Session, request: &[u8], deadline: Deadline) -> R
             tunnel.vip
         )),
         result => explain(result, &tunnel, deadline),
-    }
-}
-
-/// The times at which an unanswered packet is sent again. TCP's usual first retry after one second would come too late for a check.
-struct Resend(Duration);
-
-impl Resend {
-    const FIRST: Duration = Duration::from_millis(50);
-    const LAST: Duration = Duration::from_millis(400);
-
-    fn new() -> Resend {
-        Resend(Duration::ZERO)
-    }
-
-    fn next(&mut self) -> Instant {
-        self.0 = (self.0 * 2).clamp(Resend::FIRST, Resend::LAST);
-        Instant::now() + self.0
     }
 }

@@ -12,8 +12,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::{Stream, USER_AGENT, root_cause};
-use crate::probe::Outcome;
+use super::client::{Stream, USER_AGENT, root_cause};
+use crate::attempt::Outcome;
 
 /// The limit in bytes on the response, which has one field.
 const MAX_RESPONSE: usize = 1024;

@@ -12,8 +12,8 @@ use hyper_util::rt::TokioIo;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{Stream, USER_AGENT, root_cause};
-use crate::probe::Outcome;
+use super::client::{Stream, USER_AGENT, root_cause};
+use crate::attempt::Outcome;
 
 const HEALTHY: Range<u16> = 200..400;
 /// Limits on reading the response's body, which does not affect the result.

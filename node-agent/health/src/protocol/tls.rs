@@ -11,8 +11,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio_rustls::TlsConnector;
 
-use super::Stream;
-use crate::probe::Deadline;
+use super::client::Stream;
+use crate::attempt::Deadline;
 
 /// Returns the name for SNI from the value of a `Host` header. An address sends no SNI.
 pub(super) fn server_name(host: &str, address: IpAddr) -> ServerName<'static> {

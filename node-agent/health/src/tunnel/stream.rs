@@ -9,8 +9,8 @@ use smoltcp::socket::tcp::State;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::Resend;
 use super::connection::Connection;
+use super::resend::Resend;
 
 /// The time that the backend gets to finish a graceful close before the connection is reset.
 const LINGER: Duration = Duration::from_millis(500);

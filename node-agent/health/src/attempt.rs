@@ -1,0 +1,33 @@
+//! The deadline and the outcome of one attempt of a check.
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+/// The error is the message for the backend's status. It omits local ports, so it stays the same while the cause does.
+pub(crate) type Outcome = Result<(), String>;
+
+/// The end of an attempt. It displays as the check's timeout.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    pub at: Instant,
+    pub timeout: Duration,
+}
+
+impl Deadline {
+    pub fn after(timeout: Duration) -> Deadline {
+        Deadline { at: Instant::now() + timeout, timeout }
+    }
+
+    /// Returns `None` if the deadline passes first.
+    pub async fn limit<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        timeout_at(self.at, work).await.ok()
+    }
+}
+
+impl fmt::Display for Deadline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ms", self.timeout.as_millis())
+    }
+}

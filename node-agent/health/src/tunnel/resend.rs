@@ -1,0 +1,22 @@
+//! The backoff between retransmissions.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The times at which an unanswered packet is sent again. TCP's usual first retry after one second would come too late for a check.
+pub struct Resend(Duration);
+
+impl Resend {
+    const FIRST: Duration = Duration::from_millis(50);
+    const LAST: Duration = Duration::from_millis(400);
+
+    pub fn new() -> Resend {
+        Resend(Duration::ZERO)
+    }
+
+    pub fn next(&mut self) -> Instant {
+        self.0 = (self.0 * 2).clamp(Resend::FIRST, Resend::LAST);
+        Instant::now() + self.0
+    }
+}
