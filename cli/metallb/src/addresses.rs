@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::Result;
 use crate::field::Field;
+use crate::report::Result;
 
 pub struct Addresses {
     pub first: IpAddr,

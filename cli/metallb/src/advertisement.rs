@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::Input;
 use crate::field::Field;
 use crate::peer::Peer;
 use crate::pool::Pool;
+use crate::report::Result;
 use crate::selector::Selector;
-use crate::{Input, Result};
 
 const COMMUNITY: &str = "a community such as \"64512:100\" or \"large:64512:1:100\"";
 

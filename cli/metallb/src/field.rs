@@ -4,8 +4,9 @@ use std::ops::RangeInclusive;
 
 use serde_json::Value;
 
+use crate::Error;
 use crate::object::Object;
-use crate::{Error, Result};
+use crate::report::Result;
 
 /// A value with its path. A missing field is null.
 #[derive(Clone)]

@@ -6,7 +6,8 @@ use serde_json::Value;
 use serde_saphyr::Spanned;
 
 use crate::object::Object;
-use crate::{Error, Note, Result};
+use crate::report::Result;
+use crate::{Error, Note};
 
 /// The group, version, kind and plural of each resource to list in a cluster.
 pub const RESOURCES: [[&str; 4]; 8] = [

@@ -17,10 +17,10 @@ mod selector;
 mod service;
 mod timers;
 
+use report::Result;
+
 pub use input::{Input, RESOURCES};
 pub use report::{Error, Import, Note};
-
-type Result<T> = std::result::Result<T, Error>;
 
 /// Converts the objects. Suggested commands use `namespace` as Sluice's namespace.
 ///

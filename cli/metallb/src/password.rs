@@ -1,8 +1,8 @@
 //! Builds the command that copies BGP passwords to Sluice's Secret without showing them.
 
+use crate::Note;
 use crate::field::Field;
-use crate::report::escaped;
-use crate::{Note, Result};
+use crate::report::{Result, escaped};
 
 /// Returns a command that prints the peer's password, if it has one.
 pub fn source(spec: &Field) -> Result<Option<String>> {

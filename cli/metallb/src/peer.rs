@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use crate::addresses::address;
 use crate::field::Field;
 use crate::object::Object;
+use crate::report::Result;
 use crate::selector::Selector;
 use crate::timers::{self, Profiles};
-use crate::{Input, Result, password};
+use crate::{Input, password};
 
 /// RFC 6793 reserves this AS number.
 const AS_TRANS: u32 = 23456;

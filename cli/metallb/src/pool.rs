@@ -5,11 +5,12 @@ use std::net::IpAddr;
 
 use serde_json::{Value, json};
 
+use crate::Input;
 use crate::addresses::Addresses;
 use crate::field::Field;
 use crate::object::Object;
+use crate::report::Result;
 use crate::selector::Selector;
-use crate::{Input, Result};
 
 const MAX_ENTRIES: usize = 256;
 const MAX_SELECTORS: usize = 16;

@@ -76,3 +76,5 @@ pub(crate) fn escaped(text: &str) -> String {
     };
     text.chars().map(escape).collect()
 }
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::Result;
 use crate::field::Field;
+use crate::report::Result;
 
 /// Sluice allows 16 expressions, and a pool needs one for the excluded nodes.
 const MAX_REQUIREMENTS: usize = 15;

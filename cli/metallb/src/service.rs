@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use crate::Input;
 use crate::addresses::address;
 use crate::field::Field;
 use crate::object::Object;
 use crate::pool::Pool;
-use crate::{Input, Result};
+use crate::report::Result;
 
 const CLASS: &str = "sluice.dev/xdp";
 const MAX_PORTS: usize = 64;

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::Input;
 use crate::field::Field;
-use crate::{Input, Result};
+use crate::report::Result;
 
 /// MetalLB's default. A router with a minimum hold time may reject Sluice's 9 s.
 const DEFAULT_HOLD_SECONDS: u32 = 90;

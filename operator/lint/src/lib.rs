@@ -7,6 +7,7 @@
 
 mod allow_list;
 mod cluster;
+mod context;
 mod dns_ports;
 mod empty_fields;
 mod failsafe;
@@ -25,20 +26,11 @@ use sluice_plan::Failsafe;
 use sluice_policy::{AttachMode, Filter, Hook};
 
 pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
+pub use context::LintContext;
 pub use empty_fields::empty_field_warnings;
 pub use failsafe::{SSH_NOTE, ssh_note};
 pub use names::{interface_name_warnings, object_name_warning};
 pub use warning::{Reason, Warning};
-
-/// What a filter's warnings depend on beside the filter itself.
-#[derive(Clone, Copy, Debug)]
-pub struct LintContext<'a> {
-    pub failsafe: &'a Failsafe,
-    /// Addresses of nodes, as far as they are known: traffic to them is where the failsafe holds.
-    pub node_addresses: &'a [IpAddr],
-    /// Filters that may run before this one.
-    pub before: &'a [&'a Filter],
-}
 
 /// Everything that is odd about a filter, in the order of its rules; what is about the filter as a whole comes last.
 pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {

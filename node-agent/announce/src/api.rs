@@ -1,0 +1,62 @@
+//! The announcer's input and output.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+pub type Mac = [u8; 6];
+
+/// The incarnation, term and index of a plan's epoch.
+pub type Epoch = [u64; 3];
+
+/// An IP address that is reachable at an interface's MAC address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Binding {
+    pub ifindex: u32,
+    pub address: IpAddr,
+    pub mac: Mac,
+}
+
+/// The addresses to announce.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Announcements {
+    /// The VIPs for which this node is a candidate.
+    pub vips: BTreeSet<Binding>,
+    /// The addresses among `vips` that this node takes only while no fitter candidate exists.
+    pub last_resort: BTreeSet<IpAddr>,
+    /// A hash of each VIP's configuration. Nodes that have the same configuration must have the same hash.
+    pub revisions: BTreeMap<IpAddr, u32>,
+    /// The epoch of this node's plan.
+    pub epoch: Epoch,
+    /// Interfaces that send heartbeats even without a VIP, each with an address for which the kernel answers.
+    pub interfaces: BTreeSet<Binding>,
+    /// VIPs that are the network or broadcast address of a subnet. They are only reported.
+    pub reserved: BTreeSet<IpAddr>,
+    /// This node's backend addresses. A new one is broadcast a few times, and the kernel answers requests for it.
+    pub backends: BTreeSet<Binding>,
+    /// The switches do not limit ARP, so probes and broadcasts may go out in bursts.
+    pub allows_bursts: bool,
+    /// For the status: the VIPs that lie only on links where their load balancer does not run, each with such an interface.
+    pub unselected: BTreeMap<IpAddr, String>,
+}
+
+/// The result of the elections on this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The VIPs for which this node answers.
+    pub announced: BTreeSet<IpAddr>,
+    pub conflicts: BTreeMap<IpAddr, Conflict>,
+}
+
+/// The reason why a VIP is not free on the LAN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Conflict {
+    /// A host that is not a Sluice node uses the address.
+    Host(Mac),
+    /// The address is the network or broadcast address of the subnet.
+    Reserved,
+}
+
+/// Formats a MAC address as `02:00:00:00:00:01`.
+pub fn format_mac(mac: Mac) -> String {
+    mac.map(|byte| format!("{byte:02x}")).join(":")
+}
