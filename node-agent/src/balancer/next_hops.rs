@@ -1,6 +1,7 @@
 //! Resolves and refreshes the next hop of each backend that this node balances to.
 
 mod lookup;
+mod path;
 mod prepare;
 mod table;
 
@@ -9,7 +10,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_abi::NextHop;
 use sluice_netdev::Netlink;
 use sluice_plan::NodePlan;
 use tokio::sync::watch;
@@ -19,6 +19,7 @@ use self::lookup::{Lookup, backends, look_up};
 pub use self::prepare::{known, prepare};
 use self::table::Unused;
 use crate::datapath_thread::DatapathHandle;
+pub use path::{Path, Paths};
 
 /// All backends are looked up this often, which keeps the entries of quiet neighbours fresh.
 const REFRESH: Duration = Duration::from_secs(3);
@@ -28,29 +29,6 @@ const REFRESH_BACKOFF_FACTOR: u32 = 10;
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// Backends that are looked up before changes go to the kernel and a new plan is noticed.
 const BATCH: usize = 256;
-
-/// The path to each backend of the active plan. A backend is missing until its first lookup.
-pub type Paths = Arc<BTreeMap<IpAddr, Path>>;
-
-/// How this node reaches a backend.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Path {
-    /// The backend is this node.
-    Local,
-    Resolved {
-        hop: NextHop,
-        /// An address of this node in the family that the backend does not have. It is set only if a balancer mixes families.
-        other_source: Option<IpAddr>,
-    },
-    /// There is no next hop, for this reason.
-    Unresolved(String),
-}
-
-impl Path {
-    pub fn is_usable(&self) -> bool {
-        !matches!(self, Path::Unresolved(_))
-    }
-}
 
 /// Keeps the kernel's next hops and `paths` current until the plan's channel closes. `changes` signals netlink events.
 ///

@@ -9,8 +9,8 @@ use sluice_netdev::Unresolved;
 use sluice_tunnel::from_abi;
 use tokio::time::Instant;
 
-use super::Path;
 use super::lookup::{Lookup, Source};
+use super::path::Path;
 
 /// A hop that the active plan does not use is kept this long, because a plan that is still loading may need it.
 const KEEP_UNUSED: Duration = Duration::from_secs(60);
