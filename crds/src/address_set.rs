@@ -2,7 +2,7 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::text::text_type;
-use crate::{Cidr, Feed, PrefixOrSet, XdpAddressSetStatus};
+use crate::{Cidr, Feed, MAX_SET_FEEDS, PrefixOrSet, XdpAddressSetStatus};
 
 /// How many entries a set may have in its object; lists and feeds may have more.
 pub const MAX_SET_ENTRIES: usize = 5000;
@@ -10,8 +10,6 @@ pub const MAX_SET_ENTRIES: usize = 5000;
 pub const MAX_SET_CONFIG_MAPS: usize = 16;
 /// How many files a set may draw from.
 pub const MAX_SET_FILES: usize = 16;
-/// How many feeds a set may draw from.
-pub const MAX_SET_FEEDS: usize = 8;
 /// How many other sets a set may be made of, and how many a match may name.
 pub const MAX_SET_NAMES: usize = 16;
 /// How many prefixes a set may leave out.

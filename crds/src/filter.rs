@@ -6,7 +6,7 @@ use crate::condition::conditions_schema;
 use crate::selector::node_selector_schema;
 use crate::{
     Condition, FilterRule, FilterUpstream, InterfaceSelector, InterfaceSummary, LabelSelector,
-    MAX_STEERING_RULES, NodeSummary, PointInTime, Rollout, RolloutStatus, SteeringRule,
+    MAX_STEERING_RULES, Mode, NodeSummary, PointInTime, Rollout, RolloutStatus, SteeringRule,
 };
 
 /// How many rules a filter may have.
@@ -163,17 +163,6 @@ pub enum AttachMode {
     Native,
     Generic,
     Offload,
-}
-
-/// Whether verdicts take effect.
-#[derive(
-    JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
-)]
-#[schemars(inline)]
-pub enum Mode {
-    #[default]
-    Enforce,
-    Audit,
 }
 
 /// What happens to a packet that no rule decided.

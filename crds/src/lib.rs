@@ -30,6 +30,7 @@ mod generate;
 mod health_check;
 mod interfaces;
 mod kind;
+mod limits;
 mod link;
 mod load_balancer;
 mod mac;
@@ -60,8 +61,8 @@ pub use address_pool::{
 };
 pub use address_set::{
     ColumnName, ConfigMapList, CountryCode, ListFile, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS,
-    MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES,
-    PointInTime, SetEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
+    MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FILES, MAX_SET_NAMES, PointInTime, SetEntry,
+    SetName, XdpAddressSet, XdpAddressSetSpec,
 };
 pub use address_set_status::{FeedStatus, XdpAddressSetStatus};
 pub use backends::{Backends, MAX_BACKENDS, MAX_WEIGHT, ServiceBackends, StaticBackend};
@@ -78,7 +79,7 @@ pub use duration::Duration;
 pub use feed::{Feed, FeedFormat, FeedInterval, FeedUrl, Growth, MAX_FEED_BYTES, Percent};
 pub use filter::{
     Attach, AttachMode, DefaultAction, DroppedSummary, FilterWarning, Hook, MAX_RULES, MAX_WARNINGS,
-    MalformedAction, Mode, XdpFilter, XdpFilterSpec, XdpFilterStatus,
+    MalformedAction, XdpFilter, XdpFilterSpec, XdpFilterStatus,
 };
 pub use forwarding::{Affinity, DrainTimeout, Draining, Forwarding, ForwardingMode, Hashing};
 pub use generate::{definition, definition_yaml, generated_files};
@@ -87,15 +88,14 @@ pub use health_check::{
 };
 pub use interfaces::{InterfaceName, InterfacePattern, InterfaceSelector};
 pub use kind::{API_VERSION, GROUP, Kind, VERSION};
+pub use limits::{MAX_ADDRESSES, MAX_ENTRIES, MAX_FEW_ENTRIES, MAX_PORTS, MAX_SET_FEEDS};
 pub use link::{EtherType, NO_VLAN, VlanMatch, VlanRange};
-pub use load_balancer::{
-    MAX_ADDRESSES, MAX_PORTS, ServicePort, ServiceProtocol, XdpLoadBalancer, XdpLoadBalancerSpec,
-};
+pub use load_balancer::{ServicePort, ServiceProtocol, XdpLoadBalancer, XdpLoadBalancerSpec};
 pub use mac::MacAddress;
 pub use mark::Mark;
 pub use matching::{
-    AddressMatch, Connection, ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, MAX_ENTRIES,
-    MAX_FEW_ENTRIES, Match, TcpFlag, TcpFlagsMatch,
+    AddressMatch, Connection, ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, Match, TcpFlag,
+    TcpFlagsMatch,
 };
 pub use mitigation::{
     APPROVAL_ANNOTATION, FieldShare, MitigationPhase, MitigationRule, NO_TCPDUMP_EXPRESSION, NodeReactions,
@@ -126,7 +126,7 @@ pub use rate_limit::{
 pub use rollout::{
     Hold, MAX_STEPS, NodeShare, Ratio, Rollout, RolloutGates, RolloutPhase, RolloutStatus, RolloutStep,
 };
-pub use rule::{FilterRule, LaterFragments, RuleAction};
+pub use rule::{FilterRule, LaterFragments, Mode, RuleAction};
 pub use selector::{LabelSelector, LabelSelectorRequirement, MAX_SELECTORS};
 pub use steering::{
     Fallback, MAX_QUEUE, MAX_QUEUE_BYTES, MAX_STEERING_RULES, MIN_QUEUE_BYTES, QueueRange, Redirect, Shape,

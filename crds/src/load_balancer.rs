@@ -5,13 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::selector::node_selector_schema;
 use crate::{
     Backends, Draining, Forwarding, Hashing, HealthCheck, InterfaceSelector, IpAddress, LabelSelector,
-    XdpLoadBalancerStatus,
+    MAX_ADDRESSES, MAX_PORTS, XdpLoadBalancerStatus,
 };
-
-/// How many virtual addresses a balancer may have.
-pub const MAX_ADDRESSES: usize = 8;
-/// The most port entries of one balancer, and of all balancers that share a VIP. A range counts once.
-pub const MAX_PORTS: usize = 64;
 
 /// An XdpLoadBalancer distributes connections to virtual IPs across backends, in the NIC driver of the selected interfaces.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]

@@ -1,4 +1,4 @@
-use crate::QueueRange;
+use crate::{MAX_ENTRIES, MAX_FEW_ENTRIES, QueueRange};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,12 +9,6 @@ use crate::{
     MAX_PCAP_LENGTH, MAX_SET_NAMES, MacAddress, P0fSignature, PayloadMatch, PortRange, Protocol, SetName,
     TtlRange, VlanMatch,
 };
-
-/// How many entries a list of a match may have.
-pub const MAX_ENTRIES: usize = 64;
-/// Most entries in a list of a field that has few values, or that few rules list: what CEL may cost is counted as if every
-/// rule had every list full.
-pub const MAX_FEW_ENTRIES: usize = 16;
 
 /// The match conditions. All fields must match, and a list matches if any entry does. An empty match selects every packet.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mark, Match, Mode, RateLimit, Redirect, Shape};
+use crate::{Mark, Match, RateLimit, Redirect, Shape};
 
 /// A match and the action for its packets.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -105,4 +105,15 @@ pub enum LaterFragments {
     MatchL3,
     NoMatch,
     Drop,
+}
+
+/// Whether verdicts take effect.
+#[derive(
+    JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
+)]
+#[schemars(inline)]
+pub enum Mode {
+    #[default]
+    Enforce,
+    Audit,
 }
