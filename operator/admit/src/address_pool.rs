@@ -8,7 +8,7 @@ use sluice_policy::{AddressPool, AddressRange, NodeSelector, ObjectRef};
 use crate::addresses::{is_unicast, prefix};
 use crate::bgp_peer::peer_names;
 use crate::error::{ValidationError, Validator};
-use crate::filter::check_name;
+use crate::names::check_name;
 use crate::selection;
 
 /// # Errors

@@ -8,16 +8,16 @@ use ipnet::IpNet;
 use sluice_crds::{
     ConfigMapList, CountryCode, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
     MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT,
-    MAX_SET_FEEDS, MAX_SET_FILES, MAX_SET_NAMES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName,
-    XdpAddressSet, XdpAddressSetSpec,
+    MAX_SET_FEEDS, MAX_SET_FILES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet,
+    XdpAddressSetSpec,
 };
 use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry};
 
 use crate::addresses::prefix;
-use crate::balancer::duration;
+use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
 use crate::expiry::moment;
-use crate::filter::check_name;
+use crate::names::{check_name, is_name, set_names};
 
 /// # Errors
 /// Everything that is wrong with the object.
@@ -102,29 +102,6 @@ fn country_codes(found: &[CountryCode], validator: &mut Validator) -> Vec<String
     }
     let codes: BTreeSet<String> = found.iter().map(|code| code.as_str().to_ascii_uppercase()).collect();
     codes.into_iter().collect()
-}
-
-/// Also those of a rule.
-pub(crate) fn set_names(found: &[SetName], path: &str, validator: &mut Validator) -> Vec<String> {
-    validator.at_most(found.len(), MAX_SET_NAMES, path);
-    for (index, name) in found.iter().enumerate() {
-        if !is_name(name.as_str(), 63) {
-            let message = format!(
-                "\"{name}\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and ."
-            );
-            validator.reject(format!("{path}[{index}]"), message);
-        }
-    }
-    found.iter().map(|name| name.as_str().to_owned()).collect()
-}
-
-pub(crate) fn is_name(name: &str, longest: usize) -> bool {
-    let outer = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    let bytes = name.as_bytes();
-    !name.is_empty()
-        && name.len() <= longest
-        && bytes.iter().all(|byte| outer(*byte) || matches!(byte, b'-' | b'.'))
-        && [bytes.first(), bytes.last()].into_iter().flatten().all(|byte| outer(*byte))
 }
 
 fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut Validator) {

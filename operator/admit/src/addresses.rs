@@ -6,8 +6,8 @@ use ipnet::IpNet;
 use sluice_crds::{AddressMatch, Cidr, IpAddress, MAX_ENTRIES};
 use sluice_policy::PrefixSet;
 
-use crate::address_set::set_names;
 use crate::error::Validator;
+use crate::names::set_names;
 
 pub(crate) fn prefix_set(found: &AddressMatch, path: &str, validator: &mut Validator) -> PrefixSet {
     let AddressMatch { cidrs, sets, except } = found;

@@ -13,8 +13,8 @@ use sluice_policy::{Backend, Balancer, BalancerOptions, Draining, ObjectRef, Tun
 
 use crate::addresses::unicast;
 use crate::error::{ValidationError, Validator};
-use crate::filter::check_name;
 use crate::health_check::admit_check;
+use crate::names::check_name;
 use crate::selection;
 
 /// Validates a load balancer. With `backends.service` the result has no backends yet: the index adds them.
@@ -200,16 +200,4 @@ fn admit_draining(found: &ApiDraining, validator: &mut Validator) -> Draining {
         tcp: timeout(found.tcp_timeout.as_ref(), "tcpTimeout").unwrap_or(default.tcp),
         udp: timeout(found.udp_timeout.as_ref(), "udpTimeout").unwrap_or(default.udp),
     }
-}
-
-pub(crate) fn duration(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {
-    let text = found.as_str();
-    let Some(length) = found.to_std() else {
-        validator.reject(path, format!("\"{text}\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\""));
-        return None;
-    };
-    if length < Duration::from_millis(50) || length > Duration::from_secs(3600) {
-        validator.reject(path, format!("\"{text}\" is out of range: write a time from 50ms to 1h"));
-    }
-    Some(length)
 }

@@ -11,11 +11,10 @@ use sluice_crds::{
 use sluice_plan::BgpSettings;
 use sluice_policy::{BgpPeer, ObjectRef};
 
-use crate::address_set::is_name;
 use crate::addresses::{prefixes, unicast};
-use crate::balancer::duration;
+use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
-use crate::filter::check_name;
+use crate::names::{check_name, is_name};
 use crate::selection;
 
 const DEFAULT_PORT: u16 = 179;

@@ -12,6 +12,7 @@ use sluice_policy::{
 
 use crate::error::{ValidationError, Validator};
 use crate::expiry::moment;
+use crate::names::check_name;
 use crate::{flow_spec, limit, matching, rollout, selection, steering};
 
 /// # Errors
@@ -106,11 +107,6 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     }
     filter.upstream = upstream.as_ref().map(|found| flow_spec::admit(found, &filter, &mut validator));
     validator.finish(filter)
-}
-
-pub(crate) fn check_name(name: &str, validator: &mut Validator) {
-    let message = "the name is longer than 63 characters, the limit for counters and metrics: shorten it";
-    validator.require(name.len() <= 63, "metadata.name", message);
 }
 
 fn check_unique(rules: &[FilterRule], validator: &mut Validator) {

@@ -3,10 +3,10 @@
 use sluice_plan::{AddressPool, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
-use crate::address_set::is_name;
 use crate::addresses::prefix;
 use crate::error::{ValidationError, Validator};
 use crate::fleet_sampling;
+use crate::names::is_name;
 
 /// As many as the kernel program compares.
 const MAX_PORTS: usize = 8;

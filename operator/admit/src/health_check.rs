@@ -6,7 +6,7 @@ use sluice_crds::{
 };
 use sluice_policy::{HealthCheck, Probe};
 
-use crate::balancer::duration;
+use crate::duration::duration;
 use crate::error::Validator;
 
 const PATH: &str = "spec.healthCheck";

@@ -10,11 +10,10 @@ use sluice_crds::{
 };
 use sluice_policy::{Defence, ObjectRef, Protection, ProtectionMode, Threshold};
 
-use crate::address_set::set_names;
 use crate::addresses::prefixes;
-use crate::balancer::duration;
+use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
-use crate::filter::check_name;
+use crate::names::{check_name, set_names};
 use crate::selection;
 
 const DEFAULT_HOLD_DOWN: Duration = Duration::from_secs(60);

@@ -8,7 +8,7 @@ use sluice_crds::{
 };
 use sluice_policy::{Gates, Rollout, Share, Step};
 
-use crate::balancer::duration;
+use crate::duration::duration;
 use crate::error::Validator;
 use crate::selection;
 

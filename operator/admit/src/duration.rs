@@ -1,0 +1,19 @@
+//! Validates intervals and timeouts.
+
+use std::time::Duration;
+
+use sluice_crds::Duration as ApiDuration;
+
+use crate::error::Validator;
+
+pub(crate) fn duration(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {
+    let text = found.as_str();
+    let Some(length) = found.to_std() else {
+        validator.reject(path, format!("\"{text}\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\""));
+        return None;
+    };
+    if length < Duration::from_millis(50) || length > Duration::from_secs(3600) {
+        validator.reject(path, format!("\"{text}\" is out of range: write a time from 50ms to 1h"));
+    }
+    Some(length)
+}
