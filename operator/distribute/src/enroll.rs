@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use crate::service::admits;
+use crate::shared::admits;
 
 /// Maps a token to its node, by checking a join token in directory mode or with a TokenReview in Kubernetes.
 #[tonic::async_trait]

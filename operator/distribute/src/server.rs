@@ -15,9 +15,10 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use crate::enroll::Enroller;
-use crate::service::{Shared, Streams};
+use crate::service::Streams;
 use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
+use crate::shared::Shared;
 use crate::signers::Signers;
 use crate::unauthenticated::{LARGEST_REQUEST, few_calls, few_connections};
 use crate::{AgentEvent, Captures, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec};

@@ -16,11 +16,13 @@ use tonic::Status;
 use tracing::Span;
 use tracing::field::display;
 
-use crate::service::{Answer, Shared, admits};
 use crate::sessions::Session;
+use crate::shared::{Shared, admits};
 use crate::sync_state::SyncState;
 use crate::{AgentEvent, AgentEventKind, fence};
 
+/// A message to an agent. It is boxed, because tokio allocates 32 slots even for a channel of capacity 1.
+pub type Answer = Box<Result<ServerMessage, Status>>;
 type Outgoing = mpsc::Sender<Answer>;
 
 const NEWER: &str = "replaced by a newer stream from this node";
