@@ -6,7 +6,7 @@ use flate2::read::MultiGzDecoder;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
-use crate::fetch::FetchError;
+use crate::error::FetchError;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
 

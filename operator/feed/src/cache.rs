@@ -10,7 +10,7 @@ use sluice_policy::{Feed, ListFormat};
 use sluice_sets::{AddressList, ListState};
 
 use crate::fetch::Validators;
-use crate::poller::FeedState;
+use crate::state::FeedState;
 
 /// Last good readings from before, by [`CachedFeed::key`].
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use url::{Host, Url};
 
-use crate::fetch::FetchError;
+use crate::error::FetchError;
 use crate::proxy::Proxy;
 use crate::ssrf::Targets;
 

@@ -1,8 +1,7 @@
 //! One fetch, redirects included.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -22,55 +21,10 @@ use url::{Position, Url};
 
 use crate::body;
 use crate::connect::{Connection, connect, tls};
+use crate::error::{FetchError, MAX_REDIRECTS};
 use crate::proxy::{Proxies, Proxy};
 use crate::retry::retry_after;
 use crate::ssrf::Targets;
-
-const MAX_REDIRECTS: usize = 5;
-
-#[derive(Debug, thiserror::Error)]
-pub enum FetchError {
-    #[error("\"{0}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt")]
-    Url(String),
-    #[error("{host} cannot be resolved: {source}")]
-    Resolve { host: String, source: std::io::Error },
-    #[error(
-        "{host} is {address}, {kind}, which is blocked for feeds: to allow it, list it in feedTargets of the fleet \
-         configuration"
-    )]
-    Forbidden { host: String, address: SocketAddr, kind: &'static str },
-    #[error("{host}: cannot connect: {source}")]
-    Connect { host: String, source: std::io::Error },
-    #[error("the response is incomplete: {0}")]
-    Http(#[from] hyper::Error),
-    #[error("the server returned {0}")]
-    Status(StatusCode),
-    #[error("the server returned {status} with Retry-After: the next attempt waits at least {} s", .delay.as_secs())]
-    RetryAfter { status: StatusCode, delay: Duration },
-    #[error("{0} is not an HTTP or HTTPS proxy URL: write one such as http://proxy.example:3128")]
-    ProxyVariable(&'static str),
-    #[error("the proxy cannot be reached: {0}")]
-    Proxy(Box<FetchError>),
-    #[error("the proxy {proxy} returned {status} to CONNECT {destination}: {fix}")]
-    Tunnel { proxy: String, destination: String, status: StatusCode, fix: String },
-    #[error(
-        "{host} cannot be resolved, so its address cannot be checked ({source}): to let the proxy resolve it, add \
-         {{host: {host}}} to feedTargets of the fleet configuration"
-    )]
-    ResolveForProxy { host: String, source: std::io::Error },
-    #[error("the server sent more than {MAX_REDIRECTS} redirects")]
-    Redirects,
-    #[error("the server sent a redirect with a missing or invalid Location header")]
-    NoLocation,
-    #[error("the server redirects from https to {0}, which is insecure")]
-    Downgrade(Url),
-    #[error("has more than {limit} bytes: raise maxBytes if that is right")]
-    TooLarge { limit: u64 },
-    #[error("timed out after {0:?}: raise timeout if the server is slow")]
-    Timeout(Duration),
-    #[error("cannot be decompressed, or is truncated: {0}")]
-    Gzip(String),
-}
 
 /// By which a server tells whether anything changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

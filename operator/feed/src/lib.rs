@@ -8,16 +8,20 @@
 mod body;
 mod cache;
 mod connect;
+mod error;
 mod fetch;
 mod poller;
 mod post;
 mod proxy;
 mod retry;
 mod ssrf;
+mod state;
 
 pub use body::unpack;
 pub use cache::{CachedFeed, FeedCache, read_kept};
-pub use fetch::{FetchError, Fetched, Fetcher, Validators};
-pub use poller::{FeedState, FeedStates, fetch_once, follow};
+pub use error::FetchError;
+pub use fetch::{Fetched, Fetcher, Validators};
+pub use poller::{fetch_once, follow};
 pub use proxy::Proxies;
 pub use ssrf::Targets;
+pub use state::{FeedState, FeedStates};

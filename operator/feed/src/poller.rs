@@ -1,9 +1,7 @@
 //! Feeds fetched again and again.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use sluice_policy::Feed;
 use sluice_sets::{AddressList, ListState, check_reading, read_download};
@@ -12,37 +10,11 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::cache::FeedCache;
-use crate::fetch::{FetchError, Fetched, Fetcher, Validators};
+use crate::error::FetchError;
+use crate::fetch::{Fetched, Fetcher};
 use crate::retry::pause;
 use crate::ssrf::Targets;
-
-/// What is known of a feed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FeedState {
-    pub state: ListState,
-    /// Of the last good reading.
-    pub validators: Validators,
-    /// The delay that the server asked for in its last response.
-    pub retry_after: Option<Duration>,
-}
-
-impl FeedState {
-    /// Of the last good reading.
-    pub fn entries(&self) -> Option<u64> {
-        self.state.good.as_ref().map(|good| good.entries)
-    }
-
-    /// Chooses between the readings of two feeds that share a URL but not their guards. The stricter guard stops
-    /// accepting downloads first, so the older reading wins. Of two equally old readings, the longer one wins.
-    pub fn more_cautious<'a>(&'a self, other: &'a FeedState) -> &'a FeedState {
-        let rank =
-            |known: &FeedState| (known.state.good.is_some(), Reverse(known.state.fetched), known.entries());
-        // Equal lists keep the first, or the stored reading would be rewritten after every download.
-        if rank(other) > rank(self) && other.state.good != self.state.good { other } else { self }
-    }
-}
-
-pub type FeedStates = BTreeMap<Feed, FeedState>;
+use crate::state::{FeedState, FeedStates};
 
 /// Fetches the `wanted` feeds repeatedly until the returned receiver is dropped. `kept` holds readings from before a restart.
 pub fn follow(
@@ -226,6 +198,7 @@ async fn allows_other(targets: &mut watch::Receiver<Targets>, before: &Targets) 
 #[cfg(test)]
 mod tests {
     use std::net::IpAddr;
+    use std::time::Duration;
 
     use sluice_plan::FeedTarget;
     use tokio::time::timeout;

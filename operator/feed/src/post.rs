@@ -9,7 +9,8 @@ use hyper::{Method, Request};
 use tokio::time::timeout;
 use url::Url;
 
-use crate::fetch::{FetchError, Fetcher, Validators};
+use crate::error::FetchError;
+use crate::fetch::{Fetcher, Validators};
 use crate::ssrf::Targets;
 
 impl Fetcher {

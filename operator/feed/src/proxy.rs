@@ -5,7 +5,7 @@ use hyper::header::HeaderValue;
 use hyper_util::client::proxy::matcher::Matcher;
 use url::{Host, Position, Url};
 
-use crate::fetch::FetchError;
+use crate::error::FetchError;
 
 /// The proxy settings of a process. The default has no proxy.
 #[derive(Clone, Default)]
