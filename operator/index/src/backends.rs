@@ -12,7 +12,8 @@ use crate::capacity::fits_within;
 use crate::desired::Desired;
 use crate::entry::IndexEntry;
 use crate::node::KnownNode;
-use crate::service::{ResolvedService, ResolvedServices, ServiceKey};
+use crate::resolved_service::{ResolvedService, ResolvedServices};
+use crate::service::ServiceKey;
 use crate::service_backends::{any_nodes, ring_size};
 use crate::state::IndexState;
 

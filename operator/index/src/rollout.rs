@@ -7,13 +7,14 @@
 //! ended. A step that starts a wave invalidates the observations of that wave's nodes, so the next step needs new observations.
 
 mod command;
+mod failure;
 mod gates;
 mod progress;
 mod summary;
 mod waves;
 
 pub use command::{ANNOTATION, RolloutCommand, TargetedCommand};
-pub use gates::{Failure, Gate};
+pub use failure::{Failure, Gate};
 pub use progress::{Baseline, Phase, Progress, RolloutContext};
 pub use summary::RolloutSummary;
 pub use waves::WaveCutoff;

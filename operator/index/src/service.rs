@@ -3,18 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::{Deserialize, Serialize};
 use sluice_crds::{XdpLoadBalancer, protocol_number};
 use sluice_plan::Hash;
-use sluice_policy::Backend;
-
-use crate::desired::{Desired, NodeObject};
-use crate::service_backends::{nodes_with_endpoints, wanted_nodes};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServiceKey {
@@ -94,81 +88,4 @@ pub struct ServiceFacts {
     pub health_port: u16,
     /// No endpoint takes new connections.
     pub is_empty: bool,
-}
-
-/// Everything about a Service that affects a plan.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ResolvedService {
-    /// The addresses at which kube-proxy accepts packets from outside the cluster.
-    pub addresses: BTreeSet<IpAddr>,
-    /// Protocol and port.
-    pub ports: BTreeSet<(u8, u16)>,
-    pub client_affinity: bool,
-    /// `spec.loadBalancerSourceRanges` omits some node, so kube-proxy would drop that node's health checks.
-    pub excludes_nodes: bool,
-    pub facts: ServiceFacts,
-    /// The nodes with endpoints. Empty if they do not matter, so that moving pods cause no plan.
-    pub backends: Vec<Backend>,
-    /// With the policy Cluster, the number of nodes to use if the backends do not follow the pods.
-    pub any_nodes: Option<usize>,
-}
-
-/// The Services that balancers name. The value is `None` if the Service does not exist. An unread Service has no entry.
-pub(crate) type ResolvedServices = BTreeMap<ServiceKey, Option<ResolvedService>>;
-
-pub(crate) fn resolve_services(desired: &Desired) -> ResolvedServices {
-    let (Some(services), Some(nodes)) = (&desired.service_objects, &desired.nodes) else {
-        return ResolvedServices::new();
-    };
-    let balancers = desired.objects.values().filter_map(|object| object.balancer());
-    let written: BTreeSet<ServiceKey> =
-        balancers.filter(|one| generated_for(one).is_none()).filter_map(ServiceKey::named_by).collect();
-    let resolve = |(key, endpoints): (&ServiceKey, &Endpoints)| {
-        let resolve =
-            |service: &Arc<Service>| ResolvedService::new(service, endpoints, nodes, written.contains(key));
-        (key.clone(), services.get(key).map(resolve))
-    };
-    desired.endpoints.iter().map(resolve).collect()
-}
-
-impl ResolvedService {
-    /// A user's balancer follows the pods under both policies, because its own nodes need not run kube-proxy.
-    fn new(
-        service: &Service,
-        endpoints: &Endpoints,
-        nodes: &BTreeMap<String, NodeObject>,
-        has_own_balancer: bool,
-    ) -> ResolvedService {
-        let spec = service.spec.iter();
-        let local =
-            service.spec.as_ref().filter(|spec| spec.external_traffic_policy.as_deref() == Some("Local"));
-        let serving = endpoints.iter().filter(|(_, counts)| counts.ready + counts.terminating > 0);
-        let facts = ServiceFacts {
-            health_port: local
-                .and_then(|spec| spec.health_check_node_port?.try_into().ok())
-                .unwrap_or_default(),
-            is_empty: !serving.into_iter().any(|(node, _)| local.is_none() || nodes.contains_key(node)),
-        };
-        let follows_pods = local.is_some() || has_own_balancer;
-        let external = spec.clone().flat_map(|spec| &spec.external_ips).flatten();
-        ResolvedService {
-            addresses: external
-                .filter_map(|text| text.parse().ok())
-                .chain(ingress_addresses(service))
-                .collect(),
-            ports: service_ports(service),
-            client_affinity: spec.flat_map(|spec| &spec.session_affinity).any(|kind| kind == "ClientIP"),
-            excludes_nodes: excludes_nodes(service, nodes),
-            facts,
-            backends: if follows_pods { nodes_with_endpoints(endpoints, nodes) } else { Vec::new() },
-            any_nodes: local.is_none().then(|| wanted_nodes(endpoints)),
-        }
-    }
-}
-
-fn excludes_nodes(service: &Service, nodes: &BTreeMap<String, NodeObject>) -> bool {
-    let ranges = service.spec.iter().flat_map(|spec| &spec.load_balancer_source_ranges).flatten();
-    let ranges: Vec<IpNet> = ranges.filter_map(|text| text.trim().parse().ok()).collect();
-    let mut addresses = nodes.values().filter_map(|node| node.internal_address);
-    !ranges.is_empty() && addresses.any(|address| !ranges.iter().any(|range| range.contains(&address)))
 }

@@ -1,9 +1,6 @@
 //! The gates that halt or roll back a rollout.
 
-use std::fmt;
-
-use serde::{Deserialize, Serialize};
-
+use crate::rollout::failure::{Failure, Gate};
 use crate::rollout::progress::RolloutContext;
 use crate::rollout::{Baseline, NodeObservation, NodePhase, Progress};
 
@@ -12,39 +9,11 @@ const ENOUGH: f64 = 100.0;
 /// The maximum number of nodes that a message lists.
 const NAMED: usize = 3;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Gate {
-    Rejects,
-    Heartbeats,
-    DropRatio,
-    BalancerErrorRatio,
-    NsPerPacket,
-}
-
 /// A packet ratio that is compared between updated nodes and the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Compared {
     Drops,
     BalancerErrors,
-}
-
-/// A failed gate and a description of the observation that failed it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
-    pub gate: Gate,
-    pub found: String,
-}
-
-impl fmt::Display for Gate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Gate::Rejects => "maxRejects",
-            Gate::Heartbeats => "maxUnreachable",
-            Gate::DropRatio => "maxDropRatio",
-            Gate::BalancerErrorRatio => "maxBalancerErrorRatio",
-            Gate::NsPerPacket => "maxNsPerPacket",
-        })
-    }
 }
 
 impl RolloutContext<'_> {

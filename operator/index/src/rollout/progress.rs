@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use sluice_policy::Rollout;
 
 use crate::rollout::command::RolloutCommand;
-use crate::rollout::gates::{Failure, Gate};
+use crate::rollout::failure::{Failure, Gate};
 use crate::rollout::waves::{Wave, waves};
 use crate::rollout::{NodeObservation, NodePhase, WaveCutoff};
 

@@ -1,6 +1,7 @@
 //! Summarizes a rollout for the status.
 
-use crate::rollout::gates::{Failure, Gate, named};
+use crate::rollout::failure::{Failure, Gate};
+use crate::rollout::gates::named;
 use crate::rollout::progress::{Phase, Progress, RolloutContext};
 use crate::rollout::{NodeObservation, NodePhase};
 
