@@ -1,7 +1,7 @@
 //! The status of the raft cluster, for metrics and the admin API.
 
 use crate::Raft;
-use crate::leadership::leads;
+use crate::lease::leads;
 
 /// A replica's own status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

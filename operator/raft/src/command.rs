@@ -7,9 +7,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sluice_plan::{Epoch, Hash, encode};
 
-use crate::State;
-use crate::state::token_key;
-
 /// A change of the [`State`](crate::State).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -98,17 +95,6 @@ impl Command {
         let Command::TermFenced { term, command } = self else { return Some(self) };
         let inner = (term == agreed).then(|| postcard::from_bytes(&command).ok())?;
         inner.filter(|inner| !matches!(inner, Command::TermFenced { .. } | Command::Whole { .. }))
-    }
-
-    /// Whether the command uses a token that a different request has already used.
-    pub(crate) fn is_void(&self, state: &State) -> bool {
-        match self {
-            Command::TakeToken { number, by, .. } => {
-                let taken = state.blobs.get(&token_key(number));
-                taken.is_some_and(|taken| !taken.ends_with(&by.0))
-            }
-            _ => false,
-        }
     }
 
     /// Returns the approximate payload size in bytes.

@@ -9,7 +9,7 @@ use crate::{Applied, Command, OpenError};
 use openraft::TokioRuntime as Runtime;
 
 #[cfg(feature = "simulation")]
-use crate::simulated::Runtime;
+use crate::seeded_runtime::Runtime;
 
 openraft::declare_raft_types!(
     pub TypeConfig:

@@ -1,13 +1,14 @@
-//! The leader lease.
+//! Acquires and renews the leader lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::{BasicNode, RaftMetrics, ServerState};
+use openraft::ServerState;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::lease::{holds, left};
 use crate::{Applied, Command, ProposeError, Raft};
 
 /// Proof that this replica is the leader and has applied all earlier commits. At most one replica holds a valid one.
@@ -120,35 +121,10 @@ impl Leadership {
     }
 }
 
-/// Whether this replica holds a valid lease in `term`.
-fn holds(metrics: &RaftMetrics<u64, BasicNode>, term: u64) -> bool {
-    metrics.current_term == term && leads(metrics)
-}
-
-/// Returns the time that remains of the lease in `term`.
-fn left(metrics: &RaftMetrics<u64, BasicNode>, term: u64) -> Option<Duration> {
-    if !holds(metrics, term) {
-        return None;
-    }
-    let lone = metrics.membership_config.membership().voter_ids().count() == 1;
-    let old = metrics.millis_since_quorum_ack.filter(|_| !lone);
-    Some(old.map_or(FOR_EVER, |old| Duration::from_millis(LEASE_MS.saturating_sub(old))))
-}
-
-pub fn leads(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
-    let lone = metrics.membership_config.membership().voter_ids().count() == 1;
-    metrics.state == ServerState::Leader
-        && (lone || metrics.millis_since_quorum_ack.is_some_and(|ms| ms < LEASE_MS))
-}
-
 fn ended() -> ProposeError {
     ProposeError::Stopped("raft has stopped".to_owned())
 }
 
-/// The lease duration. It is shorter than the time that a follower waits before it votes for another leader; see `config`.
-const LEASE_MS: u64 = 1000;
 /// If a quorum exists, it has elected another leader within this time after the lease expired.
 const ELECTED: Duration = Duration::from_millis(1500);
-/// The lease of a single voter never expires.
-const FOR_EVER: Duration = Duration::MAX;
 const AGAIN: Duration = Duration::from_millis(50);

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::{LOG_BYTES, TypeConfig, config};
-use crate::leadership::leads;
+use crate::lease::leads;
 use crate::members::{self, Join, leader_address};
 use crate::network::{Network, Silent};
 use crate::peers::Peers;

@@ -226,7 +226,7 @@ pub fn set_name(key: &str) -> &str {
 }
 
 /// Returns the blob key of a used token. The value is the expiry time in big-endian Unix seconds, followed by the request's hash.
-pub(crate) fn token_key(number: &[u8; 16]) -> String {
+fn token_key(number: &[u8; 16]) -> String {
     format!("{TOKEN}{}", hex::encode(number))
 }
 
@@ -239,6 +239,19 @@ pub const KEPT_SET: &str = "kept-set/";
 pub const SIGNER: &str = "signer";
 
 const SHARD: &str = "shard/";
+
+impl Command {
+    /// Whether the command uses a token that a different request has already used.
+    fn is_void(&self, state: &State) -> bool {
+        match self {
+            Command::TakeToken { number, by, .. } => {
+                let taken = state.blobs.get(&token_key(number));
+                taken.is_some_and(|taken| !taken.ends_with(&by.0))
+            }
+            _ => false,
+        }
+    }
+}
 
 impl Plan {
     pub fn new(bytes: Bytes) -> Plan {

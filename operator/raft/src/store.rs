@@ -1,6 +1,8 @@
 //! The raft store. The log, vote, state and snapshot share the file `raft.redb`. A single thread writes them in request order,
 //! and reads are served from memory.
 
+mod codec;
+mod contents;
 #[cfg(feature = "simulation")]
 pub mod disk;
 mod log;
@@ -82,7 +84,7 @@ fn read(place: &Location, expected: Option<&Identity>) -> Result<(Database, Load
 }
 
 /// Loads the file, and completes a snapshot installation that a crash interrupted.
-fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, tables::Error> {
+fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, codec::Error> {
     let loaded = tables::load(db, expected)?;
     if tables::install_received(db, &loaded)? { tables::load(db, expected) } else { Ok(loaded) }
 }
@@ -148,10 +150,10 @@ pub fn stand_alone(place: &Location, former: &Identity, own: &str) -> Result<Ide
         .map_err(|error| unreadable(&place.path(), &error))
 }
 
-fn unreadable(path: &Path, error: &tables::Error) -> OpenError {
+fn unreadable(path: &Path, error: &codec::Error) -> OpenError {
     let (path, reason) = (path.to_owned(), error.to_string());
     match error {
-        tables::Error::Later { .. } => OpenError::Later { path, reason },
+        codec::Error::Later { .. } => OpenError::Later { path, reason },
         _ => OpenError::Damaged { path, reason },
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand08::Rng;
 use redb::{Database, StorageBackend};
 
-use crate::simulated::Drawn;
+use crate::seeded_runtime::Drawn;
 
 /// The unit of atomic writes, in bytes.
 const SECTOR: usize = 512;

@@ -1,7 +1,6 @@
 //! openraft's log storage. Snapshots keep the log short, so a copy is held in memory. Entries are readable as soon as `append`
 //! returns, and readers never wait for the disk.
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
@@ -11,22 +10,13 @@ use bytes::Bytes;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
 
-use super::machine::StoredSnapshot;
-use super::tables::encode;
+use super::codec::encode;
+use super::contents::{Log, StoredSnapshot};
 use super::writer::{Done, Op, Writer};
 use crate::config::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
 
 /// The size limit of one replication batch, in bytes.
 const BATCH: usize = 4 << 20;
-
-#[derive(Default)]
-pub struct Log {
-    pub entries: BTreeMap<u64, Entry>,
-    /// The encoded size of the entries that were loaded or appended since the last purge.
-    pub bytes: usize,
-    pub vote: Option<Vote>,
-    pub purged: Option<LogId>,
-}
 
 #[derive(Clone)]
 pub struct LogStore {

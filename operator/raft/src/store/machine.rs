@@ -1,43 +1,18 @@
 //! openraft's state machine. `apply` writes the data, the log position and the membership in one transaction before it returns. A
 //! restart therefore never goes back in time, and the commit index need not be stored separately.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use openraft::{OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError};
 use tokio::sync::watch;
 
+use super::contents::{Changes, Machine, StoredSnapshot};
 use super::snapshot;
-use super::tables::Error;
 use super::writer::{Op, Writer};
 use crate::config::{Entry, LogId, Membership, SnapshotMeta, StorageError, TypeConfig};
 use crate::{Applied, State};
-
-/// The applied state with its log position and membership.
-#[derive(Clone, Default)]
-pub struct Machine {
-    pub applied: Option<LogId>,
-    pub membership: Membership,
-    pub state: Arc<State>,
-}
-
-/// The changes that a batch of entries makes to the state.
-#[derive(Default)]
-struct Changes {
-    /// The state changed.
-    any: bool,
-    /// The keys of all written or removed blobs.
-    blobs: BTreeSet<String>,
-}
-
-/// An encoded [`State`].
-#[derive(Clone)]
-pub struct StoredSnapshot {
-    pub meta: SnapshotMeta,
-    pub bytes: Bytes,
-}
 
 pub struct StateMachine {
     writer: Writer,
@@ -65,32 +40,6 @@ impl StateMachine {
             *shown = state;
             changed
         });
-    }
-}
-
-impl StoredSnapshot {
-    pub fn machine(&self) -> Result<Machine, Error> {
-        let SnapshotMeta { last_log_id, last_membership, .. } = self.meta.clone();
-        let state = Arc::new(snapshot::decode(&self.bytes)?);
-        Ok(Machine { applied: last_log_id, membership: last_membership, state })
-    }
-}
-
-impl Machine {
-    fn apply(&mut self, entry: Entry, changes: &mut Changes) -> Applied {
-        let at = entry.log_id;
-        self.applied = Some(at);
-        let mut void = false;
-        match entry.payload {
-            EntryPayload::Blank => {}
-            EntryPayload::Normal(command) => {
-                let state = Arc::make_mut(&mut self.state);
-                let outcome = state.apply(command, at.leader_id.term, at.index, &mut changes.blobs);
-                (void, changes.any) = (outcome.void, changes.any || outcome.changed);
-            }
-            EntryPayload::Membership(membership) => self.membership = Membership::new(Some(at), membership),
-        }
-        Applied { epoch: self.state.epoch, void }
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use sluice_plan::{Epoch, Hash};
 
-use super::tables::{self, Error};
+use super::codec::{self, Error};
 use crate::state::{Plan, State};
 use crate::{BlobCache, ClassKey, Step};
 
@@ -15,13 +15,13 @@ use crate::{BlobCache, ClassKey, Step};
 const VERSION: [u8; 2] = [0, 2];
 
 pub fn encode(state: &State) -> Vec<u8> {
-    [VERSION.as_slice(), &tables::encode(state)].concat()
+    [VERSION.as_slice(), &codec::encode(state)].concat()
 }
 
 pub fn decode(bytes: &[u8]) -> Result<State, Error> {
     match bytes.strip_prefix(&VERSION) {
-        Some(state) => tables::decode("snapshot", state),
-        None => tables::decode::<First>("snapshot", bytes).map(State::from),
+        Some(state) => codec::decode("snapshot", state),
+        None => codec::decode::<First>("snapshot", bytes).map(State::from),
     }
 }
 
@@ -88,7 +88,7 @@ mod tests {
             rings,
             blobs: blobs.iter().map(|(key, bytes)| (key.clone(), bytes.clone())).collect(),
         };
-        let read = decode(&tables::encode(&first)).unwrap();
+        let read = decode(&codec::encode(&first)).unwrap();
         let plan = Plan::new(Bytes::from_static(b"plan"));
         assert_eq!((*read.classes).clone(), [("edge".into(), plan)].into());
         assert_eq!((read.node_class, read.blobs, read.sets.len()), (node_class, blobs, 0));

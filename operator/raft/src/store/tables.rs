@@ -11,8 +11,8 @@ use redb::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::log::Log;
-use super::machine::{Machine, StoredSnapshot};
+use super::codec::{Error, FORMAT, decode, encode};
+use super::contents::{Log, Machine, StoredSnapshot};
 use crate::config::{Entry, LogId, SnapshotMeta, Vote};
 use crate::state::{Plan, SetManifest};
 use crate::{BlobCache, ClassKey, Command, Identity, State, Step};
@@ -25,26 +25,6 @@ const BLOBS: TableDefinition<&str, &[u8]> = TableDefinition::new("blobs");
 /// Stores that predate address sets lack this table and the next.
 const SETS: TableDefinition<&str, &[u8]> = TableDefinition::new("sets");
 const CLASS_SETS: TableDefinition<&str, &[u8]> = TableDefinition::new("class-sets");
-
-/// The format version of the tables and log entries. Increment it when a release writes data that the previous one cannot read. A
-/// file without a version has format 1.
-const FORMAT: u32 = 1;
-
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("its format is {found}, but this release reads {FORMAT}")]
-    Later { found: u32 },
-    #[error(transparent)]
-    Redb(Box<redb::Error>),
-    #[error("cannot decode {key}: {source}")]
-    Decode { key: String, source: postcard::Error },
-}
-
-impl<E: Into<redb::Error>> From<E> for Error {
-    fn from(error: E) -> Self {
-        Error::Redb(Box::new(error.into()))
-    }
-}
 
 pub struct Loaded {
     pub identity: Identity,
@@ -245,14 +225,6 @@ pub fn put_snapshot(txn: &WriteTransaction, snapshot: &StoredSnapshot) -> Result
     put(txn, "snapshot-meta", &snapshot.meta)?;
     txn.open_table(META)?.insert("snapshot", &*snapshot.bytes)?;
     Ok(())
-}
-
-pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain data into a growing buffer always encodes")
-}
-
-pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, Error> {
-    postcard::from_bytes(bytes).map_err(|source| Error::Decode { key: key.to_owned(), source })
 }
 
 /// Returns the stored identity. It writes only to a new file, so that an existing store stays readable on a full disk.

@@ -12,8 +12,9 @@ use redb::Database;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
-use super::machine::{Machine, StoredSnapshot};
-use super::tables::{self, Error};
+use super::codec::Error;
+use super::contents::{Machine, StoredSnapshot};
+use super::tables;
 use crate::State;
 use crate::config::{LogId, TypeConfig, Vote};
 

@@ -9,10 +9,11 @@ use super::{Op, Writer, start};
 use crate::State;
 use crate::config::{LogId, SnapshotMeta, Vote};
 use crate::store;
+use crate::store::codec::encode;
+use crate::store::contents::{Machine, StoredSnapshot};
 use crate::store::disk::Disk;
-use crate::store::machine::{Machine, StoredSnapshot};
 use crate::store::snapshot;
-use crate::store::tables::{self, Loaded, encode};
+use crate::store::tables::{self, Loaded};
 use crate::{Bytes, Command};
 
 #[tokio::test]
