@@ -3,6 +3,7 @@
 pub(crate) mod bgp;
 pub(crate) mod counters;
 pub(crate) mod layer2;
+pub(crate) mod layer2_state;
 pub(crate) mod node;
 mod policy_results;
 pub(crate) mod registry;

@@ -8,17 +8,15 @@ mod conditions;
 pub(crate) mod filter;
 pub(crate) mod node;
 mod protection;
+mod summary;
 pub(crate) mod uninstalled;
 
 use serde_json::Value;
-use sluice_crds::{Condition, FailingNode, InterfaceSummary, NodeSummary};
+use sluice_crds::Condition;
 
 use crate::input::{Detail, StatusInput};
 use crate::progress::NodeCounts;
 use conditions::Conditions;
-
-/// The schema's limit on the length of a message.
-const MESSAGE_CHARS: usize = 1024;
 
 /// Returns the object's `status` as JSON. `previous` supplies the transition times of unchanged conditions.
 pub fn object_status(
@@ -65,30 +63,5 @@ pub fn object_conditions(input: &StatusInput, state: &NodeCounts, now: jiff::Tim
         | Detail::Mitigation(_) => conditions.of_policy(input, state),
         Detail::AddressPool(info) => address_pool::pool_status(input, info, &[], now).conditions,
         Detail::Set(set) => conditions.of_set(input, set, state),
-    }
-}
-
-fn interface_summary(state: &NodeCounts) -> Option<InterfaceSummary> {
-    let NodeCounts { interfaces_desired: desired, interfaces_ready: ready, .. } = *state;
-    (desired > 0).then_some(InterfaceSummary { desired, ready })
-}
-
-fn node_summary(state: &NodeCounts) -> NodeSummary {
-    NodeSummary {
-        desired: state.desired,
-        accepted: state.desired - state.rejected - state.unreachable,
-        programmed: state.programmed,
-        rejected: state.rejected,
-        unreachable: state.unreachable,
-        summary: format!("{}/{}", state.programmed, state.desired),
-        failing: state
-            .failing
-            .iter()
-            .map(|(node, reason, message)| FailingNode {
-                node: node.clone(),
-                reason: reason.clone(),
-                message: message.chars().take(MESSAGE_CHARS).collect(),
-            })
-            .collect(),
     }
 }

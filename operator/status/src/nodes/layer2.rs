@@ -4,42 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_index::Snapshot;
-use sluice_proto::v1::Layer2Report;
 
 use crate::nodes::bgp::BgpSessions;
 use crate::nodes::registry::NodeRegistry;
-
-/// The length of a formatted MAC address.
-const MAC_LENGTH: usize = 17;
-/// The longest name of an interface.
-const NAME_LENGTH: usize = 15;
-
-/// One node's last report.
-#[derive(Debug, Default)]
-pub struct Layer2State {
-    announced: Vec<IpAddr>,
-    /// Each VIP that is not free, with the MAC address of its user. That is empty for a network or broadcast address.
-    conflicts: Vec<(IpAddr, String)>,
-    /// Each VIP that lies in the subnet of an interface that its load balancer does not select.
-    unselected: Vec<(IpAddr, String)>,
-}
-
-impl From<&Layer2Report> for Layer2State {
-    fn from(report: &Layer2Report) -> Layer2State {
-        let conflicts = report.conflicts.iter().filter_map(|conflict| {
-            Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_LENGTH).collect()))
-        });
-        let unselected = report
-            .unselected
-            .iter()
-            .filter_map(|(vip, name)| Some((vip.parse().ok()?, name.chars().take(NAME_LENGTH).collect())));
-        Layer2State {
-            unselected: unselected.collect(),
-            announced: report.announced.iter().filter_map(|vip| vip.parse().ok()).collect(),
-            conflicts: conflicts.collect(),
-        }
-    }
-}
 
 /// The reports of all reachable nodes, by VIP.
 #[derive(Debug, Default)]
@@ -120,7 +87,7 @@ impl<'a> Announcers<'a> {
 
 #[cfg(test)]
 mod tests {
-    use sluice_proto::v1::{Hello, Report};
+    use sluice_proto::v1::{Hello, Layer2Report, Report};
 
     use super::*;
     use crate::nodes::node::UNREACHABLE_MS;

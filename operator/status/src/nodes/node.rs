@@ -7,7 +7,7 @@ use sluice_plan::{Epoch, Hash};
 use sluice_proto::v1::{self, CounterSample, NodeFacts, Report, VerdictStage};
 
 use crate::nodes::counters::{Counters, Sums, Total, since};
-use crate::nodes::layer2::Layer2State;
+use crate::nodes::layer2_state::Layer2State;
 use crate::nodes::policy_results::PolicyResults;
 
 /// A node is unreachable after this long without a connection. A normal reconnect is faster.

@@ -3,7 +3,7 @@
 use sluice_crds::{Condition, FeedStatus, XdpAddressSetStatus, condition_type, reason};
 
 use super::conditions::Conditions;
-use super::{MESSAGE_CHARS, node_summary};
+use super::summary::{MESSAGE_CHARS, node_summary};
 use crate::input::{FeedInfo, SetInfo, StatusInput};
 use crate::progress::NodeCounts;
 

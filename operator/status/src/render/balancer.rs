@@ -1,12 +1,12 @@
 //! Renders the status of an XdpLoadBalancer.
 
 use sluice_crds::{
-    AnnouncementStatus, BackendHealth, BackendStatus, Condition, MAX_ADDRESSES, MAX_STATUS_BACKENDS,
-    PortStatus, XdpLoadBalancerStatus,
+    AnnouncementStatus, BackendHealth, BackendStatus, Condition, MAX_ADDRESSES, MAX_BACKENDS,
+    MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,
 };
 
 use super::conditions::Conditions;
-use super::{interface_summary, node_summary};
+use super::summary::{interface_summary, node_summary};
 use crate::input::{BackendInfo, BalancerInfo, StatusInput};
 use crate::progress::NodeCounts;
 
@@ -35,6 +35,31 @@ pub fn balancer_status(
         backends: listed_backends(balancer.shown_backends(state)),
         oversize_packets: (state.oversize > 0).then_some(state.oversize),
     }
+}
+
+impl BalancerInfo {
+    /// Returns the backends as the status shows them. Their health is unknown if no node runs the balancer.
+    fn shown_backends(&self, state: &NodeCounts) -> Vec<BackendInfo> {
+        let unused = |backend: &BackendInfo| BackendInfo {
+            address: backend.address,
+            health: BackendHealth::Unknown,
+            message: "no node runs this load balancer: see status.conditions".to_owned(),
+        };
+        let all = self.backends.iter().chain(&self.removed).take(MAX_BACKENDS);
+        if runs_nowhere(state) { all.map(unused).collect() } else { all.cloned().collect() }
+    }
+
+    /// Returns the number of backends in use that are not known to be unhealthy, and the number of all backends.
+    pub fn backend_counts(&self, state: &NodeCounts) -> (u32, u32) {
+        let healthy = self.backends.iter().filter(|backend| backend.health != BackendHealth::Unhealthy);
+        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        (if runs_nowhere(state) { 0 } else { count(healthy.count()) }, count(self.backends.len()))
+    }
+}
+
+/// Whether the balancer is assigned to no node, or all of its nodes rejected it and run no earlier generation.
+fn runs_nowhere(state: &NodeCounts) -> bool {
+    state.rejected == state.desired && state.running == 0
 }
 
 /// Omits healthy backends first if there are more than a status holds.

@@ -4,7 +4,7 @@ use sluice_crds::{BgpSessionStatus, Condition, XdpBgpPeerStatus};
 use sluice_proto::v1::BgpSession;
 
 use super::conditions::Conditions;
-use super::node_summary;
+use super::summary::node_summary;
 use crate::input::StatusInput;
 use crate::progress::NodeCounts;
 

@@ -9,7 +9,7 @@ use sluice_index::rollout::Phase;
 use sluice_lint::Warning;
 
 use super::conditions::Conditions;
-use super::{MESSAGE_CHARS, interface_summary, node_summary};
+use super::summary::{MESSAGE_CHARS, interface_summary, node_summary};
 use crate::input::{FilterInfo, RolloutInfo, StatusInput};
 use crate::progress::{NodeCounts, NodeNote};
 

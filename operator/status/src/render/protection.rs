@@ -7,7 +7,7 @@ use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 
 use super::conditions::Conditions;
 use super::filter::warnings;
-use super::{interface_summary, node_summary};
+use super::summary::{interface_summary, node_summary};
 use crate::input::{ProtectionInfo, StatusInput};
 use crate::mitigation::record_status;
 use crate::nodes::upstream::UpstreamInfo;

@@ -1,0 +1,37 @@
+//! Parses a node's report about the VIPs that it announces on a LAN.
+
+use std::net::IpAddr;
+
+use sluice_proto::v1::Layer2Report;
+
+/// The length of a formatted MAC address.
+const MAC_LENGTH: usize = 17;
+/// The longest name of an interface.
+const NAME_LENGTH: usize = 15;
+
+/// One node's last report.
+#[derive(Debug, Default)]
+pub struct Layer2State {
+    pub(super) announced: Vec<IpAddr>,
+    /// Each VIP that is not free, with the MAC address of its user. That is empty for a network or broadcast address.
+    pub(super) conflicts: Vec<(IpAddr, String)>,
+    /// Each VIP that lies in the subnet of an interface that its load balancer does not select.
+    pub(super) unselected: Vec<(IpAddr, String)>,
+}
+
+impl From<&Layer2Report> for Layer2State {
+    fn from(report: &Layer2Report) -> Layer2State {
+        let conflicts = report.conflicts.iter().filter_map(|conflict| {
+            Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_LENGTH).collect()))
+        });
+        let unselected = report
+            .unselected
+            .iter()
+            .filter_map(|(vip, name)| Some((vip.parse().ok()?, name.chars().take(NAME_LENGTH).collect())));
+        Layer2State {
+            unselected: unselected.collect(),
+            announced: report.announced.iter().filter_map(|vip| vip.parse().ok()).collect(),
+            conflicts: conflicts.collect(),
+        }
+    }
+}
