@@ -3,6 +3,7 @@
 pub mod address_facts;
 pub mod backend_health;
 mod balancer_info;
+mod counter_names;
 pub mod counters;
 pub mod diagnose;
 pub mod expected;
@@ -30,11 +31,11 @@ use crate::change_trace::{ChangeTrace, outcome};
 use crate::clock::Timestamps;
 use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health::{HealthVotes, Unhealthy};
-use crate::fleet_status::counters::CounterName;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::object_input::InputBuilder;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
+use counter_names::CounterName;
 
 pub use object_input::ProtectionState;
 

@@ -5,22 +5,10 @@
 use std::collections::BTreeMap;
 
 use sluice_index::ObjectKey;
-use sluice_policy::{Action, Balancer, Filter, Mode};
 use sluice_status::{Counters, StatusInput, Total, counters_of};
 
 use crate::fleet_status::FleetStatus;
-
-/// Counter name of a filter's default action.
-const DEFAULT: &str = "_default";
-/// Of packets that connections of the node's own take.
-const ESTABLISHED: &str = "_established";
-
-/// A name under which a policy counts, and as what.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CounterName {
-    pub name: String,
-    pub verdict: &'static str,
-}
+use crate::fleet_status::counter_names::CounterName;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Counter<'v> {
@@ -28,45 +16,6 @@ pub struct Counter<'v> {
     pub name: &'v str,
     pub verdict: &'v str,
     pub total: Total,
-}
-
-/// The verdict is what a rule says; a packet can meet another one, as a later fragment does under
-/// `laterFragments: Drop`, and is then counted apart.
-pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
-    let verdict = |mode: Mode, action: Action| match (filter.mode, mode, action) {
-        (Mode::Audit, ..) | (_, Mode::Audit, _) => "audited",
-        (_, _, Action::Pass) => "pass",
-        (_, _, Action::Drop) => "drop",
-        (_, _, Action::Next) => "next",
-        (
-            _,
-            _,
-            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge,
-        ) => "continue",
-        (_, _, Action::Redirect(_)) => "redirect",
-    };
-    let mut entries = Vec::new();
-    if filter.allow_established {
-        let verdict = verdict(Mode::Enforce, Action::Pass);
-        entries.push(CounterName { name: ESTABLISHED.to_owned(), verdict });
-    }
-    let rules = filter.rules.iter();
-    entries.extend(
-        rules.map(|rule| CounterName { name: rule.name.clone(), verdict: verdict(rule.mode, rule.action) }),
-    );
-    if filter.default_action != Action::Next {
-        let verdict = verdict(Mode::Enforce, filter.default_action);
-        entries.push(CounterName { name: DEFAULT.to_owned(), verdict });
-    }
-    entries
-}
-
-pub fn of_balancer(balancer: &Balancer) -> Vec<CounterName> {
-    let pairs = sluice_compile::balance::vips(balancer).flat_map(|vip| {
-        let backends = balancer.backends_of(vip.address).map(|backend| backend.address);
-        backends.map(move |backend| CounterName { name: format!("{vip}>{backend}"), verdict: "pass" })
-    });
-    pairs.collect()
 }
 
 /// Of every policy that the node enforces, and what still counts of a policy that it no longer does.

@@ -17,7 +17,7 @@ use sluice_status::{
 
 use super::backend_health::HealthVotes;
 use super::balancer_info::balancer_info;
-use super::counters::{self, CounterName};
+use super::counter_names::{self, CounterName};
 use super::expected::ExpectedState;
 use super::pool_info::pool_info;
 use crate::planner::FleetPlan;
@@ -128,7 +128,7 @@ impl<'a> InputBuilder<'a> {
             detail: Detail::Mitigation(record.clone()),
             ..self.common(&record.uid, generation, epoch, wall)
         };
-        (input, filter.map(counters::of_filter).unwrap_or_default())
+        (input, filter.map(counter_names::of_filter).unwrap_or_default())
     }
 
     fn common(&self, uid: &str, generation: i64, epoch: Epoch, wall: i64) -> StatusInput {
@@ -184,7 +184,7 @@ impl<'a> InputBuilder<'a> {
             info.rules = u32::try_from(filter.spec_rules().len()).unwrap_or(u32::MAX);
             info.mode = Some(filter.mode);
             info.expired_at = self.fleet_plan.snapshot.expired_at.get(&entry.uid).copied();
-            counters = counters::of_filter(filter);
+            counters = counter_names::of_filter(filter);
         }
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
         // Warnings describe the active generation, so they would mislead beside a rejected newer one.
@@ -204,7 +204,7 @@ impl<'a> InputBuilder<'a> {
             let balancer = active.unwrap_or(newest);
             input.hash = Some(balancer_hash(balancer));
             info = balancer_info(balancer, self.fleet_plan, self.votes, self.registry, self.announcers);
-            counters = counters::of_balancer(balancer);
+            counters = counter_names::of_balancer(balancer);
         }
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
         input.detail = Detail::Balancer(info);

@@ -10,7 +10,7 @@ use sluice_crds::reason;
 use sluice_index::ServiceKey;
 use sluice_policy::AddressPool;
 
-use super::Cluster;
+use super::cluster::Cluster;
 use super::ledger::Ledger;
 use super::request::{Family, Request, families, invalid};
 use super::status::Problem;

@@ -12,10 +12,10 @@ use sluice_index::{ServiceKey, check_service_ports, generated_for, ingress_addre
 use sluice_policy::Balancer;
 
 use super::allocate::Allocation;
-use super::ledger::{Ledger, Moves, addresses_of};
+use super::cluster::{Assigned, Cluster, addresses_of};
+use super::ledger::{Ledger, Moves};
 use super::request::{Request, check_family, generate, invalid, is_managed};
 use super::status::{Problem, Status, has_condition, is_ready, readiness};
-use super::{Assigned, Cluster};
 
 const SLOTS_OF_0_3: u32 = 4096;
 

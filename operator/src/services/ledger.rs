@@ -5,11 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_admit::{AS_EXTERNAL_IP, ClaimError, admit_balancer, check_sharing, pools_of};
-use sluice_crds::XdpLoadBalancer;
 use sluice_index::{ServiceKey, generated_for};
 use sluice_policy::Balancer;
 
-use super::Cluster;
+use super::cluster::{Cluster, addresses_of};
 use super::request::Family;
 
 /// The addresses that Services ask for. A Service gives up its other addresses of the same family.
@@ -26,10 +25,6 @@ pub struct Ledger<'a> {
     balancers: BTreeMap<IpAddr, BTreeMap<(String, String), Arc<Balancer>>>,
     /// The addresses in any version of any balancer, valid or not.
     mentioned: BTreeSet<IpAddr>,
-}
-
-pub fn addresses_of(balancer: &XdpLoadBalancer) -> Vec<IpAddr> {
-    balancer.spec.addresses.iter().filter_map(|text| text.as_str().parse().ok()).collect()
 }
 
 impl<'a> Ledger<'a> {

@@ -12,9 +12,9 @@ use sluice_index::{ServiceKey, ingress_addresses};
 use sluice_policy::{AddressPool, Balancer};
 
 use crate::args::ServiceArgs;
+use crate::services::cluster::{Assigned, Cluster};
 use crate::services::decide::decide;
 use crate::services::request::CLASS;
-use crate::services::{Assigned, Cluster};
 
 #[derive(Default)]
 pub struct World {

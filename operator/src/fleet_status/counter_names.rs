@@ -1,0 +1,54 @@
+//! Lists the counters that each policy has.
+
+use sluice_policy::{Action, Balancer, Filter, Mode};
+
+/// Counter name of a filter's default action.
+const DEFAULT: &str = "_default";
+/// Counter name of the packets that belong to the node's established connections.
+const ESTABLISHED: &str = "_established";
+
+/// The name and the verdict of one of a policy's counters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CounterName {
+    pub name: String,
+    pub verdict: &'static str,
+}
+
+/// Each counter has its rule's verdict. A packet that gets another verdict, such as a later fragment under
+/// `laterFragments: Drop`, is counted separately.
+pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
+    let verdict = |mode: Mode, action: Action| match (filter.mode, mode, action) {
+        (Mode::Audit, ..) | (_, Mode::Audit, _) => "audited",
+        (_, _, Action::Pass) => "pass",
+        (_, _, Action::Drop) => "drop",
+        (_, _, Action::Next) => "next",
+        (
+            _,
+            _,
+            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge,
+        ) => "continue",
+        (_, _, Action::Redirect(_)) => "redirect",
+    };
+    let mut entries = Vec::new();
+    if filter.allow_established {
+        let verdict = verdict(Mode::Enforce, Action::Pass);
+        entries.push(CounterName { name: ESTABLISHED.to_owned(), verdict });
+    }
+    let rules = filter.rules.iter();
+    entries.extend(
+        rules.map(|rule| CounterName { name: rule.name.clone(), verdict: verdict(rule.mode, rule.action) }),
+    );
+    if filter.default_action != Action::Next {
+        let verdict = verdict(Mode::Enforce, filter.default_action);
+        entries.push(CounterName { name: DEFAULT.to_owned(), verdict });
+    }
+    entries
+}
+
+pub fn of_balancer(balancer: &Balancer) -> Vec<CounterName> {
+    let pairs = sluice_compile::balance::vips(balancer).flat_map(|vip| {
+        let backends = balancer.backends_of(vip.address).map(|backend| backend.address);
+        backends.map(move |backend| CounterName { name: format!("{vip}>{backend}"), verdict: "pass" })
+    });
+    pairs.collect()
+}

@@ -1,0 +1,94 @@
+//! The Service controller's view of the cluster.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt;
+use sluice_admit::{Taken, interface_selector, label_selector, pools_of};
+use sluice_crds::XdpLoadBalancer;
+use sluice_index::{Desired, ServiceKey};
+use sluice_plan::Fleet;
+use sluice_policy::{AddressPool, Balancer};
+
+use crate::args::ServiceArgs;
+use crate::fleet_status::FleetStatus;
+
+/// The addresses of the last pass, by Service uid. They stay reserved while the watches have not shown the writes yet.
+pub type Assigned = BTreeMap<String, Vec<IpAddr>>;
+
+/// The input of one pass.
+pub struct Cluster<'a> {
+    pub settings: &'a ServiceArgs,
+    pub services: &'a BTreeMap<ServiceKey, Arc<Service>>,
+    pub balancers: Vec<&'a XdpLoadBalancer>,
+    /// The versions that nodes run. They differ from `balancers` after a rejected edit or an unconfirmed mass deletion.
+    pub enforced: &'a [Arc<Balancer>],
+    pub pools: &'a [AddressPool],
+    /// The addresses in the pools that belong to nodes, control endpoints, pods or Services.
+    pub taken: Taken,
+}
+
+impl<'a> Cluster<'a> {
+    /// Returns `None` until the Services and the balancers are known, and while the pools are older than `desired`.
+    pub fn read(
+        settings: &'a ServiceArgs,
+        desired: &'a Desired,
+        status: &'a FleetStatus,
+    ) -> Option<Cluster<'a>> {
+        let is_complete = desired.synced
+            && !desired.partial
+            && status.is_leader
+            && status.pools_version == desired.pools_version();
+        let fleet = desired.fleet.as_ref().filter(|_| is_complete)?;
+        Some(Cluster {
+            settings,
+            services: desired.service_objects.as_ref()?,
+            balancers: desired.objects.values().filter_map(|object| object.balancer()).collect(),
+            enforced: &status.balancers,
+            pools: &status.pools,
+            taken: taken(fleet, desired, status),
+        })
+    }
+
+    /// Sets the nodes and interfaces of a generated balancer. The pool of its first address has precedence.
+    pub fn place(&self, balancer: &mut XdpLoadBalancer) {
+        let (namespace, addresses) = (balancer.namespace().unwrap_or_default(), addresses_of(balancer));
+        let pools = || {
+            addresses.iter().flat_map(|vip| pools_of(self.pools, &namespace).filter(|pool| pool.holds(*vip)))
+        };
+        let (nodes, interfaces) =
+            (pools().find_map(|pool| pool.nodes.as_ref()), pools().find_map(|pool| pool.interfaces.as_ref()));
+        balancer.spec.node_selector =
+            nodes.map_or_else(|| Some(self.settings.node_selector()), label_selector);
+        balancer.spec.interfaces = interfaces.map_or_else(|| self.settings.interfaces(), interface_selector);
+    }
+}
+
+fn taken(fleet: &Fleet, desired: &Desired, status: &FleetStatus) -> Taken {
+    let mut taken = Taken::new();
+    let mut add = |address: IpAddr, kind: &str, name: &str| {
+        if status.pools.iter().any(|pool| pool.holds(address)) {
+            taken.insert(address, format!("{kind}{name}"));
+        }
+    };
+    for (address, owner) in desired.pods.iter().chain(&desired.services).flatten() {
+        add(*address, "", owner);
+    }
+    for endpoint in &fleet.failsafe.control_endpoints {
+        add(endpoint.address, "control endpoint ", &endpoint.port.to_string());
+    }
+    for (name, node) in desired.nodes.iter().flatten() {
+        node.addresses.iter().for_each(|address| add(*address, "node ", name));
+    }
+    for (name, node) in &status.nodes {
+        let reported = node.facts.addresses.iter().filter_map(|text| text.parse().ok());
+        reported.for_each(|address| add(address, "node ", name));
+    }
+    taken
+}
+
+pub fn addresses_of(balancer: &XdpLoadBalancer) -> Vec<IpAddr> {
+    balancer.spec.addresses.iter().filter_map(|text| text.as_str().parse().ok()).collect()
+}
