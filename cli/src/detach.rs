@@ -1,6 +1,7 @@
 //! `kubectl sluice detach`: replaces the agents with pods that remove Sluice from their nodes.
 
 mod nodes;
+mod pods;
 mod uninstall;
 
 use std::collections::BTreeMap;
@@ -19,11 +20,10 @@ use crate::args::{Connection, Detach};
 use crate::connect::{cluster_client, names_directory};
 use crate::output::print_line;
 use nodes::{Nodes, Stage};
+use pods::{COMPONENT, POLL, is_ready, node_of, pods_of};
 
 const AGENT: &str = "sluice-agent";
 const DETACH: &str = "sluice-detach";
-const COMPONENT: &str = "app.kubernetes.io/component";
-const POLL: Duration = Duration::from_millis(250);
 /// How long to wait before trusting a DaemonSet status that counts no nodes.
 const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the operator to report that no policy is Ready.
@@ -185,11 +185,6 @@ async fn detach_pods(sets: &Api<DaemonSet>, pods: &Api<Pod>) -> anyhow::Result<(
     Ok((wanted.map(|status| status.desired_number_scheduled as usize), pods_of(pods, "detach").await?))
 }
 
-async fn pods_of(pods: &Api<Pod>, component: &str) -> anyhow::Result<Vec<Pod>> {
-    let chosen = ListParams::default().labels(&format!("{COMPONENT}={component}"));
-    Ok(pods.list(&chosen).await.context("reading pods")?.items)
-}
-
 /// Waits until the operator, which keeps running, no longer reports any policy as Ready.
 async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
     let (filters, balancers) =
@@ -216,21 +211,4 @@ async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
 
 fn is_true(conditions: &[Condition], kind: &str) -> bool {
     conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True")
-}
-
-/// Returns the pod's node. For an unscheduled pod, reads the node affinity that the DaemonSet controller sets.
-fn node_of(pod: &Pod) -> Option<String> {
-    let spec = pod.spec.as_ref()?;
-    if let Some(node) = &spec.node_name {
-        return Some(node.clone());
-    }
-    let affinity = spec.affinity.as_ref()?.node_affinity.as_ref()?;
-    let required = affinity.required_during_scheduling_ignored_during_execution.as_ref()?;
-    let field = required.node_selector_terms.first()?.match_fields.as_ref()?.first()?;
-    field.values.as_ref()?.first().cloned()
-}
-
-fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    conditions.into_iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }

@@ -11,6 +11,7 @@
 
 mod dns;
 mod extension;
+mod inner;
 mod ip;
 mod layer;
 mod link;
@@ -18,6 +19,7 @@ mod tcp_options;
 mod text;
 mod transport;
 
+use inner::Inner;
 use layer::Layer;
 
 /// The names of all layers, from outermost to innermost.
@@ -25,16 +27,6 @@ const NAMES: [&str; 21] = [
     "eth", "vlan", "arp", "ip", "ip6", "hbh", "dest", "routing", "frag", "ah", "tcp", "udp", "udplite",
     "sctp", "dccp", "icmp", "icmp6", "gre", "esp", "dns", "payload",
 ];
-
-/// The layers built so far, with the EtherType or IP protocol by which the enclosing layer identifies them.
-#[derive(Debug, Default)]
-struct Inner {
-    bytes: Vec<u8>,
-    ether_type: Option<u16>,
-    protocol: Option<u8>,
-    /// The name of the outermost of these layers.
-    name: String,
-}
 
 /// Builds an Ethernet frame. The description may omit the `eth` layer.
 ///
@@ -81,29 +73,6 @@ fn build(mut layer: Layer, inner: Inner) -> Result<Inner, String> {
     layer.finish()?;
     built.name = name;
     Ok(built)
-}
-
-impl Inner {
-    /// Returns the IP protocol number, or an error if IP cannot carry these layers.
-    fn protocol(&self) -> Result<u8, String> {
-        match self.protocol {
-            Some(number) => Ok(number),
-            None if self.ether_type.is_some() => Err(format!("{} cannot follow it", self.name)),
-            // Reserved for experiments (RFC 3692).
-            None => Ok(253),
-        }
-    }
-
-    fn ether_type(&self) -> Result<u16, String> {
-        match self.ether_type {
-            Some(number) => Ok(number),
-            None if self.protocol.is_some() => {
-                Err(format!("{} must follow ip or ip6: insert one of them", self.name))
-            }
-            // Reserved for experiments (IEEE 802, local experimental).
-            None => Ok(0x88b5),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -2,20 +2,19 @@
 
 mod annotate;
 mod history;
+mod state;
 mod wait;
 
 use std::process::ExitCode;
 
-use anyhow::bail;
 use comfy_table::Cell;
 use serde_json::{Value, json};
-use sluice_crds::Kind;
-use sluice_crds::reason;
-use sluice_proto::v1::{ListPoliciesResponse, ListRequest, PolicyStatus, RolloutStatus};
+use sluice_proto::v1::{ListRequest, PolicyStatus, RolloutStatus};
 
 use crate::args::{Connection, Output, Rollout, RolloutStatus as Args};
-use crate::connect::{Operator, answer, connect};
+use crate::connect::{answer, connect};
 use crate::output::{Head, Tone, print_line, print_structured, print_table, table, toned};
+use state::{generation, is_complete, is_rejected, rollout_of};
 
 pub async fn run(connection: &Connection, what: &Rollout) -> anyhow::Result<ExitCode> {
     match what {
@@ -34,48 +33,6 @@ pub async fn run(connection: &Connection, what: &Rollout) -> anyhow::Result<Exit
         }
         Rollout::History(args) => history::run(connection, args).await,
     }
-}
-
-/// Fetches a filter and its rollout. Fails if either does not exist.
-async fn rollout_of(operator: &mut Operator, name: &str) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
-    let found = answer(operator.list_policies(ListRequest { name: name.to_owned() }).await)?;
-    with_rollout(name, filter_in(found))
-}
-
-/// Picks the XdpFilter from policies that share a name.
-fn filter_in(found: ListPoliciesResponse) -> Option<PolicyStatus> {
-    found.policies.into_iter().find(|policy| policy.kind == Kind::XdpFilter.name())
-}
-
-fn with_rollout(name: &str, filter: Option<PolicyStatus>) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
-    let Some(filter) = filter else {
-        bail!("there is no XdpFilter {name}: `kubectl sluice status` lists them");
-    };
-    match filter.rollout.clone() {
-        Some(rollout) => Ok((filter, rollout)),
-        None if is_rejected(&filter) => {
-            bail!("the latest generation of XdpFilter {name} is rejected: {}", filter.message)
-        }
-        None => bail!("XdpFilter {name} has no spec.rollout: changes apply to all nodes at once"),
-    }
-}
-
-/// Whether the operator rejected the latest generation. The rollout status then describes an earlier generation.
-fn is_rejected(filter: &PolicyStatus) -> bool {
-    let is_older = |rollout| generation(filter, rollout) != filter.generation;
-    [reason::INVALID, reason::UNKNOWN_SET].contains(&filter.reason.as_str())
-        || filter.rollout.as_ref().is_some_and(is_older)
-}
-
-/// The phase `Done` only means that no wave is left. The nodes must also have programmed the generation.
-fn is_complete(filter: &PolicyStatus) -> bool {
-    let is_done = filter.rollout.as_ref().is_some_and(|rollout| rollout.phase == "Done");
-    is_done && !is_rejected(filter) && (filter.ready == "True" || filter.programmed == filter.desired)
-}
-
-/// Returns the generation that is rolling out. An older operator does not report it, so the latest is assumed.
-fn generation(filter: &PolicyStatus, rollout: &RolloutStatus) -> i64 {
-    if rollout.generation == 0 { filter.generation } else { rollout.generation }
 }
 
 async fn status(connection: &Connection, args: &Args) -> anyhow::Result<ExitCode> {

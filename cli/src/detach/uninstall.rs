@@ -16,7 +16,7 @@ use sluice_status::writer::kubernetes::KubernetesWriter;
 use tokio::time::{Instant, sleep};
 
 use super::nodes::Nodes;
-use super::{POLL, node_of, pods_of};
+use super::pods::{POLL, node_of, pods_of};
 
 const OPERATOR: &str = "sluice-operator";
 /// Longest wait for the operator's pods to exit: their grace period of 30 s, and a margin.

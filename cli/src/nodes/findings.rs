@@ -1,65 +1,16 @@
 //! Finds the problems of a node's NICs, each with its fix.
 
 mod counters;
+mod finding;
 mod link;
 mod setup;
 #[cfg(test)]
 mod tests;
 
-use serde::Serialize;
-use sluice_proto::v1::{Nic, NicDetails, NodeStatus};
+use sluice_proto::v1::{NicDetails, NodeStatus};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub enum Severity {
-    /// Traffic is being lost or slowed, or the facts are missing or stale.
-    Warning,
-    /// The fault is in the past, or the setting may be intended.
-    Note,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    pub severity: Severity,
-    pub reason: &'static str,
-    /// `None` for a finding about the whole node.
-    pub interface: Option<String>,
-    pub message: String,
-    pub fix: String,
-}
-
-impl Finding {
-    fn new(
-        severity: Severity,
-        reason: &'static str,
-        message: impl Into<String>,
-        fix: impl Into<String>,
-    ) -> Self {
-        Finding { severity, reason, interface: None, message: message.into(), fix: fix.into() }
-    }
-}
-
-/// An interface under examination.
-struct Subject<'a> {
-    nic: &'a Nic,
-    /// All defaults if the agent sent no details.
-    details: &'a NicDetails,
-    /// The interface's name as a shell word, for commands that the user copies.
-    device: String,
-}
-
-impl Subject<'_> {
-    fn is_hardware(&self) -> bool {
-        !self.details.bus_address.is_empty()
-    }
-
-    fn has_own_program(&self) -> bool {
-        !self.nic.xdp_mode.is_empty()
-    }
-
-    fn has_xdp_feature(&self, name: &str) -> bool {
-        self.nic.xdp_features.iter().any(|feature| feature == name)
-    }
-}
+use finding::Subject;
+pub use finding::{Finding, Severity};
 
 /// Returns the findings, with warnings first. `now_ms` is the Unix time.
 pub fn diagnose(node: &NodeStatus, now_ms: i64) -> Vec<Finding> {

@@ -3,7 +3,7 @@
 use sluice_pattern::dns::{parse_name, parse_type};
 use sluice_policy::pattern::DnsLabel;
 
-use super::Inner;
+use super::inner::Inner;
 use super::layer::Layer;
 
 const DEFAULT_NAME: &[u8] = b"\x07example\x03com\x00";

@@ -1,6 +1,6 @@
 //! IPv6 extension headers (RFC 8200), and AH, which IPv4 has as well.
 
-use super::Inner;
+use super::inner::Inner;
 use super::ip::fragment_offset;
 use super::layer::Layer;
 

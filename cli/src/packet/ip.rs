@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use etherparse::{IpDscp, IpEcn, IpFragOffset, IpNumber, Ipv4Header, Ipv4Options, Ipv6FlowLabel, Ipv6Header};
 
-use super::Inner;
+use super::inner::Inner;
 use super::layer::{Layer, ipv4, ipv6, unknown};
 
 pub const CLIENT4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);

@@ -4,7 +4,7 @@ use etherparse::{
     ArpHardwareId, ArpOperation, ArpPacket, EtherType, Ethernet2Header, SingleVlanHeader, VlanId, VlanPcp,
 };
 
-use super::Inner;
+use super::inner::Inner;
 use super::layer::{Layer, ipv4, mac};
 
 const HOST: [u8; 6] = [2, 0, 0, 0, 0, 2];

@@ -2,8 +2,9 @@
 
 use etherparse::{TcpHeader, UdpHeader};
 
+use super::inner::Inner;
 use super::layer::{Layer, hex, unknown};
-use super::{Inner, tcp_options};
+use super::tcp_options;
 
 const FLAGS: [(&str, &str); 8] = [
     ("F", "FIN"),

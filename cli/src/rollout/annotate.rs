@@ -9,7 +9,7 @@ use serde_json::json;
 use sluice_crds::XdpFilter;
 use sluice_index::rollout::{ANNOTATION, RolloutCommand, TargetedCommand};
 
-use super::generation;
+use super::state::generation;
 use super::wait::until_read;
 use crate::args::Connection;
 use crate::connect::{cluster_client, is_cluster};

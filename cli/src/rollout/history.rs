@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
 use sluice_proto::v1::ListRequest;
 
-use super::rollout_of;
+use super::state::rollout_of;
 use crate::args::{Connection, History, Output};
 use crate::connect::{answer, connect};
 use crate::output::{Head, Tone, print_line, print_structured, print_table, style, table};

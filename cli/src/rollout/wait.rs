@@ -8,7 +8,7 @@ use sluice_crds::XdpFilter;
 use sluice_proto::v1::{PolicyStatus, RolloutStatus};
 use tokio::time::{Instant, sleep};
 
-use super::{filter_in, is_complete, is_rejected, with_rollout};
+use super::state::{filter_in, is_complete, is_rejected, with_rollout};
 use crate::args::Connection;
 use crate::connect::{Outage, cluster_client, connect, is_cluster, policies};
 

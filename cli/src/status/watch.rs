@@ -7,7 +7,7 @@ use std::time::Duration;
 use sluice_proto::v1::ListPoliciesResponse;
 use tokio::time::sleep;
 
-use super::{print_tables, structured};
+use super::render::{print_tables, structured};
 use crate::args::{Connection, Output};
 use crate::connect::{Outage, connect, policies};
 use crate::output::{print_json_line, print_line, print_structured};

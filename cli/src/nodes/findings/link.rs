@@ -1,6 +1,6 @@
 //! Checks the state, speed and stability of a link.
 
-use super::{Finding, Severity, Subject};
+use super::finding::{Finding, Severity, Subject};
 
 const FLAP_COUNT: usize = 3;
 const FLAP_WINDOW_MS: i64 = 3_600_000;

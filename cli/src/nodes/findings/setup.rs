@@ -2,7 +2,7 @@
 
 use sluice_proto::v1::NicVirtualFunction;
 
-use super::{Finding, Severity, Subject};
+use super::finding::{Finding, Severity, Subject};
 
 pub(super) fn check(subject: &Subject<'_>) -> Vec<Finding> {
     let checks = [

@@ -1,5 +1,5 @@
 use sluice_proto::v1::{
-    ForeignProgram, NicErrorCounter, NicOffload, NicRing, NicSriov, NicVirtualFunction, NodeFacts,
+    ForeignProgram, Nic, NicErrorCounter, NicOffload, NicRing, NicSriov, NicVirtualFunction, NodeFacts,
 };
 
 use super::Severity::{Note, Warning};

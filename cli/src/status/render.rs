@@ -1,0 +1,299 @@
+//! Renders the status of all policies as tables or JSON.
+
+use comfy_table::Cell;
+use serde_json::{Value, json};
+use sluice_crds::Kind;
+use sluice_proto::v1::{FailingNode, ListPoliciesResponse, PolicyStatus, SetStatus};
+
+use super::bgp;
+use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
+
+pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
+    let mut printed = false;
+    for &kind in Kind::ALL {
+        let (heads, cells): (_, Cells) = match kind {
+            Kind::XdpFilter => (filter_heads(wide), filter_cells),
+            Kind::XdpLoadBalancer => (balancer_heads(wide), balancer_cells),
+            Kind::XdpAddressSet => (set_heads(wide), set_cells),
+            Kind::XdpProtection => (protection_heads(wide), protection_cells),
+            Kind::XdpMitigation => (mitigation_heads(wide), filter_cells),
+            Kind::XdpBgpPeer => {
+                (["BGP PEER", "SESSIONS", "READY", "REASON"].map(Head::Text).into(), peer_cells)
+            }
+            Kind::XdpAddressPool => (["POOL", "USAGE", "READY", "REASON"].map(Head::Text).into(), pool_cells),
+            Kind::XdpNode => continue,
+        };
+        let mut policies = found.policies.iter().filter(|policy| policy.kind == kind.name()).peekable();
+        if policies.peek().is_none() {
+            continue;
+        }
+        if printed {
+            print_line("")?;
+        }
+        let mut rows = (if wide { wide_table } else { table })(&heads);
+        policies.for_each(|policy| _ = rows.add_row(cells(vec![Cell::new(name(policy))], policy, wide)));
+        print_table(&rows)?;
+        printed = true;
+    }
+    bgp::print_sessions(&found.policies)?;
+    if !printed {
+        print_line("No policies.")?;
+    }
+    for policy in found.policies.iter().filter(|policy| policy.ready != "True") {
+        print_line(format_args!("\n{}: {}", name(policy), policy.message))?;
+        for failing in policy.failing.iter().filter(|failing| !is_named(failing, &policy.message)) {
+            print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, failing.message))?;
+        }
+    }
+    for policy in &found.policies {
+        if let Some(error) = policy.set.as_ref().map(|set| &set.error).filter(|error| !error.is_empty()) {
+            print_line(format_args!("\n{}: using the last valid version of {error}", name(policy)))?;
+        }
+        for backend in &policy.unhealthy_backends {
+            print_line(format_args!(
+                "\n{}: backend {} is unhealthy: {}",
+                name(policy),
+                backend.address,
+                backend.detail
+            ))?;
+        }
+        for warning in &policy.warnings {
+            print_line(format_args!("\n{}: warning: {warning}", name(policy)))?;
+        }
+    }
+    for problem in &found.problems {
+        print_line(format_args!("\nnot applied: {problem}"))?;
+    }
+    for note in &found.notes {
+        print_line(format_args!("\nnote: {note}"))?;
+    }
+    Ok(())
+}
+
+/// Whether the policy's message already lists this node. The leading space rules out names with the same suffix.
+fn is_named(failing: &FailingNode, message: &str) -> bool {
+    message.contains(&format!(" {}: {}: ", failing.node, failing.reason))
+}
+
+fn filter_heads(wide: bool) -> Vec<Head> {
+    heads("FILTER", &[Head::Text("MODE"), Head::Number("RULES")], wide)
+}
+
+fn balancer_heads(wide: bool) -> Vec<Head> {
+    heads("BALANCER", &[Head::Text("BACKENDS")], wide)
+}
+
+fn mitigation_heads(wide: bool) -> Vec<Head> {
+    heads("MITIGATION", &[Head::Text("MODE"), Head::Number("RULES")], wide)
+}
+
+fn protection_heads(wide: bool) -> Vec<Head> {
+    let mut heads = vec![Head::Text("PROTECTION"), Head::Text("MODE"), Head::Number("MITIGATIONS")];
+    heads.extend([Head::Text("NODES"), Head::Text("READY"), Head::Text("REASON")]);
+    heads.extend(wide.then_some(Head::Text("GENERATION")));
+    heads
+}
+
+fn protection_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    let nodes = Cell::new(format!("{}/{}", policy.programmed, policy.desired));
+    cells.extend([
+        Cell::new(&policy.mode),
+        Cell::new(policy.active_mitigations),
+        nodes,
+        ready(policy),
+        Cell::new(&policy.reason),
+    ]);
+    cells.extend(wide.then(|| Cell::new(policy.generation)));
+    cells
+}
+
+fn peer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, _wide: bool) -> Vec<Cell> {
+    let sessions = Cell::new(format!("{}/{}", policy.programmed, policy.desired));
+    cells.extend([sessions, ready(policy), Cell::new(&policy.reason)]);
+    cells
+}
+
+fn pool_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, _wide: bool) -> Vec<Cell> {
+    let usage = policy
+        .usage
+        .iter()
+        .map(|one| format!("{}: {} used, {} free", one.family, one.assigned, one.available));
+    cells.extend([Cell::new(usage.collect::<Vec<_>>().join("; ")), ready(policy), Cell::new(&policy.reason)]);
+    cells
+}
+
+fn set_heads(wide: bool) -> Vec<Head> {
+    let mut heads = vec![Head::Text("SET"), Head::Number("ENTRIES"), Head::Number("PREFIXES")];
+    heads.extend([Head::Text("NODES"), Head::Text("READY"), Head::Text("REASON")]);
+    if wide {
+        heads.extend([
+            Head::Number("BYTES"),
+            Head::Text("FETCHED"),
+            Head::Text("GENERATION"),
+            Head::Text("HASH"),
+        ]);
+    }
+    heads
+}
+
+fn heads(first: &'static str, own: &[Head], wide: bool) -> Vec<Head> {
+    let mut heads = vec![Head::Text(first)];
+    heads.extend(own);
+    heads.extend([Head::Text("NODES"), Head::Number("DROPPED/S"), Head::Text("READY"), Head::Text("REASON")]);
+    if wide {
+        heads.extend([Head::Number("DROPPED"), Head::Text("GENERATION"), Head::Text("HASH")]);
+    }
+    heads
+}
+
+/// Appends a policy's cells to those that every kind has.
+type Cells = fn(Vec<Cell>, &PolicyStatus, bool) -> Vec<Cell>;
+
+fn filter_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    cells.extend([Cell::new(&policy.mode), Cell::new(policy.rules)]);
+    progress_cells(cells, policy, wide)
+}
+
+fn balancer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    let (healthy, total) = (policy.backends_healthy, policy.backends_total);
+    let tone = if healthy == total { Tone::Good } else { Tone::Doubtful };
+    cells.push(toned(format!("{healthy}/{total}"), tone));
+    progress_cells(cells, policy, wide)
+}
+
+fn progress_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    cells.extend([
+        Cell::new(format!("{}/{}", policy.programmed, policy.desired)),
+        Cell::new(drop_rate(policy)),
+        ready(policy),
+        Cell::new(&policy.reason),
+    ]);
+    if wide {
+        cells.extend([
+            Cell::new(policy.dropped_packets),
+            Cell::new(policy.generation),
+            Cell::new(&policy.hash),
+        ]);
+    }
+    cells
+}
+
+/// The rate is unknown if none of the policy's nodes reports.
+fn drop_rate(policy: &PolicyStatus) -> String {
+    let is_unknown = policy.desired > 0 && policy.unreachable >= policy.desired;
+    if is_unknown { "-".to_owned() } else { short(policy.dropped_per_second) }
+}
+
+fn ready(policy: &PolicyStatus) -> Cell {
+    let tone = match policy.ready.as_str() {
+        "True" => Tone::Good,
+        "False" => Tone::Bad,
+        _ => Tone::Doubtful,
+    };
+    toned(&policy.ready, tone)
+}
+
+fn set_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    let set = policy.set.clone().unwrap_or_default();
+    cells.extend([
+        Cell::new(set.entries),
+        Cell::new(set.prefixes),
+        Cell::new(format!("{}/{}", policy.programmed, policy.desired)),
+        ready(policy),
+        Cell::new(&policy.reason),
+    ]);
+    if wide {
+        cells.extend([
+            Cell::new(set.kernel_bytes),
+            Cell::new(fetched(&set).unwrap_or_else(|| "-".to_owned())),
+            Cell::new(policy.generation),
+            Cell::new(&policy.hash),
+        ]);
+    }
+    cells
+}
+
+/// Returns the time of the last fetch in RFC 3339 format, in whole seconds.
+fn fetched(set: &SetStatus) -> Option<String> {
+    let at = jiff::Timestamp::from_second(set.last_fetch / 1000).ok()?;
+    (set.last_fetch > 0).then(|| at.to_string())
+}
+
+fn name(policy: &PolicyStatus) -> String {
+    let slash = if policy.namespace.is_empty() { "" } else { "/" };
+    sluice_crds::printable(&format!("{}{slash}{}", policy.namespace, policy.name)).into_owned()
+}
+
+pub fn structured(found: &ListPoliciesResponse) -> Value {
+    let policies: Vec<Value> = found.policies.iter().map(structured_policy).collect();
+    let epoch = found.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
+    json!({"epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes})
+}
+
+fn structured_policy(policy: &PolicyStatus) -> Value {
+    let failing: Vec<Value> = policy
+        .failing
+        .iter()
+        .map(|one| json!({"node": one.node, "reason": one.reason, "message": one.message}))
+        .collect();
+    if let Some(set) = &policy.set {
+        return json!({
+            "kind": policy.kind, "name": policy.name, "uid": policy.uid, "generation": policy.generation,
+            "hash": policy.hash, "entries": set.entries, "prefixes": set.prefixes, "kernelBytes": set.kernel_bytes,
+            "lastFetch": fetched(set), "error": set.error, "warnings": policy.warnings,
+            "nodes": {
+                "desired": policy.desired, "programmed": policy.programmed, "rejected": policy.rejected,
+                "unreachable": policy.unreachable, "failing": failing,
+            },
+            "ready": policy.ready, "reason": policy.reason, "message": policy.message,
+        });
+    }
+    let mut value = json!({
+        "kind": policy.kind, "namespace": policy.namespace, "name": policy.name, "uid": policy.uid,
+        "generation": policy.generation, "hash": policy.hash, "mode": policy.mode, "rules": policy.rules,
+        "nodes": {
+            "desired": policy.desired, "programmed": policy.programmed, "rejected": policy.rejected,
+            "unreachable": policy.unreachable, "failing": failing,
+        },
+        "droppedPackets": policy.dropped_packets, "droppedPerSecond": policy.dropped_per_second,
+        "backends": {"healthy": policy.backends_healthy, "total": policy.backends_total},
+        "ready": policy.ready, "reason": policy.reason, "message": policy.message,
+        "warnings": policy.warnings,
+    });
+    if policy.kind == Kind::XdpProtection.name() {
+        value["activeMitigations"] = policy.active_mitigations.into();
+    }
+    for usage in &policy.usage {
+        value[usage.family.to_lowercase()] =
+            json!({"assigned": usage.assigned, "available": usage.available});
+    }
+    if policy.kind == Kind::XdpBgpPeer.name() {
+        value["sessions"] = policy.sessions.iter().map(bgp::structured).collect();
+    }
+    value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_nodes_are_matched_by_their_whole_name() {
+        let silent = "its agent is not responding";
+        let message =
+            format!("1 of 4 nodes enforce generation 2, 3 unreachable; old-edge: Unreachable: {silent}");
+        let is_named = |node: &str| {
+            let (reason, silent) = ("Unreachable".to_owned(), silent.to_owned());
+            is_named(&FailingNode { node: node.to_owned(), reason, message: silent }, &message)
+        };
+        assert!(is_named("old-edge"));
+        assert!(!is_named("edge") && !is_named("core"));
+    }
+
+    #[test]
+    fn the_drop_rate_is_unknown_if_all_nodes_are_unreachable() {
+        let rate =
+            |unreachable| drop_rate(&PolicyStatus { desired: 2, unreachable, ..PolicyStatus::default() });
+        assert_eq!([rate(1), rate(2)], ["0", "-"]);
+    }
+}
