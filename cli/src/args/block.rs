@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use ipnet::IpNet;
 
-use super::Output;
 use super::duration::{duration, positive_duration};
+use super::output::Output;
 
 /// The limit of an entry's comment in the API.
 const MAX_REASON_CHARS: usize = 128;

@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
-use super::Output;
+use super::output::Output;
 
 const NODES_HELP: &str = "Examples:
   kubectl sluice nodes

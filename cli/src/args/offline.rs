@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, ValueEnum};
 use sluice_agent::args::label;
 
-use super::Output;
+use super::output::Output;
 
 #[derive(Clone, Debug, Args)]
 pub struct PolicyFiles {

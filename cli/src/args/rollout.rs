@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::Output;
 use super::duration::duration;
+use super::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub enum Rollout {

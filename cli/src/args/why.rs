@@ -7,7 +7,7 @@ use std::str::FromStr;
 use clap::Args;
 use sluice_crds::Kind;
 
-use super::Output;
+use super::output::Output;
 
 const WHY_HELP: &str = "Examples:
   kubectl sluice why 192.0.2.7                    (why is this address blocked?)

@@ -1,0 +1,46 @@
+//! `kubectl sluice standalone`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use sluice_agent::args::label;
+use sluice_telemetry::TelemetryArgs;
+
+const STANDALONE_HELP: &str = "Examples:
+  kubectl sluice standalone --policies policies/ --label role=edge
+  kubectl sluice status                           (in another terminal; needs no flags)
+  kubectl sluice standalone --detach              (removes all programs)
+
+The command mounts the BPF file system if necessary. Policies stay enforced after it exits, until you run --detach.";
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = STANDALONE_HELP)]
+pub struct Standalone {
+    /// Directory of policy files to watch; its fleet.yaml is the fleet configuration
+    #[arg(long, value_name = "DIR", required_unless_present = "detach")]
+    pub policies: Option<PathBuf>,
+    /// Detach all programs from this machine's interfaces, delete the stored plan, and exit
+    #[arg(long, conflicts_with = "policies")]
+    pub detach: bool,
+    /// Node label for node selectors, as KEY=VALUE; may be repeated
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
+    pub labels: Vec<(String, String)>,
+    /// Directory for plans, counters and certificates
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/sluice")]
+    pub state: PathBuf,
+    /// Directory on the BPF file system for pinned programs and maps
+    #[arg(long, value_name = "DIR", default_value = "/sys/fs/bpf/sluice")]
+    pub bpffs: PathBuf,
+    /// Listen address for the CLI
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9443")]
+    pub listen: SocketAddr,
+    /// Listen address for /metrics, /healthz and /readyz
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9090")]
+    pub metrics: SocketAddr,
+    /// Name of this node [default: the host name]
+    #[arg(long)]
+    pub node: Option<String>,
+    #[command(flatten)]
+    pub telemetry: TelemetryArgs,
+}
