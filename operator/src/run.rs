@@ -21,6 +21,7 @@ use sluice_proto::OPERATOR_NAME;
 use sluice_proto::v1::admin_server::AdminServer;
 use sluice_proto::v1::replication_server::ReplicationServer;
 use sluice_raft::{Options, Peers, ProposeError, Raft, bootstrap_or_join, has_store};
+use sluice_source::directory::POLICY_DIRECTORY_FILE;
 use sluice_source::kubernetes::StaticConfig;
 use sluice_source::{directory, kubernetes};
 use sluice_status::writer::directory::DirectoryWriter;
@@ -48,8 +49,6 @@ use crate::publish::StatusSink;
 use crate::publish::taint::Clients;
 use crate::services::ServiceController;
 
-/// The file in the data directory that holds the path of the policy directory, for `kubectl sluice block`.
-pub const POLICY_DIRECTORY_FILE: &str = "policy-directory";
 /// The file in the data directory that keeps the guards of the policy files across restarts.
 const POLICY_HISTORY_FILE: &str = "policy-history.json";
 

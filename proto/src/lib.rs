@@ -14,6 +14,9 @@ pub mod v1 {
 /// verify this name against the operator's own CA, so that an operator may move without new certificates.
 pub const OPERATOR_NAME: &str = "operator.sluice.internal";
 
+/// The gRPC metadata key that names a user to impersonate, as a Kubernetes `UserInfo` in JSON.
+pub const IMPERSONATE_HEADER: &str = "sluice-impersonate-bin";
+
 /// As large an answer CLI and replicas take from the replica that decides: a large fleet has many counters.
 pub const MAX_ANSWER_BYTES: usize = 256 << 20;
 

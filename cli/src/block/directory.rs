@@ -12,8 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 use sluice_crds::XdpAddressSet;
 use sluice_index::Object;
-use sluice_operator::POLICY_DIRECTORY_FILE;
-use sluice_source::directory::{Document, parse_documents, read_limited};
+use sluice_source::directory::{Document, POLICY_DIRECTORY_FILE, parse_documents, read_limited};
 
 use super::entries::{Ban, Editor, Outcome};
 use super::objects::NAME;

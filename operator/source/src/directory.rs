@@ -20,3 +20,6 @@ pub use lists::Lists;
 pub use parse::{Document, parse_documents, parse_fleet};
 pub use scan::{Directory, FLEET_FILE};
 pub use watch::{WatchError, watch};
+
+/// The file in the operator's data directory that holds the path of the policy directory, for `kubectl sluice block`.
+pub const POLICY_DIRECTORY_FILE: &str = "policy-directory";

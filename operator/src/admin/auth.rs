@@ -13,12 +13,11 @@ use kube::Client;
 use kube::api::{Api, PostParams};
 use sluice_crds::{GROUP, Kind};
 use sluice_pki::{CertificateAuthority, user_proof};
+use sluice_proto::IMPERSONATE_HEADER;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-/// The gRPC metadata key that names a user to impersonate, as a Kubernetes `UserInfo` in JSON.
-pub const IMPERSONATE_HEADER: &str = "sluice-impersonate-bin";
 /// The group that the API server adds to every authenticated user.
 const AUTHENTICATED: &str = "system:authenticated";
 /// The fix for credentials that only a proxy in front of the API server can verify.

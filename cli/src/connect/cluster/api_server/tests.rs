@@ -64,7 +64,7 @@ async fn client_certificate_is_found_wherever_kubectl_finds_it() {
 #[tokio::test]
 async fn impersonation_is_passed_on() {
     let metadata = metadata(json!({"token": "mine", "as": "ann", "as-groups": ["ops"]})).await.unwrap();
-    let user = metadata.get_bin(sluice_operator::IMPERSONATE_HEADER).unwrap().to_bytes().unwrap();
+    let user = metadata.get_bin(sluice_proto::IMPERSONATE_HEADER).unwrap().to_bytes().unwrap();
     assert_eq!(
         serde_json::from_slice::<Value>(&user).unwrap(),
         json!({"username": "ann", "groups": ["ops"]})
