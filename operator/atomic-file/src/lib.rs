@@ -2,7 +2,6 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Replaces the file and waits until it is on disk. `mode` applies from the first byte, so a key is never readable by others.
@@ -18,8 +17,22 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Makes the creation, renaming or removal of `path` durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
+    // Windows cannot open a directory as a file.
+    if cfg!(windows) {
+        return Ok(());
+    }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(parent)?.sync_all()
+}
+
+/// Returns options for writing that give a new file this mode. On Windows, the file inherits its directory's permissions instead.
+#[cfg_attr(not(unix), expect(unused_variables))]
+pub fn options_with_mode(mode: u32) -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+    options
 }
 
 fn replace(path: &Path, bytes: &[u8], mode: u32, sync: fn(&File) -> io::Result<()>) -> io::Result<()> {
@@ -29,13 +42,14 @@ fn replace(path: &Path, bytes: &[u8], mode: u32, sync: fn(&File) -> io::Result<(
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+    let mut file = options_with_mode(mode).create_new(true).open(&temporary)?;
     file.write_all(bytes)?;
     sync(&file)?;
     fs::rename(temporary, path)
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 

@@ -1,7 +1,6 @@
 //! Directory mode's authority on disk.
 
 use std::fs::{DirBuilder, create_dir_all};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -45,7 +44,10 @@ fn make_private(path: &Path) -> Result<(), PkiError> {
     if let Some(parent) = path.parent() {
         create_dir_all(parent).map_err(io)?;
     }
-    DirBuilder::new().mode(0o700).create(path).map_err(io)
+    let builder = &mut DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
+    builder.create(path).map_err(io)
 }
 
 /// The key is written first: a certificate without its key could not be told from a lost key. Where the certificate is lost the key

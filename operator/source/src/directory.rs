@@ -12,13 +12,16 @@ mod partial_writes;
 mod scan;
 mod schema;
 mod skipped;
+#[cfg(target_os = "linux")]
 mod watch;
+#[cfg(target_os = "linux")]
 mod watch_list;
 
 pub use file::{MAX_FILE_BYTES, read_limited};
 pub use lists::Lists;
 pub use parse::{Document, parse_documents, parse_fleet};
 pub use scan::{Directory, FLEET_FILE};
+#[cfg(target_os = "linux")]
 pub use watch::{WatchError, watch};
 
 /// The file in the operator's data directory that holds the path of the policy directory, for `kubectl sluice block`.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read};
+#[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
@@ -16,8 +17,10 @@ pub const MAX_FILE_BYTES: u64 = 4 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamp {
     modified: Option<SystemTime>,
+    #[cfg(unix)]
     changed: (i64, i64),
     bytes: u64,
+    #[cfg(unix)]
     inode: u64,
 }
 
@@ -25,11 +28,12 @@ impl Stamp {
     /// Returns `None` if the file does not exist.
     pub fn of(file: &Path) -> Option<Stamp> {
         let metadata = fs::metadata(file).ok()?;
-        let changed = (metadata.ctime(), metadata.ctime_nsec());
         Some(Stamp {
             modified: metadata.modified().ok(),
-            changed,
+            #[cfg(unix)]
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
             bytes: metadata.len(),
+            #[cfg(unix)]
             inode: metadata.ino(),
         })
     }
@@ -89,7 +93,7 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
 
 fn read_failure(file: &Path, error: &io::Error) -> String {
     match error.raw_os_error() {
-        Some(40) => "a symbolic link loop: point it at a file".to_owned(),
+        Some(40) if cfg!(target_os = "linux") => "a symbolic link loop: point it at a file".to_owned(),
         _ if error.kind() == io::ErrorKind::NotFound && file.is_symlink() => {
             "a dangling symbolic link: point it at a file".to_owned()
         }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+#[cfg(target_os = "linux")]
 use notify::event::{AccessKind, AccessMode, ModifyKind};
+#[cfg(target_os = "linux")]
 use notify::{Event, EventKind};
 
 use super::file::Stamp;
@@ -19,6 +21,7 @@ pub struct PartialWrites(Arc<Mutex<BTreeMap<PathBuf, Instant>>>);
 
 impl PartialWrites {
     /// True if something may be another than it was.
+    #[cfg(target_os = "linux")]
     pub fn note(&self, event: &Event) -> bool {
         if event.need_rescan() {
             // The end of a writer may be among what was lost.
