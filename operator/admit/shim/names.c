@@ -1,10 +1,10 @@
 // Replaces the C library's resolver for libpcap, so that an expression has the same meaning on every machine.
 // Port and protocol names come from the tables below. Host, network and Ethernet names are never found.
 
-#include <arpa/inet.h>
-#include <netdb.h>
 #include <stdlib.h>
 #include <string.h>
+
+#include "names.h"
 
 #define COUNT(table) (sizeof(table) / sizeof(*(table)))
 
