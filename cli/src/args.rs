@@ -6,6 +6,7 @@ mod connection;
 mod drops;
 mod duration;
 mod import;
+mod label;
 mod live;
 mod log_level;
 mod maintenance;
@@ -124,6 +125,7 @@ pub enum Command {
         what: Import,
     },
     /// Run the operator and an agent in one process on this machine, without Kubernetes
+    #[cfg_attr(not(feature = "full"), doc = "(needs the full build for Linux)")]
     Standalone(Standalone),
     /// Remove Sluice's programs from every node of the cluster
     Detach(Detach),

@@ -4,6 +4,7 @@
 
 mod origin;
 mod output;
+mod signals;
 mod sink;
 mod tally;
 
@@ -11,12 +12,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use sluice_proto::v1::{CaptureEvent, CaptureRequest, PacketVerdict};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::Streaming;
 
 use crate::args::{Capture, CaptureVerdict, Connection};
 use crate::connect::{answer, connect, refusal};
 use output::Output;
+use signals::Signals;
 use sink::Sink;
 use tally::Tally;
 
@@ -50,28 +51,6 @@ pub async fn run(connection: &Connection, args: &Capture) -> anyhow::Result<Exit
         "no node has captured: check the messages above and `kubectl sluice nodes`"
     );
     Ok(ExitCode::SUCCESS)
-}
-
-/// Ctrl-C, `kill` and a closed terminal all end the capture cleanly.
-struct Signals([Signal; 3]);
-
-impl Signals {
-    fn new() -> std::io::Result<Signals> {
-        Ok(Signals([
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::hangup())?,
-        ]))
-    }
-
-    async fn next(&mut self) {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    }
 }
 
 /// Runs until the operator ends the stream, which it does at the requested count or time, or until the output fails.

@@ -3,6 +3,7 @@
 mod balanced;
 mod decision;
 mod interpreted;
+#[cfg_attr(not(feature = "full"), path = "evaluate/no_kernel.rs")]
 mod kernel;
 
 use std::net::IpAddr;

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::{Api, AttachParams, ListParams};
-use sluice_telemetry::{LevelArgs, give};
+use sluice_telemetry::LevelArgs;
 use tokio::io::AsyncReadExt;
 
 use crate::args::{Connection, LogLevel, Target};
@@ -33,9 +33,18 @@ pub async fn run(connection: &Connection, args: &LogLevel) -> anyhow::Result<Exi
                  DIR` there"
             )
         }
-        (Target::Operator, Some(data)) => print_line(give(&args.level, &data).await?)?,
+        #[cfg(not(feature = "full"))]
+        (Target::Operator, Some(data)) => bail!(
+            "a local operator's log level needs Linux and the full build of kubectl-sluice: run `sluice-operator log-level \
+             --data {}` instead",
+            data.display()
+        ),
+        #[cfg(feature = "full")]
+        (Target::Operator, Some(data)) => {
+            print_line(sluice_telemetry::give(&args.level, &data).await?)?;
+            Ok(ExitCode::SUCCESS)
+        }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Each pod of the target, by its own command: who may exec there may do anything with it already.

@@ -28,6 +28,7 @@ mod replicas;
 mod revoke;
 mod rollout;
 mod simulate;
+#[cfg(feature = "full")]
 mod standalone;
 mod status;
 mod test;
@@ -82,6 +83,11 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Test(args) => return test::run(&args),
         Command::Simulate(args) => return simulate::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Pattern(args) => return pattern::run(&args).map(|()| ExitCode::SUCCESS),
+        #[cfg(not(feature = "full"))]
+        Command::Standalone(_) => anyhow::bail!(
+            "standalone needs Linux and the full build of kubectl-sluice, and this is the client build"
+        ),
+        #[cfg(feature = "full")]
         Command::Standalone(args) => return standalone::run(&args).map(|()| ExitCode::SUCCESS),
         _ => {}
     }

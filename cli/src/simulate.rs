@@ -3,12 +3,11 @@
 mod printer;
 
 use std::cell::Cell;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use same_file::Handle;
 
 use crate::args::Simulate;
 use crate::evaluate::{self, Decision, Interpreter, Kernel};
@@ -27,7 +26,7 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
     let mut writer = args.write.as_deref().map(Writer::create).transpose()?;
     if let Some(writer) = &mut writer {
         writer.interface("", "verdicts of kubectl sluice simulate")?;
-        if args.interpret && !policies.balancers.is_empty() {
+        if judge.kernel.is_none() && !policies.balancers.is_empty() {
             eprintln!("note: --interpret writes balanced packets without their tunnel headers");
         }
     }
@@ -43,9 +42,10 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
 
 /// To create the one would empty the other, whatever each is called.
 fn is_one_file(capture: &Path, write: &Path) -> bool {
-    let capture = if capture == Path::new("-") { Path::new("/dev/stdin") } else { capture };
-    let (Ok(capture), Ok(write)) = (fs::metadata(capture), fs::metadata(write)) else { return false };
-    capture.is_file() && (capture.dev(), capture.ino()) == (write.dev(), write.ino())
+    // Opening a named pipe would block.
+    let open = |path: &Path| path.is_file().then(|| Handle::from_path(path).ok()).flatten();
+    let capture = if capture == Path::new("-") { Handle::stdin().ok() } else { open(capture) };
+    capture.is_some() && capture == open(write)
 }
 
 fn run_packets(
@@ -113,7 +113,7 @@ impl Judge {
         let place = &args.place;
         let kernel = match args.interpret {
             true => None,
-            false => Some(Kernel::load(policies, place)?),
+            false => Kernel::load(policies, place)?,
         };
         Ok(Judge { interpreter: Interpreter::new(policies, place), kernel, rejected: Cell::new(0) })
     }
@@ -122,8 +122,7 @@ impl Judge {
     fn decide(&self, frame: &Frame, time: Duration) -> anyhow::Result<(Decision, Option<Vec<u8>>)> {
         let packet = self.interpreter.parse(&frame.bytes);
         let by_kernel = match &self.kernel {
-            // No kernel takes a test frame without a whole Ethernet header.
-            Some(kernel) if frame.bytes.len() >= sluice_datapath::test_run::MIN_FRAME => {
+            Some(kernel) if kernel.accepts(&frame.bytes) => {
                 let decision = kernel.decide_at(&packet, time)?;
                 self.rejected.set(self.rejected.get() + u64::from(decision.is_none()));
                 decision
@@ -147,7 +146,10 @@ impl Judge {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -7,21 +7,33 @@
 //! * A collector that does not answer costs the traces and nothing else.
 
 mod args;
+#[cfg(feature = "daemon")]
 mod control_socket;
+#[cfg(feature = "daemon")]
 mod error;
+#[cfg(feature = "daemon")]
 mod level;
+#[cfg(feature = "daemon")]
 mod logs;
+#[cfg(feature = "daemon")]
 mod metrics_format;
+#[cfg(feature = "daemon")]
 mod process_metrics;
+#[cfg(feature = "daemon")]
 mod telemetry;
+#[cfg(feature = "daemon")]
 mod traces;
+#[cfg(feature = "daemon")]
 mod watchdog;
 
 pub use args::{LevelArgs, TelemetryArgs};
-pub use control_socket::{SOCKET, give};
-pub use error::{ControlSocketError, TelemetryError};
-pub use metrics_format::MetricsFormat;
-pub use process_metrics::process_registry;
-pub use telemetry::{Service, Telemetry};
-pub use traces::{Root, step, traceparent};
-pub use watchdog::Watchdog;
+#[cfg(feature = "daemon")]
+pub use {
+    control_socket::{SOCKET, give},
+    error::{ControlSocketError, TelemetryError},
+    metrics_format::MetricsFormat,
+    process_metrics::process_registry,
+    telemetry::{Service, Telemetry},
+    traces::{Root, step, traceparent},
+    watchdog::Watchdog,
+};

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, ValueEnum};
-use sluice_agent::args::label;
 
+use super::label::label;
 use super::output::Output;
 
 #[derive(Clone, Debug, Args)]
@@ -222,7 +222,7 @@ const SIMULATE_HELP: &str = "Examples:
   kubectl sluice simulate -f edge.yaml --pcap ssh.pcap --node-address 192.0.2.1
 
 Packets run through the same eBPF program that nodes load. This needs root, or CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON. \
---interpret needs no privileges. -o json prints one line per packet.
+--interpret needs no privileges, and the client build always uses it. -o json prints one line per packet.
 A truncated packet is evaluated by its headers. If it lacks headers or other bytes that a rule reads, the verdict is marked as a guess.";
 
 #[derive(Clone, Debug, Args)]

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use sluice_agent::args::label;
 use sluice_telemetry::TelemetryArgs;
+
+use super::label::label;
 
 const STANDALONE_HELP: &str = "Examples:
   kubectl sluice standalone --policies policies/ --label role=edge

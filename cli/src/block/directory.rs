@@ -1,10 +1,9 @@
 //! Stores the block list in the policy directory. Callers take turns through a lock on the directory.
 
-use std::ffi::OsString;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::PermissionsExt;
+#[cfg(unix)]
+use std::os::unix::{ffi::OsStringExt, fs::PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -50,7 +49,11 @@ impl DirectoryStore {
                 note.display()
             )
         })?;
-        DirectoryStore::at(OsString::from_vec(path).into())
+        #[cfg(unix)]
+        let path = std::ffi::OsString::from_vec(path);
+        #[cfg(windows)]
+        let path = String::from_utf8(path)?;
+        DirectoryStore::at(path.into())
     }
 
     pub fn read(&self) -> anyhow::Result<Option<XdpAddressSet>> {
@@ -117,9 +120,18 @@ impl DirectoryStore {
     /// The lock ends when the result is dropped or the process dies.
     fn lock(&self) -> anyhow::Result<File> {
         let lock = || -> io::Result<File> {
-            let directory = File::open(&self.path)?;
-            directory.lock()?;
-            Ok(directory)
+            // Windows cannot lock a directory.
+            let file = if cfg!(windows) {
+                File::options()
+                    .read(true)
+                    .append(true)
+                    .create(true)
+                    .open(self.path.join(format!(".{NAME}.lock")))?
+            } else {
+                File::open(&self.path)?
+            };
+            file.lock()?;
+            Ok(file)
         };
         lock().with_context(|| format!("cannot lock {}", self.path.display()))
     }
@@ -129,9 +141,10 @@ impl DirectoryStore {
 fn write(path: &Path, head: &str, object: &impl Serialize) -> anyhow::Result<()> {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let text = format!("{head}\n{}", serde_saphyr::to_string(object)?);
-    sluice_atomic_file::write_durably(&path, text.as_bytes(), MODE)
-        .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(MODE)))
-        .with_context(|| format!("cannot write {}", path.display()))
+    let written = sluice_atomic_file::write_durably(&path, text.as_bytes(), MODE);
+    #[cfg(unix)]
+    let written = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(MODE)));
+    written.with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]
@@ -199,6 +212,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn a_link_on_the_way_to_the_directory_is_found() {
         let place = tempfile::tempdir().unwrap();
         let root = place.path().canonicalize().unwrap();

@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use ipnet::IpNet;
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::InterfaceFlags;
 use sluice_proto::v1::AddressReport;
 
 /// An address that the operator does not report, and the words that describe it.
@@ -42,7 +40,12 @@ fn ssh_client() -> Option<IpAddr> {
 }
 
 /// Returns the addresses of all interfaces except loopback.
+#[cfg(unix)]
 fn interface_addresses() -> anyhow::Result<Vec<IpAddr>> {
+    use anyhow::Context;
+    use nix::ifaddrs::getifaddrs;
+    use nix::net::if_::InterfaceFlags;
+
     let found = getifaddrs().context("cannot list this machine's addresses; --force skips the check")?;
     let external = found.filter(|one| !one.flags.contains(InterfaceFlags::IFF_LOOPBACK));
     let addresses = external.filter_map(|one| {
@@ -51,6 +54,12 @@ fn interface_addresses() -> anyhow::Result<Vec<IpAddr>> {
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::from(v6.ip())))
     });
     Ok(addresses.collect())
+}
+
+/// No operator runs on Windows, so agents need none of its addresses.
+#[cfg(windows)]
+fn interface_addresses() -> anyhow::Result<Vec<IpAddr>> {
+    Ok(Vec::new())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use sluice_abi::{
 };
 use sluice_datapath::Site;
 use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, load};
-use sluice_datapath::test_run::{Outcome, XdpAction};
+use sluice_datapath::test_run::{MIN_FRAME, Outcome, XdpAction};
 use sluice_interpret::packet::Packet;
 use sluice_interpret::{Connection, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME};
 use sluice_plan::{BalancerPart, NodePlan, VipRef};
@@ -28,7 +28,8 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    pub fn load(policies: &Policies, place: &NodeArgs) -> anyhow::Result<Kernel> {
+    /// Returns `None` only in the client build.
+    pub fn load(policies: &Policies, place: &NodeArgs) -> anyhow::Result<Option<Kernel>> {
         let mut plan = compile::plan(&for_test_runs(policies, place.queue))?;
         // A capture runs faster than it was recorded: a rate would say nothing of the node.
         plan.failsafe.packets_per_second = 1_000_000_000;
@@ -42,7 +43,12 @@ impl Kernel {
             .set_surroundings(&plan, &place.node_address)
             .context("setting the addresses of the simulated node")?;
         loaded.put_sets(&plan, &policies.sets).context("loading the address sets into the kernel")?;
-        Ok(Kernel { plan, loaded })
+        Ok(Some(Kernel { plan, loaded }))
+    }
+
+    /// No kernel runs a test frame without a whole Ethernet header.
+    pub fn accepts(&self, frame: &[u8]) -> bool {
+        frame.len() >= MIN_FRAME
     }
 
     /// Returns the decision, and the frame as it leaves the node if it is transmitted. Returns `None` for a frame that this kernel

@@ -1,8 +1,6 @@
 //! Packets with their verdicts, as pcapng.
 
-use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
@@ -53,7 +51,7 @@ impl Writer {
         Writer::with_mode(path, 0o666)
     }
 
-    /// A new file is readable only by its owner.
+    /// On Unix, a new file is readable only by its owner.
     pub fn create_private(path: &Path) -> anyhow::Result<Writer> {
         Writer::with_mode(path, 0o600)
     }
@@ -62,7 +60,7 @@ impl Writer {
         if Writer::is_standard_output(path)? {
             return Writer::new(Path::new("standard output"), Box::new(io::stdout()));
         }
-        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(path);
+        let file = sluice_atomic_file::options_with_mode(mode).create(true).truncate(true).open(path);
         Writer::new(path, Box::new(file.with_context(|| path.display().to_string())?))
     }
 
