@@ -26,12 +26,12 @@ pub use reconnect::{Outage, policies};
 
 pub type Operator = AdminClient<InterceptedService<Channel, Credentials>>;
 
-/// Where `standalone` and an operator without a cluster keep their data unless told otherwise.
-const USUAL_DATA: [&str; 2] = ["/var/lib/sluice/operator", "/var/lib/sluice-operator"];
-/// An operator whose host is gone is noticed after both, also where nothing is said for long.
+/// The default data directories of `standalone` and of an operator in directory mode.
+const DEFAULT_DATA: [&str; 2] = ["/var/lib/sluice/operator", "/var/lib/sluice-operator"];
+/// The ping interval and time-out. Their sum bounds the time to detect a lost host, even on an idle connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(10));
 
-/// Which operator is meant.
+/// The operator that the flags and the environment select.
 #[derive(Debug, PartialEq, Eq)]
 enum OperatorLocation {
     Cluster,
@@ -39,61 +39,61 @@ enum OperatorLocation {
         pki: PathBuf,
         data: Option<PathBuf>,
     },
-    /// An address, and no certificates to show there.
-    Stranger {
+    /// The user gave an address, but no client certificate.
+    WithoutCertificate {
         address: String,
     },
 }
 
-/// Data directory of an operator without a cluster, on this machine.
+/// Returns the data directory of a local operator in directory mode.
 pub fn data_directory(connection: &Connection) -> Option<PathBuf> {
-    match meant(connection) {
+    match selected_operator(connection) {
         OperatorLocation::Directory { data, .. } => data,
-        OperatorLocation::Cluster | OperatorLocation::Stranger { .. } => None,
+        OperatorLocation::Cluster | OperatorLocation::WithoutCertificate { .. } => None,
     }
 }
 
-/// Whether the operator is one of a cluster.
+/// Whether the selected operator runs in a cluster.
 pub fn is_cluster(connection: &Connection) -> bool {
-    meant(connection) == OperatorLocation::Cluster
+    selected_operator(connection) == OperatorLocation::Cluster
 }
 
-/// Whether an operator without a cluster is named, whatever there is on this machine.
+/// Whether the flags select directory mode, regardless of local data directories.
 pub fn names_directory(connection: &Connection) -> bool {
     place(connection, true, &[]) != OperatorLocation::Cluster
 }
 
 pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
-    match meant(connection) {
+    match selected_operator(connection) {
         OperatorLocation::Cluster => cluster::connect(connection).await,
         OperatorLocation::Directory { pki, data } => {
             directory::connect(connection.operator.as_deref(), &pki, data.as_deref()).await
         }
-        OperatorLocation::Stranger { address } => bail!(
+        OperatorLocation::WithoutCertificate { address } => bail!(
             "--operator (or SLUICE_OPERATOR) is {address}, but --pki is missing: pass a directory with ca.crt, \
              admin.crt and admin.key from that operator's DATA/pki"
         ),
     }
 }
 
-/// To each replica that answers, for what is to be told to one that nobody leads. Without a cluster it is the one that is meant.
+/// Connects to every reachable replica, for requests that must work without a leader. Also returns the errors of the others.
 ///
-/// With what went wrong on the way to the others.
+/// In directory mode, connects only to the selected operator.
 pub async fn connect_to_each(connection: &Connection) -> anyhow::Result<(Vec<Operator>, Vec<anyhow::Error>)> {
-    match meant(connection) {
+    match selected_operator(connection) {
         OperatorLocation::Cluster => cluster::connect_to_each(connection).await,
-        OperatorLocation::Directory { .. } | OperatorLocation::Stranger { .. } => {
+        OperatorLocation::Directory { .. } | OperatorLocation::WithoutCertificate { .. } => {
             Ok((vec![connect(connection).await?], Vec::new()))
         }
     }
 }
 
-/// The answer, or what is said instead.
+/// Returns the response's message, or a readable error.
 pub fn answer<T>(result: Result<Response<T>, Status>) -> anyhow::Result<T> {
     result.map(Response::into_inner).map_err(|status| refusal(&status))
 }
 
-/// What the operator or the way to it says instead of an answer.
+/// Converts an operator or transport error to a message for the user.
 pub fn refusal(status: &Status) -> anyhow::Error {
     let transport =
         std::error::Error::source(status).is_some_and(|source| source.is::<tonic::transport::Error>());
@@ -111,8 +111,8 @@ pub fn refusal(status: &Status) -> anyhow::Error {
     }
 }
 
-fn meant(connection: &Connection) -> OperatorLocation {
-    place(connection, std::env::var_os("KUBECONFIG").is_some(), &USUAL_DATA.map(Path::new))
+fn selected_operator(connection: &Connection) -> OperatorLocation {
+    place(connection, std::env::var_os("KUBECONFIG").is_some(), &DEFAULT_DATA.map(Path::new))
 }
 
 /// Flags take precedence, then KUBECONFIG, then the local data directory that an operator wrote last. An address never means a
@@ -135,7 +135,7 @@ fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> Operator
     let is_cluster = kubeconfig && operator.is_none();
     match (data.clone().or_else(|| if is_cluster { None } else { found() }), operator) {
         (Some(data), _) => OperatorLocation::Directory { pki: data.join("pki"), data: Some(data) },
-        (None, Some(address)) => OperatorLocation::Stranger { address: address.clone() },
+        (None, Some(address)) => OperatorLocation::WithoutCertificate { address: address.clone() },
         (None, None) => OperatorLocation::Cluster,
     }
 }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_wins_over_what_is_found() {
+    fn flags_take_precedence_over_local_data_directories() {
         let machine = tempfile::tempdir().expect("a directory");
         let (here, absent) = (machine.path().join("operator"), machine.path().join("absent"));
         std::fs::create_dir_all(here.join("pki")).expect("a directory");
@@ -189,9 +189,9 @@ mod tests {
         let machine = tempfile::tempdir().expect("a directory");
         std::fs::create_dir(machine.path().join("pki")).expect("a directory");
         let named = Connection { operator: Some("op-1:9443".into()), ..Connection::default() };
-        let stranger = OperatorLocation::Stranger { address: "op-1:9443".into() };
+        let expected = OperatorLocation::WithoutCertificate { address: "op-1:9443".into() };
         for kubeconfig in [false, true] {
-            assert_eq!(place(&named, kubeconfig, &[]), stranger);
+            assert_eq!(place(&named, kubeconfig, &[]), expected);
             assert_eq!(place(&named, kubeconfig, &[machine.path()]), directory(machine.path()));
         }
         let known = Connection { pki: Some("/keys".into()), ..named };
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_none_reads_as_a_sentence() {
+    fn grpc_errors_become_readable_messages() {
         let said = |status| answer::<()>(Err(status)).expect_err("a refusal").to_string();
         assert_eq!(
             said(Status::permission_denied("jane may not list")),

@@ -1,4 +1,4 @@
-//! What becomes of a packet, by the interpreter or by the kernel's own program.
+//! Computes a packet's verdict with the interpreter or the eBPF program.
 
 mod balanced;
 mod decision;
@@ -19,10 +19,10 @@ pub use decision::{Decision, Line as DecisionLine};
 pub use interpreted::{Explanation, Interpreter};
 pub use kernel::Kernel;
 
-/// Stands for the one interface of the simulated node.
+/// The name of the simulated node's only interface.
 const INTERFACE: &str = "simulated";
 
-/// The policies that are in force at the place.
+/// Reads the policies that apply to the simulated node and interface.
 pub fn read_for(files: &PolicyFiles, place: &NodeArgs) -> anyhow::Result<Policies> {
     let mut policies = policies::read(files)?;
     narrow(&mut policies, place);
@@ -60,14 +60,14 @@ pub fn note_connections(policies: &Policies) {
     }
 }
 
-/// Words the note for a packet that the failsafe passes if `address` is the node's own.
+/// Returns the note for a packet that the failsafe passes if `address` is the node's own.
 pub fn failsafe_note(address: IpAddr, flag: &str) -> String {
     format!(
         "if {address} is the node's own address, the failsafe passes this packet before every rule: check with {flag}"
     )
 }
 
-/// Leaves out what does not select the place; the rest then selects the simulated interface.
+/// Removes the policies that do not select `place`, and points the others at the simulated interface.
 pub fn narrow(policies: &mut Policies, place: &NodeArgs) {
     let labels = place.node_labels.as_ref().map(|labels| labels.iter().cloned().collect());
     let is_node =

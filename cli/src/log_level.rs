@@ -13,7 +13,7 @@ use crate::args::{Connection, LogLevel, Target};
 use crate::connect::{cluster_client, data_directory, is_cluster};
 use crate::output::print_line;
 
-/// What `status` says of a command that ended well.
+/// The exec status of a successful command.
 const SUCCESS: &str = "Success";
 
 pub async fn run(connection: &Connection, args: &LogLevel) -> anyhow::Result<ExitCode> {
@@ -47,7 +47,7 @@ pub async fn run(connection: &Connection, args: &LogLevel) -> anyhow::Result<Exi
     }
 }
 
-/// Each pod of the target, by its own command: who may exec there may do anything with it already.
+/// Runs the daemon's `log-level` command in each pod. A user who may exec there already controls the pod.
 async fn in_pods(connection: &Connection, args: &LogLevel) -> anyhow::Result<ExitCode> {
     let pods: Api<Pod> = Api::namespaced(cluster_client(connection).await?, &connection.namespace);
     let (component, fields) = match &args.target {
@@ -65,8 +65,8 @@ async fn in_pods(connection: &Connection, args: &LogLevel) -> anyhow::Result<Exi
     for pod in found {
         let name = pod.name_any();
         match exec(&pods, &connection.namespace, &name, component, &args.level).await {
-            Ok(said) => print_line(format_args!("{name}: {said}"))?,
-            // The others are told all the same.
+            Ok(output) => print_line(format_args!("{name}: {output}"))?,
+            // Continue with the other pods.
             Err(error) => {
                 eprintln!("{name}: {error:#}");
                 code = ExitCode::FAILURE;
@@ -84,7 +84,7 @@ async fn exec(
     level: &LevelArgs,
 ) -> anyhow::Result<String> {
     let streams = AttachParams::default().container(component).stdout(true).stderr(true);
-    let running = pods.exec(pod, words(component, level), &streams).await;
+    let running = pods.exec(pod, command_line(component, level), &streams).await;
     let mut running = running.with_context(|| {
         format!("you need the RBAC permission for pods/exec in {namespace}, or the pod is not running")
     })?;
@@ -103,16 +103,16 @@ async fn exec(
     }
 }
 
-fn words(component: &str, level: &LevelArgs) -> Vec<String> {
+fn command_line(component: &str, level: &LevelArgs) -> Vec<String> {
     let LevelArgs { directives, lasts, keep, reset } = level;
-    let mut words = vec![format!("/sluice-{component}"), "log-level".to_owned()];
-    words.extend(directives.clone());
+    let mut command_line = vec![format!("/sluice-{component}"), "log-level".to_owned()];
+    command_line.extend(directives.clone());
     if *reset {
-        words.push("--reset".to_owned());
+        command_line.push("--reset".to_owned());
     } else if *keep {
-        words.push("--keep".to_owned());
+        command_line.push("--keep".to_owned());
     } else {
-        words.push(format!("--for={}ms", lasts.as_millis()));
+        command_line.push(format!("--for={}ms", lasts.as_millis()));
     }
-    words
+    command_line
 }

@@ -1,4 +1,4 @@
-//! `kubectl sluice`: what the fleet does, what a policy becomes, what it would do to a capture.
+//! `kubectl sluice` inspects and operates a fleet, and compiles and tests policies offline.
 
 mod args;
 mod block;
@@ -46,7 +46,7 @@ use crate::output::{for_terminal, is_closed_pipe};
 fn main() -> ExitCode {
     match parse_and_run() {
         Ok(code) => code,
-        // A closed pipe (`| head`) is no failure of ours.
+        // A closed pipe, as with `head`, is not an error.
         Err(error) if is_closed_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {}", for_terminal(&format!("{error:#}"), false));

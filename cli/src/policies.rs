@@ -1,4 +1,4 @@
-//! Policies from files, without an operator.
+//! Loads policies from files, without an operator.
 
 #[cfg(test)]
 mod extreme_values;
@@ -22,7 +22,7 @@ use crate::args::PolicyFiles;
 use sets::SetFiles;
 pub use text::read_text;
 
-/// What was read; all of it passed the checks that an API server and the operator make.
+/// Policies that have passed the same validation as in the API server and the operator.
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
     pub filters: Vec<Filter>,
@@ -38,7 +38,7 @@ pub struct Policies {
 }
 
 /// # Errors
-/// Any problem in any file: all of them are named.
+/// A file is unreadable or invalid. The error lists all validation problems.
 pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     let mut policies = Policies::default();
     let mut problems = Vec::new();
@@ -82,7 +82,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     if policies.filters.iter().any(Filter::allows_cluster) {
         policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
     }
-    // Of a set without contents it is said already why.
+    // A set without contents already has an error, so treat every set as resolved.
     let known = sets.names().map(|name| (name, true)).collect();
     let refused = policies.filters.iter().filter_map(|filter| Some((filter, check_sets(filter, &known)?)));
     problems.extend(refused.map(|(filter, refused)| format!("XdpFilter/{}: {refused}", filter.object.name)));
@@ -127,7 +127,7 @@ fn name_warnings(policy: &Policy) -> Vec<Warning> {
 #[derive(Default)]
 struct Found {
     objects: Vec<Document>,
-    /// What the sets among them draw from.
+    /// The lists that the address sets among these objects refer to.
     lists: BTreeMap<ListRef, ListState>,
 }
 
@@ -137,7 +137,7 @@ fn objects(file: &Path, fleet: &mut Fleet, problems: &mut Vec<String>) -> anyhow
         let desired = directory.read().with_context(|| file.display().to_string())?;
         directory.skipped_files().iter().for_each(|note| eprintln!("note: {note}"));
         problems.extend(desired.problems.iter().map(ToString::to_string));
-        // One without it says nothing of the fleet: that of another directory stands.
+        // A directory without fleet.yaml must not reset the configuration from another directory.
         if file.join(FLEET_FILE).exists() {
             *fleet = desired.fleet.unwrap_or_default();
         }
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fleet_is_that_of_the_directory_that_has_one() {
+    fn a_directory_without_fleet_yaml_keeps_the_fleet_configuration() {
         let place = tempfile::tempdir().expect("a directory");
         let [with, without] = ["with", "without"].map(|name| place.path().join(name));
         for directory in [&with, &without] {

@@ -1,4 +1,4 @@
-//! `kubectl sluice simulate`: a capture against policies, by the kernel's own program or by the interpreter.
+//! `kubectl sluice simulate` replays a capture through the eBPF program or the interpreter.
 
 mod printer;
 
@@ -22,25 +22,25 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
     }
     let policies = evaluate::read_for(&args.policies, &args.place)?;
     let mut frames = pcap::open(&args.pcap)?;
-    let judge = Judge::new(&policies, args)?;
+    let evaluator = Evaluator::new(&policies, args)?;
     let mut writer = args.write.as_deref().map(Writer::create).transpose()?;
     if let Some(writer) = &mut writer {
         writer.interface("", "verdicts of kubectl sluice simulate")?;
-        if judge.kernel.is_none() && !policies.balancers.is_empty() {
+        if evaluator.kernel.is_none() && !policies.balancers.is_empty() {
             eprintln!("note: --interpret writes balanced packets without their tunnel headers");
         }
     }
     let is_piped = args.write.as_deref().map_or(Ok(false), Writer::is_standard_output)?;
     let mut printer = (!is_piped).then(|| Printer::new(args.output, &policies));
-    let outcome = run_packets(&mut frames, &judge, printer.as_mut(), writer.as_mut());
+    let outcome = run_packets(&mut frames, &evaluator, printer.as_mut(), writer.as_mut());
     // The verdicts so far stay valid after an error.
     printer.map(Printer::finish).transpose()?;
-    judge.report_rejected_frames();
+    evaluator.report_rejected_frames();
     writer.map(Writer::finish).transpose()?;
     outcome.with_context(|| args.pcap.display().to_string())
 }
 
-/// To create the one would empty the other, whatever each is called.
+/// Whether both paths lead to the same regular file, so that writing would truncate the capture.
 fn is_one_file(capture: &Path, write: &Path) -> bool {
     // Opening a named pipe would block.
     let open = |path: &Path| path.is_file().then(|| Handle::from_path(path).ok()).flatten();
@@ -50,16 +50,16 @@ fn is_one_file(capture: &Path, write: &Path) -> bool {
 
 fn run_packets(
     frames: &mut Frames,
-    judge: &Judge,
+    evaluator: &Evaluator,
     mut printer: Option<&mut Printer>,
     mut writer: Option<&mut Writer>,
 ) -> anyhow::Result<()> {
     let (mut clock, mut has_noted) = (Clock::default(), false);
     while let Some((number, frame)) = frames.next_numbered()? {
-        let (decision, transmitted) = judge.decide(&frame, clock.since_first(frame.time))?;
+        let (decision, transmitted) = evaluator.decide(&frame, clock.since_first(frame.time))?;
         if !has_noted
             && decision.verdict != "Pass"
-            && let Some(address) = judge.interpreter.failsafe_address(&frame.bytes)
+            && let Some(address) = evaluator.interpreter.failsafe_address(&frame.bytes)
         {
             eprintln!("note: packet {number}: {}", evaluate::failsafe_note(address, "--node-address"));
             has_noted = true;
@@ -84,7 +84,7 @@ fn rewritten(frame: Frame, transmitted: Option<Vec<u8>>) -> Frame {
     }
 }
 
-/// The time of packets, by which rates are judged.
+/// Derives the time for rate limits from packet timestamps.
 #[derive(Default)]
 struct Clock {
     first: Option<Duration>,
@@ -92,7 +92,7 @@ struct Clock {
 }
 
 impl Clock {
-    /// One that is out of order, as a capture of several queues has some, comes with the one before it.
+    /// An out-of-order packet gets the previous packet's time. Captures from several queues have such packets.
     fn since_first(&mut self, time: Duration) -> Duration {
         let first = *self.first.get_or_insert(time);
         self.last = self.last.max(time.saturating_sub(first));
@@ -100,22 +100,22 @@ impl Clock {
     }
 }
 
-struct Judge {
+struct Evaluator {
     interpreter: Interpreter,
-    /// None: only the interpreter.
+    /// `None` if only the interpreter runs.
     kernel: Option<Kernel>,
     /// Frames with a whole Ethernet header that the kernel could not run.
     rejected: Cell<u64>,
 }
 
-impl Judge {
-    fn new(policies: &Policies, args: &Simulate) -> anyhow::Result<Judge> {
+impl Evaluator {
+    fn new(policies: &Policies, args: &Simulate) -> anyhow::Result<Evaluator> {
         let place = &args.place;
         let kernel = match args.interpret {
             true => None,
             false => Kernel::load(policies, place)?,
         };
-        Ok(Judge { interpreter: Interpreter::new(policies, place), kernel, rejected: Cell::new(0) })
+        Ok(Evaluator { interpreter: Interpreter::new(policies, place), kernel, rejected: Cell::new(0) })
     }
 
     /// Returns the decision, and the frame that the kernel's program would transmit.
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_capture_is_known_by_any_name() {
+    fn the_capture_is_recognized_through_links() {
         let place = tempfile::tempdir().expect("a directory");
         let [capture, other, link, linked] = ["a", "b", "c", "d"].map(|name| place.path().join(name));
         fs::write(&capture, "packets").expect("written");
@@ -164,6 +164,6 @@ mod tests {
             assert_eq!(is_one_file(&capture, write), expected, "{}", write.display());
         }
         assert!(!is_one_file(&capture, &place.path().join("new")));
-        assert!(!is_one_file(Path::new("/dev/null"), Path::new("/dev/null")), "nothing is lost");
+        assert!(!is_one_file(Path::new("/dev/null"), Path::new("/dev/null")), "a device is not truncated");
     }
 }

@@ -41,7 +41,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     let node = args.node.clone().map_or_else(host_name, Ok)?;
     let data = args.state.join("operator");
     fs::create_dir_all(&data).with_context(|| format!("--state {}", args.state.display()))?;
-    // Before the operator runs: whoever comes first makes the authority.
+    // Create the token before the operator starts, or both could generate a CA.
     let token = args.state.join("join-token");
     write_secret(&token, &sluice_operator::token(&node, &data)?)?;
     let address = data.join(ADDRESS_FILE);
@@ -61,7 +61,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     ))?;
     let mut outcome = Ok(());
     while let Some(ended) = parts.join_next().await {
-        // Neither is of use without the other.
+        // If the operator or the agent exits, stop the other too.
         stop.cancel();
         outcome = outcome.and(ended?);
     }
@@ -120,7 +120,7 @@ fn agent_config(args: &Standalone, node: String, data: &Path, token: PathBuf) ->
     }
 }
 
-/// What must be given as well because it is not the usual.
+/// Returns the flag for a suggested command, or an empty string if the path is the default.
 fn flag(name: &str, path: &Path, usual: &Path) -> String {
     if path == usual { String::new() } else { format!(" {name} {}", path.display()) }
 }

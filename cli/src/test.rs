@@ -1,4 +1,4 @@
-//! `kubectl sluice test`: described packets, and what is expected to become of them.
+//! `kubectl sluice test` compares the verdicts of packets with expected results.
 
 mod file;
 mod junit;
@@ -17,7 +17,7 @@ use crate::output::{print_line, print_structured};
 use crate::policies::{self, Policies};
 use crate::{packet, pcap};
 use file::{Case, Found};
-use report::{Report, Tried};
+use report::{Report, TestResult};
 
 pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
@@ -26,7 +26,7 @@ pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
     let mut report = Report::default();
     for path in &args.tests {
         for case in file::read(path)? {
-            report.tests.push(try_one(&mut places, path, case)?);
+            report.tests.push(run_case(&mut places, path, case)?);
         }
     }
     match args.output {
@@ -37,7 +37,7 @@ pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn try_one(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<Tried> {
+fn run_case(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<TestResult> {
     let frame = frame(path, &case)
         .with_context(|| format!("{}: test \"{}\"", path.display(), printable(&case.name)))?;
     let interpreter = places.at(&case.place());
@@ -51,7 +51,7 @@ fn try_one(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<Tried
     }
     let found = Found::of(&decision);
     let differences = case.expect.differences(&found);
-    Ok(Tried {
+    Ok(TestResult {
         name: case.name,
         file: path.display().to_string(),
         passed: differences.is_empty(),
@@ -60,7 +60,7 @@ fn try_one(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<Tried
     })
 }
 
-/// A capture stands beside the file of tests unless its path is absolute.
+/// A relative capture path starts at the test file's directory.
 fn frame(path: &Path, case: &Case) -> anyhow::Result<Vec<u8>> {
     if let Some(description) = &case.packet {
         return packet::frame(description)
@@ -71,7 +71,7 @@ fn frame(path: &Path, case: &Case) -> anyhow::Result<Vec<u8>> {
     Ok(pcap::open(&capture)?.find(pcap.packet.get())?.bytes)
 }
 
-/// The policies as each place has them, which many tests share.
+/// Caches an interpreter for each simulated node and interface, because many tests share one.
 struct Places {
     policies: Policies,
     interpreters: BTreeMap<NodeArgs, Interpreter>,

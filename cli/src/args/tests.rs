@@ -18,7 +18,7 @@ fn the_definition_is_sound_and_every_command_has_an_example() {
 }
 
 #[test]
-fn connection_flags_stand_before_or_behind_the_command() {
+fn connection_flags_may_precede_or_follow_the_command() {
     for line in ["--context c -n web status -o wide", "status -o wide --context c --sluice-namespace web"] {
         let cli = parse(line).expect("a good line");
         assert_eq!(

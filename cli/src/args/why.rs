@@ -44,7 +44,7 @@ impl Why {
     }
 }
 
-/// Which object is meant; what is empty is any.
+/// Selects an object. An empty kind or namespace matches any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyName {
     pub kind: String,
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_says_as_much_as_it_must() {
+    fn kind_and_namespace_are_optional_in_a_name() {
         for (text, expected) in [
             ("edge", ["", "", "edge"]),
             ("web/shop", ["", "web", "shop"]),
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_may_be_anything() {
+    fn omitted_parts_match_anything() {
         let shop = |text: &str| text.parse::<PolicyName>().expect(text).is("XdpLoadBalancer", "web", "shop");
         for meant in ["shop", "web/shop", "XdpLoadBalancer/shop", "XdpLoadBalancer/web/shop"] {
             assert!(shop(meant), "{meant}");

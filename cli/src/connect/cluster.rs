@@ -1,4 +1,4 @@
-//! The operator of the kubeconfig's cluster, through the API server's port-forward.
+//! Connects to the operator of the kubeconfig's cluster through the API server's port-forward.
 
 mod api_server;
 mod proxy;
@@ -22,7 +22,7 @@ use api_server::ApiServer;
 const PORT: u16 = 9443;
 /// Published by the chart.
 const CA_CONFIG_MAP: &str = "sluice-ca";
-/// A pod whose node is lost does not answer.
+/// The time-out for one pod. A pod on a lost node never answers.
 const CONNECT: Duration = Duration::from_secs(5);
 
 /// Returns a client for the kubeconfig's cluster or, in a pod without a kubeconfig, for the pod's own.
@@ -52,25 +52,25 @@ async fn api_server(connection: &Connection) -> anyhow::Result<ApiServer> {
     }
 }
 
-/// Any replica knows the way to the one that decides.
+/// Connects to any replica, because each forwards calls to the leader.
 pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
     Ok(connect_to(connection, 1).await?.0.remove(0))
 }
 
-/// To each replica that answers: where nobody decides, none knows the way to another.
+/// Connects to every reachable replica. Without a leader, no replica can forward a call.
 pub async fn connect_to_each(connection: &Connection) -> anyhow::Result<(Vec<Operator>, Vec<anyhow::Error>)> {
     connect_to(connection, usize::MAX).await
 }
 
-/// To at least one replica and to no more than `most`, with what went wrong on the way to others.
+/// Connects to between one and `most` replicas. Also returns the errors of failed attempts.
 async fn connect_to(
     connection: &Connection,
     most: usize,
 ) -> anyhow::Result<(Vec<Operator>, Vec<anyhow::Error>)> {
-    let (way, pods) = way(connection).await?;
+    let (dialer, pods) = dialer(connection).await?;
     let (mut found, mut failed) = (Vec::new(), Vec::new());
     for pod in &pods {
-        match way.to(pod).await {
+        match dialer.to(pod).await {
             Ok(operator) => found.push(operator),
             Err(error) => failed.push(error),
         }
@@ -86,15 +86,15 @@ async fn connect_to(
     Ok((found, failed))
 }
 
-/// What it takes to reach the operator's pods.
-struct Way {
+/// Opens connections to the operator's pods.
+struct Dialer {
     pods: Api<Pod>,
     tls: ClientTlsConfig,
     credentials: Credentials,
 }
 
 /// Also returns the names of the running operator pods, of which there is at least one.
-async fn way(connection: &Connection) -> anyhow::Result<(Way, Vec<String>)> {
+async fn dialer(connection: &Connection) -> anyhow::Result<(Dialer, Vec<String>)> {
     let server = api_server(connection).await?;
     let client = server.client.clone();
     let namespace = &connection.namespace;
@@ -111,10 +111,10 @@ async fn way(connection: &Connection) -> anyhow::Result<(Way, Vec<String>)> {
         Some(token) => Credentials::default().with_token(&token)?,
         None => server.credentials(&ca).await?,
     };
-    Ok((Way { pods, tls: tls(&ca), credentials }, names))
+    Ok((Dialer { pods, tls: tls(&ca), credentials }, names))
 }
 
-impl Way {
+impl Dialer {
     async fn to(&self, pod: &str) -> anyhow::Result<Operator> {
         let (pods, name) = (self.pods.clone(), pod.to_owned());
         let connector = service_fn(move |_| {
@@ -144,7 +144,7 @@ async fn operator_pods(pods: &Api<Pod>, namespace: &str) -> anyhow::Result<Vec<S
     Ok(running)
 }
 
-/// The ready ones first. Of a node that is lost, and of a container that ends again and again, the cluster says that it runs.
+/// Returns the running pods, the ready ones first. Pods on a lost node or in a crash loop also have the phase Running.
 fn running(mut pods: Vec<Pod>) -> Vec<String> {
     let status = |pod: &Pod| pod.status.clone().unwrap_or_default();
     let is_ready = |pod: &Pod| {
@@ -167,11 +167,11 @@ mod tests {
     }
 
     #[test]
-    fn every_pod_that_may_answer_is_named_and_ready_ones_come_first() {
+    fn all_running_pods_are_listed_with_ready_ones_first() {
         let pods =
             vec![pod("0", "Running", "False"), pod("1", "Pending", "False"), pod("2", "Running", "True")];
         assert_eq!(running(pods), ["2", "0"]);
-        // Two of three are lost: which of them is left only the answers tell.
+        // Without a quorum no pod is ready, so the CLI must try each one.
         assert_eq!(
             running(["0", "1", "2"].map(|name| pod(name, "Running", "False")).to_vec()),
             ["0", "1", "2"]

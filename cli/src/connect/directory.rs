@@ -1,4 +1,4 @@
-//! An operator without a cluster: its administrator's certificate lets in.
+//! Connects to an operator in directory mode with its admin certificate.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -9,30 +9,31 @@ use tonic::transport::{Endpoint, Error, Identity};
 
 use super::{Credentials, Operator, admin, keep_alive, tls};
 
-/// Beside the operator's `pki`: where it listens, if that is not the usual address.
+/// An optional file in the operator's data directory that holds its listen address.
 pub const ADDRESS_FILE: &str = "address";
-const USUAL_ADDRESS: &str = "127.0.0.1:9443";
-const PATIENCE: Duration = Duration::from_secs(5);
+const DEFAULT_ADDRESS: &str = "127.0.0.1:9443";
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> anyhow::Result<Operator> {
     let written = data.and_then(|data| std::fs::read_to_string(data.join(ADDRESS_FILE)).ok());
-    let address = address.or(written.as_deref().map(str::trim)).unwrap_or(USUAL_ADDRESS);
+    let address = address.or(written.as_deref().map(str::trim)).unwrap_or(DEFAULT_ADDRESS);
     let ca = read(pki, "ca.crt")?;
     let identity = Identity::from_pem(read(pki, "admin.crt")?, read(pki, "admin.key")?);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))
         .with_context(|| format!("--operator {address}: write HOST:PORT"))?
-        .connect_timeout(PATIENCE)
-        .timeout(PATIENCE)
+        .connect_timeout(TIMEOUT)
+        .timeout(TIMEOUT)
         .tls_config(tls(&ca).identity(identity))
         .with_context(|| {
             format!("{}: admin.crt and admin.key: copy both from the operator", pki.display())
         })?;
-    let channel = keep_alive(endpoint).connect().await.map_err(|error| no_answer(&error, address, pki))?;
+    let channel =
+        keep_alive(endpoint).connect().await.map_err(|error| connect_error(&error, address, pki))?;
     Ok(admin(channel, Credentials::default()))
 }
 
-/// Says apart who answers nothing and who answers wrongly.
-fn no_answer(error: &Error, address: &str, pki: &Path) -> anyhow::Error {
+/// Distinguishes an unreachable operator from a failed handshake.
+fn connect_error(error: &Error, address: &str, pki: &Path) -> anyhow::Error {
     let mut causes = anyhow::Chain::new(error);
     let untrusted = |cause: &(dyn std::error::Error + 'static)| {
         let inner = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
@@ -59,12 +60,12 @@ fn root(error: &Error) -> String {
 fn read(pki: &Path, name: &str) -> anyhow::Result<String> {
     let file = pki.join(name);
     std::fs::read_to_string(&file).map_err(|error| {
-        let way_out = match error.kind() {
+        let fix = match error.kind() {
             ErrorKind::PermissionDenied => {
                 "run this as root, or copy ca.crt, admin.crt and admin.key to your own directory and pass it as --pki"
             }
             _ => "pass the operator's data directory with --data",
         };
-        anyhow!("{}: {error}: {way_out}", file.display())
+        anyhow!("{}: {error}: {fix}", file.display())
     })
 }

@@ -1,14 +1,14 @@
-//! For commands that go on: an operator that cannot be reached is waited for.
+//! Lets long-running commands wait for an unreachable operator.
 
 use sluice_proto::v1::{ListPoliciesResponse, ListRequest};
 
 use super::{Operator, answer, connect};
 use crate::args::Connection;
 
-/// The policies of this name, or all of them. After an answer that was none the operator is dialled anew.
+/// Lists the policies with this name, or all for an empty name. After a failure, the next call reconnects.
 ///
 /// # Errors
-/// Nobody answers, or not with policies.
+/// The operator is unreachable or returns an error.
 pub async fn policies(
     connection: &Connection,
     operator: &mut Option<Operator>,
@@ -23,12 +23,12 @@ pub async fn policies(
     Ok(found)
 }
 
-/// What was said last of an operator that cannot be reached; nothing while it can.
+/// The last printed connection error. It is empty while the operator is reachable.
 #[derive(Debug, Default)]
 pub struct Outage(String);
 
 impl Outage {
-    /// On standard error, once for each reason.
+    /// Prints the error to standard error, unless it repeats the previous one.
     pub fn say(&mut self, error: &anyhow::Error) {
         let words = format!("{error:#}");
         if words != self.0 {
@@ -37,7 +37,7 @@ impl Outage {
         }
     }
 
-    /// Whether there was one.
+    /// Ends the outage, and returns whether there was one.
     pub fn end(&mut self) -> bool {
         !std::mem::take(&mut self.0).is_empty()
     }

@@ -1,4 +1,4 @@
-//! What became of one packet, in the words of the output.
+//! One packet's verdict and its cause, as the commands print them.
 
 use serde::Serialize;
 
@@ -11,16 +11,16 @@ pub struct Decision {
     pub policy: Option<String>,
     /// None for a default action, a filter's other settings and balancers.
     pub rule: Option<String>,
-    /// Enforce or Audit; none where nothing decided.
+    /// Enforce or Audit, or `None` if no policy decided.
     pub mode: Option<&'static str>,
     pub backend: Option<String>,
-    /// The first Drop that Audit kept from happening, where something else decided.
+    /// The policy and rule of the first audited Drop, if another entry decided.
     pub would_drop: Option<(String, Option<String>)>,
     /// The capture lacks a part of the headers.
     pub guess: bool,
 }
 
-/// In this order; what is not there is said only of those who have it.
+/// A line of JSON output, with the fields in output order.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Line<'a> {
@@ -53,7 +53,7 @@ pub struct Decider {
 }
 
 impl Decision {
-    /// Where nothing but an audited Drop spoke, that one is named: it is what the reader is looking for.
+    /// If only an audited Drop matched, the decision names it, because the user is looking for that rule.
     pub fn of_filters(
         verdict: &'static str,
         decided: Option<Decider>,
@@ -86,7 +86,7 @@ impl Decision {
         }
     }
 
-    /// As the output has it, with the packet's number.
+    /// Returns the JSON line for the packet with this number.
     pub fn line(&self, packet: u64) -> Line<'_> {
         Line {
             packet,
@@ -104,7 +104,7 @@ impl Decision {
         }
     }
 
-    /// What decided, in words.
+    /// Describes the verdict and its cause.
     pub fn words(&self) -> String {
         let Decision { verdict, stage, .. } = self;
         let policy = self.policy.as_deref().unwrap_or_default();
@@ -131,7 +131,7 @@ impl Decision {
         format!("{verdict}: {by}{note}")
     }
 
-    /// What the columns of a table do not say.
+    /// Returns the details that have no table column of their own.
     pub fn note(&self) -> String {
         let backend = self.backend.as_ref().map(|backend| format!("to {backend}"));
         let would_drop = self.would_drop.as_ref().map(|(policy, rule)| {

@@ -1,4 +1,4 @@
-//! Decisions by the interpreter.
+//! Computes verdicts with the reference interpreter.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use crate::args::NodeArgs;
 use crate::compile;
 use crate::policies::Policies;
 
-/// The most that an ICMP error quotes before the ports end: an IPv4 header with options, and they.
+/// The most bytes that an ICMP error quotes up to the end of the ports: an IPv4 header with options, and both ports.
 const QUOTED: usize = 64;
 
 pub struct Interpreter {
@@ -29,10 +29,10 @@ pub struct Interpreter {
     limits: RefCell<Limits>,
 }
 
-/// A decision and what led to it.
+/// A decision with the steps that led to it.
 pub struct Explanation<'w> {
     pub decision: Decision,
-    /// As what the failsafe let the packet through, before any rule.
+    /// The reason, if the failsafe passed the packet before any rule.
     pub kept: Option<FailsafeReason>,
     pub considered: Vec<Considered<'w>>,
     pub balanced: Option<Balanced>,
@@ -75,12 +75,12 @@ impl Interpreter {
         Packet::parse_at(self.world.hook, frame).on_queue(self.world.queue)
     }
 
-    /// Within every rate.
+    /// Decides as if the frame were within every rate limit.
     pub fn decide(&self, frame: &[u8]) -> Decision {
         self.decision(evaluate(&self.world, INTERFACE, frame))
     }
 
-    /// After the frames before it.
+    /// Decides with rate limits that count the earlier frames.
     pub fn decide_at(&self, frame: &[u8], time: Duration) -> Decision {
         let outcome = evaluate_at(&self.world, INTERFACE, frame, time, &mut self.limits.borrow_mut());
         self.decision(outcome)
@@ -173,7 +173,7 @@ impl Interpreter {
     }
 }
 
-/// From the name under which an entry is counted.
+/// Derives the rule and stage from an entry's counter name.
 pub fn decider(policy: &str, name: &str) -> Decider {
     let (rule, stage) = match name {
         DEFAULT_NAME => (None, "Default"),

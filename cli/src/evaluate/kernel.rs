@@ -1,4 +1,4 @@
-//! Decisions by the program that nodes load, run by the kernel on test packets.
+//! Runs test packets through the same eBPF program that nodes load.
 
 use std::io;
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ impl Kernel {
     /// Returns `None` only in the client build.
     pub fn load(policies: &Policies, place: &NodeArgs) -> anyhow::Result<Option<Kernel>> {
         let mut plan = compile::plan(&for_test_runs(policies, place.queue))?;
-        // A capture runs faster than it was recorded: a rate would say nothing of the node.
+        // A capture replays faster than it was recorded, so the failsafe's rate limit would give wrong verdicts.
         plan.failsafe.packets_per_second = 1_000_000_000;
         plan.failsafe.burst = u32::MAX;
         let spec = LoadSpec { hook: place.hook.into(), ..LoadSpec::everything(&plan) };

@@ -1,4 +1,4 @@
-//! Packets with their verdicts, as pcapng.
+//! Writes packets with their verdicts as pcapng.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ use sluice_crds::printable;
 use super::Frame;
 use crate::evaluate::Decision;
 
-/// Option of a packet block: what became of it (pcapng draft, epb_verdict).
+/// The option code `epb_verdict` of the pcapng draft.
 const VERDICT: u16 = 7;
-/// Whose verdict: an XDP program's, as eight bytes (the same draft, Linux_eBPF_XDP).
+/// The verdict type `Linux_eBPF_XDP`, whose value has eight bytes.
 const OF_XDP: u8 = 2;
 const NANOSECONDS: u8 = 9;
 /// Bytes of the option that ends the options.
@@ -37,14 +37,14 @@ impl Writer {
     /// Whether `path` is `-`.
     ///
     /// # Errors
-    /// Standard output is meant, and it is a terminal.
+    /// The path is `-`, and standard output is a terminal.
     pub fn is_standard_output(path: &Path) -> anyhow::Result<bool> {
-        let is_meant = path == Path::new("-");
+        let is_dash = path == Path::new("-");
         ensure!(
-            !is_meant || !io::stdout().is_terminal(),
+            !is_dash || !io::stdout().is_terminal(),
             "-w - would write binary data to the terminal: pipe it to `tcpdump -nr -`, or omit -w"
         );
-        Ok(is_meant)
+        Ok(is_dash)
     }
 
     pub fn create(path: &Path) -> anyhow::Result<Writer> {
@@ -69,7 +69,7 @@ impl Writer {
         Ok(Writer { path: path.to_owned(), out: out.map_err(|error| failed(path, error))? })
     }
 
-    /// Describes an interface that packets will be of; `name` may be empty.
+    /// Adds an interface description and returns its number. `name` may be empty.
     pub fn interface(&mut self, name: &str, description: &str) -> anyhow::Result<u32> {
         let number = self.out.interfaces().len() as u32;
         let mut interface = InterfaceDescriptionBlock::new(DataLink::ETHERNET, 0);
@@ -98,7 +98,7 @@ impl Writer {
         let block = packet_block(interface, frame, vec![EnhancedPacketOption::Comment(printable(&comment))]);
         let mut body = Vec::new();
         block.write_to::<LittleEndian, _>(&mut body)?;
-        // The library knows no verdicts: this one goes in front of the end of the options.
+        // pcap-file has no verdict option, so insert one before the end-of-options marker.
         let end = body.len() - END_OF_OPTIONS;
         body.splice(end..end, verdict(decision));
         let length = u32::try_from(body.len() + BLOCK_FRAME).context("a packet of more than 4 GB")?;
@@ -140,7 +140,7 @@ fn packet_block<'a>(
     EnhancedPacketBlock { interface_id, timestamp: frame.time, original_len, data, options }
 }
 
-/// An option: its code and length, the kind of verdict and enum xdp_action, filled up to four bytes.
+/// Encodes the option: code, length, verdict type and `enum xdp_action`, padded to a multiple of four bytes.
 fn verdict(decision: &Decision) -> Vec<u8> {
     let action: u64 = match decision.verdict {
         "Aborted" => 0,

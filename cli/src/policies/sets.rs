@@ -1,4 +1,4 @@
-//! Address sets from files, and on demand from their feeds.
+//! Loads address sets from files and, with `--fetch`, from their feeds.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use sluice_sets::{ListState, resolve};
 #[derive(Default)]
 pub struct SetFiles {
     definitions: BTreeMap<String, SetDefinition>,
-    /// Of each set: files of one name may lie in several folders.
+    /// Keyed by set too, because several folders may have a file with the same name.
     lists: BTreeMap<(String, ListRef), ListState>,
 }
 
@@ -35,7 +35,7 @@ impl SetFiles {
     /// Returns the contents of each set. Adds their errors to `problems`, and their warnings to `warnings`.
     ///
     /// # Errors
-    /// Nothing can be fetched at all on this machine.
+    /// The runtime for downloads cannot start.
     pub fn contents(
         &self,
         fetch: bool,
@@ -58,7 +58,7 @@ impl SetFiles {
         for (name, resolution) in resolve(&definitions, &list, &BTreeMap::new(), now) {
             let faults = resolution.unresolved.iter().map(ToString::to_string).chain(resolution.faults);
             for fault in faults {
-                // A directory has said it of its files.
+                // Reading a directory has already reported the errors in its files.
                 if !problems.iter().any(|known| known.ends_with(&fault)) {
                     problems.push(format!("XdpAddressSet/{name}: {fault}"));
                 }

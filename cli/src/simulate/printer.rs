@@ -1,4 +1,4 @@
-//! One line a packet, as soon as it is judged; the table says at the end what became of all.
+//! Prints a line for each packet as soon as it has a verdict. A table ends with the totals.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ use crate::evaluate::Decision;
 
 pub struct Printer {
     output: LineOutput,
-    /// Of the policy and rule columns: known before the first packet is.
+    /// The widths of the policy and rule columns, which must be known before the first packet.
     widths: (usize, usize),
     counts: BTreeMap<&'static str, u64>,
     packets: u64,

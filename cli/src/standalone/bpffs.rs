@@ -1,4 +1,4 @@
-//! The bpf file system, which nobody mounts on a machine without systemd.
+//! Mounts the BPF file system, which a machine without systemd may lack.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use nix::mount::{MsFlags, mount};
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
-/// Mounts it above the directory of pins unless that lies on one already; where, if so.
+/// Mounts a BPF file system on the parent of `pins`, unless `pins` is already on one. Returns the new mount point.
 pub fn ensure(pins: &Path) -> anyhow::Result<Option<PathBuf>> {
     let existing = pins.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     if statfs(existing).with_context(|| existing.display().to_string())?.filesystem_type() == BPF_FS_MAGIC {
@@ -17,7 +17,7 @@ pub fn ensure(pins: &Path) -> anyhow::Result<Option<PathBuf>> {
     let at =
         at.with_context(|| format!("--bpffs {}: write a path like /sys/fs/bpf/sluice", pins.display()))?;
     fs::create_dir_all(at).with_context(|| at.display().to_string())?;
-    // A mount hides what is in the directory.
+    // A mount would hide the directory's contents.
     let is_empty = fs::read_dir(at).with_context(|| at.display().to_string())?.next().is_none();
     ensure!(
         is_empty,

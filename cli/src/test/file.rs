@@ -1,4 +1,4 @@
-//! A file of tests.
+//! Reads and validates a test file.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,35 +16,35 @@ use crate::args::{Hook, NodeArgs};
 use crate::evaluate::Decision;
 use crate::policies::read_text;
 
-/// What a file of tests holds.
+/// The contents of a test file.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct Tests {
     tests: Vec<Case>,
 }
 
-/// One packet and what is expected to become of it.
+/// One packet and its expected result.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(inline)]
 pub struct Case {
     pub name: String,
-    /// The packet in words; either this or `pcap`.
+    /// A packet description. A test has either this or `pcap`.
     #[serde(default)]
     pub packet: Option<String>,
     #[serde(default)]
     pub pcap: Option<Pcap>,
-    /// Only policies that select this interface; all without it.
+    /// Only policies that select this interface. The default is all.
     #[serde(default)]
     pub interface: Option<String>,
-    /// Only filters of this hook; Xdp without it.
+    /// Only filters at this hook. The default is Xdp.
     #[serde(default)]
     #[schemars(with = "String")]
     pub hook: Hook,
-    /// The receive queue; 0 without it.
+    /// The receive queue. The default is 0.
     #[serde(default)]
     pub queue: u16,
-    /// Only policies that select a node with these labels; all without it.
+    /// Only policies that select a node with these labels. The default is all.
     #[serde(default)]
     #[schemars(with = "serde_json::Value")]
     pub node_labels: Option<BTreeMap<String, String>>,
@@ -60,11 +60,11 @@ pub struct Case {
 #[schemars(inline)]
 pub struct Pcap {
     pub file: PathBuf,
-    /// Its number, counted from 1.
+    /// The packet's number, starting at 1.
     pub packet: NonZeroU64,
 }
 
-/// What must hold; what is not named may be anything.
+/// The expected result. Omitted fields are not checked.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Expect {
@@ -80,7 +80,7 @@ pub struct Expect {
     pub mode: Option<String>,
 }
 
-/// What became of the packet.
+/// The actual result.
 #[derive(Clone, Debug, Serialize)]
 pub struct Found {
     verdict: &'static str,
@@ -100,7 +100,7 @@ pub struct Difference {
 }
 
 /// # Errors
-/// Everything that is wrong with the file.
+/// The file is unreadable or invalid, or has no tests.
 pub fn read(path: &Path) -> anyhow::Result<Vec<Case>> {
     let (name, text) = read_text(path)?;
     let file = YamlFile::new(&name, &text);

@@ -19,7 +19,7 @@ pub fn document(report: &Report) -> String {
             false => format!("<failure message=\"{}\"/>", escaped(&test.why())),
         };
         writeln!(text, "<testcase classname=\"{file}\" name=\"{name}\">{failure}</testcase>")
-            .expect("text takes everything");
+            .expect("writing to a String cannot fail");
     }
     text + "</testsuite>\n</testsuites>"
 }

@@ -1,4 +1,4 @@
-//! What came of the tests.
+//! Collects and prints test results.
 
 use serde::Serialize;
 use sluice_crds::printable;
@@ -8,11 +8,11 @@ use crate::output::{Tone, print_line, style};
 
 #[derive(Default, Serialize)]
 pub struct Report {
-    pub tests: Vec<Tried>,
+    pub tests: Vec<TestResult>,
 }
 
 #[derive(Serialize)]
-pub struct Tried {
+pub struct TestResult {
     pub name: String,
     pub file: String,
     pub passed: bool,
@@ -40,8 +40,8 @@ impl Report {
     }
 }
 
-impl Tried {
-    /// Why it failed, in one line.
+impl TestResult {
+    /// Describes the failure in one line.
     pub fn why(&self) -> String {
         let expected: Vec<String> =
             self.differences.iter().map(|one| format!("{} {}", one.field, one.expected)).collect();

@@ -119,7 +119,7 @@ async fn server() -> (TcpListener, Client) {
 }
 
 #[tokio::test]
-async fn an_answer_that_stalls_is_given_up() {
+async fn a_stalled_response_body_times_out() {
     let (listener, client) = server().await;
     let begun = async {
         let (mut connection, _) = listener.accept().await.unwrap();
@@ -131,15 +131,15 @@ async fn an_answer_that_stalls_is_given_up() {
     let (head, _open) = tokio::join!(client.send(request), begun);
     tokio::time::pause();
     let body = head.unwrap().into_body().collect_bytes();
-    tokio::time::timeout(2 * ANSWER, body).await.expect("it ends").unwrap_err();
+    tokio::time::timeout(2 * ANSWER, body).await.expect("the request times out").unwrap_err();
 }
 
 #[tokio::test]
-async fn an_api_server_that_does_not_answer_is_given_up() {
+async fn an_unresponsive_api_server_times_out() {
     let (listener, client) = server().await;
     let asked = tokio::spawn(async move { client.apiserver_version().await });
     let (connection, _) = listener.accept().await.unwrap();
     connection.readable().await.unwrap();
     tokio::time::pause();
-    tokio::time::timeout(2 * ANSWER, asked).await.expect("it ends").unwrap().unwrap_err();
+    tokio::time::timeout(2 * ANSWER, asked).await.expect("the request times out").unwrap().unwrap_err();
 }
