@@ -13,14 +13,14 @@ use x509_parser::prelude::FromDer;
 
 use crate::{NodeName, Peer, PkiError};
 
-/// Signs for nodes, for the operator itself and for its administrators.
+/// Issues certificates for nodes, the operator and its administrators.
 pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
     der: Vec<u8>,
 }
 
-/// What an agent gets.
+/// The certificate chain that an agent receives.
 #[derive(Clone, Debug)]
 pub struct NodeCertificate {
     /// DER, leaf first.
@@ -28,7 +28,7 @@ pub struct NodeCertificate {
     pub not_after: SystemTime,
 }
 
-/// PEM.
+/// A key and its certificate, both in PEM.
 #[derive(Clone)]
 pub struct KeyAndCertificate {
     pub certificate: String,
@@ -36,12 +36,12 @@ pub struct KeyAndCertificate {
 }
 
 impl CertificateAuthority {
-    /// A node renews at half of this; a stolen key is worth no more than it.
+    /// Limits how long a stolen node key is useful. A node renews after half of this time.
     pub const NODE_VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
-    /// A stolen key that signs plans is worth no more than this; it is replaced at half of it.
+    /// Limits how long a stolen plan signing key is useful. The operator rotates it after half of this time.
     pub const SIGNER_VALIDITY: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-    /// A new authority; keep its key.
+    /// Generates a CA. The caller must store the returned key.
     pub fn generate(now: SystemTime) -> Result<(CertificateAuthority, KeyAndCertificate), PkiError> {
         let key = KeyPair::generate().map_err(refused)?.serialize_pem();
         let authority = Self::of_key(&key, now)?;
@@ -49,11 +49,11 @@ impl CertificateAuthority {
         Ok((authority, KeyAndCertificate { certificate, key }))
     }
 
-    /// The authority whose key this is, by a new certificate: whoever has an earlier one believes the same peers and plans.
+    /// Creates a new CA certificate for an existing key. Holders of an earlier certificate still trust the same peers and plans.
     pub(crate) fn of_key(key: &str, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
         let pair = KeyPair::from_pem(key)
             .map_err(|error| PkiError::Authority { part: "key", reason: error.to_string() })?;
-        let mut params = validity(now, 10 * YEAR, NODES_BEHIND);
+        let mut params = validity(now, 10 * YEAR, NODE_CLOCK_LAG);
         params.distinguished_name = subject("sluice-ca", "sluice");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -78,13 +78,13 @@ impl CertificateAuthority {
         Ok(CertificateAuthority { issuer, pem: certificate.to_owned(), der: pem.contents })
     }
 
-    /// Certificate in PEM: what agents and the CLI verify the operator against.
+    /// Returns the CA certificate, against which agents and the CLI verify the operator.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// Signs the key of a DER request for `node`, good for as long as `valid`; everything else in the request is ignored.
-    /// What `series` is, [`NodeIdentity`](crate::NodeIdentity) says.
+    /// Certifies the key of a DER signing request for `node`, and ignores the rest of the request.
+    /// [`NodeIdentity`](crate::NodeIdentity) explains `series`.
     pub fn sign_node(
         &self,
         request: &[u8],
@@ -103,10 +103,10 @@ impl CertificateAuthority {
         Ok(NodeCertificate { chain, not_after: now + valid })
     }
 
-    /// A new key that signs the plans of this store.
+    /// Issues a new key for signing the plans of the store with this ID.
     pub fn issue_signer(&self, cluster_id: &str, now: SystemTime) -> Result<Signer, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ED25519).map_err(refused)?;
-        let mut params = validity(now, Self::SIGNER_VALIDITY, NODES_BEHIND);
+        let mut params = validity(now, Self::SIGNER_VALIDITY, NODE_CLOCK_LAG);
         params.distinguished_name = subject(cluster_id, sluice_seal::ROLE);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
@@ -115,27 +115,27 @@ impl CertificateAuthority {
         signer.ok_or_else(|| PkiError::Request("the new key does not match its certificate".into()))
     }
 
-    /// Believes what this authority certifies, and none of the others that `ca.crt` may name behind it.
+    /// Returns trust anchors with only this CA, without any further certificates in `ca.crt`.
     pub fn trust(&self) -> Result<TrustAnchors, PkiError> {
         let own = self.pem.split_inclusive("-----END CERTIFICATE-----").next().unwrap_or_default();
         TrustAnchors::from_pem(own)
             .map_err(|error| PkiError::Authority { part: "certificate", reason: error.to_string() })
     }
 
-    /// A client certificate for the CLI.
+    /// Issues a client certificate for the CLI.
     pub fn issue_admin(&self, name: &str, now: SystemTime) -> Result<KeyAndCertificate, PkiError> {
         self.issue(client(now, YEAR, name, Peer::ADMIN))
     }
 
-    /// For a replica of the operator, as a server and towards other replicas; `names` are the DNS names and IP addresses
-    /// that it is reached by.
+    /// Issues a replica's certificate, which it uses as a server and as a client of other replicas. `names` are its DNS names and
+    /// IP addresses.
     pub fn issue_operator(
         &self,
         names: &[String],
         now: SystemTime,
         valid: Duration,
     ) -> Result<KeyAndCertificate, PkiError> {
-        let mut params = validity(now, valid, NODES_BEHIND);
+        let mut params = validity(now, valid, NODE_CLOCK_LAG);
         for name in names {
             let named = CertificateParams::new(vec![name.clone()]);
             let named = named.map_err(|_| PkiError::ServerName { found: name.clone() })?;
@@ -148,7 +148,7 @@ impl CertificateAuthority {
         self.issue(params)
     }
 
-    /// Whether a PEM certificate is this authority's and good for at least `margin` more.
+    /// Whether this CA signed the PEM certificate, and it stays valid for at least `margin`.
     pub(crate) fn vouches_for(&self, certificate: &str, now: SystemTime, margin: Duration) -> bool {
         let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()) else { return false };
         let (Ok(leaf), Ok((_, own))) = (pem.parse_x509(), X509Certificate::from_der(&self.der)) else {
@@ -166,20 +166,20 @@ impl CertificateAuthority {
 }
 
 fn client(now: SystemTime, valid: Duration, name: &str, role: &str) -> CertificateParams {
-    let mut params = validity(now, valid, OPERATORS_BEHIND);
+    let mut params = validity(now, valid, OPERATOR_CLOCK_LAG);
     params.distinguished_name = subject(name, role);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     params
 }
 
-/// By how much a node's clock may be behind: a machine may start before it has the time from others.
-const NODES_BEHIND: Duration = Duration::from_secs(24 * 60 * 60);
-/// The same of the replicas that judge agents. These renew at half of what their certificate says, so it must say little of
-/// the past.
-const OPERATORS_BEHIND: Duration = Duration::from_secs(300);
+/// The tolerated lag of a node's clock. A machine may start before its clock is synchronized.
+const NODE_CLOCK_LAG: Duration = Duration::from_secs(24 * 60 * 60);
+/// The tolerated lag of a replica's clock. It must be small, because agents renew halfway through their certificate's validity,
+/// which includes the backdated part.
+const OPERATOR_CLOCK_LAG: Duration = Duration::from_secs(300);
 
-/// Starts in the past, for peers whose clock is behind.
+/// Backdates the certificate for peers whose clock is behind.
 fn validity(now: SystemTime, valid: Duration, behind: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.not_before = (now - behind.min(valid / 4)).into();

@@ -1,4 +1,4 @@
-//! What a replica of the operator shows to whoever connects, and to the other replicas.
+//! The certificate that a replica presents to clients and to other replicas.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,8 +12,8 @@ use rustls::sign::CertifiedKey;
 
 use crate::{CertificateAuthority, KeyAndCertificate, PkiError};
 
-/// One certificate at a time; another, with a key of its own, once half of its life is over, or if the clock was ahead when it
-/// was issued. It is made when it is asked for, so nothing has to run for it, and connections that stand are not touched.
+/// Replaces the certificate and its key after half of their lifetime, or if the clock is now before their issue time.
+/// Renewal happens on demand, so it needs no task. It does not affect open connections.
 pub struct Credentials {
     authority: Arc<CertificateAuthority>,
     names: Vec<String>,
@@ -31,7 +31,7 @@ struct Current {
 }
 
 impl Credentials {
-    /// A process that runs for longer than this is usual.
+    /// The certificate's lifetime. Processes often run for longer.
     pub const VALIDITY: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
     /// `names` are the DNS names and IP addresses that the replica is reached by.
@@ -49,7 +49,7 @@ impl Credentials {
         &self.authority
     }
 
-    /// The same one until it is replaced.
+    /// Returns the same `Arc` until the certificate is renewed.
     pub fn pair(&self) -> Arc<KeyAndCertificate> {
         self.current().pair
     }
@@ -58,7 +58,7 @@ impl Credentials {
         // No code that can panic runs under the lock.
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let now = (self.clock)();
-        // What was issued once with these names is issued again; if not, the former one is good for as long again.
+        // Issuing has succeeded with these names before. If it fails now, the old certificate has up to half its lifetime left.
         if !(current.issued..current.replace_at).contains(&now)
             && let Ok(next) = issue(&self.authority, &self.names, self.valid, now)
         {
@@ -75,7 +75,7 @@ impl ResolvesServerCert for Credentials {
 }
 
 impl fmt::Debug for Credentials {
-    /// Without the key: this may end in logs.
+    /// Omits the key, because the output may be logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials").field("names", &self.names).finish_non_exhaustive()
     }

@@ -1,4 +1,4 @@
-//! Directory mode's authority on disk.
+//! Stores the CA of directory mode on disk.
 
 use std::fs::{DirBuilder, create_dir_all};
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens `DATA/pki`, makes what is missing, and renews the administrator's certificate when less than a third of
+    /// Opens `DATA/pki`, creates missing files, and renews the administrator's certificate when less than a third of
     /// its year is left.
     pub fn open(data: &Path, now: SystemTime) -> Result<Directory, PkiError> {
         Directory::at(data.join("pki"), now)
     }
 
-    /// As [`Directory::open`], elsewhere.
+    /// Like [`Directory::open`], but takes the PKI directory itself.
     pub fn at(path: PathBuf, now: SystemTime) -> Result<Directory, PkiError> {
         make_private(&path)?;
         let authority = authority(&path, now)?;
@@ -30,7 +30,7 @@ impl Directory {
         Ok(Directory { authority, tokens, path })
     }
 
-    /// What agents and the CLI are given as `--ca`.
+    /// Returns the path of the CA certificate, which agents and the CLI need.
     pub fn ca_file(&self) -> PathBuf {
         self.path.join("ca.crt")
     }
@@ -50,8 +50,8 @@ fn make_private(path: &Path) -> Result<(), PkiError> {
     builder.create(path).map_err(io)
 }
 
-/// The key is written first: a certificate without its key could not be told from a lost key. Where the certificate is lost the key
-/// gets another, so that the nodes that have the lost one notice nothing.
+/// Loads or creates the CA. The key is written first, because a certificate alone would look like a lost key after a crash.
+/// A lost certificate is reissued for the same key, so nodes with the old one keep working.
 fn authority(dir: &Path, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
     let (cert_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
     match (files::read(&cert_path)?, files::read(&key_path)?) {

@@ -7,12 +7,12 @@ use sluice_atomic_file::write_durably;
 
 use crate::PkiError;
 
-/// `mode` holds from the first byte on: a key is never readable by others, not even for a moment.
+/// `mode` applies from the first byte, so a key is never readable by others.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), PkiError> {
     write_durably(path, bytes, mode).map_err(|source| PkiError::Io { path: path.to_owned(), source })
 }
 
-/// None where there is no such file.
+/// Returns `None` if the file does not exist.
 pub fn read(path: &Path) -> Result<Option<String>, PkiError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),

@@ -2,7 +2,7 @@ use std::fmt;
 
 use crate::PkiError;
 
-/// A node's name, fit for a certificate: an RFC 1123 subdomain, as Kubernetes names nodes.
+/// A node name that is safe in a certificate: an RFC 1123 subdomain, as in Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeName(String);
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_kubernetes() {
+    fn node_names_follow_kubernetes_rules() {
         for good in ["a", "edge-1", "ip-10-0-0-1.eu.example", "0", &"a.".repeat(126).as_str()[..251]] {
             assert!(NodeName::parse(good).is_ok(), "{good}");
         }

@@ -6,7 +6,7 @@ use x509_parser::prelude::{ASN1Time, FromDer};
 
 use crate::PkiError;
 
-/// Who is on the other end. TLS has verified the chain; this reads the name.
+/// The caller's role and name, from a certificate that TLS has already verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
     Node(NodeIdentity),
@@ -16,12 +16,11 @@ pub enum Peer {
     Operator(String),
 }
 
-/// Whom a node's certificate is for.
+/// The subject of a node's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
     pub node: String,
-    /// The certificates of a node are of one series until they are revoked; those that are made after that are of a later
-    /// one. 0 of nodes that nothing was ever revoked of.
+    /// Certificates issued after a revocation have a higher series. It is 0 for a node that was never revoked.
     pub series: u64,
 }
 
@@ -31,8 +30,7 @@ impl Peer {
     pub(crate) const ADMIN: &str = "sluice:admin";
     pub(crate) const OPERATOR: &str = "sluice:operator";
 
-    /// None for a caller without a certificate. One that has ended since the handshake is an error: a connection may stand for
-    /// ever.
+    /// Returns `None` for a caller without a certificate. Checks the expiry again, because a connection can outlive its certificate.
     pub fn of<T>(request: &Request<T>) -> Result<Option<Peer>, PkiError> {
         let chain = request.peer_certs().unwrap_or_default();
         let Some(leaf) = chain.first().map(|leaf| parse(leaf)).transpose()? else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! The operator's port.
+//! The operator's TLS listener.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,20 +25,18 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{Credentials, PkiError};
 
-/// For one handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// For who was refused.
-const PARTING: Duration = Duration::from_secs(1);
-/// Handshakes at once: a bound on what strangers can have the operator hold.
-const HANDSHAKES: usize = 512;
-/// Clients that the kernel holds until it is their turn, as many as it allows by itself (`net.core.somaxconn`). It drops what
-/// others say, who then wait for seconds before they say it again.
-const QUEUE: u32 = 4096;
-/// A host that acknowledges nothing any more counts as gone after [`UNHEARD`]; if all is quiet it is asked this often.
-const PROBE: Duration = Duration::from_secs(3);
-const UNHEARD: Duration = Duration::from_secs(9);
-/// When the system has no room for another connection.
-const TRY_AGAIN: Duration = Duration::from_millis(50);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that a rejected client has to read the TLS alert.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limits concurrent handshakes, and so the resources that unauthenticated clients can hold.
+const MAX_HANDSHAKES: usize = 512;
+/// The default of `net.core.somaxconn`. If the backlog is full, the kernel drops SYNs, and clients retry seconds later.
+const BACKLOG: u32 = 4096;
+/// The kernel probes an idle connection at this interval, and closes it after [`TCP_USER_TIMEOUT`] without an acknowledgement.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(9);
+/// The pause after `accept` fails, for example for lack of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// TLS for the operator's port. A client certificate is verified when it is given and may be absent, because an agent
 /// that joins has none yet: each service decides by [`Peer::of`](crate::Peer::of).
@@ -56,22 +54,22 @@ pub fn server_tls(credentials: Arc<Credentials>) -> Result<Arc<ServerConfig>, Pk
     let config = config.map_err(|error| unfit(error.to_string()))?;
     let mut config = config.with_client_cert_verifier(clients).with_cert_resolver(credentials);
     config.alpn_protocols = vec![b"h2".to_vec()];
-    // Who comes back proves anew who it is.
+    // Disable session resumption, so that every connection presents its certificate.
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-/// A port that thousands can come to at once.
+/// Listens with a backlog for thousands of simultaneous clients.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // Connections of a process before this one may linger.
+    // The previous process's connections may still be in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(QUEUE)
+    socket.listen(BACKLOG)
 }
 
-/// Connections whose handshake is done. Handshakes go on side by side, so that a slow one holds up nobody; the port is
-/// closed once the stream is dropped.
+/// Yields connections after their handshake. Handshakes run concurrently, so a slow one delays no other.
+/// Dropping the stream closes the listener.
 pub fn accept(
     listener: TcpListener,
     tls: Arc<ServerConfig>,
@@ -86,30 +84,32 @@ pub fn accept(
     ReceiverStream::new(connections)
 }
 
-/// Leaves who was refused the time to read why. A client has begun to talk by then: if nobody listened any more, its next
-/// word would break the connection before it has read the alert, and it would not know that its certificate is at fault.
-async fn part(mut stream: TcpStream) {
+/// Gives a rejected client time to read the alert. The client is already sending, so closing at once would reset the connection
+/// before it learns that its certificate is at fault.
+async fn drain(mut stream: TcpStream) {
     let listen = async {
         _ = stream.shutdown().await;
-        let mut unheard = [0; 4096];
-        while stream.read(&mut unheard).await.is_ok_and(|read| read > 0) {}
+        let mut discarded = [0; 4096];
+        while stream.read(&mut discarded).await.is_ok_and(|read| read > 0) {}
     };
-    // Who goes on talking is hung up on.
-    _ = timeout(PARTING, listen).await;
+    // Disconnect a client that keeps sending.
+    _ = timeout(DRAIN_TIMEOUT, listen).await;
 }
 
-/// The kernel asks for hosts that are silent, which costs this process nothing, and nothing is held back for more data.
-fn attend(stream: &TcpStream) -> io::Result<()> {
+/// Disables Nagle's algorithm, and lets the kernel detect dead peers at no cost to this process.
+fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE).with_interval(PROBE))?;
-    socket.set_tcp_user_timeout(Some(UNHEARD))
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL),
+    )?;
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
-/// Of thousands that come at once some give up before their turn, or found another replica by then: a handshake with nobody
-/// would take the time of those who wait.
+/// When thousands of clients connect at once, some time out in the backlog or choose another replica. Their handshakes would
+/// delay the clients that still wait.
 fn has_hung_up(client: &TcpStream) -> bool {
-    // The kernel is asked: tokio takes a new connection for a good one until it hears more.
+    // Poll the socket directly, because tokio has no readiness events for a new connection yet.
     let mut asked = [PollFd::new(client.as_fd(), PollFlags::from_bits_retain(POLLRDHUP))];
     poll(&mut asked, PollTimeout::ZERO).is_ok_and(|answered| answered > 0)
 }
@@ -119,26 +119,26 @@ async fn accept_all(
     acceptor: TlsAcceptor,
     ready: &mpsc::Sender<io::Result<TlsStream<TcpStream>>>,
 ) {
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     // The semaphore is never closed.
     while let Ok(permit) = handshakes.clone().acquire_owned().await {
         let Ok((stream, _)) = listener.accept().await else {
-            sleep(TRY_AGAIN).await;
+            sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         if has_hung_up(&stream) {
             continue;
         }
-        if let Err(error) = attend(&stream) {
+        if let Err(error) = set_socket_options(&stream) {
             tracing::debug!(%error, "the connection closed immediately");
             continue;
         }
         let (acceptor, ready) = (acceptor.clone(), ready.clone());
         tokio::spawn(async move {
-            match timeout(HANDSHAKE, acceptor.accept(stream).into_fallible()).await {
-                // Nobody waits for it any more where the port is being closed.
+            match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream).into_fallible()).await {
+                // Sending fails only while the listener closes.
                 Ok(Ok(stream)) => _ = ready.send(Ok(stream)).await,
-                Ok(Err((_, stream))) => part(stream).await,
+                Ok(Err((_, stream))) => drain(stream).await,
                 Err(_) => {}
             }
             drop(permit);
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_gave_up_is_told_from_who_waits() -> io::Result<()> {
+    async fn a_client_that_closed_in_the_backlog_is_detected() -> io::Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         for gives_up in [false, true] {
             let mut client = TcpStream::connect(listener.local_addr()?).await?;

@@ -1,7 +1,7 @@
-//! Join tokens of directory mode: `NODE.HEX`, where HEX is when it ends (8 bytes of Unix seconds, big-endian), a number drawn
-//! for it (16 bytes), and HMAC-SHA256 over both and the node's name (32 bytes).
+//! Join tokens of directory mode. A token is `NODE.HEX`. HEX holds the expiry (8 bytes of Unix seconds, big-endian), a random
+//! number (16 bytes), and an HMAC-SHA256 over both and the node's name (32 bytes).
 //!
-//! Whether a token was used before is not in it: who takes it must remember its number until it ends.
+//! To prevent reuse, the caller must remember a token's number until it expires.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,25 +14,25 @@ use crate::{NodeName, PkiError};
 #[derive(Clone)]
 pub struct Tokens(hmac::Key);
 
-/// What a token says that is this operator's and not over.
+/// The contents of an authentic token that has not expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinTokenClaims {
-    /// That it lets in.
+    /// The node that may join.
     pub node: NodeName,
-    /// No other token has it.
+    /// A random number that identifies the token.
     pub number: [u8; 16],
     pub until: SystemTime,
 }
 
 impl Tokens {
-    /// For a token on its way from a terminal to a node.
+    /// The default lifetime, which is enough to copy a token to a node.
     pub const VALIDITY: Duration = Duration::from_secs(15 * 60);
 
     pub fn new(key: &[u8; 32]) -> Tokens {
         Tokens(hmac::Key::new(hmac::HMAC_SHA256, key))
     }
 
-    /// A new one, good until then.
+    /// Creates a token that expires at `until`.
     pub fn token(&self, node: &NodeName, until: SystemTime) -> String {
         let until = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let head = [until.to_be_bytes().as_slice(), &rand::random::<[u8; 16]>()].concat();
@@ -40,7 +40,7 @@ impl Tokens {
         format!("{node}.{}{}", hex::encode(head), hex::encode(tag))
     }
 
-    /// The comparison takes the same time whatever differs.
+    /// Verifies the token. The HMAC comparison takes constant time.
     pub fn check(&self, token: &str, now: SystemTime) -> Result<JoinTokenClaims, PkiError> {
         let (node, rest) = split(token).ok_or(PkiError::Token)?;
         let node = NodeName::parse(node).map_err(|_| PkiError::Token)?;
@@ -64,17 +64,17 @@ impl fmt::Debug for Tokens {
     }
 }
 
-/// The name in a token, not checked: for messages only.
+/// Returns the unverified node name in a token. Use it only in messages.
 pub fn node_claimed_by(token: &str) -> Option<&str> {
     split(token).map(|(node, _)| node)
 }
 
-/// A node's name may have dots, what follows it has none.
+/// Splits at the last dot, because a node's name may contain dots.
 fn split(token: &str) -> Option<(&str, &str)> {
     token.trim().rsplit_once('.')
 }
 
-/// The head has one length, so that nothing of it can become a part of the name.
+/// The head has a fixed length, so the boundary between it and the name is unambiguous.
 fn signed(head: &[u8], node: &NodeName) -> Vec<u8> {
     [head, node.as_str().as_bytes()].concat()
 }
@@ -90,13 +90,13 @@ mod tests {
     }
 
     #[test]
-    fn a_token_lets_in_its_node_and_no_other() {
+    fn a_token_admits_only_its_node() {
         let tokens = Tokens::new(&[7; 32]);
         let node = NodeName::parse("edge.eu-1").unwrap();
         let token = tokens.token(&node, at(1000));
-        let ticket = tokens.check(&token, at(999)).unwrap();
-        assert_eq!((&ticket.node, ticket.until), (&node, at(1000)));
-        assert_eq!(tokens.check(&format!(" {token}\n"), at(0)).unwrap(), ticket, "read from a file");
+        let claims = tokens.check(&token, at(999)).unwrap();
+        assert_eq!((&claims.node, claims.until), (&node, at(1000)));
+        assert_eq!(tokens.check(&format!(" {token}\n"), at(0)).unwrap(), claims, "read from a file");
         let (_, rest) = token.rsplit_once('.').unwrap();
         let flipped = |index: usize| {
             let mut hex: Vec<char> = rest.chars().collect();
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_ends_and_no_two_are_the_same() {
+    fn tokens_expire_and_are_unique() {
         let tokens = Tokens::new(&[7; 32]);
         let node = NodeName::parse("edge-1").unwrap();
         let token = tokens.token(&node, at(1000));

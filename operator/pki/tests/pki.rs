@@ -1,4 +1,4 @@
-//! The authority on a real directory.
+//! Tests the CA and its files.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::fs;
@@ -12,7 +12,7 @@ use sluice_seal::SignedPayload;
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[test]
-fn the_name_is_the_callers_whatever_the_request_says() {
+fn the_name_in_a_signing_request_is_ignored() {
     let authority = CertificateAuthority::generate(now()).unwrap().0;
     let signed = authority.sign_node(&request("edge-2"), &node("edge-1"), 0, now(), DAY).unwrap();
     assert_eq!(
@@ -38,9 +38,9 @@ fn two_certificates_of_one_key_have_two_serials() {
     assert_ne!(serial(&first.chain[0]), serial(&second.chain[0]));
 }
 
-/// A node may start before it has the time from others.
+/// A node may start before its clock is synchronized.
 #[test]
-fn what_nodes_judge_is_good_by_a_clock_that_is_a_day_behind() {
+fn certificates_that_nodes_verify_are_backdated_by_a_day() {
     let authority = CertificateAuthority::generate(now()).unwrap().0;
     let seconds_before = |der: &[u8]| {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).unwrap();
@@ -51,7 +51,7 @@ fn what_nodes_judge_is_good_by_a_clock_that_is_a_day_behind() {
     let signer = authority.issue_signer("store", now()).unwrap();
     assert_eq!((seconds_before(&operator), seconds_before(signer.certificate())), (86_400, 86_400));
     let node = authority.sign_node(&request("edge-1"), &node("edge-1"), 0, now(), DAY).unwrap();
-    assert_eq!(seconds_before(&node.chain[0]), 300, "its agent renews at half of what it says");
+    assert_eq!(seconds_before(&node.chain[0]), 300, "the agent renews halfway through the validity");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn the_administrators_certificate_is_renewed_in_time_and_not_before() {
 }
 
 #[test]
-fn an_authority_is_a_matching_pair_that_may_sign() {
+fn a_ca_needs_a_ca_certificate_and_its_matching_key() {
     let (_, one) = CertificateAuthority::generate(now()).unwrap();
     let (authority, other) = CertificateAuthority::generate(now()).unwrap();
     assert!(CertificateAuthority::from_pem(&one.certificate, &one.key).is_ok());
@@ -111,7 +111,7 @@ fn an_authority_is_a_matching_pair_that_may_sign() {
 }
 
 #[test]
-fn a_lost_or_foreign_key_is_named_with_its_file() {
+fn the_error_for_a_lost_or_mismatched_key_names_the_file() {
     let data = tempfile::tempdir().unwrap();
     Directory::open(data.path(), now()).unwrap();
     let key = data.path().join("pki/ca.key");
@@ -127,9 +127,9 @@ fn a_lost_or_foreign_key_is_named_with_its_file() {
     assert!(!key.exists(), "a new authority is never made beside an old certificate");
 }
 
-/// It was moved to a node instead of copied there.
+/// This happens if a user moves ca.crt to a node instead of copying it.
 #[test]
-fn a_lost_certificate_is_replaced_and_nodes_that_have_it_go_on() {
+fn a_lost_ca_certificate_is_reissued_and_the_old_one_stays_valid() {
     let data = tempfile::tempdir().unwrap();
     let read = |name: &str| fs::read_to_string(data.path().join("pki").join(name)).unwrap();
     let first = Directory::open(data.path(), now()).unwrap();
@@ -154,7 +154,7 @@ fn server_names_are_dns_names_and_addresses() {
     let leaf = pem.parse_x509().unwrap();
     assert_eq!(leaf.subject_alternative_name().unwrap().unwrap().value.general_names.len(), 3);
     let peer = Peer::from_der(&pem.contents).unwrap();
-    assert_eq!(peer, Peer::Operator("sluice-operator".into()), "a client to other replicas, and no node");
+    assert_eq!(peer, Peer::Operator("sluice-operator".into()), "a replica has the operator role");
     let refused = authority.issue_operator(&["exämple".into()], now(), DAY).map(|_| ()).unwrap_err();
     assert!(matches!(refused, PkiError::ServerName { .. }), "{refused}");
 }

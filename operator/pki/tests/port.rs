@@ -1,4 +1,4 @@
-//! The operator's port while its certificate is replaced.
+//! Tests the TLS listener and the renewal of its certificate.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio_stream::StreamExt;
 
 const NAME: &str = "operator.example";
 const LIFE: Duration = Duration::from_secs(3600);
-/// Seconds that the operator's clock is behind: what it certifies must be good for clients, whose clock is right.
+/// The lag of the operator's clock in seconds. It starts in the past, because clients verify against the real time.
 static BEHIND: AtomicU64 = AtomicU64::new(0);
 
 fn clock() -> SystemTime {
@@ -26,30 +26,30 @@ fn clock() -> SystemTime {
 }
 
 #[tokio::test]
-async fn new_connections_see_a_new_certificate_and_old_ones_go_on() {
+async fn certificate_renewal_affects_only_new_connections() {
     BEHIND.store(40 * 60, Ordering::Relaxed);
     let authority = Arc::new(CertificateAuthority::generate(clock()).unwrap().0);
     let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, clock).unwrap();
     let first_pair = own.pair();
-    assert!(Arc::ptr_eq(&first_pair, &own.pair()), "one for all");
+    assert!(Arc::ptr_eq(&first_pair, &own.pair()), "the certificate is reused");
     let address = echo(own.clone()).await;
 
     let mut first = connect(&authority, address).await;
-    assert_eq!(said_back(&mut first, b"before").await, b"before");
+    assert_eq!(round_trip(&mut first, b"before").await, b"before");
     let shown = certificate(&first);
     assert_eq!(certificate(&connect(&authority, address).await), shown);
     BEHIND.store(0, Ordering::Relaxed);
     let mut second = connect(&authority, address).await;
     assert_ne!(certificate(&second), shown);
-    assert!(!Arc::ptr_eq(&first_pair, &own.pair()), "towards other replicas, too");
-    assert_eq!(said_back(&mut first, b"after").await, b"after");
-    assert_eq!(said_back(&mut second, b"anew").await, b"anew");
+    assert!(!Arc::ptr_eq(&first_pair, &own.pair()), "the client certificate is renewed too");
+    assert_eq!(round_trip(&mut first, b"after").await, b"after");
+    assert_eq!(round_trip(&mut second, b"anew").await, b"anew");
     assert!(matches!(Peer::from_der(&certificate(&second)), Ok(Peer::Operator(_))));
 }
 
-/// A machine may start before it has the time from others.
+/// A machine may start before its clock is synchronized.
 #[tokio::test]
-async fn who_started_with_its_clock_ahead_is_believed_once_the_clock_is_right() {
+async fn the_certificate_is_reissued_after_the_clock_is_set_back() {
     static AHEAD: AtomicU64 = AtomicU64::new(3600);
     let clock = || SystemTime::now() + Duration::from_secs(AHEAD.load(Ordering::Relaxed));
     let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
@@ -57,11 +57,11 @@ async fn who_started_with_its_clock_ahead_is_believed_once_the_clock_is_right() 
     let address = echo(own).await;
     AHEAD.store(0, Ordering::Relaxed);
     let mut stream = connect(&authority, address).await;
-    assert_eq!(said_back(&mut stream, b"hello").await, b"hello");
+    assert_eq!(round_trip(&mut stream, b"hello").await, b"hello");
 }
 
 #[tokio::test]
-async fn a_client_that_says_nothing_holds_up_nobody() {
+async fn idle_clients_do_not_block_other_handshakes() {
     let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, SystemTime::now).unwrap();
     let address = echo(own).await;
@@ -70,12 +70,12 @@ async fn a_client_that_says_nothing_holds_up_nobody() {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
     let mut stream = connect(&authority, address).await;
-    assert_eq!(said_back(&mut stream, b"hello").await, b"hello");
+    assert_eq!(round_trip(&mut stream, b"hello").await, b"hello");
 }
 
-/// With TLS 1.3 a client has begun to talk when its certificate is looked at.
+/// With TLS 1.3, a client is already sending when the server verifies its certificate.
 #[tokio::test]
-async fn who_is_refused_is_told_so_whatever_it_says_meanwhile() {
+async fn a_rejected_client_receives_the_alert_while_it_sends() {
     let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
     let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, SystemTime::now).unwrap();
     let address = echo(own).await;
@@ -83,15 +83,15 @@ async fn who_is_refused_is_told_so_whatever_it_says_meanwhile() {
     let shown = stranger.issue_admin("admin", SystemTime::now()).unwrap();
     for _ in 0..20 {
         let mut stream = connect_as(&authority, address, Some(&shown)).await;
-        // The refusal is there by now, and unread.
+        // Wait for the alert without reading it.
         stream.get_ref().0.readable().await.unwrap();
         for _ in 0..10 {
-            let said = stream.write_all(&[7; 1000]).await;
-            assert!(said.is_ok(), "hung up on before it could read why: {said:?}");
+            let written = stream.write_all(&[7; 1000]).await;
+            assert!(written.is_ok(), "disconnected before the client read the alert: {written:?}");
             tokio::task::yield_now().await;
         }
-        let told = stream.read(&mut [0]).await.unwrap_err();
-        assert_eq!(told.kind(), std::io::ErrorKind::InvalidData, "{told}");
+        let error = stream.read(&mut [0]).await.unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::InvalidData, "{error}");
     }
 }
 
@@ -142,7 +142,7 @@ fn certificate(stream: &TlsStream<TcpStream>) -> Vec<u8> {
     stream.get_ref().1.peer_certificates().unwrap()[0].to_vec()
 }
 
-async fn said_back(stream: &mut TlsStream<TcpStream>, words: &[u8]) -> Vec<u8> {
+async fn round_trip(stream: &mut TlsStream<TcpStream>, words: &[u8]) -> Vec<u8> {
     stream.write_all(words).await.unwrap();
     stream.flush().await.unwrap();
     let mut back = vec![0; words.len()];
