@@ -1,5 +1,5 @@
-//! A socket in the process's own directory, by which it is told another level: it works when no connection to anybody does,
-//! opens no port, and whoever may run the program there may use it.
+//! A Unix socket in the process's directory that changes its log level. It works without a network and opens no port.
+//! Root and the process's own user may use it.
 
 use std::convert::Infallible;
 use std::fs::DirBuilder;
@@ -17,19 +17,18 @@ use crate::args::LevelArgs;
 use crate::error::ControlSocketError;
 use crate::level::{Level, LevelRequest, LevelResponse};
 
-/// Its name in the directory.
+/// The socket's file name.
 pub const SOCKET: &str = "log-level.sock";
-/// Who says nothing for so long is not waited for.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The time that a client has to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The command waits this long for a process that is busy or stopped.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// An order is far shorter.
-const LONGEST: u64 = 1 << 16;
+const MAX_REQUEST_BYTES: u64 = 1 << 16;
 
-/// Takes orders until it is dropped.
+/// Serves requests until the future is dropped.
 ///
 /// # Errors
-/// The socket cannot be made, or another process that runs has it.
+/// The socket cannot be created, or another process is listening on it.
 pub async fn serve(mut level: Level, directory: &Path) -> io::Result<Infallible> {
     let listener = listen(&directory.join(SOCKET)).await?;
     loop {
@@ -37,8 +36,8 @@ pub async fn serve(mut level: Level, directory: &Path) -> io::Result<Infallible>
             caller = listener.accept() => {
                 let (mut stream, _) = caller?;
                 if is_allowed(&stream) {
-                    // One that hangs up in the middle wanted nothing.
-                    _ = timeout(PATIENCE, answer(&mut level, &mut stream)).await;
+                    // Ignore a client that disconnects midway.
+                    _ = timeout(REQUEST_TIMEOUT, answer(&mut level, &mut stream)).await;
                 }
             }
             () = sleep_until(level.ends().unwrap_or_else(Instant::now)), if level.ends().is_some() => level.end(),
@@ -59,28 +58,28 @@ async fn listen(socket: &Path) -> io::Result<UnixListener> {
     }
 }
 
-/// Root, and who runs this process.
+/// Allows root and the user of this process.
 fn is_allowed(stream: &UnixStream) -> bool {
     stream.peer_cred().is_ok_and(|caller| caller.uid() == 0 || caller.uid() == geteuid().as_raw())
 }
 
 async fn answer(level: &mut Level, stream: &mut UnixStream) -> io::Result<()> {
     let mut line = String::new();
-    BufReader::new(&mut *stream).take(LONGEST).read_line(&mut line).await?;
-    let order =
+    BufReader::new(&mut *stream).take(MAX_REQUEST_BYTES).read_line(&mut line).await?;
+    let request =
         serde_json::from_str::<LevelRequest>(&line).map_err(|error| format!("invalid request: {error}"));
-    let said = order.and_then(|order| level.take(order));
-    let mut text = serde_json::to_string(&said)?;
+    let response = request.and_then(|request| level.take(request));
+    let mut text = serde_json::to_string(&response)?;
     text.push('\n');
     stream.write_all(text.as_bytes()).await
 }
 
-/// Tells the process with this directory what the arguments say; its answer in words.
+/// Sends the request to the process that owns this directory, and returns its response as text.
 ///
 /// # Errors
-/// No process listens there, it refuses the caller, or the order is wrong.
+/// No process listens there, it rejects the caller, or the request is invalid.
 pub async fn give(args: &LevelArgs, directory: &Path) -> Result<String, ControlSocketError> {
-    let order = match &args.directives {
+    let request = match &args.directives {
         _ if args.reset => LevelRequest::Reset,
         None => LevelRequest::Look,
         Some(directives) => LevelRequest::Set {
@@ -88,14 +87,14 @@ pub async fn give(args: &LevelArgs, directory: &Path) -> Result<String, ControlS
             for_ms: (!args.keep).then(|| u64::try_from(args.lasts.as_millis()).unwrap_or(u64::MAX)),
         },
     };
-    let said = ask(&directory.join(SOCKET), &order).await?;
-    Ok(words(&said))
+    let response = ask(&directory.join(SOCKET), &request).await?;
+    Ok(describe(&response))
 }
 
-async fn ask(socket: &Path, order: &LevelRequest) -> Result<LevelResponse, ControlSocketError> {
-    let nobody = |source| ControlSocketError::Nobody { socket: PathBuf::from(socket), source };
-    let mut stream = UnixStream::connect(socket).await.map_err(nobody)?;
-    let mut text = serde_json::to_string(order).expect("an order has string keys only");
+async fn ask(socket: &Path, request: &LevelRequest) -> Result<LevelResponse, ControlSocketError> {
+    let not_listening = |source| ControlSocketError::Nobody { socket: PathBuf::from(socket), source };
+    let mut stream = UnixStream::connect(socket).await.map_err(not_listening)?;
+    let mut text = serde_json::to_string(request).expect("a request has only string keys");
     text.push('\n');
     let mut answer = String::new();
     let asked = async {
@@ -107,12 +106,12 @@ async fn ask(socket: &Path, order: &LevelRequest) -> Result<LevelResponse, Contr
     if timeout(ANSWER_TIMEOUT, asked).await.map_err(silent)?.is_err() || answer.is_empty() {
         return Err(ControlSocketError::Refused { socket: socket.to_owned() });
     }
-    let said = serde_json::from_str::<Result<LevelResponse, String>>(&answer);
-    said.map_err(|error| ControlSocketError::Wrong(error.to_string()))?.map_err(ControlSocketError::Wrong)
+    let response = serde_json::from_str::<Result<LevelResponse, String>>(&answer);
+    response.map_err(|error| ControlSocketError::Wrong(error.to_string()))?.map_err(ControlSocketError::Wrong)
 }
 
-fn words(said: &LevelResponse) -> String {
-    let LevelResponse { directives, usual, until } = said;
+fn describe(response: &LevelResponse) -> String {
+    let LevelResponse { directives, usual, until } = response;
     let until = until.and_then(|until| jiff::Timestamp::from_millisecond(until).ok());
     match until {
         Some(until) => format!("{directives} until {until:.0}, then {usual}"),
@@ -142,11 +141,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_asks_is_told_and_a_stale_socket_is_replaced() {
+    async fn requests_are_answered_and_a_stale_socket_is_replaced() {
         let place = tempfile::tempdir().unwrap();
         let directory = place.path().join("state");
-        let nobody = give(&args(None, 1, false), &directory).await.unwrap_err().to_string();
-        assert!(nobody.contains("no process is listening"), "{nobody}");
+        let not_listening = give(&args(None, 1, false), &directory).await.unwrap_err().to_string();
+        assert!(not_listening.contains("no process is listening"), "{not_listening}");
         std::fs::create_dir(&directory).unwrap();
         drop(std::os::unix::net::UnixListener::bind(directory.join(SOCKET)).unwrap());
 

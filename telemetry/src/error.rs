@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-/// Why logs or traces cannot begin.
+/// A failure to initialize logging or tracing.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     #[error("--log-level: {0}")]
@@ -15,7 +15,7 @@ pub enum TelemetryError {
     Begun,
 }
 
-/// Why a process cannot be told its level.
+/// A failure to read or change another process's log level.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlSocketError {
     #[error("no process is listening at {socket}: {source}")]

@@ -1,4 +1,4 @@
-//! What is logged, now and usually.
+//! The configured log level and its temporary override.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use tokio::time::Instant;
 use tracing_subscriber::reload::Handle;
 use tracing_subscriber::{EnvFilter, Registry};
 
-/// What a process is told of its level.
+/// A request on the control socket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LevelRequest {
     Look,
-    /// Until the process ends, if no time is given.
+    /// Overrides the level. Without `for_ms`, the override lasts until the process exits.
     Set {
         directives: String,
         for_ms: Option<u64>,
@@ -19,12 +19,12 @@ pub enum LevelRequest {
     Reset,
 }
 
-/// What it says to that.
+/// The current and the configured level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LevelResponse {
     pub directives: String,
     pub usual: String,
-    /// When it is as usual again, in Unix milliseconds.
+    /// The override's expiry in Unix milliseconds.
     pub until: Option<i64>,
 }
 
@@ -32,12 +32,12 @@ pub struct LevelResponse {
 pub struct Level {
     filter: Handle<EnvFilter, Registry>,
     usual: String,
-    /// With its end, if it has one.
+    /// The override, with its expiry if it has one.
     other: Option<(String, Option<Instant>)>,
 }
 
 /// # Errors
-/// What is wrong with the directives, and what to write.
+/// The directives are invalid. The message includes an example.
 pub fn parse(directives: &str) -> Result<EnvFilter, String> {
     EnvFilter::builder().parse(directives).map_err(|error| {
         format!("\"{directives}\" is not a log level ({error}): write debug, or info,sluice_client=trace")
@@ -49,12 +49,12 @@ impl Level {
         Level { filter, usual, other: None }
     }
 
-    /// When it has to be [ended](Level::end).
+    /// Returns the time at which the caller must call [`Level::end`].
     pub fn ends(&self) -> Option<Instant> {
         self.other.as_ref().and_then(|(_, ends)| *ends)
     }
 
-    /// As usual again.
+    /// Restores the configured level.
     pub fn end(&mut self) {
         if self.other.take().is_some() {
             self.log(&self.usual.clone());
@@ -62,9 +62,9 @@ impl Level {
     }
 
     /// # Errors
-    /// What is wrong with the order.
-    pub fn take(&mut self, order: LevelRequest) -> Result<LevelResponse, String> {
-        match order {
+    /// The request has invalid directives.
+    pub fn take(&mut self, request: LevelRequest) -> Result<LevelResponse, String> {
+        match request {
             LevelRequest::Look => {}
             LevelRequest::Set { directives, for_ms } => {
                 parse(&directives)?;
@@ -74,10 +74,10 @@ impl Level {
             }
             LevelRequest::Reset => self.end(),
         }
-        Ok(self.said())
+        Ok(self.response())
     }
 
-    fn said(&self) -> LevelResponse {
+    fn response(&self) -> LevelResponse {
         let usual = self.usual.clone();
         let Some((directives, ends)) = self.other.clone() else {
             return LevelResponse { directives: usual.clone(), usual, until: None };
@@ -90,7 +90,7 @@ impl Level {
     }
 
     fn log(&self, directives: &str) {
-        let filter = parse(directives).expect("they were parsed before");
+        let filter = parse(directives).expect("the directives were validated");
         if self.filter.reload(filter).is_ok() {
             tracing::warn!(log_level = directives, usual = self.usual, "log level changed");
         }
@@ -110,16 +110,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn another_level_is_in_force_at_once_and_ends() {
+    async fn an_override_applies_at_once_and_expires() {
         let (filter, handle) = reload::Layer::new(parse("info").unwrap());
         let logs = tracing_subscriber::fmt::layer().with_writer(std::io::sink).with_filter(filter);
         let _scope = tracing::subscriber::set_default(tracing_subscriber::registry().with(logs));
         let mut level = Level::new(handle, "info".to_owned());
         let logs_debug = || tracing::enabled!(tracing::Level::DEBUG);
         assert!(!logs_debug());
-        let said = level.take(set("debug", Some(60_000))).unwrap();
-        assert!(logs_debug() && said.directives == "debug" && said.usual == "info");
-        assert!(said.until.is_some_and(|until| until > jiff::Timestamp::now().as_millisecond()));
+        let response = level.take(set("debug", Some(60_000))).unwrap();
+        assert!(logs_debug() && response.directives == "debug" && response.usual == "info");
+        assert!(response.until.is_some_and(|until| until > jiff::Timestamp::now().as_millisecond()));
         assert_eq!(level.ends(), Some(Instant::now() + Duration::from_secs(60)));
         level.end();
         assert!(!logs_debug() && level.ends().is_none());
@@ -128,7 +128,7 @@ mod tests {
         assert!(logs_debug() && level.ends().is_none());
         let error = level.take(set("sluice=loud", None)).unwrap_err();
         assert!(error.contains("write debug"), "{error}");
-        assert!(logs_debug(), "what cannot be read changes nothing");
+        assert!(logs_debug(), "invalid directives keep the level");
         let usual = LevelResponse { directives: "info".to_owned(), usual: "info".to_owned(), until: None };
         assert_eq!(level.take(LevelRequest::Reset), Ok(usual.clone()));
         assert_eq!((logs_debug(), level.take(LevelRequest::Look)), (false, Ok(usual)));

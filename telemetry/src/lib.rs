@@ -1,10 +1,10 @@
 //! Logs with a level that can change at run time, traces of edits, and the metrics that every process exports.
 //!
 //! # Guarantees
-//! * Without `--otlp-endpoint` no trace is begun, so nothing of it is sent to agents or agreed on.
-//! * Another level ends by itself, unless it was wanted until the process ends.
-//! * Only who runs the process, or root, may change its level.
-//! * A collector that does not answer costs the traces and nothing else.
+//! * Without `--otlp-endpoint` no trace starts, so no trace context is sent to agents or replicated.
+//! * A changed log level expires, unless the user passed `--keep`.
+//! * Only root and the process's own user may change its level.
+//! * An unresponsive collector causes only the loss of traces.
 
 mod args;
 #[cfg(feature = "daemon")]

@@ -1,4 +1,4 @@
-//! Begins both, and ends them.
+//! Starts and stops logging and tracing.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use crate::error::TelemetryError;
 use crate::level::{self, Level};
 use crate::{logs, traces};
 
-/// So long spans that are not sent yet may take at the end.
-const LAST_SPANS: Duration = Duration::from_secs(1);
+/// The time allowed for exporting the remaining spans at exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The process as logs and traces have it.
+/// Identifies the process in logs and traces.
 pub struct Service<'a> {
     /// `service.name` of its traces.
     pub name: &'static str,
-    /// What tells it from the others of its name.
+    /// Distinguishes processes with the same name.
     pub instance: &'a str,
-    /// What is logged if nobody says otherwise.
+    /// The default log level.
     pub log_level: &'static str,
 }
 
-/// Logs and traces of this process, to its end.
+/// Holds the logging and tracing state for the life of the process.
 pub struct Telemetry {
     level: Option<Level>,
     provider: Option<SdkTracerProvider>,
@@ -34,7 +34,7 @@ pub struct Telemetry {
 
 impl Telemetry {
     /// # Errors
-    /// Flags that say nothing, or a second begin in one process.
+    /// A flag is invalid, or logging is already initialized.
     pub fn begin(args: &TelemetryArgs, service: &Service) -> Result<Telemetry, TelemetryError> {
         let given = args.log_level.as_deref().filter(|level| !level.is_empty());
         let usual = given.unwrap_or(service.log_level);
@@ -51,7 +51,7 @@ impl Telemetry {
         Ok(Telemetry { level: Some(Level::new(handle, usual.to_owned())), provider })
     }
 
-    /// Lets who may change the level do so, by a socket in this directory.
+    /// Opens the socket that changes the log level, in this directory.
     pub fn open_control_socket(&mut self, directory: &Path) {
         let Some(level) = self.level.take() else { return };
         let directory = directory.to_owned();
@@ -61,10 +61,10 @@ impl Telemetry {
         });
     }
 
-    /// Sends what spans are left. Blocks for a moment, if the collector does not answer.
+    /// Exports the remaining spans. Blocks for up to a second if the collector does not answer.
     pub fn end(self) {
         if let Some(provider) = self.provider
-            && let Err(error) = provider.shutdown_with_timeout(LAST_SPANS)
+            && let Err(error) = provider.shutdown_with_timeout(FLUSH_TIMEOUT)
         {
             tracing::warn!(%error, "cannot export the last spans");
         }

@@ -1,4 +1,4 @@
-//! Traces of edits: one from the object's edit to its status, over all processes.
+//! Traces each edit of an object across all processes, until its status is written.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -23,13 +23,13 @@ use tracing_subscriber::{Layer, Registry};
 use crate::error::TelemetryError;
 use crate::telemetry::Service;
 
-/// Targets of our own spans begin so; what libraries say of themselves is no part of a trace.
-const OURS: &str = "sluice";
+/// Traces include only spans with this target prefix, which excludes those of libraries.
+const TARGET_PREFIX: &str = "sluice";
 const LIBRARY: &str = "sluice";
 const ROOT: &str = "edit";
-/// Spans are sent together after this.
+/// The interval between exports of span batches.
 const DELAY: Duration = Duration::from_secs(1);
-/// As W3C names it, and no longer than it has it.
+/// The name of the W3C trace context header, whose value has a fixed length.
 const TRACEPARENT: &str = "traceparent";
 const TRACEPARENT_LENGTH: usize = 55;
 
@@ -53,10 +53,10 @@ pub fn provider(endpoint: &str, service: &Service) -> Result<SdkTracerProvider, 
 
 pub fn layer(provider: &SdkTracerProvider) -> Box<dyn Layer<Registry> + Send + Sync> {
     let spans = tracing_opentelemetry::layer().with_tracer(provider.tracer(LIBRARY));
-    spans.with_filter(filter_fn(|metadata| metadata.target().starts_with(OURS))).boxed()
+    spans.with_filter(filter_fn(|metadata| metadata.target().starts_with(TARGET_PREFIX))).boxed()
 }
 
-/// A trace begins with an edit and with nothing else; what belongs to none is no span.
+/// Samples only edits and their descendant spans.
 #[derive(Clone, Debug)]
 struct Edits;
 
@@ -70,19 +70,19 @@ impl ShouldSample for Edits {
         _: &[KeyValue],
         _: &[Link],
     ) -> SamplingResult {
-        let goes_on = parent.is_some_and(|parent| parent.span().span_context().is_sampled());
-        let is_wanted = goes_on || name == ROOT;
+        let has_sampled_parent = parent.is_some_and(|parent| parent.span().span_context().is_sampled());
+        let is_wanted = has_sampled_parent || name == ROOT;
         let decision = if is_wanted { SamplingDecision::RecordAndSample } else { SamplingDecision::Drop };
         SamplingResult { decision, attributes: Vec::new(), trace_state: TraceState::default() }
     }
 }
 
-/// The first span of a trace. It may have begun before this process heard of it, which no span of `tracing` can have.
+/// The root span of a trace. Unlike a `tracing` span, it can start before this process learned of the edit.
 #[derive(Debug)]
 pub struct Root(Context);
 
 impl Root {
-    /// None where nothing is traced.
+    /// Returns `None` if tracing is off.
     pub fn begin(since: SystemTime, attributes: Vec<KeyValue>) -> Option<Root> {
         let builder = SpanBuilder::from_name(ROOT).with_start_time(since).with_attributes(attributes);
         let span = global::tracer(LIBRARY).build_with_context(builder, &Context::new());
@@ -94,10 +94,10 @@ impl Root {
         KeyValue::new(name, value.to_string())
     }
 
-    /// A child of it.
+    /// Creates a child span.
     pub fn step(&self, name: &'static str) -> Span {
         let span = blank(name);
-        // A span that is not traced has no use for a parent.
+        // This fails only for an untraced span, which needs no parent.
         _ = span.set_parent(self.0.clone());
         span
     }
@@ -106,7 +106,7 @@ impl Root {
         written(&self.0)
     }
 
-    /// With the reason why it came to nothing, if it did.
+    /// Ends the span, with an error status if the edit failed.
     pub fn end(&self, failure: Option<&str>) {
         let span = self.0.span();
         span.set_status(failure.map_or(Status::Ok, |failure| Status::error(failure.to_owned())));
@@ -114,8 +114,8 @@ impl Root {
     }
 }
 
-/// A step of edits that began in another process, as [`traceparent`] named them there: a child of the first, with links to
-/// the others. No span at all where there are none. `node` and `epoch` may be recorded.
+/// Continues traces from another process, given their [`traceparent`] values. The span is a child of the first and links to the
+/// others. It is disabled if there is no valid trace. The caller may record `node` and `epoch`.
 pub fn step(name: &'static str, traces: &[String]) -> Span {
     let mut contexts = traces.iter().filter_map(|trace| read(trace));
     let Some(first) = contexts.next() else { return Span::none() };
@@ -127,7 +127,7 @@ pub fn step(name: &'static str, traces: &[String]) -> Span {
     span
 }
 
-/// What names the span to other processes (W3C trace context); none where nothing is traced.
+/// Returns the span's W3C trace context for other processes, or `None` if the span is not traced.
 pub fn traceparent(span: &Span) -> Option<String> {
     let context = span.context();
     context.span().span_context().is_sampled().then(|| written(&context))
@@ -137,7 +137,7 @@ fn blank(name: &'static str) -> Span {
     tracing::info_span!("step", otel.name = name, node = Empty, epoch = Empty)
 }
 
-/// What cannot be read is no context; it comes from the network.
+/// Returns `None` for an invalid value, which can come from the network.
 fn read(traceparent: &str) -> Option<Context> {
     if traceparent.len() != TRACEPARENT_LENGTH {
         return None;
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_read_is_no_context() {
+    fn an_invalid_traceparent_is_ignored() {
         let context = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         assert!(read(context).is_some());
         let zeros = "0".repeat(TRACEPARENT_LENGTH);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_collects_no_trace_begins() {
+    fn no_trace_starts_without_a_collector() {
         assert!(Root::begin(SystemTime::now(), Vec::new()).is_none());
     }
 }

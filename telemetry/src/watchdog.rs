@@ -1,4 +1,4 @@
-//! Whether a loop that has to go on does.
+//! Detects a stalled event loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// No turn of a loop takes as long as this, whatever it does.
+/// A loop counts as stalled if one iteration takes longer than this.
 pub const LONGEST_TURN: Duration = Duration::from_secs(60);
-/// Nothing goes round, and nothing has to.
-const AT_REST: u64 = u64::MAX;
+/// Marks a loop that has not started or has ended normally.
+const DISARMED: u64 = u64::MAX;
 
-/// Beats with each turn of a loop.
+/// Records a heartbeat for each iteration of a loop.
 #[derive(Clone, Debug)]
 pub struct Watchdog {
     begun: Instant,
@@ -21,25 +21,25 @@ pub struct Watchdog {
 
 impl Default for Watchdog {
     fn default() -> Watchdog {
-        Watchdog { begun: Instant::now(), last: Arc::new(AtomicU64::new(AT_REST)) }
+        Watchdog { begun: Instant::now(), last: Arc::new(AtomicU64::new(DISARMED)) }
     }
 }
 
 impl Watchdog {
     pub fn beat(&self) {
-        let since = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(AT_REST - 1);
+        let since = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(DISARMED - 1);
         self.last.store(since, Ordering::Relaxed);
     }
 
-    /// The loop is over, as it should be.
+    /// Disarms the watchdog after the loop has ended normally.
     pub fn rest(&self) {
-        self.last.store(AT_REST, Ordering::Relaxed);
+        self.last.store(DISARMED, Ordering::Relaxed);
     }
 
-    /// For how long it has been missed, if it is.
+    /// Returns the time since the last heartbeat if the loop has stalled.
     pub fn missed(&self) -> Option<Duration> {
         let last = self.last.load(Ordering::Relaxed);
-        if last == AT_REST {
+        if last == DISARMED {
             return None;
         }
         let silent = self.begun.elapsed().saturating_sub(Duration::from_millis(last));
@@ -54,19 +54,19 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_loop_that_hangs_is_missed_and_one_that_rests_is_not() {
-        let pulse = Watchdog::default();
+    async fn only_a_running_loop_counts_as_stalled() {
+        let watchdog = Watchdog::default();
         advance(2 * LONGEST_TURN).await;
-        assert_eq!(pulse.missed(), None, "it has not begun");
-        pulse.beat();
+        assert_eq!(watchdog.missed(), None, "the loop has not started");
+        watchdog.beat();
         advance(LONGEST_TURN).await;
-        assert_eq!(pulse.missed(), None);
+        assert_eq!(watchdog.missed(), None);
         advance(Duration::from_secs(5)).await;
-        assert_eq!(pulse.missed(), Some(LONGEST_TURN + Duration::from_secs(5)));
-        pulse.beat();
-        assert_eq!(pulse.missed(), None);
+        assert_eq!(watchdog.missed(), Some(LONGEST_TURN + Duration::from_secs(5)));
+        watchdog.beat();
+        assert_eq!(watchdog.missed(), None);
         advance(2 * LONGEST_TURN).await;
-        pulse.rest();
-        assert_eq!(pulse.missed(), None);
+        watchdog.rest();
+        assert_eq!(watchdog.missed(), None);
     }
 }
