@@ -21,6 +21,7 @@ use crate::args::Connection;
 use credentials::Credentials;
 
 pub use cluster::client as cluster_client;
+#[cfg(feature = "full")]
 pub use directory::ADDRESS_FILE;
 pub use reconnect::{Outage, policies};
 
