@@ -3,6 +3,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bgp bench-latency bench-protection bench-scale bench-services static image dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance
+.PHONY: check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
@@ -11,6 +12,8 @@ DIST := $(TARGET_DIR)/dist
 # PREBUILT=DIRECTORY makes `release` and `test-dist` take the three programs from there, and compile nothing.
 PROGRAMS := $(or $(PREBUILT),$(STATIC))
 ARM64 := ARCH=aarch64-unknown-linux-gnu DIST=$(DIST)-arm64
+CLIENTS ?= darwin-arm64 darwin-amd64 windows-amd64
+CLIENT_BUILD := --package kubectl-sluice --no-default-features
 TOOLS := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools
 PYTHON := $(TOOLS)/python/bin/python
 # For suites whose tests own the machine in turn.
@@ -177,6 +180,25 @@ release: check-release $(if $(PREBUILT),,static) ## build the packages, images, 
 release-arm64: ## cross-compile the same for arm64, in TARGET/dist-arm64
 	./setup.sh build release arm64
 	packaging/arm64/env.sh $(MAKE) release $(ARM64)
+
+check-client: ## lint the plugin's client build, which has no daemons and no eBPF program
+	cargo clippy $(CLIENT_BUILD) -- -D warnings
+
+test-client: build ## compare the client build for Linux with the full build, and operate a node with it
+	./setup.sh packages
+	cargo build $(CLIENT_BUILD) --target-dir $(TARGET_DIR)/client
+	packaging/tests/client.sh $(TARGET_DIR)/debug/kubectl-sluice $(TARGET_DIR)/client/debug/kubectl-sluice
+
+clients: ## cross-compile the plugin for macOS and Windows, in TARGET/clients (CLIENTS=darwin-arm64, PROFILE=dev)
+	./setup.sh clients
+	for platform in $(CLIENTS); do packaging/client/build.sh $$platform $(TARGET_DIR)/clients/$$platform || exit; done
+
+release-clients: release clients ## build the release, and add those plugins to TARGET/dist and to its krew manifest
+	packaging/client/package.sh $(DIST) $(addprefix $(TARGET_DIR)/clients/,$(CLIENTS))
+
+test-dist-clients: release-clients ## check the files for macOS and Windows, and run the Windows plugin under Wine
+	./setup.sh packages wine
+	packaging/tests/client-archives.sh $(DIST)
 
 check-workflows: ## check the GitHub workflows with actionlint
 	./setup.sh workflows

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|workflows|conformance]…
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|clients|wine|workflows|conformance]…
 #
 #   The default is the first three.
 #
@@ -19,6 +19,8 @@
 #     docs     mdBook and the link checker lychee
 #     release  dist, and Syft for the SBOM
 #     arm64    a cross compiler, Debian's libraries for arm64, and qemu to run the programs
+#     clients  Zig, MinGW and libpcap's source, to cross-compile the plugin for macOS and Windows
+#     wine     Wine, to test the plugin for Windows
 #     workflows actionlint
 #     conformance test, and the programs that Kubernetes' e2e tests run in their pods
 #
@@ -314,6 +316,23 @@ setup_arm64() {
   "$ROOT/packaging/arm64/sysroot.sh" >/dev/null
 }
 
+setup_clients() {
+  on_debian || fail "cross-compiling the plugin needs Debian 12; docs/install/client.md describes a native build"
+  packages "macOS and Windows" gcc libc6-dev rustc-web cargo-web rust-web-src gcc-mingw-w64-x86-64-win32 flex bison python3-venv
+  local venv=$CACHE/client/zig tools=(ziglang==0.14.1 cargo-zigbuild==0.24.1)
+  if [ "$(cat "$venv/versions" 2>/dev/null)" != "${tools[*]}" ]; then
+    step "${tools[*]}"
+    quietly python3 -m venv --clear "$venv"
+    quietly "$venv/bin/pip" install "${tools[@]}"
+    echo "${tools[*]}" >"$venv/versions"
+  fi
+  [ -d "$CACHE/client/libpcap" ] || quietly "$ROOT/packaging/client/libpcap.sh" "$CACHE/client/libpcap"
+}
+
+setup_wine() {
+  if on_debian; then packages "running the plugin for Windows" wine wine64; else commands wine; fi
+}
+
 setup_workflows() {
   go_tool actionlint 1.7.12 github.com/rhysd/actionlint/cmd/actionlint
 }
@@ -324,8 +343,8 @@ main() {
   for part in "${parts[@]}"; do
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
-      release | arm64 | workflows | conformance) ;;
-      *) sed -n '2,26s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      release | arm64 | clients | wine | workflows | conformance) ;;
+      *) sed -n '2,28s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

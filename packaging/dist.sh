@@ -15,7 +15,7 @@ HOMEPAGE=$(workspace_field repository)
 ARCH=$(architecture "$bin/sluice-agent")
 NAME=sluice-$VERSION-linux-$ARCH
 DIST_URL=${DIST_URL:-$HOMEPAGE/releases/v$VERSION}
-export VERSION HOMEPAGE ARCH NAME DIST_URL
+export VERSION HOMEPAGE ARCH NAME DIST_URL OS=linux PROGRAM=kubectl-sluice
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -44,6 +44,6 @@ SHA256=$(sha256sum <"$out/$NAME.tar.gz" | cut -d' ' -f1) envsubst <packaging/kre
 
 # Only the files of an earlier run are removed, in case OUT holds others.
 mkdir -p "$destination"
-rm -f "$destination"/{sluice-*.tar.gz,sluice-*.tgz,sluice_*.deb}
+rm -f "$destination"/{{,kubectl-}sluice-*.tar.gz,sluice-*.tgz,sluice_*.deb}
 mv "$out"/* "$scratch/SHA256SUMS" "$destination"
 du -h "$destination"/*

@@ -11,11 +11,11 @@ spec:
     Lints policies and tests them against packets and captures without a cluster.
   platforms:
   - selector:
-      matchLabels: {os: linux, arch: ${ARCH}}
+      matchLabels: {os: ${OS}, arch: ${ARCH}}
     uri: ${DIST_URL}/${NAME}.tar.gz
     sha256: "${SHA256}"
     files:
-    - {from: ${NAME}/bin/kubectl-sluice, to: .}
+    - {from: ${NAME}/bin/${PROGRAM}, to: .}
     - {from: ${NAME}/LICENSE, to: .}
     - {from: ${NAME}/NOTICES.txt, to: .}
-    bin: kubectl-sluice
+    bin: ${PROGRAM}

@@ -3,6 +3,7 @@
 
 The texts come from the crates' sources and from this machine's Debian packages, so run it where the programs are built.
 For a cross build, packaging/arm64/env.sh sets SLUICE_TARGET, SLUICE_SYSROOT and RUSTC.
+For macOS and Windows, packaging/client/build.sh sets SLUICE_TARGET, LIBPCAP_SOURCE and RUSTC.
 """
 
 import json
@@ -20,6 +21,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 PROGRAMS = ("sluice-operator", "sluice-agent", "kubectl-sluice", "sluice-ebpf")
 TARGETS = (os.environ.get("SLUICE_TARGET", f"{platform.machine()}-unknown-linux-gnu"), "bpfel-unknown-none")
+IS_CLIENT = "linux" not in TARGETS[0]
 SYSROOT = Path(os.environ.get("SLUICE_SYSROOT", "/"))
 RUSTC = os.environ.get("RUSTC", "rustc")
 GLIBC, LIBPCAP = "libc6-dev", "libpcap0.8-dev"
@@ -105,6 +107,19 @@ def components() -> Iterator[Component]:
     yield from map(crate_component, linked_crates())
 
 
+def client_components() -> Iterator[Component]:
+    apache, libpcap = read(ROOT / "LICENSE"), Path(os.environ["LIBPCAP_SOURCE"])
+    yield Component("Sluice (Apache-2.0)", [apache])
+    yield Component(f"libpcap {read(libpcap / 'VERSION')} (BSD-3-Clause and others)", [read(libpcap / "debian/copyright")])
+    if "windows" in TARGETS[0]:
+        yield debian_component("mingw-w64-common", "ZPL-2.1 and others")
+    yield Component(f"Rust standard library {run(RUSTC, '--version').split()[1]} (MIT OR Apache-2.0)", [apache])
+    # `cargo metadata` cannot turn off the features of one package.
+    selection = ("--package=kubectl-sluice", "--no-default-features", f"--target={TARGETS[0]}", "--edges=normal,no-proc-macro")
+    used = {tuple(line.split()[:2]) for line in run("cargo", "tree", "--locked", "--prefix=none", *selection).splitlines()}
+    yield from (crate_component(crate) for crate in linked_crates() if (crate["name"], f"v{crate['version']}") in used)
+
+
 def render(listed: list[Component]) -> str:
     """Lists the components, and then each distinct text once. Texts that differ only in white space are the same."""
     numbers: dict[str, int] = {}
@@ -122,13 +137,15 @@ def render(listed: list[Component]) -> str:
         "Licences of sluice-operator, sluice-agent and kubectl-sluice. Each program contains some of these components. "
         "To link the programs with another version of glibc, run `make static` in Sluice's source code."
     )
+    if IS_CLIENT:
+        introduction = "Licences of the client build of kubectl-sluice."
     return "\n".join([textwrap.fill(introduction, len(RULE)), "", *index, "", *texts])
 
 
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    Path(sys.argv[1]).write_text(render(list(components())), encoding="utf-8")
+    Path(sys.argv[1]).write_text(render(list(client_components() if IS_CLIENT else components())), encoding="utf-8")
 
 
 if __name__ == "__main__":

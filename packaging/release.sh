@@ -42,6 +42,6 @@ rm "$out/SHA256SUMS"
 
 # Only the files of an earlier run are removed, in case OUT holds others.
 mkdir -p "$destination"
-rm -f "$destination"/{sluice-*.tar.gz,sluice-*.tgz,sluice_*.deb,sluice-*-image-*.tar,sluice-*-kubernetes-*.yaml,sluice-*.spdx.json}
+rm -f "$destination"/{{,kubectl-}sluice-*.tar.gz,sluice-*.tgz,sluice_*.deb,sluice-*-image-*.tar,sluice-*-kubernetes-*.yaml,sluice-*.spdx.json}
 mv "$out"/* "$scratch/SHA256SUMS" "$destination"
 du -h "$destination"/*

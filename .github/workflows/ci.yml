@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, make docs check-release check-workflows]
+        command: [.ci/run, make docs check-release check-workflows, make test-client check-client]
     steps:
     - uses: actions/checkout@v4
       with: {persist-credentials: false}

@@ -13,7 +13,7 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     # setup.sh needs Debian 12. The tests create namespaces and load BPF programs.
     container:
       image: rust:1.95-bookworm
@@ -21,7 +21,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        directory: [dist, dist-arm64]
+        include:
+        # This job also builds the plugin for macOS and Windows, so that one krew manifest lists them with Linux.
+        - {directory: dist, targets: test-dist test-dist-clients}
+        - {directory: dist-arm64, targets: test-dist-arm64}
     env:
       RELEASE_TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
       # The images of both architectures have the same names, so each needs its own path.
@@ -30,7 +33,7 @@ jobs:
     - uses: actions/checkout@v4
       with: {fetch-depth: 0, persist-credentials: false}
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-    - run: make test-${{ matrix.directory }}
+    - run: make ${{ matrix.targets }}
     - uses: actions/upload-artifact@v4
       with:
         name: ${{ matrix.directory }}

@@ -10,13 +10,8 @@ cd "$1"
 
 fail() { echo "FAILED: $*" >&2; exit 1; }
 
-sha256sum --check --quiet SHA256SUMS
-
-tarball=$(basename "$(sed -n 's/^ *uri: //p' sluice.yaml)")
-grep -qF "sha256: \"$(sha256sum <"$tarball" | cut -d' ' -f1)\"" sluice.yaml || fail "the krew manifest has a wrong checksum"
-tar --extract --file "$tarball" --directory "$scratch"
-files=$(grep -oP 'from: \K[^,]+' sluice.yaml)
-for file in $files; do [ -f "$scratch/$file" ] || fail "the krew manifest names $file, which the tarball lacks"; done
+"$here/krew.sh" . "$scratch"
+tarball=$(basename "$(grep -m 1 ' uri: ' sluice.yaml)")
 
 version=$(sed -n 's/^  version: v//p' sluice.yaml)
 bin=$scratch/${tarball%.tar.gz}/bin
