@@ -24,7 +24,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
 pub use capture::*;
-pub use connection::{Connection, DEFAULT_NAMESPACE};
+pub use connection::Connection;
 pub use drops::{Drops, DropsOutput};
 pub use import::{Import, ImportMetallb, ImportOutput};
 pub use live::{Top, Ui};

@@ -30,7 +30,7 @@ pub struct Connection {
     pub namespace: String,
 }
 
-pub const DEFAULT_NAMESPACE: &str = "sluice-system";
+const DEFAULT_NAMESPACE: &str = "sluice-system";
 
 fn host_port(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
