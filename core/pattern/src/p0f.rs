@@ -8,6 +8,7 @@
 //!   Fragment header of a first fragment. p0f ignores all such packets.
 
 mod compile;
+mod dispatch;
 mod facts;
 mod headers;
 mod observe;

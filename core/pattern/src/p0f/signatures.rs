@@ -9,7 +9,7 @@ use sluice_plan::match_program::Relation::{Above, Below, Equal, NotEqual};
 use sluice_plan::match_program::{Builder, Label};
 use sluice_policy::pattern::{P0fQuirk, P0fSignature, P0fTtl, P0fVersion, P0fWindow};
 
-use super::compile::dispatch;
+use super::dispatch::dispatch;
 use super::facts::{self, FACTS, RESULT, SCRATCH, TCP, WINDOW, WORD, shift};
 use super::headers;
 use super::options::{IPV4_HEADER, IPV6_HEADER};

@@ -5,7 +5,7 @@ use sluice_plan::match_program::Relation::NotEqual;
 use sluice_plan::match_program::{Builder, Label};
 use sluice_policy::pattern::P0fLayout;
 
-use super::compile::dispatch;
+use super::dispatch::dispatch;
 use super::facts::{SCRATCH, TCP, WORD};
 use super::options::{self, Size, TCP_HEADER};
 use super::signatures::Signatures;

@@ -7,7 +7,7 @@ use sluice_plan::match_program::Relation::{Above, Below, Equal};
 use sluice_plan::match_program::{Builder, Label, Operand};
 use sluice_policy::pattern::{P0fLayout, P0fQuirk};
 
-use super::compile::dispatch;
+use super::dispatch::dispatch;
 use super::facts::{CURSOR, LEFT, SCRATCH, TCP, mark, mark_unless};
 use super::options::{self, Size, TCP_HEADER};
 use super::signatures::Signatures;
