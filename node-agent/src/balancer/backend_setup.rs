@@ -1,7 +1,7 @@
 //! Sets up a backend node: holds its VIPs on the loopback, sets the sysctls that they need, and repairs both.
 
 mod needs;
-mod overrides;
+pub mod overrides;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::store::Store;
 
-pub use overrides::StoredOverrides;
+use overrides::StoredOverrides;
 
 use super::NodeView;
 use super::last_failure::LastFailure;

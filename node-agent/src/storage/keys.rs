@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::balancer::backend_setup::StoredOverrides;
+use crate::balancer::backend_setup::overrides::StoredOverrides;
 use crate::store::{Key, StoredPlan};
 
 /// Written together with the plan: counter slots belong to it.
