@@ -7,7 +7,8 @@ use sluice_policy::{Filter, NodeSelector};
 use crate::entry::IndexEntry;
 use crate::node::KnownNode;
 use crate::rollout::{Gate, Phase};
-use crate::rollout_state::{RolloutState, is_canary};
+use crate::rollout_state::RolloutState;
+use crate::rollout_steps::is_canary;
 
 /// A node's assignment during the rollout of a filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
