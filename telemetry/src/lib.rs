@@ -20,6 +20,8 @@ mod metrics_format;
 #[cfg(feature = "daemon")]
 mod process_metrics;
 #[cfg(feature = "daemon")]
+mod service;
+#[cfg(feature = "daemon")]
 mod telemetry;
 #[cfg(feature = "daemon")]
 mod traces;
@@ -33,7 +35,8 @@ pub use {
     error::{ControlSocketError, TelemetryError},
     metrics_format::MetricsFormat,
     process_metrics::process_registry,
-    telemetry::{Service, Telemetry},
+    service::Service,
+    telemetry::Telemetry,
     traces::{Root, step, traceparent},
     watchdog::Watchdog,
 };

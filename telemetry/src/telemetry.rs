@@ -11,20 +11,11 @@ use crate::args::TelemetryArgs;
 use crate::control_socket;
 use crate::error::TelemetryError;
 use crate::level::{self, Level};
+use crate::service::Service;
 use crate::{logs, traces};
 
 /// The time allowed for exporting the remaining spans at exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Identifies the process in logs and traces.
-pub struct Service<'a> {
-    /// `service.name` of its traces.
-    pub name: &'static str,
-    /// Distinguishes processes with the same name.
-    pub instance: &'a str,
-    /// The default log level.
-    pub log_level: &'static str,
-}
 
 /// Holds the logging and tracing state for the life of the process.
 pub struct Telemetry {

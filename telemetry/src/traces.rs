@@ -21,7 +21,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::{Layer, Registry};
 
 use crate::error::TelemetryError;
-use crate::telemetry::Service;
+use crate::service::Service;
 
 /// Traces include only spans with this target prefix, which excludes those of libraries.
 const TARGET_PREFIX: &str = "sluice";
