@@ -85,10 +85,11 @@ test-conformance: build ## run Kubernetes' own LoadBalancers tests (TESTS=regex,
 	./setup.sh conformance
 	e2e/cluster/conformance/run.py $(TARGET_DIR)/debug --focus '$(TESTS)' $(CONFORMANCE)
 
-verify: ## check formatting, lints, licences, advisories, generated files, links, the README's figures and rustdoc
+verify: ## check formatting, lints, layers, licences, advisories, generated files, links, the README's figures and rustdoc
 	./setup.sh build verify
 	cargo fmt --all --check
 	e2e/scripts/lint-scripts.sh
+	e2e/scripts/check-layers.py
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo deny --log-level error check licenses bans sources
 	cargo update --quiet --manifest-path fuzz/Cargo.toml --workspace --locked

@@ -11,6 +11,7 @@
 //! the code that a plan does not use. The program needs Linux 6.1.
 //!
 //! For the host this is an empty program, so that `cargo build --workspace` needs no special case.
+#![allow(unsafe_code, reason = "the program reads packets and maps through pointers")]
 #![cfg_attr(target_arch = "bpf", no_std, no_main, feature(asm_experimental_arch, core_intrinsics))]
 #![cfg_attr(
     target_arch = "bpf",

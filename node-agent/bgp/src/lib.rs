@@ -2,7 +2,6 @@
 //!
 //! The speaker opens every connection itself, discards received routes and never changes the kernel's routing table. The caller
 //! describes the peers and their routes in [`Wanted`], and [`run`] makes the sessions follow it.
-#![forbid(unsafe_code)]
 
 mod announcements;
 mod api;

@@ -2,6 +2,7 @@
 //! system.
 //!
 //! The tests fail without root. Set `SLUICE_SKIP_PRIVILEGED=1` to skip those that need a namespace.
+#![allow(unsafe_code, reason = "the tests make system calls directly")]
 #![allow(clippy::unwrap_used, reason = "a helper of a test fails by panicking too")]
 
 mod adopt;
