@@ -16,22 +16,23 @@ work=$(readlink -m "${CARGO_TARGET_DIR:-target}/client")
 export RUSTC=/usr/bin/rustc CARGO=/usr/bin/cargo RUSTC_BOOTSTRAP=1
 export LIBPCAP_SOURCE=$tools/libpcap LIBPCAP_VER=1.10.0 CARGO_PROFILE_RELEASE_DEBUG=false
 
-# compile COMMAND…
+# compile CARGO RUSTC-FLAG…: the flags apply only to the program itself.
 compile() {
-  "$@" -Zbuild-std=std,panic_unwind --locked --package kubectl-sluice --no-default-features \
-    --profile "$profile" --target "$SLUICE_TARGET" --target-dir "$work"
+  "$1" rustc -Zbuild-std=std,panic_unwind --locked --package kubectl-sluice --no-default-features \
+    --profile "$profile" --target "$SLUICE_TARGET" --target-dir "$work" --bin kubectl-sluice -- "${@:2}"
 }
 
 for_macos() {
   program=kubectl-sluice
   packaging/client/frameworks.py "$SLUICE_TARGET" "$work/frameworks"
-  PATH=$tools/zig/bin:$PATH CARGO_ENCODED_RUSTFLAGS=-Lframework=$work/frameworks compile cargo-zigbuild zigbuild
+  # Stripping a Mach-O file needs rust-objcopy, which rustc-web lacks.
+  PATH=$tools/zig/bin:$PATH CARGO_ENCODED_RUSTFLAGS=-Lframework=$work/frameworks compile cargo-zigbuild -Cstrip=none
 }
 
 for_windows() {
   program=kubectl-sluice.exe
   # The main thread gets the 8 MiB of stack that it has on Linux and macOS.
-  RUSTFLAGS="-Cstrip=symbols -Clink-arg=-Wl,--stack,$((8 << 20))" compile "$CARGO" build
+  RUSTFLAGS="-Cstrip=symbols -Clink-arg=-Wl,--stack,$((8 << 20))" compile "$CARGO"
 }
 
 case $1 in
