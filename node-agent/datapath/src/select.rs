@@ -3,7 +3,7 @@
 mod balancers;
 mod interface;
 
-use sluice_abi::WORDS;
+use sluice_abi::{Feature, WORDS};
 use sluice_plan::{AttachMode, Hook, Interfaces, NodePlan};
 
 use crate::balancer::{BalancerMask, Site};
@@ -21,7 +21,7 @@ pub struct Selection {
     /// Positions of the filters and of the balancers in the plan.
     pub filters: Vec<usize>,
     pub balancers: Vec<usize>,
-    /// Filters that select the interface and cannot run on it. They are in neither `filters` nor `variant`.
+    /// Filters that select the interface and cannot run on it completely. Only one that runs in part is also in `filters`.
     pub excluded: Vec<Exclusion>,
 }
 
@@ -66,13 +66,27 @@ impl Selection {
         self.variant = self.variant.with_filters(plan, &self.filters);
         self.excluded.push(exclusion);
     }
+
+    /// Leaves out only these entries of the filter. In a plan with trees, entries share bits, so it leaves out the whole filter.
+    pub fn exclude_entries(&mut self, plan: &NodePlan, entries: &[usize], exclusion: Exclusion) {
+        if plan.filters.tables.features & Feature::Large.bits() != 0 {
+            return self.exclude(plan, exclusion);
+        }
+        entries.iter().for_each(|entry| self.variant.entries[entry / 64] &= !(1 << (entry % 64)));
+        self.excluded.push(exclusion);
+    }
+
+    pub fn runs_completely(&self, filter: usize) -> bool {
+        self.filters.contains(&filter) && self.excluded.iter().all(|exclusion| exclusion.filter != filter)
+    }
 }
 
 impl Variant {
-    /// Returns the variant that runs exactly the filters at these positions of the plan.
+    /// Narrows the variant to the filters at these positions of the plan.
     pub fn with_filters(self, plan: &NodePlan, filters: &[usize]) -> Variant {
         let samples = filters.iter().any(|position| plan.filters.parts[*position].is_sampled());
-        Variant { entries: mask(plan, |position| filters.contains(&position)), samples, ..self }
+        let kept = mask(plan, |position| filters.contains(&position));
+        Variant { entries: std::array::from_fn(|word| self.entries[word] & kept[word]), samples, ..self }
     }
 }
 
@@ -146,7 +160,8 @@ fn selection(
     filters: Vec<usize>,
     balancers: Vec<usize>,
 ) -> std::result::Result<Selection, Box<Conflict>> {
-    let mut variant = Variant { hook, has_image: !balancers.is_empty(), ..Variant::default() };
+    let mut variant =
+        Variant { hook, entries: [u64::MAX; WORDS], has_image: !balancers.is_empty(), ..Variant::default() };
     variant = variant.with_filters(plan, &filters);
     variant.balancers = BalancerMask::of(&plan.balancers.parts, &balancers);
     let with = |mode| {

@@ -285,7 +285,7 @@ fn policies(
         met
     };
     let filters = plan.filters.parts.iter().enumerate().map(|(position, part)| {
-        let met = met(&|selection| selection.filters.contains(&position), part.hook, &part.interfaces);
+        let met = met(&|selection| selection.runs_completely(position), part.hook, &part.interfaces);
         let outcome = PolicyOutcome::new(&part.policy, &missing(&part.interfaces, interfaces), &met);
         let excluded = selections.iter().flat_map(|(selection, _)| &selection.excluded);
         let own = excluded.filter(|exclusion| exclusion.filter == position);

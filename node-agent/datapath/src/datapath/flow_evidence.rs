@@ -10,6 +10,7 @@ use super::Datapath;
 use super::flow_recording::{answering_interfaces, egress_filter, parts_with_flags};
 use crate::egress_hook::has_other_program;
 use crate::error::{Problem, reason};
+use crate::load::entries;
 use crate::select::{Exclusion, LocalInterface, Selection, selects};
 
 impl Datapath {
@@ -38,23 +39,25 @@ impl Datapath {
             Err(error) => format!("listing the programs at tc egress failed: {error}"),
         };
         let detail = format!(
-            "interface {name}: cannot verify the recorded flows ({cause}), so this node runs no mitigation that depends on flows, \
-             and `connection` may match translated flows"
+            "interface {name}: cannot verify the recorded flows ({cause}), so this node skips mitigation rules that depend on \
+             flows, and a filter's `connection` may be wrong; `bpftool net show dev {name}` lists the programs"
         );
         Some(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail })
     }
 }
 
-/// If there is a gap, leaves out each mitigation that tells clients from a flood by their flows, even an active one.
+/// If there is a gap, leaves out each mitigation's rule that tells clients from a flood by their flows, even an active one.
 ///
 /// A user's filter keeps running, because leaving it out would open a firewall.
 pub(super) fn withhold_mitigations(plan: &NodePlan, gaps: &[Problem], selection: &mut Selection) {
     let Some(gap) = gaps.first() else { return };
-    let dependent = parts_with_flags(plan, NEEDS_FLOW | CONNECTION);
     for filter in selection.filters.clone() {
         let part = &plan.filters.parts[filter];
-        if part.spares_flows && dependent.contains(&part) {
-            selection.exclude(plan, Exclusion { filter, problem: gap.clone() });
+        let own = entries(plan).enumerate().take(part.end.into()).skip(part.first.into());
+        let dependent: Vec<usize> =
+            own.filter(|(_, entry)| entry.flags & (NEEDS_FLOW | CONNECTION) != 0).map(|(at, _)| at).collect();
+        if part.spares_flows && !dependent.is_empty() {
+            selection.exclude_entries(plan, &dependent, Exclusion { filter, problem: gap.clone() });
         }
     }
 }

@@ -13,18 +13,18 @@ use crate::plans::{compile, drop_port, filter, mitigation, protection};
 use crate::traffic::{passes, udp_from};
 use crate::world;
 
-/// Three mitigations drop the ports 1 to 3, and a user's filter drops port 4.
+/// Three mitigations drop the ports 1, 2, 3 and 5, and a user's filter drops port 4.
 fn plan() -> NodePlan {
     let unrequested = |port| {
         let mut rule = drop_port(port);
         rule.matches.patterns.connection = Some(Connection::Unrequested);
         rule
     };
-    let named = |name, rule| Filter { object: filter(name, &[], vec![]).object, ..mitigation(vec![rule]) };
+    let named = |name, rules| Filter { object: filter(name, &[], vec![]).object, ..mitigation(rules) };
     compile(&[
-        named("junk", Rule { sparing: Sparing::WantedAndForwarded, ..drop_port(1) }),
-        named("defence", unrequested(2)),
-        named("reflection", drop_port(3)),
+        named("junk", vec![Rule { sparing: Sparing::WantedAndForwarded, ..drop_port(1) }]),
+        named("defence", vec![unrequested(2), drop_port(5)]),
+        named("reflection", vec![drop_port(3)]),
         filter("firewall", &["eth0"], vec![unrequested(4)]),
         Filter { hook: Hook::TcEgress, ..filter("out", &["eth0"], vec![drop_port(7)]) },
         protection(&["eth0"]),
@@ -33,7 +33,7 @@ fn plan() -> NodePlan {
 
 fn dropped_ports(datapath: &mut Datapath) -> Vec<u16> {
     datapath.seed_flow_table(Instant::now()).into_iter().for_each(|thread| thread.join().unwrap());
-    (1..=4).filter(|port| !passes("eth0", &udp_from([192, 0, 2, 1], NODE, *port, b"incoming"))).collect()
+    (1..=5).filter(|port| !passes("eth0", &udp_from([192, 0, 2, 1], NODE, *port, b"incoming"))).collect()
 }
 
 /// Returns the names of the policies that do not run for lack of evidence.
@@ -62,11 +62,11 @@ fn mitigations_that_need_flows_pause_while_another_program_is_attached() {
         let (mut datapath, _on_pod) = (world.open(), attach_last_at_egress(&eth[2]));
         datapath.apply(&plan(), &eth).unwrap();
         for interface in &eth[..2] {
-            assert_eq!(dropped_ports(&mut datapath), [1, 2, 3, 4]);
+            assert_eq!(dropped_ports(&mut datapath), [1, 2, 3, 4, 5]);
             let cni = attach_last_at_egress(interface);
             let applied = repair(&mut datapath, &eth);
             assert_eq!(withheld(&applied), ["defence", "junk"]);
-            assert_eq!(dropped_ports(&mut datapath), [3, 4]);
+            assert_eq!(dropped_ports(&mut datapath), [3, 4, 5]);
             let firewall = applied.policies.iter().find(|outcome| outcome.policy.name == "firewall").unwrap();
             assert!(
                 firewall.notes[0].detail.starts_with(&format!("interface {}: cannot verify", interface.name))
@@ -131,6 +131,6 @@ fn a_node_without_a_recorder_runs_no_mitigation_that_needs_flows() {
         world::command("tc", &["qdisc", "add", "dev", "eth0", "ingress"]);
         datapath.apply(&plan(), &eth).unwrap();
         assert_eq!(withheld(&repair(&mut datapath, &eth)), ["defence", "junk"]);
-        assert_eq!(dropped_ports(&mut datapath), [3]);
+        assert_eq!(dropped_ports(&mut datapath), [3, 5]);
     });
 }
