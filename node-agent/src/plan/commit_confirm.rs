@@ -18,7 +18,7 @@ use crate::store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
 /// Written together with the plan that is in force.
 pub const CONFIRMATION: Key<Confirmation> = Key::new("confirmation");
-/// What follows the other plan of it; a record of its own, as [`SUCCESSORS`](crate::store::SUCCESSORS) is.
+/// The post-expiry plans of the other plan. They are a separate record, like [`SUCCESSORS`](crate::store::SUCCESSORS).
 pub const OTHER_SUCCESSORS: Key<StoredSuccessors> = Key::new("confirmation-successors");
 /// Of a plan that was refused: its policies, which must not come back with another.
 pub const REJECTED_POLICIES: Key<Hash> = Key::new("confirmation-refused-policies");
