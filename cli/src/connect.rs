@@ -54,6 +54,11 @@ pub fn data_directory(connection: &Connection) -> Option<PathBuf> {
     }
 }
 
+/// Whether this is the default data directory of `standalone` or of an operator.
+pub fn is_default_data(data: &Path) -> bool {
+    DEFAULT_DATA.iter().any(|usual| Path::new(usual) == data)
+}
+
 /// Whether the selected operator runs in a cluster.
 pub fn is_cluster(connection: &Connection) -> bool {
     selected_operator(connection) == OperatorLocation::Cluster

@@ -1,9 +1,12 @@
 //! `kubectl sluice standalone`: operator and agent in one process, for one machine without a cluster.
 
 mod bpffs;
+mod listen;
+mod state;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,9 +22,12 @@ use tokio_util::sync::CancellationToken;
 use crate::args::Standalone;
 use crate::connect::ADDRESS_FILE;
 use crate::output::print_line;
+use state::State;
 
 const STATE: &str = "/var/lib/sluice";
 const BPFFS: &str = "/sys/fs/bpf/sluice";
+/// How long a boot waits for the policy files to be enforced. It is below systemd's start timeout.
+const FIRST_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn run(args: &Standalone) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
@@ -39,20 +45,24 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
         tracing::info!(at = %mounted.display(), "mounted the bpf file system");
     }
     let node = args.node.clone().map_or_else(host_name, Ok)?;
-    let data = args.state.join("operator");
-    fs::create_dir_all(&data).with_context(|| format!("--state {}", args.state.display()))?;
-    // Create the token before the operator starts, or both could generate a CA.
-    let token = args.state.join("join-token");
+    let state = State::open(&args.state).await?;
+    let data = state.path.join("operator");
+    let token = state.path.join("join-token");
     write_secret(&token, &sluice_operator::token(&node, &data)?)?;
-    let address = data.join(ADDRESS_FILE);
-    fs::write(&address, args.listen.to_string()).with_context(|| address.display().to_string())?;
+    let (listen, address) = (args.listen.map_or_else(listen::default_address, Ok)?, data.join(ADDRESS_FILE));
+    fs::write(&address, listen.to_string()).with_context(|| address.display().to_string())?;
 
     telemetry.open_control_socket(&data);
     let stop = stop_on_signal()?;
     let mut parts = JoinSet::new();
-    let operator = sluice_operator::run(operator_args(args, policies, &data), stop.clone());
-    parts.spawn(async move { operator.await.context("operator") });
-    let agent = sluice_agent::run(agent_config(args, node.clone(), &data, token), stop.clone());
+    let (operator, stopped) = (operator_args(args, listen, policies, &data), stop.clone());
+    parts.spawn(async move {
+        match stopped.run_until_cancelled(listen::wait_for_address(listen)).await {
+            Some(()) => sluice_operator::run(operator, stopped).await.context("operator"),
+            None => Ok(()),
+        }
+    });
+    let agent = sluice_agent::run(agent_config(args, listen, node.clone(), &state.path, token), stop.clone());
     parts.spawn(async move { agent.await.context("agent") });
     print_line(format_args!(
         "node {node} enforces {}; check it with: kubectl sluice status{}",
@@ -75,15 +85,16 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
 }
 
 async fn detach(args: &Standalone) -> anyhow::Result<()> {
+    let _lock = state::lock(&args.state).context("the agent must be stopped first")?;
     let dirs = StateDirs { state: args.state.join("agent"), bpffs: args.bpffs.clone() };
     sluice_agent::detach(DetachArgs { dirs, wait: Duration::ZERO, forget: false, stay: false }).await
 }
 
-fn operator_args(args: &Standalone, policies: &Path, data: &Path) -> RunArgs {
+fn operator_args(args: &Standalone, listen: SocketAddr, policies: &Path, data: &Path) -> RunArgs {
     RunArgs {
         source: Source::Directory(policies.to_owned()),
         data: data.to_owned(),
-        listen: args.listen,
+        listen,
         metrics: args.metrics,
         ca_dir: None,
         names: Vec::new(),
@@ -100,14 +111,20 @@ fn operator_args(args: &Standalone, policies: &Path, data: &Path) -> RunArgs {
     }
 }
 
-fn agent_config(args: &Standalone, node: String, data: &Path, token: PathBuf) -> sluice_agent::Config {
+fn agent_config(
+    args: &Standalone,
+    operator: SocketAddr,
+    node: String,
+    state: &Path,
+    token: PathBuf,
+) -> sluice_agent::Config {
     sluice_agent::Config {
         node,
-        operator: args.listen.to_string(),
+        operator: operator.to_string(),
         operator_addresses: None,
-        ca: data.join("pki/ca.crt"),
+        ca: state.join("operator/pki/ca.crt"),
         token,
-        state: args.state.join("agent"),
+        state: state.join("agent"),
         bpffs: args.bpffs.clone(),
         labels: args.labels.iter().cloned().collect(),
         metrics: None,
@@ -117,6 +134,7 @@ fn agent_config(args: &Standalone, node: String, data: &Path, token: PathBuf) ->
         arp_bursts: false,
         route_table: Some(sluice_agent::Config::DEFAULT_ROUTE_TABLE),
         bgp_passwords: sluice_agent::Config::DEFAULT_BGP_PASSWORDS.into(),
+        first_plan_timeout: FIRST_PLAN_TIMEOUT,
     }
 }
 

@@ -148,6 +148,7 @@ impl TryFrom<RunArgs> for Config {
             arp_bursts: args.arp_bursts,
             bgp_passwords: args.bgp_passwords,
             route_table: Some(args.route_table).filter(|table| *table != 0),
+            first_plan_timeout: Duration::ZERO,
         })
     }
 }

@@ -33,6 +33,8 @@ pub struct Config {
     pub bgp_passwords: PathBuf,
     /// The routing table that gets a route for each served VIP. `None` turns the routes off.
     pub route_table: Option<u32>,
+    /// How long the boot waits for a first plan if none is stored. Zero if the operator is reached over the network.
+    pub first_plan_timeout: Duration,
 }
 
 impl Config {

@@ -13,35 +13,39 @@ use crate::balancer::backend_setup;
 use crate::plan::commit_confirm::CONFIRMATION;
 use crate::steering;
 use crate::storage::keys::DATAPATH;
-use crate::store::{Error as StoreError, PLAN, SEAL, Store};
+use crate::store::{Error as StoreError, FILE, PLAN, SEAL, Store};
 
 /// How often an agent that still runs is looked for.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Removes Sluice's programs, pins, VIPs, routes, qdiscs and NIC filters, and restores the sysctls. It also deletes the stored plan, so a later start
-/// enforces nothing. It prints the name of each interface.
+/// Removes Sluice's programs, pins, VIPs, routes, qdiscs and NIC filters, and restores the sysctls. It also deletes the stored
+/// plan, so a later start enforces nothing. It prints the name of each interface. A damaged or read-only store does not stop it.
 ///
 /// # Errors
 /// Fails if the state directory is in use, because a running agent would attach again.
 pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
     let StateDirs { state, bpffs } = args.dirs;
-    // Held to the end, so that no agent starts in between.
-    let store = open(&state, args.wait).await?;
-    if let Some(store) = &store {
-        store.update(|update| {
-            update.remove(&PLAN)?;
-            update.remove(&SEAL)?;
-            update.remove(&CONFIRMATION)?;
-            update.remove(&DATAPATH)
-        })?;
+    // The store stays open to the end, so that no agent starts in between.
+    let store = match open(&state, args.wait).await {
+        Err(error @ StoreError::InUse { .. }) => {
+            return Err(error).context("the agent must be stopped first");
+        }
+        Err(error) => {
+            eprintln!("warning: cannot restore sysctls and NIC filters or delete the stored plan: {error}");
+            None
+        }
+        Ok(store) => store,
+    };
+    if let Some(Err(error)) = store.as_ref().map(delete_plan) {
+        eprintln!("warning: the next start restores the stored plan, which cannot be deleted: {error}");
     }
     let netlink = Netlink::open()?;
-    let routes = VipRoutes::open()?;
-    routes.clear(None).await.context("removing the routes of VIPs")?;
-    routes.route_to_loopback(&[].into()).await.context("removing the routes of VIPs")?;
-    backend_setup::undo(&netlink, store.as_ref()).await?;
+    // The programs are detached even if an earlier step fails, because they may be locking the administrator out.
+    let routes = remove_routes().await.context("removing the routes of VIPs");
+    let backends = backend_setup::undo(&netlink, store.as_ref()).await;
     detach_programs(&netlink, &bpffs).await?;
     steering::undo(&netlink.facts().await?, store.as_ref()).await?;
+    routes.and(backends)?;
     if args.forget && state.exists() {
         for entry in std::fs::read_dir(&state)? {
             let path = entry?.path();
@@ -52,16 +56,32 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `None` where no agent ever ran.
-async fn open(state: &Path, wait: Duration) -> anyhow::Result<Option<Store>> {
+/// Returns `None` if no agent has ever run.
+async fn open(state: &Path, wait: Duration) -> Result<Option<Store>, StoreError> {
     let deadline = Instant::now() + wait;
-    while state.join("agent.redb").exists() {
+    while state.join(FILE).exists() {
         match Store::open(state) {
             Err(StoreError::InUse { .. }) if Instant::now() < deadline => sleep(RETRY).await,
-            opened => return opened.map(Some).context("the agent must be stopped first"),
+            opened => return opened.map(Some),
         }
     }
     Ok(None)
+}
+
+fn delete_plan(store: &Store) -> Result<(), StoreError> {
+    store.update(|update| {
+        update.remove(&PLAN)?;
+        update.remove(&SEAL)?;
+        update.remove(&CONFIRMATION)?;
+        update.remove(&DATAPATH)
+    })
+}
+
+async fn remove_routes() -> anyhow::Result<()> {
+    let routes = VipRoutes::open()?;
+    routes.clear(None).await?;
+    routes.route_to_loopback(&[].into()).await?;
+    Ok(())
 }
 
 async fn detach_programs(netlink: &Netlink, bpffs: &Path) -> anyhow::Result<()> {

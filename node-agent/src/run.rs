@@ -1,7 +1,6 @@
 //! Starts the agent's tasks and connects them with channels.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -9,12 +8,12 @@ use anyhow::Context;
 use sluice_client::{AppliedVersion, ClientChannels, Intervals, LinkState, Telemetry};
 use sluice_netdev::{Changes, Netlink, watch as watch_interfaces};
 use sluice_proto::v1;
-use sluice_telemetry::Watchdog;
-use tokio::net::TcpListener;
+use sluice_telemetry::{Watchdog, listen_when_free};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::Config;
 use crate::balancer::BalancerTasks;
@@ -22,6 +21,7 @@ use crate::capture::Capturer;
 use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
+use crate::readiness;
 use crate::report::drop_samples;
 use crate::sampler::{Sampler, SamplerStats, TrafficLease};
 use crate::startup::start;
@@ -35,33 +35,21 @@ const SAMPLE_BATCHES: usize = 8;
 /// The longest wait for the BGP speaker's last messages.
 const SPEAKER_SHUTDOWN: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// The agent, from its start until `stop` or until it cannot go on.
-///
-/// # Expected flow
-/// Open the store, put the confirmed plan in force, then dial and follow operator, interfaces and backends.
-///
-/// # Guarantees
-/// When it returns, for whatever reason, everything that was in force still is.
+/// Runs the agent until `stop`. It opens the store, restores the confirmed plan, and then follows the operator, the interfaces
+/// and the backends. Policies stay enforced after it returns, whatever the reason.
 ///
 /// # Errors
-/// What must be mended first (privileges, bpffs, a damaged store, a port in use), and the loss of a vital part.
+/// The privileges, the BPF file system or the state directory are unusable, or an essential task has failed.
 pub async fn run(config: Config, stop: CancellationToken) -> anyhow::Result<()> {
-    let listener = listen(config.metrics).await?;
     let (started, thread) = start(&config).await?;
-    // Held to the end, so that the next agent finds the pins as this one leaves them.
+    // The store's lock keeps the next agent away from the pins until the datapath thread has ended.
     let _store = started.store.clone();
-    let ended = follow(config, started, listener, stop).await;
-    // The last callers are gone; what the data plane was doing is brought to its end.
+    let ended = follow(config, started, stop).await;
     tokio::task::spawn_blocking(move || thread.join()).await?.ok().context("the datapath thread panicked")?;
     ended
 }
 
-async fn follow(
-    config: Config,
-    started: Started,
-    listener: Option<TcpListener>,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
+async fn follow(config: Config, started: Started, stop: CancellationToken) -> anyhow::Result<()> {
     let (now, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
     let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
     let wired = channels(&config, changes, shard_store.clone());
@@ -76,9 +64,15 @@ async fn follow(
     let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs, steering).await;
 
     let mut parts = JoinSet::<anyhow::Result<()>>::new();
-    if let Some(listener) = listener {
+    let _readiness = AbortOnDropHandle::new(tokio::spawn(readiness::announce(
+        wired.http.applied.clone(),
+        config.first_plan_timeout,
+    )));
+    if let Some(address) = config.metrics {
         let (view, stop) = (wired.http, stop.clone());
-        parts.spawn(async move { http::serve(listener, view, stop).await.context("serving metrics") });
+        parts.spawn(async move {
+            http::serve(listen_when_free(address).await, view, stop).await.context("serving metrics")
+        });
     }
     parts.spawn(registrations);
     let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store)?;
@@ -220,12 +214,4 @@ fn client_config(config: &Config, started: &Started, set_prefixes: u64) -> sluic
         capabilities: capabilities::capabilities(set_prefixes),
         intervals: Intervals { report: config.report_interval, ..Intervals::default() },
     }
-}
-
-async fn listen(address: Option<SocketAddr>) -> anyhow::Result<Option<TcpListener>> {
-    let Some(address) = address else { return Ok(None) };
-    let listener = TcpListener::bind(address).await;
-    listener
-        .map(Some)
-        .with_context(|| format!("listening on {address} (choose another address with --metrics)"))
 }

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use sluice_datapath::{Applied, Datapath, Problem};
+use sluice_datapath::{Applied, Datapath, Problem, State};
 use sluice_netdev::{Facts, Netlink};
 use sluice_plan::NodePlan;
 use tokio::time::timeout;
@@ -16,23 +16,42 @@ use crate::balancer::next_hops;
 use crate::datapath_thread::DatapathHandle;
 use crate::engine::{RestoredPlan, Started, endpoints};
 use crate::host::interfaces;
-use crate::plan::commit_confirm::{self};
+use crate::plan::commit_confirm::{self, Confirmation};
 use crate::plan::persisted::{self, PersistedPlan};
 use crate::plan::schedule::now;
 use crate::plan::sets::{self, Manifests};
 use crate::storage::keys::{DATAPATH, DETOURS, OPERATORS};
-use crate::store::{SUCCESSORS, Store};
+use crate::store::{SUCCESSORS, Store, open_or_replace};
 
-/// With the thread of the data plane, which ends when nobody can call it any more.
+/// The records that the agent reads at startup.
+struct Records {
+    state: State,
+    operators: Vec<SocketAddr>,
+    plan: Option<PersistedPlan>,
+    confirmation: Option<Confirmation>,
+}
+
+impl Records {
+    fn read(config: &Config, store: &Store) -> crate::store::Result<Records> {
+        Ok(Records {
+            state: store.get(DATAPATH)?.unwrap_or_default(),
+            operators: store.get(OPERATORS)?.unwrap_or_default(),
+            plan: persisted::read(config, store)?,
+            confirmation: commit_confirm::read(store, config)?,
+        })
+    }
+}
+
+/// Also returns the datapath thread, which ends when its last handle is dropped.
 pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)> {
     let begun = Instant::now();
-    let store = Arc::new(Store::open(&config.state)?);
-    let state = store.get(DATAPATH)?.unwrap_or_default();
+    let (store, Records { state, operators, plan, confirmation }) =
+        open_or_replace(&config.state, |store| Records::read(config, store))?;
+    let store = Arc::new(store);
     let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
     let netlink = Netlink::open()?;
     let facts = netlink.facts().await.context("reading this node's interfaces")?;
-    let operators = store.get(OPERATORS)?.unwrap_or_default();
-    let restored = restore(config, &store, &datapath, (&netlink, &facts), &operators).await?;
+    let restored = restore(plan, &store, &datapath, (&netlink, &facts), &operators).await?;
     if let Some(restored) = &restored {
         let (epoch, hash, took_ms) =
             (restored.provenance.epoch, restored.schedule.current().hash, begun.elapsed().as_millis() as u64);
@@ -44,9 +63,8 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
             Err(problem) => tracing::error!(%epoch, %hash, reason = problem.reason, "{}", problem.detail),
         }
     }
-    // What was refused is so also where it was the first plan of all.
-    let confirmation =
-        commit_confirm::read(&store, config)?.filter(|trial| restored.is_some() || trial.until().is_none());
+    // A rejection counts even without a stored plan, because the first plan of all may have been rolled back.
+    let confirmation = confirmation.filter(|trial| restored.is_some() || trial.until().is_none());
     Ok((Started { datapath, store, netlink, facts, operators, restored, confirmation }, thread))
 }
 
@@ -64,24 +82,24 @@ fn log_problems(applied: &Applied) {
 const NEXT_HOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn restore(
-    config: &Config,
+    plan: Option<PersistedPlan>,
     store: &Arc<Store>,
     kernel: &DatapathHandle,
     (netlink, facts): (&Netlink, &Facts),
     operators: &[SocketAddr],
 ) -> anyhow::Result<Option<RestoredPlan>> {
-    let Some(PersistedPlan { provenance, schedule, manifests }) = persisted::read(config, store)? else {
+    let Some(PersistedPlan { provenance, schedule, manifests }) = plan else {
         let addresses = interfaces::addresses(facts, &NodePlan::default());
         kernel.call(move |datapath| datapath.set_node_addresses(addresses)).await??;
         return Ok(None);
     };
-    // What has ended meanwhile is not put in force once more.
+    // Filters that have expired meanwhile are not restored.
     let schedule = schedule.at(now());
     let adopted = schedule.current().plan.clone();
     let (addresses, interfaces) =
         (interfaces::addresses(facts, &adopted), interfaces::interfaces(facts, &adopted));
     let (peers, keep, successors) = (endpoints(operators), store.clone(), schedule.stored());
-    // Where the program is loaded anew, as by another version of the agent, it has to know the way to the backends at once.
+    // A reloaded program, as after an upgrade, needs the next hops of the backends at once.
     let next_hops = timeout(NEXT_HOP_TIMEOUT, next_hops::known(netlink, &adopted)).await.unwrap_or_default();
     let manifests = Arc::new(manifests);
     let of_sets = manifests.clone();

@@ -26,7 +26,7 @@ use sluice_source::kubernetes::StaticConfig;
 use sluice_source::{directory, kubernetes};
 use sluice_status::writer::directory::DirectoryWriter;
 use sluice_status::writer::kubernetes::KubernetesWriter;
-use sluice_telemetry::Watchdog;
+use sluice_telemetry::{Watchdog, listen_when_free};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -91,7 +91,7 @@ struct LeaderHandles {
 /// Runs until `stop`, or until the store fails.
 ///
 /// # Errors
-/// Something that it needs is not there; nothing was served then. After that only a failed store ends it.
+/// The source, the CA, the store or the listen address is unusable at startup, or the store fails later.
 pub async fn run(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
     let mut parts = match &args.source {
         Source::Directory(path) => directory_parts(path, &args).await?,
@@ -101,14 +101,14 @@ pub async fn run(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
     // Started before the store is opened, because new replicas must find each other to create it. Ends with this function.
     let _publishing: JoinSet<()> =
         parts.own_address.take().map(OwnAddress::keep_published).into_iter().collect();
-    let http_listener = bind(args.metrics, "--metrics")?;
     let (view_sender, fleet_status) = watch::channel(Arc::new(FleetStatus::default()));
     let watchdog = Watchdog::default();
     let readiness = Readiness::new(parts.desired.clone(), watchdog.clone());
     let deciding = LeaderHandles { fleet_status: view_sender, watchdog, traced_nodes: args.traced_nodes };
-    // Of their own, so that they answer also when what decides does not go on. They end with this function.
+    // A separate task answers the probes even while the reconciler is stalled. It ends with this function.
     let mut probes = JoinSet::new();
-    probes.spawn(http::serve(http_listener, fleet_status, readiness.clone()));
+    let (metrics, probed) = (args.metrics, readiness.clone());
+    probes.spawn(async move { http::serve(listen_when_free(metrics).await, fleet_status, probed).await });
     let served = async {
         let (fail, mut failed) = oneshot::channel();
         let dir = args.data.join("raft");
@@ -116,7 +116,7 @@ pub async fn run(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
             founded = bootstrap(&dir, &endpoints) => founded?,
             () = stop.cancelled() => return Ok(()),
         }
-        // Nobody waits any more for a store that fails while the operator ends.
+        // The receiver is gone if the store fails while the operator exits.
         let options = Options::new(|reason| _ = fail.send(reason));
         let raft = Raft::open(&dir, Options { peers: endpoints.peers.clone(), ..options }).await?;
         readiness.opened(raft.clone());
@@ -147,7 +147,7 @@ async fn failure_reason(failed: &mut oneshot::Receiver<String>) -> Option<anyhow
 }
 
 async fn open_endpoints(args: &RunArgs, parts: &ModeParts) -> anyhow::Result<Endpoints> {
-    let listener = bind(args.listen, "--listen")?;
+    let listener = bind(args.listen)?;
     // Agents, the CLI and replicas verify this name wherever they reach the operator; the others are for further clients.
     let names = [args.names.as_slice(), &[OPERATOR_NAME.to_owned()]].concat();
     let authority = parts.authority.clone();
@@ -350,9 +350,9 @@ fn fleet(args: &RunArgs) -> anyhow::Result<Fleet> {
     })
 }
 
-fn bind(address: std::net::SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
+fn bind(address: std::net::SocketAddr) -> anyhow::Result<TcpListener> {
     listen(address).with_context(|| {
-        format!("{flag} {address}: the port is in use, or the address does not belong to this host")
+        format!("--listen {address}: the port is in use, or the address does not belong to this host")
     })
 }
 

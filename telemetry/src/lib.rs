@@ -14,6 +14,8 @@ mod error;
 #[cfg(feature = "daemon")]
 mod level;
 #[cfg(feature = "daemon")]
+mod listener;
+#[cfg(feature = "daemon")]
 mod logs;
 #[cfg(feature = "daemon")]
 mod metrics_format;
@@ -33,6 +35,7 @@ pub use args::{LevelArgs, TelemetryArgs};
 pub use {
     control_socket::{SOCKET, give},
     error::{ControlSocketError, TelemetryError},
+    listener::listen_when_free,
     metrics_format::MetricsFormat,
     process_metrics::process_registry,
     service::Service,

@@ -33,9 +33,9 @@ pub struct Standalone {
     /// Directory on the BPF file system for pinned programs and maps
     #[arg(long, value_name = "DIR", default_value = "/sys/fs/bpf/sluice")]
     pub bpffs: PathBuf,
-    /// Listen address for the CLI
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9443")]
-    pub listen: SocketAddr,
+    /// Listen address for the CLI [default: 127.0.0.1:9443, or a free port if that one is in use]
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub listen: Option<SocketAddr>,
     /// Listen address for /metrics, /healthz and /readyz
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9090")]
     pub metrics: SocketAddr,

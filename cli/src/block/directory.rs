@@ -16,12 +16,13 @@ use sluice_source::directory::{Document, POLICY_DIRECTORY_FILE, parse_documents,
 use super::entries::{Ban, Editor, Outcome};
 use super::objects::NAME;
 use crate::args::Connection;
-use crate::connect::data_directory;
+use crate::connect::{data_directory, is_default_data};
 
 const SET_HEAD: &str = "# `kubectl sluice block` and `unblock` rewrite this file. They keep its fields, but not its YAML comments.";
 const FILTER_HEAD: &str = "# Created by `kubectl sluice block`, which leaves later edits alone.";
 /// The operator may run as another user.
 const MODE: u32 = 0o644;
+const PACKAGE_POLICIES: &str = "/etc/sluice/policies";
 
 pub struct DirectoryStore {
     path: PathBuf,
@@ -43,12 +44,20 @@ impl DirectoryStore {
              the directory with --policies",
         )?;
         let note = data.join(POLICY_DIRECTORY_FILE);
-        let path = fs::read(&note).map_err(|error| {
-            anyhow!(
-                "{}: {error}: run this as root, or name the policy directory with --policies",
-                note.display()
-            )
-        })?;
+        let path = match fs::read(&note) {
+            Ok(path) if !path.is_empty() => path,
+            // A crash may have emptied the file. The packages' services all use one directory.
+            Ok(_) if Path::new(PACKAGE_POLICIES).is_dir() && is_default_data(&data) => {
+                PACKAGE_POLICIES.into()
+            }
+            Ok(_) => bail!("{} is empty: name the policy directory with --policies", note.display()),
+            Err(error) => {
+                bail!(
+                    "{}: {error}: run this as root, or name the policy directory with --policies",
+                    note.display()
+                )
+            }
+        };
         #[cfg(unix)]
         let path = std::ffi::OsString::from_vec(path);
         #[cfg(windows)]

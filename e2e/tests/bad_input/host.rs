@@ -53,12 +53,20 @@ fn a_port_in_use_is_named_with_its_flag() {
     assert!(said.contains("--listen 0.0.0.0:9443: the port is in use"), "{said}");
     assert_documented(&said);
 
+    // The agent does not need its metrics port to enforce a plan.
+    fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
+    let holder = fleet.edges[0].netns.spawn(|| std::net::TcpListener::bind("127.0.0.1:9500").unwrap());
+    let holder = holder.join().unwrap();
+    fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
+    fleet.start_agent(0).unwrap();
+    fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+    let said = fleet.edges[0].agent.as_ref().unwrap().log();
+    let warning =
+        said.lines().find(|line| line.contains("cannot serve metrics and probes on 127.0.0.1:9500"));
+    assert_documented(warning.expect(&said));
+    drop(holder);
     let metrics = || Ok(run("ss", &["-HltN", fleet.edges[0].netns.name()])?.contains(":9500").then_some(()));
     eventually(PATIENCE, metrics).unwrap();
-    let said = failure_output(fleet.agent_command(0, &[]).unwrap());
-    assert!(said.contains("listening on 127.0.0.1:9500"), "{said}");
-    assert!(said.contains("choose another address with --metrics"), "{said}");
-    assert_documented(&said);
 }
 
 #[test]

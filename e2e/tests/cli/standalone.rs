@@ -4,6 +4,8 @@
 //! default paths are private to it. The test keeps the mount namespace alive, so pins outlive the process as they do on a real
 //! machine.
 
+mod boot;
+
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
@@ -32,6 +34,7 @@ struct Machine {
     directory: tempfile::TempDir,
     mounts: Option<File>,
     process: Option<Process>,
+    starts: usize,
 }
 
 impl Machine {
@@ -41,7 +44,7 @@ impl Machine {
         connect(near, End { netns: &wire, interface: "eth0", addresses: &["10.81.0.1/24"] }).unwrap();
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir(directory.path().join("policies")).unwrap();
-        Machine { machine, wire, directory, mounts: None, process: None }
+        Machine { machine, wire, directory, mounts: None, process: None, starts: 0 }
     }
 
     fn write(&self, port: u16) {
@@ -67,10 +70,13 @@ impl Machine {
             Some(_) => self.inside("kubectl-sluice"),
         };
         command.args(["standalone", "--label", "role=edge", "--node", "alone", "--policies"]);
-        command.arg(self.policies());
-        self.process = Some(Process::start("standalone", self.directory.path(), command).unwrap());
+        command.arg(self.policies()).env("NOTIFY_SOCKET", self.directory.path().join("notify"));
+        command.env("RUNTIME_DIRECTORY", self.directory.path());
+        let name = format!("standalone-{}", self.starts);
+        self.starts += 1;
+        self.process = Some(Process::start(&name, self.directory.path(), command).unwrap());
         self.until("startup message", |machine| {
-            machine.log().contains("check it with: kubectl sluice status\n")
+            machine.log().contains("check it with: kubectl sluice status")
         });
         if self.mounts.is_none() {
             let mounts = format!("/proc/{}/ns/mnt", self.process.as_ref().unwrap().pid());
@@ -80,11 +86,21 @@ impl Machine {
 
     /// Returns a command that runs in the machine's network and mount namespaces.
     fn inside(&self, name: &str) -> Command {
+        let mut command = self.enter();
+        command.arg(program(name).unwrap());
+        command
+    }
+
+    /// Runs a shell script in the machine's namespaces, and returns its output.
+    fn shell(&self, script: &str) -> String {
+        CliOutput::of(self.enter().args(["sh", "-ec", script])).succeeds()
+    }
+
+    fn enter(&self) -> Command {
         let mounts = self.mounts.as_ref().unwrap().as_raw_fd();
         let mut command = without_cli_env(Command::new("nsenter"));
         command.arg(format!("--net=/run/netns/{}", self.machine.name()));
         command.arg(format!("--mount=/proc/{}/fd/{mounts}", std::process::id()));
-        command.arg(program(name).unwrap());
         command
     }
 
@@ -156,6 +172,7 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     let mut machine = Machine::new();
     machine.write(5353);
     machine.start();
+    assert!(machine.log().contains("check it with: kubectl sluice status\n"), "{}", machine.log());
     assert!(machine.log().contains("mounted the bpf file system"), "{}", machine.log());
     let first = machine.ready("");
     machine.send(5353, 400);
@@ -221,7 +238,7 @@ fn startup_errors_are_reported() {
     std::fs::create_dir(&policies).unwrap();
     let policies = policies.to_str().unwrap();
     let _taken = machine.spawn(|| std::net::TcpListener::bind("127.0.0.1:9443").unwrap()).join().unwrap();
-    let taken = run(&["--policies", policies]);
+    let taken = run(&["--policies", policies, "--listen", "127.0.0.1:9443"]);
     taken.fails(1, &["operator: --listen 127.0.0.1:9443: the port is in use"]);
     assert!(directory.path().join("state/join-token").metadata().unwrap().permissions().mode() & 0o077 == 0);
     assert!(!pins.0.exists(), "the unused pin directory is removed");

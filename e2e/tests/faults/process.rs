@@ -94,7 +94,7 @@ fn enforcement_survives_an_oom_kill_and_the_agent_recovers() {
 }
 
 #[test]
-fn an_agent_reports_a_corrupt_store_and_recovers_once_it_is_removed() {
+fn an_agent_sets_a_corrupt_store_aside_and_recovers_with_a_new_token() {
     let (mut fleet, directory, first, probes, traffic) = enforcing("slfd");
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
     let file = fleet.state(0).join("agent.redb");
@@ -106,14 +106,14 @@ fn an_agent_reports_a_corrupt_store_and_recovers_once_it_is_removed() {
 
     fleet.start_agent(0).unwrap();
     let agent = fleet.edges[0].agent.as_mut().unwrap();
-    let status = agent.wait(PATIENCE).unwrap();
-    assert_eq!(status.code(), Some(1), "{}", agent.log());
-    let said = tail(&agent.log(), 1);
-    assert!(said.contains("is corrupt") && said.contains("kubectl sluice join"), "{said}");
+    let has_reported = || Ok(agent.log().contains("is corrupt").then_some(()));
+    sluice_e2e::harness::process::eventually(PATIENCE, has_reported).unwrap();
+    assert!(agent.log().contains("kubectl sluice join"), "{}", tail(&agent.log(), 5));
+    assert!(file.with_added_extension("damaged-1").exists());
     flow(&traffic);
     probes.assert_newest(0);
 
-    fs::rename(&file, file.with_extension("bad")).unwrap();
+    fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
     // The store held the certificate. Without a token file, the harness creates a new token at the next start.
     fs::remove_file(directory.path().join("edge-1.token")).unwrap();
     fleet.start_agent(0).unwrap();

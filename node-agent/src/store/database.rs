@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 
 use crate::store::error::{Error, Result};
 
+/// The name of the database in the state directory.
+pub const FILE: &str = "agent.redb";
 const RECORDS: TableDefinition<&str, &[u8]> = TableDefinition::new("records");
 /// Plans take at most a few megabytes, so redb's default of 1 GiB is too large.
 const CACHE_BYTES: usize = 4 << 20;
@@ -44,7 +46,7 @@ impl Store {
             .mode(0o700)
             .create(dir)
             .map_err(|source| Error::io(dir.to_owned(), source))?;
-        let path = dir.join("agent.redb");
+        let path = dir.join(FILE);
         let database = open(&path)?;
         Ok(Store { path, database: Mutex::new(Some(database)) })
     }
@@ -143,9 +145,9 @@ fn open(path: &Path) -> Result<Database> {
         .mode(0o600)
         .open(path)
         .map_err(|source| Error::io(path.to_owned(), source))?;
-    Builder::new()
-        .set_cache_size(CACHE_BYTES)
-        .set_check_integrity_on_open(true)
-        .create(path)
+    let create = || Builder::new().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).create(path);
+    // redb asserts on some kinds of damage instead of returning an error.
+    std::panic::catch_unwind(create)
+        .map_err(|_| Error::Corrupt { path: path.to_owned(), detail: "its structure is invalid".to_owned() })?
         .map_err(|error| Error::of(path, error))
 }

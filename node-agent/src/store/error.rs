@@ -10,8 +10,7 @@ pub enum Error {
     #[error("no space for {}: free some on that file system; the active plan stays enforced, but a restart would \
          restore the last stored state", path.display())]
     DiskFull { path: PathBuf },
-    #[error("{} is corrupt ({detail}): move it away (`mv {0} {0}.bad`) and restart the agent; counters restart at 0, \
-         and in directory mode the agent needs a new token from `kubectl sluice join NODE`", path.display())]
+    #[error("{} is corrupt ({detail})", path.display())]
     Corrupt { path: PathBuf, detail: String },
     #[error("{} is in use by another agent: stop that one, or give this one its own --state directory",
             path.display())]
@@ -39,8 +38,10 @@ impl Error {
     pub(crate) fn io(path: PathBuf, source: io::Error) -> Error {
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull { path },
-            // redb returns this kind for a file without its magic number.
-            io::ErrorKind::InvalidData => Error::Corrupt { path, detail: source.to_string() },
+            // redb returns these kinds for a file that lacks its magic number or is cut short.
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                Error::Corrupt { path, detail: source.to_string() }
+            }
             _ => Error::Io { path, source },
         }
     }

@@ -79,7 +79,7 @@ fn a_second_agent_is_refused() {
 }
 
 #[test]
-fn corrupt_file_is_rejected_with_a_remedy() {
+fn corrupt_file_is_rejected_and_then_set_aside() {
     for damage in [Damage::Garbage, Damage::FlippedPage] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("agent.redb");
@@ -87,7 +87,11 @@ fn corrupt_file_is_rejected_with_a_remedy() {
         damage.apply(&path);
         let error = Store::open(dir.path()).err().expect("corruption is detected");
         assert!(matches!(error, Error::Corrupt { .. }), "{damage:?}: {error:?}");
-        assert!(error.to_string().contains(&format!("mv {0} {0}.bad", path.display())), "{error}");
+        let damaged = std::fs::read(&path).unwrap();
+        let (_store, stored) =
+            sluice_agent::store::open_or_replace(dir.path(), |store| store.get(PLAN)).unwrap();
+        assert_eq!(stored, None);
+        assert_eq!(std::fs::read(path.with_added_extension("damaged-1")).unwrap().len(), damaged.len());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Replaces the file and waits until it is on disk. `mode` applies from the first byte, so a key is never readable by others.
 pub fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
@@ -13,6 +13,16 @@ pub fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 /// Replaces the file without waiting for the disk, for contents that are written again after a crash.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace(path, bytes, 0o666, |_| Ok(()))
+}
+
+/// Renames a damaged file or directory to `NAME.damaged-N`, with the first unused number. Returns the new path.
+pub fn set_aside(path: &Path) -> io::Result<PathBuf> {
+    let mut numbered = (1_u32..).map(|number| path.with_added_extension(format!("damaged-{number}")));
+    let unused = numbered.find(|other| other.symlink_metadata().is_err());
+    let unused = unused.ok_or(io::ErrorKind::AlreadyExists)?;
+    fs::rename(path, &unused)?;
+    sync_parent(path)?;
+    Ok(unused)
 }
 
 /// Makes the creation, renaming or removal of `path` durable.
@@ -54,6 +64,18 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn setting_a_file_aside_keeps_earlier_copies() {
+        let directory = tempfile::tempdir().unwrap();
+        let key = directory.path().join("ca.key");
+        let copies = ["first", "second"].map(|text| {
+            fs::write(&key, text).unwrap();
+            set_aside(&key).unwrap()
+        });
+        assert!(!key.exists() && copies[1].ends_with("ca.key.damaged-2"));
+        assert_eq!(copies.map(|copy| fs::read_to_string(copy).unwrap()), ["first", "second"]);
+    }
 
     #[test]
     fn a_leftover_temporary_file_does_not_widen_the_mode() {

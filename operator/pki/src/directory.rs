@@ -91,7 +91,7 @@ fn tokens(dir: &Path) -> Result<Tokens, PkiError> {
 fn admin(dir: &Path, authority: &CertificateAuthority, now: SystemTime) -> Result<(), PkiError> {
     let (cert_path, key_path) = (dir.join("admin.crt"), dir.join("admin.key"));
     let kept = files::read(&cert_path)?.is_some_and(|found| authority.vouches_for(&found, now, YEAR / 3));
-    if kept && files::read(&key_path)?.is_some() {
+    if kept && files::read(&key_path)?.is_some_and(|key| rcgen::KeyPair::from_pem(&key).is_ok()) {
         return Ok(());
     }
     let KeyAndCertificate { certificate, key } = authority.issue_admin("admin", now)?;

@@ -17,6 +17,9 @@ pub fn read(path: &Path) -> Result<Option<String>, PkiError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(PkiError::Damaged { path: path.to_owned(), reason: "not a text file".into() })
+        }
         Err(source) => Err(PkiError::Io { path: path.to_owned(), source }),
     }
 }

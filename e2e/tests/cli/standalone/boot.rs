@@ -1,0 +1,109 @@
+//! Tests that a boot with intact policy files ends with a firewall, whatever has happened to the state.
+
+use std::net::TcpListener;
+use std::os::unix::net::UnixDatagram;
+
+use super::{Machine, PATIENCE};
+
+/// A running machine with one filter, and the socket on which systemd would wait for it.
+fn machine() -> (Machine, UnixDatagram) {
+    let mut machine = Machine::new();
+    let systemd = UnixDatagram::bind(machine.directory.path().join("notify")).unwrap();
+    systemd.set_read_timeout(Some(PATIENCE)).unwrap();
+    machine.write(5353);
+    boot(&mut machine, &systemd, "the first boot");
+    (machine, systemd)
+}
+
+/// Starts the service, and checks that the filter is attached as soon as systemd may continue.
+fn boot(machine: &mut Machine, systemd: &UnixDatagram, case: &str) {
+    machine.start();
+    let mut message = [0; 64];
+    let length =
+        systemd.recv(&mut message).unwrap_or_else(|error| panic!("{case}: {error}\n{}", machine.log()));
+    assert_eq!(&message[..length], b"READY=1\n");
+    assert!(machine.is_attached(), "{case}\n{}", machine.log());
+}
+
+/// Stops the service, removes its programs as a reboot does, and runs `fault` in the state directory.
+fn shut_down(machine: &mut Machine, fault: &str) {
+    machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+    machine.shell(&format!("rm -r /sys/fs/bpf/sluice; cd /var/lib/sluice; {fault}"));
+    machine.until("the programs are gone", |machine| !machine.is_attached());
+}
+
+/// Checks that an edit is still enforced and reported.
+fn follows_an_edit(machine: &Machine, port: u16) {
+    let before = machine.ready("");
+    machine.write(port);
+    machine.ready(&before);
+}
+
+#[test]
+fn damaged_files_are_set_aside() {
+    let (mut machine, systemd) = machine();
+    let faults = [
+        ("truncate -s 30000 agent/agent.redb", "agent/agent.redb.damaged-1"),
+        ("truncate -s 30000 operator/raft/raft.redb", "operator/raft.damaged-1/raft.redb"),
+        ("truncate -s 0 operator/raft/identity.json", "operator/raft.damaged-2/identity.json"),
+        ("rm operator/raft/raft.redb", "operator/raft.damaged-3/identity.json"),
+        ("truncate -s 0 operator/raft/raft.redb", "operator/raft/raft.redb"),
+        ("truncate -s 0 operator/pki/token.key operator/pki/admin.key", "operator/pki/token.key.damaged-1"),
+        ("truncate -s 99 operator/pki/ca.crt", "operator/pki/ca.crt.damaged-1"),
+        ("printf '\\377' > operator/pki/ca.key", "operator/pki/ca.key.damaged-1"),
+        ("rm -r operator/pki", "agent/agent.redb.damaged-3"),
+    ];
+    for (port, (fault, kept)) in (6000..).zip(faults) {
+        shut_down(&mut machine, fault);
+        boot(&mut machine, &systemd, fault);
+        follows_an_edit(&machine, port);
+        machine.shell(&format!("ls /var/lib/sluice/{kept}"));
+    }
+}
+
+#[test]
+fn a_read_only_or_full_disk_is_left_alone() {
+    let (mut machine, systemd) = machine();
+    let faults = [
+        "mount -o remount,ro /var/lib",
+        "mount -o remount,rw,size=16m /var/lib; cat /dev/zero > fill || true",
+    ];
+    for (port, fault) in (6000..).zip(faults) {
+        shut_down(&mut machine, fault);
+        boot(&mut machine, &systemd, fault);
+        assert!(
+            machine.log().contains("cannot use the state directory /var/lib/sluice"),
+            "{}",
+            machine.log()
+        );
+        follows_an_edit(&machine, port);
+        machine.run("standalone --detach").fails(1, &["the agent must be stopped first"]);
+    }
+    shut_down(&mut machine, "rm fill");
+    boot(&mut machine, &systemd, "the repaired disk");
+    assert!(!machine.log().contains("cannot use the state directory"), "{}", machine.log());
+    follows_an_edit(&machine, 6100);
+}
+
+#[test]
+fn busy_ports_do_not_stop_the_start() {
+    let (mut machine, systemd) = machine();
+    shut_down(&mut machine, "true");
+    let hold = || ["127.0.0.1:9090", "127.0.0.1:9443"].map(|address| TcpListener::bind(address).unwrap());
+    let _held = machine.machine.spawn(hold).join().unwrap();
+    boot(&mut machine, &systemd, "busy ports");
+    follows_an_edit(&machine, 6000);
+    assert!(machine.log().contains("cannot serve metrics and probes on 127.0.0.1:9090"), "{}", machine.log());
+}
+
+#[test]
+fn detach_needs_no_intact_state() {
+    let (mut machine, systemd) = machine();
+    for fault in ["truncate -s 30000 /var/lib/sluice/agent/agent.redb", "mount -o remount,ro /var/lib"] {
+        machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        machine.shell(fault);
+        assert!(machine.run("standalone --detach").succeeds().contains("detached from eth0"), "{fault}");
+        assert!(!machine.is_attached(), "{fault}");
+        boot(&mut machine, &systemd, fault);
+    }
+}

@@ -1,0 +1,84 @@
+//! Repairs the data directory of an operator that serves only its own machine. Damaged files are set aside, never deleted.
+//!
+//! A fleet's operator must not do this, because its other nodes trust the lost CA and enforce the lost store's epochs.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::SystemTime;
+
+use anyhow::Context;
+use sluice_pki::{Directory, PkiError};
+use sluice_plan::Epoch;
+use sluice_raft::{OpenError, Options, Raft};
+
+/// The number of files in `DATA/pki`.
+const PKI_FILES: usize = 5;
+
+/// Replaces the damaged files of `DATA/pki`. Returns true if the CA is new, which makes every earlier certificate useless.
+pub fn repair_pki(data: &Path) -> anyhow::Result<bool> {
+    let (key, certificate) = (data.join("pki/ca.key"), data.join("pki/ca.crt"));
+    let before = std::fs::read(&key).ok();
+    for _ in 0..PKI_FILES {
+        match Directory::open(data, SystemTime::now()) {
+            // The damaged file may be a missing key, whose certificate is then useless.
+            Err(PkiError::Damaged { path, reason }) => {
+                set_aside(if path.exists() { &path } else { &certificate }, &reason)?;
+            }
+            _ => break,
+        }
+    }
+    Directory::open(data, SystemTime::now())?;
+    Ok(std::fs::read(&key).ok() != before)
+}
+
+/// Replaces a damaged raft store, and raises the store's epoch above `enforced` if the node is ahead of it.
+pub async fn repair_store(data: &Path, enforced: Option<Epoch>) -> anyhow::Result<()> {
+    let dir = data.join("raft");
+    let path = dir.clone();
+    // redb asserts on some kinds of damage, so a task of its own opens the store.
+    let raft = match tokio::spawn(async move { open(&path).await }).await {
+        Ok(Err(error)) => match damage(&error) {
+            Some(reason) => replace(&dir, &reason).await?,
+            None => return Err(error.into()),
+        },
+        Ok(Ok(raft)) => raft,
+        Err(_) => replace(&dir, "its structure is invalid").await?,
+    };
+    let own = raft.state().borrow().epoch;
+    let raised = match enforced.filter(|enforced| *enforced > own) {
+        Some(enforced) => raft.raise(enforced.incarnation).await.map(drop),
+        None => Ok(()),
+    };
+    raft.shutdown().await;
+    Ok(raised?)
+}
+
+/// Renames a file or directory, if it exists, and logs the reason.
+pub fn set_aside(path: &Path, reason: &str) -> anyhow::Result<()> {
+    if path.symlink_metadata().is_ok() {
+        let copy = sluice_atomic_file::set_aside(path)
+            .with_context(|| format!("cannot rename {}", path.display()))?;
+        tracing::error!("{} is unusable ({reason}) and was moved to {}", path.display(), copy.display());
+    }
+    Ok(())
+}
+
+async fn open(dir: &Path) -> Result<Raft, OpenError> {
+    Raft::open(dir, Options::new(|_| {})).await
+}
+
+async fn replace(dir: &Path, reason: &str) -> anyhow::Result<Raft> {
+    set_aside(dir, reason)?;
+    Ok(open(dir).await?)
+}
+
+/// Describes the damage, or returns `None` if the error has another cause.
+fn damage(error: &OpenError) -> Option<String> {
+    match error {
+        OpenError::Damaged { reason, .. } | OpenError::Start(reason) => Some(reason.clone()),
+        OpenError::LogLost { .. } => Some("its raft log is missing".to_owned()),
+        OpenError::ForeignIdentity { .. } => Some("identity.json belongs to another store".to_owned()),
+        OpenError::Io { source, .. } if source.kind() == ErrorKind::UnexpectedEof => Some(source.to_string()),
+        OpenError::Io { .. } | OpenError::InUse { .. } | OpenError::Later { .. } => None,
+    }
+}
