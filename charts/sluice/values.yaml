@@ -56,6 +56,10 @@ fleet:
     controlEndpoints: []
     # Built-in exceptions to turn off. See docs/reference/failsafe.md.
     # disabled: [DHCP, OSPF]
+  # Your own prefixes. If set, the failsafe keeps SSH open only for them.
+  # adminNetworks: [203.0.113.0/24]
+  # Keep the other failsafe ports, such as etcd and the kubelet, open only for the cluster and adminNetworks.
+  # restrictFailsafePorts: true
   # Virtual IPs for Services and XdpLoadBalancers. Without a pool, none of them gets an address.
   # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (without namespaces: all namespaces)
   addressPools: []

@@ -44,7 +44,7 @@ struct CompiledPolicy {
 }
 
 pub fn run(args: &Compile) -> anyhow::Result<()> {
-    let policies = policies::read(&args.policies)?;
+    let policies = policies::read(&args.policies)?.with_restricted_ports();
     let plan = plan(&policies)?;
     let report = report(&plan, args.instructions);
     match args.output {

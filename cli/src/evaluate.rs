@@ -24,7 +24,7 @@ const INTERFACE: &str = "simulated";
 
 /// Reads the policies that apply to the simulated node and interface.
 pub fn read_for(files: &PolicyFiles, place: &NodeArgs) -> anyhow::Result<Policies> {
-    let mut policies = policies::read(files)?;
+    let mut policies = policies::read(files)?.with_restricted_ports();
     narrow(&mut policies, place);
     note_if_unselected(&policies, place);
     note_connections(&policies);

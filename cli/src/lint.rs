@@ -19,7 +19,7 @@ struct Report {
     warnings: Vec<Line>,
     /// These do not affect the exit code.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<&'static str>,
+    notes: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -33,10 +33,10 @@ struct Line {
 
 pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
-    let lines = warnings(&policies, &args.node_address, !args.no_kubernetes).into_iter();
+    let lines = warnings(&policies, &args.node_address, !args.policies.no_kubernetes).into_iter();
     let line =
         |(policy, Warning { rule, reason, message })| Line { policy, rule, reason: reason.as_str(), message };
-    let notes = sluice_lint::ssh_note(&policies.filters, &policies.fleet.failsafe).into_iter().collect();
+    let notes = sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet);
     let report = Report { warnings: lines.map(line).collect(), notes };
     match args.output {
         Output::Json | Output::Yaml => print_structured(&report, args.output)?,
@@ -55,7 +55,7 @@ pub fn warnings(
     is_kubernetes: bool,
 ) -> Vec<(String, Warning)> {
     let filters: Vec<_> = policies.filters.iter().collect();
-    let found = sluice_lint::lint_all(&filters, &policies.fleet.failsafe, node_addresses);
+    let found = sluice_lint::lint_all(&filters, &policies.fleet.unrestricted_failsafe(), node_addresses);
     let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() }
         .with_sets(policies.sets.iter());
     let of_filters = filters.iter().zip(found).flat_map(|(filter, mut warnings)| {
@@ -97,7 +97,12 @@ mod tests {
         };
         let file = place.path().join("a.yaml");
         std::fs::write(&file, objects.iter().enumerate().map(object).collect::<String>()).unwrap();
-        match policies::read(&PolicyFiles { files: vec![file], fleet: None, fetch: false }) {
+        match policies::read(&PolicyFiles {
+            files: vec![file],
+            fleet: None,
+            fetch: false,
+            no_kubernetes: false,
+        }) {
             Ok(policies) => {
                 warnings(&policies, &[], true).iter().map(|(_, one)| one.reason.as_str()).collect()
             }

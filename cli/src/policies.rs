@@ -5,18 +5,22 @@ mod extreme_values;
 mod sets;
 mod text;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
 use sluice_address_set::AddressSet;
+use sluice_compile::restrict_ports;
 use sluice_crds::printable;
 use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
 use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, ListRef, Protection};
 use sluice_sets::ListState;
-use sluice_source::directory::{Directory, Document, FLEET_FILE, Lists, parse_documents, parse_fleet};
+use sluice_source::directory::{
+    Directory, Document, FLEET_FILE, Lists, lists_failsafe_ports, parse_documents, parse_fleet,
+};
 
 use crate::args::PolicyFiles;
 use sets::SetFiles;
@@ -37,6 +41,17 @@ pub struct Policies {
     pub warnings: Vec<(String, Warning)>,
 }
 
+impl Policies {
+    /// Applies `restrictFailsafePorts` as the operator does.
+    #[must_use]
+    pub fn with_restricted_ports(mut self) -> Policies {
+        let (failsafe, filters) = restrict_ports(&self.fleet, &Vec::from_iter(&self.filters));
+        self.filters = filters.into_iter().map(Cow::into_owned).collect();
+        self.fleet.failsafe = failsafe;
+        self
+    }
+}
+
 /// # Errors
 /// A file is unreadable or invalid. The error lists all validation problems.
 pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
@@ -44,8 +59,12 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     let mut problems = Vec::new();
     let mut seen = BTreeMap::new();
     let mut sets = SetFiles::default();
+    let mut has_default_ports = true;
     for file in &args.files {
-        let Found { objects, lists } = objects(file, &mut policies.fleet, &mut problems)?;
+        let Found { objects, lists, fleet } = objects(file, &mut problems)?;
+        if let Some(found) = fleet {
+            (policies.fleet, has_default_ports) = found;
+        }
         for Document { key, object, origin } in objects {
             if let Some(first) = seen.insert(key.clone(), file) {
                 problems.push(format!(
@@ -74,12 +93,15 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     if let Some(file) = &args.fleet {
         let (name, text) = read_text(file)?;
         match parse_fleet(&name, &text) {
-            Ok(fleet) => policies.fleet = fleet,
+            Ok(fleet) => (policies.fleet, has_default_ports) = (fleet, !lists_failsafe_ports(&name, &text)),
             Err(found) => problems.extend(found.iter().map(ToString::to_string)),
         }
     }
+    if args.no_kubernetes && has_default_ports {
+        policies.fleet.failsafe.ports = policies.fleet.ports_without_kubernetes(None);
+    }
     policies.sets = sets.contents(args.fetch, &policies.fleet, &mut problems, &mut policies.warnings)?;
-    if policies.filters.iter().any(Filter::allows_cluster) {
+    if policies.fleet.restrict_failsafe_ports || policies.filters.iter().any(Filter::allows_cluster) {
         policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
     }
     // A set without contents already has an error, so treat every set as resolved.
@@ -129,30 +151,31 @@ struct Found {
     objects: Vec<Document>,
     /// The lists that the address sets among these objects refer to.
     lists: BTreeMap<ListRef, ListState>,
+    /// The directory's fleet configuration, and whether it leaves the failsafe ports at their default.
+    fleet: Option<(Fleet, bool)>,
 }
 
-fn objects(file: &Path, fleet: &mut Fleet, problems: &mut Vec<String>) -> anyhow::Result<Found> {
+fn objects(file: &Path, problems: &mut Vec<String>) -> anyhow::Result<Found> {
     if file.is_dir() {
         let mut directory = Directory::new(file);
         let desired = directory.read().with_context(|| file.display().to_string())?;
         directory.skipped_files().iter().for_each(|note| eprintln!("note: {note}"));
         problems.extend(desired.problems.iter().map(ToString::to_string));
         // A directory without fleet.yaml must not reset the configuration from another directory.
-        if file.join(FLEET_FILE).exists() {
-            *fleet = desired.fleet.unwrap_or_default();
-        }
+        let fleet = desired.fleet.clone().filter(|_| file.join(FLEET_FILE).exists());
+        let fleet = fleet.map(|fleet| (fleet, desired.ports_without_kubernetes.is_some()));
         let objects = directory.origins().into_iter().filter_map(|(key, origin)| {
             let object = desired.objects.get(key)?.as_ref().clone();
             Some(Document { key: key.clone(), object, origin: origin.clone() })
         });
-        return Ok(Found { objects: objects.collect(), lists: desired.lists });
+        return Ok(Found { objects: objects.collect(), lists: desired.lists, fleet });
     }
     let (name, text) = read_text(file)?;
     match parse_documents(&name, &text) {
         Ok(objects) => {
             let folder = name.parent().unwrap_or(Path::new(""));
             let lists = Lists::default().read(folder, objects.iter().map(|document| &document.object));
-            Ok(Found { objects, lists })
+            Ok(Found { objects, lists, fleet: None })
         }
         Err(found) => {
             problems.extend(found.iter().map(ToString::to_string));
@@ -178,7 +201,8 @@ mod tests {
         std::fs::write(without.join("edge.yaml"), filter).expect("written");
         std::fs::write(with.join(FLEET_FILE), "failsafe: {packetsPerSecond: 7}\n").expect("written");
         for files in [vec![with.clone(), without.clone()], vec![without, with]] {
-            let found = read(&PolicyFiles { files, fleet: None, fetch: false }).expect("policies");
+            let found = read(&PolicyFiles { files, fleet: None, fetch: false, no_kubernetes: false })
+                .expect("policies");
             assert_eq!(found.fleet.failsafe.packets_per_second, 7);
         }
     }

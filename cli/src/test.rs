@@ -20,7 +20,7 @@ use file::{Case, Found};
 use report::{Report, TestResult};
 
 pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
-    let policies = policies::read(&args.policies)?;
+    let policies = policies::read(&args.policies)?.with_restricted_ports();
     evaluate::note_connections(&policies);
     let mut places = Places { policies, interpreters: BTreeMap::new() };
     let mut report = Report::default();

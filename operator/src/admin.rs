@@ -133,8 +133,8 @@ impl Admin for AdminService {
             .filter(|_| visibility.allows_all(Kind::XdpFilter))
             .map(ToString::to_string)
             .collect();
-        let note = fleet_status.ssh_note.filter(|_| visibility.allows_all(Kind::XdpFilter));
-        let notes = note.map(str::to_owned).into_iter().collect();
+        let notes =
+            fleet_status.notes.iter().filter(|_| visibility.allows_all(Kind::XdpFilter)).cloned().collect();
         Ok(Response::new(ListPoliciesResponse {
             epoch: Some(fleet_status.epoch.into()),
             policies,

@@ -73,7 +73,7 @@ pub struct FleetStatus {
     pub(crate) class_plans: BTreeMap<String, Hash>,
     pub problems: Vec<Problem>,
     /// Set if bans do not cover SSH.
-    pub ssh_note: Option<&'static str>,
+    pub notes: Vec<String>,
     /// Nodes that enforce what this store never agreed on, with their epochs.
     pub ahead: BTreeMap<String, Epoch>,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
@@ -183,7 +183,7 @@ pub fn build(
             .chain(pool_info::retired(&fleet_plan.snapshot))
             .chain(ahead.iter().map(lost))
             .collect(),
-        ssh_note: expected.ssh_note,
+        notes: expected.notes.clone(),
         ahead: ahead.clone(),
         counter_names,
         unhealthy: votes.unhealthy,

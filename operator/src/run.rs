@@ -299,8 +299,9 @@ async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModePart
         // Another of them may decide now.
         writer.clear().context("status directory")?;
     }
+    let remote_port = (!args.listen.ip().is_loopback()).then_some(args.listen.port());
     Ok(ModeParts {
-        desired: directory::watch(path, Some(args.data.join(POLICY_HISTORY_FILE))).await?,
+        desired: directory::watch(path, Some(args.data.join(POLICY_HISTORY_FILE)), remote_port).await?,
         relist: watch::Sender::default(),
         authority: Arc::new(pki.authority),
         enrollment: EnrollmentMode::Tokens(pki.tokens),

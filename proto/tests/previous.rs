@@ -70,6 +70,7 @@ fn hello() -> Hello {
             tcx: true,
             sampling: false,
             capture: false,
+            without_kubernetes: false,
             entries: 10_240,
             set_prefixes: 1 << 22,
             successors: 0,

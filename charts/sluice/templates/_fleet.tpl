@@ -50,6 +50,9 @@ The rules follow operator/admit/src/fleet.rs and must never be stricter. With --
   {{- range $i, $text := .adminNetworks }}
     {{- $admins = include "sluice.fleet.prefix" (dict "field" (printf "fleet.adminNetworks[%d]" $i) "text" $text "lenient" true) | append $admins | uniq }}
   {{- end }}
+  {{- if and .restrictFailsafePorts (not $admins) }}
+    {{- fail "fleet.restrictFailsafePorts: needs adminNetworks, or no administrator could reach the API server: list your own prefixes there" }}
+  {{- end }}
   {{- $hasSsh := not (hasKey (.failsafe | default dict) "ports") }}
   {{- $count := 0 }}
   {{- range $i, $entry := (.failsafe).ports }}

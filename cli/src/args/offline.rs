@@ -19,6 +19,9 @@ pub struct PolicyFiles {
     /// Download the feeds of address sets; without this flag, a set with feeds is an error
     #[arg(long)]
     pub fetch: bool,
+    /// The policies are for a machine without Kubernetes: only SSH is a default failsafe port, and there is no pod traffic
+    #[arg(long)]
+    pub no_kubernetes: bool,
 }
 
 /// The simulated node and interface.
@@ -117,9 +120,6 @@ pub struct Lint {
     /// A node address, to check drop rules against the failsafe; repeat the flag or use commas
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_address: Vec<IpAddr>,
-    /// The policies are for machines outside Kubernetes: do not warn about pod and overlay traffic
-    #[arg(long)]
-    pub no_kubernetes: bool,
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
 }

@@ -60,7 +60,12 @@ fn examples() -> Vec<Value> {
 #[test]
 fn no_value_causes_a_panic() {
     let place = tempfile::tempdir().unwrap();
-    let args = PolicyFiles { files: vec![place.path().join("a.json")], fleet: None, fetch: false };
+    let args = PolicyFiles {
+        files: vec![place.path().join("a.json")],
+        fleet: None,
+        fetch: false,
+        no_kubernetes: false,
+    };
     let (mut fields, mut panics) = (BTreeSet::new(), Vec::new());
     for example in examples() {
         let mut found = Vec::new();

@@ -5,6 +5,7 @@
 //! machine.
 
 mod boot;
+mod open_ports;
 
 use std::fs::File;
 use std::os::fd::AsRawFd;

@@ -27,6 +27,7 @@ pub const CAPABILITIES: Capabilities = Capabilities {
     successors: 0,
     sampling: true,
     capture: true,
+    without_kubernetes: false,
 };
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {

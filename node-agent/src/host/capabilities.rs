@@ -15,6 +15,10 @@ use crate::host::memory;
 /// that while the set changes.
 const BYTES_OF_PREFIX: u64 = 128;
 
+/// Directories that show an installed kubelet or control plane. Processes would not, because Sluice starts first at boot.
+const KUBERNETES_DIRECTORIES: [&str; 5] =
+    ["/var/lib/kubelet", "/etc/kubernetes", "/var/lib/rancher", "/var/lib/k0s", "/var/snap/microk8s"];
+
 pub fn capabilities(set_prefixes: u64) -> Capabilities {
     Capabilities {
         kernel: read("/proc/sys/kernel/osrelease"),
@@ -24,6 +28,9 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         successors: MAX_SUCCESSORS as u32,
         sampling: true,
         capture: true,
+        without_kubernetes: !KUBERNETES_DIRECTORIES
+            .iter()
+            .any(|path| Path::new(path).try_exists().unwrap_or(true)),
     }
 }
 

@@ -19,6 +19,11 @@ pub fn admit_fleet(mut found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
         ObjectRef { kind: "Fleet".to_owned(), name: "configuration".to_owned(), ..ObjectRef::default() };
     let mut validator = Validator::new(object);
     restrict_ssh(&mut found, &mut validator);
+    validator.require(
+        !found.restrict_failsafe_ports || !found.admin_networks.is_empty(),
+        "restrictFailsafePorts",
+        "needs adminNetworks, or no administrator could reach the API server: list your own prefixes there",
+    );
     check_failsafe(&found.failsafe, &mut validator);
     for (index, pool) in found.address_pools.iter().enumerate() {
         check_pool(pool, &format!("addressPools[{index}]"), &mut validator);

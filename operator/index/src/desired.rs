@@ -12,7 +12,7 @@ use sluice_crds::{
     Kind, XdpAddressPool, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpFilterSpec, XdpLoadBalancer,
     XdpProtection, printable,
 };
-use sluice_plan::{Fleet, Hash, encode};
+use sluice_plan::{FailsafeEntry, Fleet, Hash, encode};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
 
@@ -40,6 +40,8 @@ pub struct Desired {
     pub problems: Vec<Problem>,
     /// `None` if the configuration has not been readable since this process started.
     pub fleet: Option<Fleet>,
+    /// The failsafe ports that apply while no node has Kubernetes. `None` in a cluster, and if the configuration lists its ports.
+    pub ports_without_kubernetes: Option<Vec<FailsafeEntry>>,
     /// The API server's endpoints have not been readable since this process started, so `fleet` lacks them.
     pub endpoints_unread: bool,
     /// The addresses of the cluster's Services and their owners. No VIP may use them. `None` if they are unknown.
@@ -79,8 +81,17 @@ impl Desired {
     /// retains the objects that it has.
     #[must_use]
     pub fn without_objects(&self) -> Desired {
-        let Desired { synced, fleet, nodes, listed, .. } = self.clone();
-        Desired { synced, fleet, nodes, listed, partial: true, endpoints_unread: true, ..Desired::default() }
+        let Desired { synced, fleet, ports_without_kubernetes, nodes, listed, .. } = self.clone();
+        Desired {
+            synced,
+            fleet,
+            ports_without_kubernetes,
+            nodes,
+            listed,
+            partial: true,
+            endpoints_unread: true,
+            ..Desired::default()
+        }
     }
 
     /// Returns the empty match fields of all filters. They cause warnings but do not change a filter's generation.

@@ -16,6 +16,7 @@ use sluice_sets::Resolution;
 use crate::cluster_addresses;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
 use crate::entry::IndexEntry;
+use crate::failsafe_ports::choose_failsafe_ports;
 use crate::node::{KnownNode, Node};
 use crate::resolved_service::{ResolvedServices, resolve_services};
 use crate::service::ServiceFacts;
@@ -132,6 +133,7 @@ impl Index {
                 endpoints.dedup();
             }
         }
+        choose_failsafe_ports(&mut self.state, &desired);
         self.state.update_pools(&desired);
         if let Some(services) = &desired.services {
             // Only addresses in a pool can conflict with a VIP. There may be thousands of others, and they change often.
@@ -247,7 +249,9 @@ impl Index {
 
     /// Records a node from its agent's `Hello` or updated facts. Returns true if the record changed.
     pub fn set_node(&mut self, name: &str, node: Node) -> bool {
-        self.state.nodes.insert(name.to_owned(), node.clone()).as_ref() != Some(&node)
+        let previous = self.state.nodes.insert(name.to_owned(), node.clone());
+        choose_failsafe_ports(&mut self.state, &self.desired);
+        previous.as_ref() != Some(&node)
     }
 
     /// Sets the backends that may have connections, by balancer uid. Their nodes stay backends after leaving the spec.
@@ -261,7 +265,9 @@ impl Index {
     }
 
     pub fn remove_node(&mut self, name: &str) -> bool {
-        self.state.nodes.remove(name).is_some()
+        let was_known = self.state.nodes.remove(name).is_some();
+        choose_failsafe_ports(&mut self.state, &self.desired);
+        was_known
     }
 
     /// Records the versions in the committed plans. A load balancer falls back to that version while a newer one is denied its

@@ -16,6 +16,9 @@ pub struct Node {
     /// Stored as `takes`, because older stores have an unrelated string under `capabilities`.
     #[serde(default, rename = "takes")]
     pub capabilities: Capabilities,
+    /// The agent has found no Kubernetes on the node. False if it is too old to look.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_kubernetes: bool,
 }
 
 /// A node together with the labels against which selectors are matched.

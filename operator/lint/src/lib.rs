@@ -13,6 +13,7 @@ mod empty_fields;
 mod failsafe;
 mod match_space;
 mod names;
+mod open_ports;
 mod ranges;
 mod rates;
 mod shadow;
@@ -30,6 +31,7 @@ pub use context::LintContext;
 pub use empty_fields::empty_field_warnings;
 pub use failsafe::{SSH_NOTE, ssh_note};
 pub use names::{interface_name_warnings, object_name_warning};
+pub use open_ports::failsafe_notes;
 pub use warning::{Reason, Warning};
 
 /// Everything that is odd about a filter, in the order of its rules; what is about the filter as a whole comes last.

@@ -19,7 +19,7 @@ mod watch_list;
 
 pub use file::{MAX_FILE_BYTES, read_limited};
 pub use lists::Lists;
-pub use parse::{Document, parse_documents, parse_fleet};
+pub use parse::{Document, lists_failsafe_ports, parse_documents, parse_fleet};
 pub use scan::{Directory, FLEET_FILE};
 #[cfg(target_os = "linux")]
 pub use watch::{WatchError, watch};

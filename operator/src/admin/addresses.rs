@@ -28,7 +28,10 @@ pub fn look_up(
         let prefix: IpNet =
             text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))?;
         let (facts, address) = (&status.addresses, prefix.addr());
-        let open = facts.fleet.failsafe.ports.iter().filter(|entry| entry.is_open_to(address));
+        let open = facts.fleet.failsafe.ports.iter().filter(|entry| {
+            let is_admin = || facts.fleet.admin_networks.iter().any(|prefix| prefix.contains(&address));
+            entry.is_open_to(address) && (!facts.fleet.restricts(entry) || is_admin())
+        });
         let rules = rules::of(facts, address, request.all_rules).into_iter();
         Ok(AddressReport {
             own: own(status, prefix).unwrap_or_default(),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_crds::Kind;
-use sluice_lint::{Warning, ssh_note};
+use sluice_lint::{Warning, failsafe_notes};
 use sluice_plan::{Hash, Part};
 use sluice_status::Expected;
 
@@ -22,7 +22,7 @@ pub struct ExpectedState {
     pub rollouts: RolloutTargets,
     /// Lint warnings, by filter uid.
     pub warnings: BTreeMap<String, Vec<Warning>>,
-    pub ssh_note: Option<&'static str>,
+    pub notes: Vec<String>,
 }
 
 impl ExpectedState {
@@ -35,7 +35,10 @@ impl ExpectedState {
             sets,
             rollouts: RolloutTargets::of(fleet_plan),
             warnings,
-            ssh_note: ssh_note(snapshot.filters.iter().map(AsRef::as_ref), &snapshot.fleet.failsafe),
+            notes: failsafe_notes(
+                &Vec::from_iter(snapshot.filters.iter().map(AsRef::as_ref)),
+                &snapshot.fleet,
+            ),
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_compile::{BalancerInput, ClassInput, CompileError, compile};
+use sluice_compile::{BalancerInput, ClassInput, CompileError, compile, restrict_ports};
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
 use sluice_plan::{Balancers, Format, Hash, NodePlan, NodeSampling, Schema, Sections};
@@ -287,11 +287,13 @@ impl Planner<'_> {
         let tunnelling = class.balancers.iter().filter(|_| class.has_backends);
         let nodes =
             tunnelling.filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
+        let written: Vec<_> = class.filters.iter().map(AsRef::as_ref).collect();
+        let (failsafe, filters) = restrict_ports(&self.snapshot.fleet, &written);
         compile(&ClassInput {
-            filters: class.filters.iter().map(AsRef::as_ref).collect(),
+            filters: filters.iter().map(AsRef::as_ref).collect(),
             balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
             bgp_peers: class.bgp_peers.iter().map(AsRef::as_ref).collect(),
-            failsafe: self.snapshot.fleet.failsafe.clone(),
+            failsafe,
             sampling: self.sampling.clone(),
             balancer_nodes: nodes.flatten().copied().collect(),
         })

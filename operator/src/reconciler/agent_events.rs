@@ -198,6 +198,7 @@ fn node(hello: &Hello) -> Node {
         labels: hello.labels.clone().into_iter().collect(),
         addresses: hello.facts.as_ref().map(addresses).unwrap_or_default(),
         capabilities: capabilities(hello),
+        without_kubernetes: hello.capabilities.as_ref().is_some_and(|found| found.without_kubernetes),
     }
 }
 
@@ -214,6 +215,7 @@ fn capabilities(hello: &Hello) -> Capabilities {
         successors: _,
         sampling: _,
         capture: _,
+        without_kubernetes: _,
     }) = hello.capabilities
     else {
         return Capabilities { schema, sections, ..Capabilities::default() };

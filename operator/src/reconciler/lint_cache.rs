@@ -45,7 +45,7 @@ impl LintCache {
         filters.sort_by_key(|filter| {
             (filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
         });
-        let failsafe = &snapshot.fleet.failsafe;
+        let failsafe = &snapshot.fleet.unrestricted_failsafe();
         let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
         let mut known = std::mem::take(&mut self.cached);
         for (position, filter) in filters.iter().enumerate() {

@@ -18,6 +18,7 @@ use super::three_replicas::Trio;
 const CAPABILITIES: Capabilities = Capabilities {
     sampling: true,
     capture: true,
+    without_kubernetes: false,
     kernel: String::new(),
     tcx: true,
     entries: 10_240,

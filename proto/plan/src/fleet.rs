@@ -24,6 +24,9 @@ pub struct Fleet {
     /// everywhere else. Validation copies them into the failsafe.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]
     pub admin_networks: Vec<IpNet>,
+    /// Keeps the failsafe ports that have no `sources` open only for the cluster and `admin_networks`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restrict_failsafe_ports: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub sampling: SamplingBudget,
     #[serde(skip_serializing_if = "is_default")]
@@ -42,6 +45,24 @@ impl Fleet {
     pub fn cluster_prefixes(&self) -> impl Iterator<Item = IpNet> {
         let endpoints = self.failsafe.control_endpoints.iter().map(|endpoint| IpNet::from(endpoint.address));
         self.cluster_networks.iter().copied().chain(endpoints)
+    }
+
+    /// Returns the SSH entry of the failsafe ports, and the operator's port if other machines can reach it.
+    pub fn ports_without_kubernetes(&self, operator_port: Option<u16>) -> Vec<FailsafeEntry> {
+        let ssh = self.failsafe.ports.iter().filter(|entry| entry.is_ssh()).cloned();
+        ssh.chain(operator_port.map(|port| FailsafeEntry::open(port, 6))).collect()
+    }
+
+    /// Whether `restrictFailsafePorts` applies to this port.
+    pub fn restricts(&self, entry: &FailsafeEntry) -> bool {
+        self.restrict_failsafe_ports && entry.sources.is_empty()
+    }
+
+    /// Returns the failsafe without the restricted ports, which rules pass instead.
+    pub fn unrestricted_failsafe(&self) -> Failsafe {
+        let mut failsafe = self.failsafe.clone();
+        failsafe.ports.retain(|entry| !self.restricts(entry));
+        failsafe
     }
 }
 
@@ -104,6 +125,11 @@ impl FailsafeEntry {
 
     pub fn is_open_to(&self, address: IpAddr) -> bool {
         self.sources.is_empty() || self.sources.iter().any(|prefix| prefix.contains(&address))
+    }
+
+    /// Returns a name such as `TCP 22`.
+    pub fn name(&self) -> String {
+        format!("{} {}", if self.protocol == 6 { "TCP" } else { "UDP" }, self.port)
     }
 
     /// Reached by everybody.

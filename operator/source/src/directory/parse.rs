@@ -56,6 +56,11 @@ pub fn parse_fleet(file: &Path, text: &str) -> Result<Fleet, Vec<Problem>> {
     })
 }
 
+/// Whether a valid fleet configuration replaces the default failsafe ports.
+pub fn lists_failsafe_ports(file: &Path, text: &str) -> bool {
+    YamlFile::new(file, text).parse::<Value>().is_ok_and(|fleet| fleet["failsafe"]["ports"].is_array())
+}
+
 /// Takes the items of a `List`, of a typed list such as `XdpFilterList`, or of a bare array. Returns their path too.
 fn take_items(value: &mut Value) -> Option<(&'static str, Vec<Value>)> {
     let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));

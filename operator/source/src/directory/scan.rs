@@ -13,7 +13,7 @@ use sluice_sets::is_blank;
 use super::file::{MAX_FILE_BYTES, Stamp, read_text};
 use super::history::{History, HistoryFile};
 use super::lists::Lists;
-use super::parse::{Document, parse_documents, parse_fleet};
+use super::parse::{Document, lists_failsafe_ports, parse_documents, parse_fleet};
 use super::partial_writes::PartialWrites;
 use super::skipped::{EXTENSIONS, SkippedFiles, is_hidden};
 use crate::emptied::says_none;
@@ -34,6 +34,9 @@ pub struct Directory {
     skipped: SkippedFiles,
     /// `None` while it was never read.
     fleet: Option<Fleet>,
+    lists_failsafe_ports: bool,
+    /// The port on which other machines reach the operator.
+    pub(super) operator_port: Option<u16>,
     /// Set by the first reading: files that break or come later hold nothing that was in force before.
     started: bool,
     /// The objects that this process has read. It is filled only while some file is unread.
@@ -65,6 +68,8 @@ impl Directory {
             lists: Lists::default(),
             skipped: SkippedFiles::default(),
             fleet: None,
+            lists_failsafe_ports: false,
+            operator_port: None,
             started: false,
             seen: BTreeSet::new(),
             owners: BTreeMap::new(),
@@ -106,7 +111,7 @@ impl Directory {
         let found = policy_files(&self.path)?;
         self.files.retain(|file, _| found.contains(file));
         if !found.iter().any(|file| is_fleet(file)) {
-            self.fleet = Some(Fleet::default());
+            (self.fleet, self.lists_failsafe_ports) = (Some(Fleet::default()), false);
         }
         for file in found {
             self.read_file(&file);
@@ -122,6 +127,9 @@ impl Directory {
         let partial = self.files.values().any(|state| state.unread);
         let removed = if partial { self.removed(&objects) } else { BTreeSet::new() };
         let fleet = self.fleet.clone();
+        let with_default_ports = fleet.as_ref().filter(|_| !self.lists_failsafe_ports);
+        let ports_without_kubernetes =
+            with_default_ports.map(|fleet| fleet.ports_without_kubernetes(self.operator_port));
         let listed = u64::MAX;
         Ok(Desired {
             synced: true,
@@ -131,6 +139,7 @@ impl Directory {
             removed,
             problems,
             fleet,
+            ports_without_kubernetes,
             listed,
             ..Desired::default()
         })
@@ -216,7 +225,7 @@ impl Directory {
             }
             true => parse_fleet(file, &text).map(|fleet| {
                 state.is_filled = !has_only_comments(&text);
-                self.fleet = Some(fleet);
+                (self.fleet, self.lists_failsafe_ports) = (Some(fleet), lists_failsafe_ports(file, &text));
             }),
             false => {
                 parse_documents(file, &text).map(|documents| state.accept(documents, &text, self.started))

@@ -33,14 +33,16 @@ pub enum WatchError {
 }
 
 /// Reads the directory, and watches it until the receiver is dropped. The file `history` keeps facts about the directory across
-/// restarts.
+/// restarts. `operator_port` joins the default failsafe ports of a fleet without Kubernetes.
 pub async fn watch(
     path: &Path,
     history: Option<PathBuf>,
+    operator_port: Option<u16>,
 ) -> Result<watch::Receiver<Arc<Desired>>, WatchError> {
     let shown = || path.display().to_string();
     let mut directory =
         history.map_or_else(|| Directory::new(path), |file| Directory::with_history(path, file));
+    directory.operator_port = operator_port;
     let unfinished = directory.unfinished();
     let (event, events) = mpsc::channel(1);
     let (list, current) = watch::channel(WatchList::new(path, std::iter::empty()));
@@ -177,7 +179,7 @@ mod tests {
         };
         fs::write(&list, "192.0.2.7\n").expect("written");
         save("one");
-        let mut desired = watch(folder, None).await.expect("watched");
+        let mut desired = watch(folder, None, None).await.expect("watched");
         assert_eq!(entries(&desired.borrow()), Some(1));
 
         let mut writer = File::create(&list).expect("emptied");
@@ -214,7 +216,7 @@ mod tests {
                 symlink(elsewhere.path().join("target"), &file).expect("linked");
             }
             fs::write(&file, format!("{}---\n{}", filter("a"), filter("b"))).expect("written");
-            let mut desired = watch(place.path(), None).await.expect("watched");
+            let mut desired = watch(place.path(), None, None).await.expect("watched");
 
             let mut writer = File::create(&file).expect("emptied");
             writer.write_all(filter("a").as_bytes()).expect("written");
@@ -231,7 +233,7 @@ mod tests {
         let place = tempfile::tempdir().expect("a directory");
         let file = place.path().join("a.yaml");
         fs::write(&file, filter("a")).expect("written");
-        let mut desired = watch(place.path(), None).await.expect("watched");
+        let mut desired = watch(place.path(), None, None).await.expect("watched");
         fs::remove_file(&file).expect("removed");
         sleep(5 * QUIET).await;
         fs::write(&file, filter("b")).expect("written");
@@ -248,7 +250,7 @@ mod tests {
             fs::write(path(name).join("a.yaml"), filter(name)).expect("written");
         }
         symlink("one", path("current")).expect("linked");
-        let mut desired = watch(&path("current"), None).await.expect("watched");
+        let mut desired = watch(&path("current"), None, None).await.expect("watched");
 
         symlink("two", path("next")).expect("linked");
         fs::rename(path("next"), path("current")).expect("swapped");

@@ -1,0 +1,51 @@
+//! Implements `restrictFailsafePorts` with rules. The failsafe holds only 32 source prefixes, and a cluster can have thousands.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use sluice_plan::{Failsafe, Fleet};
+use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, PortRange, PrefixSet, Rule};
+
+/// Returns the failsafe and the filters that a node with `filters` enforces.
+///
+/// A restricted port leaves the failsafe. Each filter that could drop its packets first passes them from the cluster and from
+/// `adminNetworks`. An offloaded filter cannot match the cluster's address set, so its node keeps the ports open.
+pub fn restrict_ports<'a>(fleet: &Fleet, filters: &[&'a Filter]) -> (Failsafe, Vec<Cow<'a, Filter>>) {
+    let mut filters: Vec<Cow<Filter>> = filters.iter().copied().map(Cow::Borrowed).collect();
+    if !fleet.restrict_failsafe_ports || filters.iter().any(|filter| filter.attach == AttachMode::Offload) {
+        return (fleet.failsafe.clone(), filters);
+    }
+    for filter in filters.iter_mut().filter(|filter| can_cut_off(filter)) {
+        let (at, rules) = (usize::from(filter.allows_cluster()), rules(fleet, filter.hook));
+        filter.to_mut().rules.splice(at..at, rules);
+    }
+    (fleet.unrestricted_failsafe(), filters)
+}
+
+/// Mitigations are left alone, because they already spare the cluster.
+fn can_cut_off(filter: &Filter) -> bool {
+    let can_drop = |action| {
+        matches!(action, Action::Drop | Action::RateLimit(_) | Action::Redirect(_) | Action::Challenge)
+    };
+    filter.object.kind != "XdpMitigation"
+        && (can_drop(filter.default_action) || filter.rules.iter().any(|rule| can_drop(rule.action)))
+}
+
+/// Returns one Pass rule for each protocol that has restricted ports.
+fn rules(fleet: &Fleet, hook: Hook) -> Vec<Rule> {
+    let restricted = || fleet.failsafe.ports.iter().filter(|entry| fleet.restricts(entry));
+    let admins: PrefixSet = fleet.admin_networks.iter().copied().collect();
+    let trusted = PrefixSet { sets: vec![CLUSTER.to_owned()], ..admins };
+    let rule = |protocol: u8| {
+        let ports = restricted().filter(|entry| entry.protocol == protocol);
+        let ports = ports.map(|entry| PortRange { first: entry.port, last: entry.port }).collect();
+        let (remote, any) = (Some(trusted.clone()), Match { protocols: vec![protocol], ..Match::default() });
+        let matches = match hook {
+            Hook::Xdp | Hook::TcIngress => Match { sources: remote, destination_ports: ports, ..any },
+            Hook::TcEgress => Match { destinations: remote, source_ports: ports, ..any },
+        };
+        let name = if protocol == 6 { "_failsafe-tcp" } else { "_failsafe-udp" };
+        Rule { name: name.to_owned(), matches, ..Rule::allow_cluster(hook) }
+    };
+    restricted().map(|entry| entry.protocol).collect::<BTreeSet<_>>().into_iter().map(rule).collect()
+}
