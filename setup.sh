@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|clients|wine|workflows|conformance]…
+#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni]…
 #
 #   The default is the first three.
 #
@@ -23,6 +23,7 @@
 #     wine     Wine, to test the plugin for Windows
 #     workflows actionlint
 #     conformance test, and the programs that Kubernetes' e2e tests run in their pods
+#     cni      test, and Cilium with the compiler that it needs
 #
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
 # What is expensive to make is kept outside the tree, in ${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}.
@@ -281,6 +282,12 @@ setup_conformance() {
   if on_debian; then packages "conformance tests" curl netcat-openbsd wget; else commands dash curl nc.openbsd wget; fi
 }
 
+setup_cni() {
+  setup_test
+  if on_debian; then packages "Cilium's compiler" clang-19; else commands /usr/lib/llvm-19/bin/clang; fi
+  "$ROOT/e2e/cluster/cilium/build.sh" >/dev/null
+}
+
 setup_packages() {
   if on_debian; then packages "testing packages" systemd iputils-ping git; else commands systemd-analyze ping git; fi
 }
@@ -343,8 +350,8 @@ main() {
   for part in "${parts[@]}"; do
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
-      release | arm64 | clients | wine | workflows | conformance) ;;
-      *) sed -n '2,28s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      release | arm64 | clients | wine | workflows | conformance | cni) ;;
+      *) sed -n '2,29s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

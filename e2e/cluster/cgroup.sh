@@ -15,6 +15,14 @@ make_cgroups() {
   if [ "$(cgroup_version)" = 2 ]; then make_cgroup_v2 "$1"; else make_cgroups_v1 "$1"; fi
 }
 
+# make_cilium_cgroup NAME: gives a node a marked v2 cgroup, to which Cilium attaches its socket programs. Prints it if it is new.
+make_cilium_cgroup() {
+  local root
+  root=$(findmnt --first-only --noheadings --types cgroup2 --output TARGET) || die "Cilium needs a mounted cgroup v2 tree"
+  mkdir -p "$root/$1/sluice-node"
+  [ "$(cgroup_version)" = 2 ] || echo "$root/$1"
+}
+
 make_cgroups_v1() {
   local controllers own directory
   while read -r controllers own; do

@@ -14,6 +14,7 @@ KUBERNETES=${SLUICE_KUBERNETES:-$(command -v micromamba >/dev/null && echo conda
 # Keyed by the versions of every module and package: a changed version is a new folder, never a stale binary.
 BIN=$CACHE/bin-$KUBERNETES-$(cat "$SRC/go.sum" "$SRC/conda.txt" | sha256sum | cut -c1-12)
 IMAGES=$BIN/images
+CILIUM=$CACHE/cilium-$(sha256sum <"$SRC/cilium/go.sum" | cut -c1-12)
 STATE=$CACHE/state/$CLUSTER
 CONTROL_PLANE=$CLUSTER.cp CONTROL_PLANE_IP=172.30.0.10 DNS_IP=10.96.0.10
 export CLUSTER SLUICE_KUBERNETES=$KUBERNETES
@@ -28,6 +29,7 @@ case $KUBERNETES in conda | go) ;; *) die "SLUICE_KUBERNETES=$KUBERNETES: use co
 # The options that up.sh was started with. They are files, so that a node that restarts gets the same.
 dual_stack() { [ -e "$STATE/dual-stack" ]; }
 proxy_mode() { cat "$STATE/proxy-mode" 2>/dev/null || echo iptables; }
+cni() { cat "$STATE/cni" 2>/dev/null || echo ptp; }
 
 # Not `ip netns exec`: it mounts another /sys and so hides cgroups and bpffs.
 in_netns() { local ns=$1; shift; nsenter --net="/run/netns/$ns" "$@"; }

@@ -16,7 +16,7 @@ disabled_plugins = ["io.containerd.snapshotter.v1.blockfile", "io.containerd.sna
 [plugins.'io.containerd.cri.v1.runtime']
   restrict_oom_score_adj = true
   [plugins.'io.containerd.cri.v1.runtime'.cni]
-    bin_dirs = ["$plugins"]
+    bin_dirs = ["$plugins", "/opt/cilium/bin"]
     conf_dir = "/etc/kubernetes/cni"
   [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
@@ -29,9 +29,12 @@ range6="" route6=""
 if [ -n "${DUAL_STACK:-}" ]; then
   range6=", [{\"subnet\": \"fd00:244:${address##*.}::/64\"}]" route6=', {"dst": "::/0"}'
 fi
-cat >cni/10-pods.conflist <<JSON
+plugin='"type": "ptp"'
+[ "$CNI" != overlay ] || plugin='"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true, "mtu": 1450'
+# Cilium writes its own list when it is ready.
+[ "$CNI" = cilium ] || cat >cni/10-pods.conflist <<JSON
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [
-  {"type": "ptp", "ipMasq": false, "ipam": {"type": "host-local", "dataDir": "/run/cni-ipam",
+  {$plugin, "ipMasq": false, "ipam": {"type": "host-local", "dataDir": "/run/cni-ipam",
     "ranges": [[{"subnet": "10.244.${address##*.}.0/24"}]$range6], "routes": [{"dst": "0.0.0.0/0"}$route6]}},
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 JSON

@@ -5,4 +5,8 @@ set -euo pipefail
 . "$(dirname "$(readlink -f "$0")")/lib.sh"
 node=$1; shift
 init=$(pid1 "$node") || die "node $node is off"
+# Cilium translates the sockets of the node's v2 cgroup.
+if [ "$(cni)" = cilium ]; then
+  echo $$ >"$(findmnt --first-only --noheadings --types cgroup2 --output TARGET)/$CLUSTER.$node/sluice-node/cgroup.procs"
+fi
 exec nsenter -t "$init" --mount --net --pid --uts --ipc --cgroup --root --wd "$@"

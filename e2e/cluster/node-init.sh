@@ -33,6 +33,8 @@ done
 mapfile -t flags < <(cat /etc/kubernetes/kubelet-flags 2>/dev/null)
 supervise kubelet --config=/etc/kubernetes/kubelet.yaml --kubeconfig="/etc/kubernetes/pki/node-$NODE.kubeconfig" \
   --hostname-override="$NODE" --node-ip="$address${DUAL_STACK:+,fd00:30::${address##*.}}" --v=2 "${flags[@]}" &
-supervise kube-proxy --config=/etc/kubernetes/proxy.yaml &
+[ "$PROXY_MODE" = none ] || supervise kube-proxy --config=/etc/kubernetes/proxy.yaml &
+cilium() { exec /opt/e2e/cilium/agent.sh; }
+[ "$CNI" != cilium ] || supervise cilium &
 # Orphans of pods end up here and are reaped.
 while :; do wait -n || sleep 1; done

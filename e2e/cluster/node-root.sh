@@ -20,6 +20,13 @@ bind /usr /usr
 bind "$BIN" /opt/cluster
 bind "$STATE/images" /opt/images
 bind "$SRC" /opt/e2e
+if [ "$(cni)" = cilium ]; then
+  bind "$CILIUM" /opt/cilium
+  # The agent writes headers into its sources.
+  mkdir -p var/lib/cilium && cp -rn "$CILIUM/bpf" var/lib/cilium/
+  bind "$STATE/cilium" /etc/cilium
+  ln -sfn /run var/run
+fi
 for file in passwd group nsswitch.conf ld.so.cache alternatives; do [ ! -e /etc/$file ] || cp -a /etc/$file etc/; done
 
 mount --rbind /dev dev
@@ -32,7 +39,7 @@ mount_cgroups "$root/sys/fs/cgroup"
 echo "127.0.0.1 localhost" >etc/hosts   # the kubelet gives it to every pod in the host's network
 mkdir -p run/netns run/lock
 
-options=(PROXY_MODE="$(proxy_mode)")
+options=(PROXY_MODE="$(proxy_mode)" CNI="$(cni)")
 ! dual_stack || options+=(DUAL_STACK=1)
 
 mkdir -p .machine

@@ -13,6 +13,10 @@ start() {
   mkdir -p "$disk/root/etc/kubernetes/pki"
   cp "$STATE/pki/ca.crt" "$STATE/pki/kubelet-$node".{crt,key} "$STATE/pki/"{"node-$node",proxy}.kubeconfig "$disk/root/etc/kubernetes/pki/"
   make_cgroups "$CLUSTER.$node" >"$disk/cgroups"
+  if [ "$(cni)" = cilium ]; then
+    make_cilium_cgroup "$CLUSTER.$node" >>"$disk/cgroups"
+    cp "$STATE/pki/admin.kubeconfig" "$disk/root/etc/kubernetes/pki/"
+  fi
   setsid "$SRC/node-enter.sh" "$node" >"$disk/init.log" 2>&1 </dev/null &
   echo $! >"$disk/pid"
 }

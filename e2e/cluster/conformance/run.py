@@ -52,7 +52,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--chart", type=Path, default=HERE.parents[2] / "charts/sluice")
     parser.add_argument("--focus", type=re.compile, default="", metavar="REGEX", help="run only the matching tests")
     parser.add_argument("--dual-stack", action="store_true", help="give the cluster IPv6 as its second family")
-    parser.add_argument("--proxy-mode", choices=["iptables", "nftables"], default="iptables", help="of kube-proxy")
+    parser.add_argument("--proxy-mode", choices=["iptables", "nftables", "none"], default="iptables", help="of kube-proxy")
+    parser.add_argument("--cni", choices=["ptp", "overlay", "cilium"], default="ptp", help="see e2e/cluster/README.md")
     parser.add_argument("--jobs", type=int, default=6, help="tests that run at the same time (default: 6)")
     parser.add_argument("--timeout", type=int, default=30, metavar="MINUTES", help="for each test (default: 30)")
     parser.add_argument("--logs", type=Path, metavar="DIRECTORY", help="default: a new temporary directory")
@@ -96,7 +97,7 @@ def reason_to_skip(test: str, dual_stack: bool) -> str:
 
 
 def start_cluster(name: str, suite: Path, arguments: argparse.Namespace) -> Cluster:
-    options = ["--owner", str(os.getpid()), "--proxy-mode", arguments.proxy_mode]
+    options = ["--owner", str(os.getpid()), "--proxy-mode", arguments.proxy_mode, "--cni", arguments.cni]
     options += ["--dual-stack"] if arguments.dual_stack else []
     command = [HERE / "up.sh", arguments.programs, arguments.chart, suite / "agnhost.tar", *options]
     facts = dict(line.split("=", 1) for line in output(command).splitlines())
