@@ -14,8 +14,6 @@ use crate::hash::{mix, sum_of_words};
 use crate::maps::FLOWS;
 use crate::packet::{Packet, protocol};
 
-const SYN: u32 = 0x02;
-
 #[derive(Clone, Copy)]
 pub struct Flow {
     /// An IPv4 address is in the low 32 bits, and all others are 0.
@@ -56,6 +54,13 @@ impl Flow {
         let peer = mix(sum >> 32, sum);
         [mix(peer, (self.protocol as u64) << 32 | self.ports as u64), peer].map(FlowKey::from_hash)
     }
+}
+
+/// Returns the key of a flow's remote end. `peer` is the key of its remote address, and the low byte of `protocol` counts.
+/// `node-agent/datapath/src/flow_recorders/audit.rs` has a copy.
+#[inline(always)]
+fn remote_end(peer: FlowKey, protocol: u32, ports: u32) -> FlowKey {
+    FlowKey::from_hash(mix(peer.bits(), (protocol as u64) << 56 | ((ports >> 16) as u64) << 40))
 }
 
 /// Returns the table's time.

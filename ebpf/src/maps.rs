@@ -4,12 +4,13 @@
 use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, RingBuf, XskMap};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
-    Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS,
-    FLOW_BUCKETS, FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, Limit, MAX_CONNECTIONS,
-    MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, Mark,
-    Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
-    SAMPLE_RING, SET_BLOCK, SET_PLACES, SOURCE_BUCKETS, STAGED_OFFSET, STATS, Sample, TRICKLE_BUCKETS,
-    TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, defence_word, table,
+    Address, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ClientEnd, ControlPeer, Counter, Entry,
+    FAILSAFE_BUCKETS, FLOW_BUCKETS, FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, Limit,
+    MAX_ACTIVE_SLOTS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS,
+    MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey,
+    RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, SOURCE_BUCKETS,
+    STAGED_OFFSET, STATS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace,
+    TrustedSource, defence_word, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -159,6 +160,12 @@ pub static CONNECTIONS: LruHashMap<u64, u8, { MAX_CONNECTIONS as usize }> = LruH
 /// The same while a connection opens or closes. A SYN flood only overwrites these.
 #[btf_map]
 pub static HANDSHAKES: Array<u64, { MAX_HANDSHAKES as usize }> = Array::new();
+/// The time of the last packet that each ring slot has delivered to this node.
+#[btf_map]
+pub static ACTIVE_SLOTS: LruHashMap<SlotOfVip, u64, { MAX_ACTIVE_SLOTS as usize }> = LruHashMap::new();
+/// The VIP of each recent SYN that was delivered to this node.
+#[btf_map]
+pub static VIP_SYNS: LruHashMap<ClientEnd, Address, { MAX_VIP_SYNS as usize }> = LruHashMap::new();
 /// The ports of recent fragmented datagrams.
 #[btf_map]
 pub static FRAGMENTS: Array<u64, { MAX_FRAGMENTED as usize }> = Array::new();

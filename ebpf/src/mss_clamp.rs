@@ -5,10 +5,11 @@
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
+use sluice_abi::ClientEnd;
 
 use crate::barrier::opaque;
-use crate::maps::VIP_MSS;
-use crate::packet::{ether_type, mapped, protocol};
+use crate::maps::{VIP_MSS, VIP_SYNS};
+use crate::packet::{address, ether_type, mapped, protocol};
 
 /// `TCX_NEXT` and `TC_ACT_UNSPEC`: the next program runs.
 const CONTINUE: i32 = -1;
@@ -64,13 +65,7 @@ fn clamp(context: &TcContext) -> Option<()> {
     };
     let [length, flags] = context.load::<[u8; 2]>(transport + 12).ok()?;
     (flags & SYN_ACK == SYN_ACK).then_some(())?;
-    let vip: [u64; 2] = if is_v6 {
-        context.load(NETWORK + 8).ok()?
-    } else {
-        mapped(u32::from_be(context.load(NETWORK + 12).ok()?)).map(u64::to_be)
-    };
-    // SAFETY: the value is a plain number.
-    let limit = unsafe { *VIP_MSS.get(&vip)? } as u16;
+    let limit = limit(context, transport, is_v6)?;
     let (mut at, end) = (transport + TCP_HEADER, transport + (length >> 4) as usize * 4);
     for _ in 0..MAX_OPTIONS {
         (at + 4 <= end).then_some(())?;
@@ -84,6 +79,25 @@ fn clamp(context: &TcContext) -> Option<()> {
         ) as usize;
     }
     None
+}
+
+/// Returns the largest MSS for a SYN-ACK. Its source is not the VIP yet if a later program translates it, so the client's SYN then
+/// identifies the VIP.
+#[inline(always)]
+fn limit(context: &TcContext, transport: usize, is_v6: bool) -> Option<u16> {
+    let [source, destination]: [[u64; 2]; 2] = if is_v6 {
+        context.load(NETWORK + 8).ok()?
+    } else {
+        let in_memory = |address: u32| mapped(u32::from_be(address)).map(u64::to_be);
+        [in_memory(context.load(NETWORK + 12).ok()?), in_memory(context.load(NETWORK + 16).ok()?)]
+    };
+    let port = u16::from_be(context.load(transport + 2).ok()?) as u64;
+    let client = ClientEnd { address: address(destination.map(u64::from_be)), port };
+    // SAFETY: the values are plain numbers, and the kernel aligns them to eight bytes.
+    unsafe {
+        let by_syn = || VIP_MSS.get(&*VIP_SYNS.get_ptr(&client)?.cast::<[u64; 2]>());
+        VIP_MSS.get(&source).or_else(by_syn).map(|size| *size as u16)
+    }
 }
 
 #[inline(always)]

@@ -79,6 +79,10 @@ features! {
     Connections: Node 1 << 8, Handled, [Flows, Retries, Defence, SourceTokens];
     /// Some entry challenges SYNs. Such a plan also has [`Feature::Continuing`].
     Challenge: Node 1 << 9, Handled, [Retries, Defence, Trusted, SourceTokens];
+    /// Another program may translate the node's ports, so the flow table also identifies flows by their remote end alone.
+    RemoteEnds: Node 1 << 10, Handled, [Flows];
+    /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
+    Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

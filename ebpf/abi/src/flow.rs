@@ -5,6 +5,9 @@
 //!
 //! A second part of the table records each remote address that the node has sent UDP to, with the last destination port. It covers
 //! later fragments, which have no ports, and tunnels such as VXLAN, whose two directions share only their destination port.
+//!
+//! If a later egress program may also translate the local port, each flow gets a second entry for its remote end: the remote address,
+//! the protocol and the remote port. All flows to that end share the entry.
 
 /// Buckets for flows. They take 16 MiB.
 pub const FLOW_BUCKETS: u32 = 1 << 18;
@@ -75,6 +78,7 @@ pub mod flow_request {
     /// The TCP flags begin at this bit.
     pub const TCP_FLAGS_SHIFT: u32 = 8;
     pub const SYN: u32 = 0x02 << TCP_FLAGS_SHIFT;
+    pub const ACK: u32 = 0x10 << TCP_FLAGS_SHIFT;
     pub const LATER_FRAGMENT: u32 = 1 << 16;
     /// A flow that the node has forwarded counts as wanted.
     pub const OR_FORWARDED: u32 = 1 << 17;
@@ -181,9 +185,16 @@ impl FlowEntry {
     }
 
     /// Returns the flow's entry after an outgoing packet. `packet` is the entry that this packet would make on its own.
+    ///
+    /// The ports differ if several connections share the entry of a remote end. The port then becomes 0, so that none of them can
+    /// close the entry for the others.
     #[inline(always)]
     pub const fn after(self, packet: FlowEntry) -> FlowEntry {
+        let is_shared = self.port() != packet.port();
         match (self.state_at(packet.time()), packet.state()) {
+            (CONNECTED, CONNECTED) if is_shared => FlowEntry(packet.0 & !(0xffff << PORT_SHIFT)),
+            (CONNECTED, _) if is_shared => self,
+            (CLOSING, CONNECTED) if is_shared => packet,
             (CONNECTED, REJECTED) | (CLOSING, CONNECTED) => packet.with_state(CLOSING),
             // Forged packets can provoke rejections, so a rejection does not end a flow.
             (SENT | CONVERSING | CLOSING, REJECTED) => self,

@@ -10,6 +10,7 @@ mod classify;
 mod config;
 mod count;
 mod defence;
+mod delivery;
 mod exception;
 mod failsafe;
 mod feature;
@@ -52,6 +53,7 @@ pub use defence::{
     RetryStep, SOURCE_BUCKETS, SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
     defence_result, defence_word,
 };
+pub use delivery::{ClientEnd, DELIVERY_TIME_SHIFT, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 pub use exception::{
     ERRNOS, EXCEPTION_ACTIONS, EXCEPTION_FORWARD, EXCEPTION_REDIRECT, EXCEPTION_TRANSMIT, EXCEPTIONS,
 };

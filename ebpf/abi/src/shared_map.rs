@@ -3,8 +3,10 @@
 //! The loader derives its pins, its checks of existing pins and the sizes of private copies from this list. A test compares the
 //! list with the definitions in `ebpf/src/maps.rs`.
 
+use crate::Address;
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::defence::{RETRY_SLOTS, SOURCE_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
+use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
@@ -71,6 +73,8 @@ shared_maps! {
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
     Handshakes: "HANDSHAKES", "handshakes", OnDemand, array::<u64>(MAX_HANDSHAKES), Full;
     Fragments: "FRAGMENTS", "fragments", OnDemand, array::<u64>(MAX_FRAGMENTED), Full;
+    ActiveSlots: "ACTIVE_SLOTS", "active_slots", OnDemand, lru::<SlotOfVip, u64>(MAX_ACTIVE_SLOTS), Entries(4096);
+    VipSyns: "VIP_SYNS", "vip_syns", OnDemand, lru::<ClientEnd, Address>(MAX_VIP_SYNS), Entries(4096);
     RedirectTargets: "TARGETS", "redirect_targets", OnDemand, hash::<TargetKey, u32>(MAX_TARGETS), Full;
     /// A kernel without AF_XDP cannot create this map.
     RedirectSockets: "SOCKETS", "redirect_sockets", OnDemand, sockets(MAX_SOCKETS), Full;

@@ -7,10 +7,11 @@ mod network;
 
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
-use sluice_abi::{Counted, DEFER, HopState, NO_BACKEND, Stat, Target, role, signal, target};
+use sluice_abi::{Counted, DEFER, Feature, HopState, NO_BACKEND, Stat, Target, role, signal, target};
 
 use super::connections;
 use super::hash::Flow;
+use crate::constants::enabled;
 use crate::count::{count_live, count_live_stat};
 use crate::frame::{Context, Frame, interface};
 use crate::image::Image;
@@ -78,7 +79,8 @@ fn balance_as<N: Network>(frame: Frame, image: Image, packet: &mut Headers<N, [u
     }
     let (size, hop) = (network.size(), &target.hop);
     if hop.state != HopState::Resolved as u8 {
-        (hop.state == HopState::Local as u8).then_some(())?;
+        // Only the compiled program records deliveries.
+        (hop.state == HopState::Local as u8 && !enabled(Feature::Deliveries)).then_some(())?;
         count_live(target.slot as u32, Counted::Pass, frame.first_length());
         return Some(XDP_PASS);
     }

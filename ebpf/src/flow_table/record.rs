@@ -6,10 +6,11 @@ use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use sluice_abi::defence_word::RECORDED_INTERFACES;
 use sluice_abi::flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, REJECTED, SENT};
-use sluice_abi::{FLOW_WAYS, FlowEntry, REJECTION_REPLACES, kind};
+use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, FlowKey, REJECTION_REPLACES, kind};
 
-use super::{Bucket, Flow, SYN, now};
+use super::{Bucket, Flow, now, remote_end};
 use crate::barrier::computed;
+use crate::constants::enabled;
 use crate::established::icmp_error;
 use crate::frame::{Access, Context, Frame};
 use crate::maps::DEFENCE;
@@ -21,6 +22,7 @@ const CONTINUE: i32 = -1;
 const NETWORK: usize = 14;
 const TCP_FLAGS: usize = 13;
 const FIN: u32 = 0x01;
+const SYN: u32 = 0x02;
 const RST: u32 = 0x04;
 const ACK: u32 = 0x10;
 
@@ -56,8 +58,7 @@ pub extern "C" fn record_forwarded(context: *mut Context) -> u32 {
         return 0;
     };
     let flow = Flow::incoming(packet);
-    let [key, _] = flow.keys();
-    refresh(key.flow_bucket(), FlowEntry::new(key, flow.ports as u16, now(), FORWARDED));
+    refresh_flow(flow, flow.keys(), now(), FORWARDED);
     1
 }
 
@@ -142,20 +143,32 @@ fn parsed(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
 
 #[inline(always)]
 fn record(flow: Flow, state: u64) {
-    let ([key, peer], now) = (flow.keys(), now());
-    refresh(key.flow_bucket(), FlowEntry::new(key, flow.ports as u16, now, state));
+    let (keys @ [_, peer], now) = (flow.keys(), now());
+    refresh_flow(flow, keys, now, state);
     if flow.protocol == protocol::UDP && state == SENT {
         refresh(peer.peer_bucket(), FlowEntry::new(peer, (flow.ports >> 16) as u16, now, state));
     }
 }
 
-/// Most packets belong to a flow that has already been recorded in this second. They write nothing.
+/// Updates the remote end only together with the flow's own entry, so a busy flow pays for it once per second.
 #[inline(always)]
-fn refresh(index: u32, packet: FlowEntry) {
+fn refresh_flow(flow: Flow, [key, peer]: [FlowKey; 2], now: u64, state: u64) {
+    let was_stale = refresh(key.flow_bucket(), FlowEntry::new(key, flow.ports as u16, now, state));
+    if was_stale && enabled(Feature::RemoteEnds) {
+        let end = remote_end(peer, flow.protocol, flow.ports);
+        update_flow(end.flow_bucket(), FlowEntry::new(end, flow.ports as u16, now, state).0);
+    }
+}
+
+/// Returns whether the entry needed an update. Most packets belong to a flow that has already been recorded in this second.
+#[inline(always)]
+fn refresh(index: u32, packet: FlowEntry) -> bool {
     let current = if packet.state() == SENT { packet.with_state(CONVERSING) } else { packet };
-    if Bucket::at(index).is_some_and(|bucket| bucket.find(|entry| entry == current).is_none()) {
+    let is_stale = Bucket::at(index).is_some_and(|bucket| bucket.find(|entry| entry == current).is_none());
+    if is_stale {
         update_flow(index, packet.0);
     }
+    is_stale
 }
 
 /// Updates the flow's entry, or adds one. Two CPUs that race lose one update, which the flow's next packet repeats. The result is

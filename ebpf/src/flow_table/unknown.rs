@@ -4,7 +4,7 @@ use sluice_abi::defence_result::{KNOWN, UNDECIDED};
 use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED};
 use sluice_abi::{Feature, FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
-use super::wanted::{covers, has_flow, is_wanted, live_peer};
+use super::wanted::{covers, has_flow, has_remote_end, is_wanted, live_peer};
 use super::{Flow, now};
 use crate::constants::enabled;
 use crate::hash::mix;
@@ -64,7 +64,7 @@ pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u3
     let keys @ [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
     let Some(slot) = Slot::of(retry_hash(keys, ports, request & 0xff)) else { return UNDECIDED };
     let now = now();
-    if has_flow(flow, request, now) || !is_complete() {
+    if has_flow(flow, request, now) || has_remote_end(peer, ports, request, now) || !is_complete() {
         return KNOWN;
     }
     match live_peer(peer, request, now) {

@@ -1,9 +1,9 @@
 //! Looks up whether the node wants an incoming packet.
 
-use sluice_abi::flow_request::{LATER_FRAGMENT, TCP_FLAGS_SHIFT};
+use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, SYN, TCP_FLAGS_SHIFT};
 use sluice_abi::{Feature, FlowEntry, FlowKey, SampledFlow, kind};
 
-use super::{Bucket, Flow, SYN, now};
+use super::{Bucket, Flow, now, remote_end};
 use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::established::icmp_error;
@@ -22,10 +22,19 @@ pub extern "C" fn is_wanted_flow(ports: u32, high: u64, low: u64, request: u32) 
     let (now, request) = (now(), packed as u32);
     let is_of_peer =
         || live_peer(peer, request, now).is_some_and(|peer| covers(peer, (packed >> 32) as u32, request));
-    (has_flow(flow, request, now) || is_of_peer()) as u32
+    let is_of_end = || has_remote_end(peer, (packed >> 32) as u32, request, now);
+    (has_flow(flow, request, now) || is_of_end() || is_of_peer()) as u32
 }
 
-/// Whether the flow's own entry wants the packet. It renews the entry of a datagram's flow.
+/// Whether the entry of the packet's remote end wants it. A SYN opens a new connection, so other flows cannot vouch for it.
+#[inline(always)]
+pub(super) fn has_remote_end(peer: FlowKey, ports: u32, request: u32, now: u64) -> bool {
+    enabled(Feature::RemoteEnds)
+        && request & (SYN | ACK) != SYN
+        && has_flow(remote_end(peer, request, ports), request, now)
+}
+
+/// Whether the key's entry wants the packet. It renews the entry of a datagram's flow.
 #[inline(always)]
 pub(super) fn has_flow(flow: FlowKey, request: u32, now: u64) -> bool {
     let Some((place, entry)) = find(flow.flow_bucket(), flow).filter(|(_, entry)| entry.wants(request, now))
@@ -96,8 +105,8 @@ pub fn is_wanted(packet: &Packet, more: u32) -> bool {
     }
     let Flow { remote: [high, low], ports, protocol } = Flow::incoming(packet);
     let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
-    let flags = if protocol == protocol::TCP { packet.tcp_flags & SYN } else { 0 };
-    is_wanted_flow(ports, high, low, protocol & 0xff | flags << TCP_FLAGS_SHIFT | later | more) != 0
+    let flags = if protocol == protocol::TCP { packet.tcp_flags << TCP_FLAGS_SHIFT & (SYN | ACK) } else { 0 };
+    is_wanted_flow(ports, high, low, protocol & 0xff | flags | later | more) != 0
 }
 
 /// Returns what the agent needs in order to look the packet's flow up later, or 0 for a packet without an IP header.
@@ -107,6 +116,8 @@ pub fn sampled_flow(packet: &Packet) -> u64 {
         return 0;
     }
     let was_wanted = is_wanted(packet, 0);
-    let [key, _] = Flow::incoming(packet).keys();
+    let flow = Flow::incoming(packet);
+    let [own, peer] = flow.keys();
+    let key = if enabled(Feature::RemoteEnds) { remote_end(peer, flow.protocol, flow.ports) } else { own };
     SampledFlow::new(key, now(), was_wanted, packet.decapsulated != 0).to_word()
 }

@@ -1,5 +1,6 @@
 //! Builds the balancer image from a plan and the node's next hops, and puts it into the kernel.
 
+mod active_slots;
 mod address_table;
 mod connection_records;
 mod detours;
@@ -8,6 +9,7 @@ mod kernel_image;
 mod mask;
 mod ring;
 
+pub use active_slots::{ActiveSlot, ActiveSlots};
 pub use connection_records::ConnectionRecords;
 pub use detours::{Detour, Detours};
 pub use image::{BalancerSlots, Image, Site};

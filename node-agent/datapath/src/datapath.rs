@@ -30,7 +30,7 @@ use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 use crate::addresses::control_endpoint;
 use crate::capture::Capture;
 use crate::counters::{self, Counts, Stats};
-use crate::error::{Context, Problem, Result};
+use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
 use crate::excluded::ExcludedFilters;
 use crate::flow_recorders::{self, FlowRecorders};
@@ -116,8 +116,8 @@ struct Current {
     plan: NodePlan,
     hash: Hash,
     rejected: RejectedFilters,
-    /// The reasons why the flow table was incomplete when the plan was staged.
-    evidence_gaps: Vec<Problem>,
+    /// What the node knew about its flows when the plan was staged.
+    evidence: flow_evidence::Evidence,
 }
 
 impl Datapath {
@@ -306,7 +306,7 @@ impl Datapath {
             link.detach()?;
         }
         self.marks.retain(&BTreeSet::new())?;
-        self.recorders.attach_to(&[], 0, |_| None)?;
+        self.recorders.attach_to(&[], &[], 0, |_| None)?;
         self.clamp.follow(&mss_clamp::Needs::default(), |_| None)?;
         for dir in [
             "links",

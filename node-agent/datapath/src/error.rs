@@ -59,6 +59,8 @@ pub mod reason {
     pub const MARK_NOT_POSSIBLE: &str = "MarkNotPossible";
     /// A warning: the protection samples, but cannot tell which flows the node wants.
     pub const NO_FLOW_EVIDENCE: &str = "NoFlowEvidence";
+    /// A warning: the filter's `connection` identifies flows by their remote end alone.
+    pub const COARSE_FLOW_MATCHING: &str = "CoarseFlowMatching";
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;

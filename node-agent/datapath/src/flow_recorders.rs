@@ -2,10 +2,12 @@
 //!
 //! The recorder outlives the agent, because running mitigations need the table.
 
+mod audit;
 mod completeness;
 pub mod open_connections;
 mod seed;
 
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use sluice_abi::{FLOW_WAYS, FlowBucket, Reaction, SampledFlow, SharedMap};
 
+use self::audit::Audit;
 use self::completeness::Completeness;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
@@ -33,13 +36,16 @@ pub struct FlowRecorders {
     failures: Vec<Problem>,
     /// Reset to `None` whenever the recorder is attached to an interface.
     seeded_at: Option<Instant>,
+    /// By interface index.
+    audits: BTreeMap<u32, Audit>,
 }
 
 struct Recorder {
     program: OwnedFd,
     id: u32,
-    table: OwnedFd,
+    table: Arc<OwnedFd>,
     completeness: Arc<Completeness>,
+    records_remote_ends: bool,
 }
 
 impl FlowRecorders {
@@ -52,6 +58,7 @@ impl FlowRecorders {
             is_complete: false,
             failures: Vec::new(),
             seeded_at: None,
+            audits: BTreeMap::new(),
         })
     }
 
@@ -65,17 +72,18 @@ impl FlowRecorders {
 
     /// Attaches the recorder to exactly these interfaces. [`Self::failures`] lists those that reject it.
     ///
-    /// `filter_of` returns the link of an interface's egress filter.
+    /// `audited` are the interfaces at whose egress another program runs. `filter_of` returns the link of an interface's egress filter.
     pub fn attach_to<'a>(
         &mut self,
         interfaces: &[&LocalInterface],
+        audited: &[u32],
         seed: u64,
         filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>,
     ) -> Result<()> {
         self.hook.retain(|ifindex| interfaces.iter().any(|wanted| wanted.ifindex == ifindex))?;
         self.failures.clear();
         for LocalInterface { name, ifindex, .. } in interfaces {
-            if let Err(error) = self.attach(*ifindex, seed, filter_of(*ifindex)) {
+            if let Err(error) = self.attach(*ifindex, seed, !audited.is_empty(), filter_of(*ifindex)) {
                 let detail = format!(
                     "interface {name}: cannot record outgoing flows ({error}), so this node's samples can only cause rules for \
                      reflection vectors and abnormal packets, rules do not spare its own flows, and `connection` matches nothing"
@@ -84,7 +92,14 @@ impl FlowRecorders {
             }
         }
         self.is_complete = !interfaces.is_empty() && self.failures.is_empty();
+        let attached: Vec<u32> = self.hook.interfaces().filter(|ifindex| audited.contains(ifindex)).collect();
+        self.audits.retain(|ifindex, _| attached.contains(ifindex));
         if let Some(recorder) = &self.recorder {
+            for ifindex in attached {
+                self.audits
+                    .entry(ifindex)
+                    .or_insert_with(|| Audit::start(ifindex, recorder.table.clone(), seed));
+            }
             recorder.completeness.set_interfaces(self.hook.interfaces());
             recorder.completeness.set_recording(self.is_complete);
         }
@@ -94,6 +109,11 @@ impl FlowRecorders {
 
     pub fn failures(&self) -> &[Problem] {
         &self.failures
+    }
+
+    /// Returns why the table cannot be trusted to show the packets that leave by this interface.
+    pub fn audit_failure(&self, ifindex: u32) -> Option<String> {
+        self.audits.get(&ifindex)?.failure()
     }
 
     /// Whether the table has every flow that the node sends on.
@@ -131,10 +151,16 @@ impl FlowRecorders {
         Some(thread)
     }
 
-    fn attach(&mut self, ifindex: u32, seed: u64, filter: Option<BorrowedFd<'_>>) -> Result<()> {
+    fn attach(
+        &mut self,
+        ifindex: u32,
+        seed: u64,
+        remote_ends: bool,
+        filter: Option<BorrowedFd<'_>>,
+    ) -> Result<()> {
         let recorder = match &mut self.recorder {
-            Some(recorder) => recorder,
-            missing => missing.insert(Recorder::load(&self.root, seed)?),
+            Some(recorder) if recorder.records_remote_ends == remote_ends => recorder,
+            other => other.insert(Recorder::load(&self.root, seed, remote_ends)?),
         };
         if self.hook.damage(ifindex, recorder.id, filter).is_some() {
             // The gap is harmless, because entries last for many seconds.
@@ -146,11 +172,11 @@ impl FlowRecorders {
 }
 
 impl Recorder {
-    fn load(root: &Path, seed: u64) -> Result<Recorder> {
+    fn load(root: &Path, seed: u64, records_remote_ends: bool) -> Result<Recorder> {
         let (table, words) = (open_shared(root, SharedMap::Flows)?, open_shared(root, SharedMap::Defence)?);
-        let program = load_flow_recorder(table.as_fd(), words.as_fd(), seed)?;
+        let program = load_flow_recorder(table.as_fd(), words.as_fd(), seed, records_remote_ends)?;
         let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the flow recorder".into())?;
         let completeness = Arc::new(Completeness::new(words));
-        Ok(Recorder { program, id, table, completeness })
+        Ok(Recorder { program, id, table: Arc::new(table), completeness, records_remote_ends })
     }
 }

@@ -45,7 +45,7 @@ pub use crate::error::LoadError;
 
 pub use balancer_image::ImageNeeds;
 pub use capture::CaptureParts;
-pub(crate) use constants::{OPTIONAL_FEATURES, config_of, matches_on_field};
+pub(crate) use constants::{OPTIONAL_FEATURES, config_of, matches_on_field, node_config};
 pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed_element};
 pub(crate) use elements::entries;
 pub(crate) use elements::{entries_with_slots, with_slots};

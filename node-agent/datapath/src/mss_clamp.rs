@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use aya::maps::MapData;
-use sluice_abi::{Target, target};
+use sluice_abi::{SharedMap, Target, target};
 use sluice_plan::Balancers;
 use sluice_plan::protocol::TCP;
 
@@ -15,7 +15,7 @@ use crate::balancer::Site;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
 use crate::error::{Context, Result};
-use crate::load::load_mss_clamp;
+use crate::load::{load_mss_clamp, open_shared};
 use crate::object::MSS_CLAMP;
 use crate::select::LocalInterface;
 
@@ -67,6 +67,7 @@ impl Needs {
 }
 
 pub struct MssClamp {
+    root: PathBuf,
     hook: EgressHook,
     /// The program and its map.
     loaded: Option<(OwnedFd, MapData)>,
@@ -76,7 +77,12 @@ pub struct MssClamp {
 
 impl MssClamp {
     pub fn open(root: &Path) -> Result<MssClamp> {
-        Ok(MssClamp { hook: EgressHook::open(root, ROLE)?, loaded: None, sizes: BTreeMap::new() })
+        Ok(MssClamp {
+            root: root.to_owned(),
+            hook: EgressHook::open(root, ROLE)?,
+            loaded: None,
+            sizes: BTreeMap::new(),
+        })
     }
 
     pub fn hook(&self) -> &EgressHook {
@@ -97,7 +103,7 @@ impl MssClamp {
         let (program, map) = match &mut self.loaded {
             _ if needs.sizes.is_empty() => return Ok(()),
             Some(loaded) => loaded,
-            missing => missing.insert(load_mss_clamp()?),
+            missing => missing.insert(load_mss_clamp(open_shared(&self.root, SharedMap::VipSyns)?.as_fd())?),
         };
         for (vip, _) in self.sizes.extract_if(.., |vip, size| needs.sizes.get(vip) != Some(size)) {
             bpf::delete(map.fd().as_fd(), &address_bytes(vip))

@@ -3,7 +3,19 @@
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
-/// A non-blocking socket on all interfaces. It needs `CAP_NET_RAW`.
+/// A classic BPF instruction: code, jump if true, jump if false, constant.
+type Instruction = (u16, u8, u8, u32);
+const LOAD_WORD: u16 = 0x20;
+const JUMP_IF_EQUAL: u16 = 0x15;
+const RETURN: u16 = 0x06;
+/// `SKF_AD_OFF + SKF_AD_PROTOCOL`.
+const PROTOCOL: u32 = 0xffff_f000;
+/// `SKF_AD_OFF + SKF_AD_PKTTYPE`.
+const PACKET_TYPE: u32 = 0xffff_f004;
+const ACCEPT: Instruction = (RETURN, 0, 0, u32::MAX);
+const REJECT: Instruction = (RETURN, 0, 0, 0);
+
+/// A non-blocking socket. It needs `CAP_NET_RAW`.
 #[derive(Debug)]
 pub struct PacketSocket(OwnedFd);
 
@@ -11,7 +23,7 @@ pub struct PacketSocket(OwnedFd);
 #[derive(Clone, Copy, Debug)]
 pub struct Received {
     pub length: usize,
-    /// For a frame in a VLAN, bond or bridge, the upper device. A VLAN tag is removed.
+    /// For a frame in a VLAN, bond or bridge, [`PacketSocket::open`] gives the upper device. A VLAN tag is removed.
     pub ifindex: u32,
 }
 
@@ -28,8 +40,38 @@ impl PacketSocket {
         Ok(socket)
     }
 
-    /// Attaches a classic BPF filter, given as (code, jump if true, jump if false, constant).
-    pub fn filter(&self, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
+    /// Like [`Self::open`], but receives frames before tc ingress, where a CNI's firewall may drop unknown EtherTypes. A frame in a
+    /// VLAN, bond or bridge arrives once for each device. `filter` further limits the frames, unless it is empty.
+    pub fn before_tc(ether_type: u16, filter: &[Instruction]) -> io::Result<PacketSocket> {
+        let socket = PacketSocket::open(0)?;
+        let start = [(LOAD_WORD, 0, 0, PROTOCOL), (JUMP_IF_EQUAL, 1, 0, ether_type.into()), REJECT];
+        socket.filter(&[&start, filter, &[ACCEPT]].concat())?;
+        // Otherwise the kernel clones every outgoing packet for this socket.
+        socket.set(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1i32)?;
+        socket.bind_to_all_types(0)
+    }
+
+    /// Opens a socket that receives the frames that leave an interface, after tc egress.
+    pub(crate) fn outgoing(ifindex: u32) -> io::Result<PacketSocket> {
+        let socket = PacketSocket::open(0)?;
+        let is_outgoing = (JUMP_IF_EQUAL, 1, 0, libc::PACKET_OUTGOING.into());
+        socket.filter(&[(LOAD_WORD, 0, 0, PACKET_TYPE), is_outgoing, REJECT, ACCEPT])?;
+        socket.bind_to_all_types(ifindex)
+    }
+
+    /// The index 0 stands for all interfaces.
+    fn bind_to_all_types(self, ifindex: u32) -> io::Result<PacketSocket> {
+        let address =
+            libc::sockaddr_ll { sll_protocol: (libc::ETH_P_ALL as u16).to_be(), ..link_address(ifindex) };
+        // SAFETY: the address outlives the call, and the size is its own.
+        check(unsafe {
+            libc::bind(self.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32)
+        })?;
+        Ok(self)
+    }
+
+    /// Attaches a classic BPF filter.
+    pub fn filter(&self, program: &[Instruction]) -> io::Result<()> {
         let mut code: Vec<_> =
             program.iter().map(|&(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k }).collect();
         let program = libc::sock_fprog { len: code.len() as u16, filter: code.as_mut_ptr() };

@@ -46,6 +46,8 @@ pub struct Variant {
     pub bound_to: Option<u32>,
     /// An XdpProtection selects the interface.
     pub samples: bool,
+    /// See [`LoadSpec::has_later_program`](crate::load::LoadSpec::has_later_program).
+    pub has_later_program: bool,
 }
 
 /// Attach modes that exclude each other on one interface, and the names of the filters that ask for them.

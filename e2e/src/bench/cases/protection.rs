@@ -52,13 +52,14 @@ pub fn protect(plan: &mut NodePlan) {
 }
 
 /// The rows of the flow recorder, which is all that a protection adds to an outgoing packet.
-pub fn outgoing() -> anyhow::Result<Vec<Row>> {
+pub fn outgoing(has_later_program: bool) -> anyhow::Result<Vec<Row>> {
     let Node { mut plan, .. } = one_port(port(0))?;
     protect(&mut plan);
-    let loaded = load(&plan, &LoadSpec { samples: true, ..LoadSpec::everything(&plan) })?;
+    let loaded = load(&plan, &LoadSpec { samples: true, has_later_program, ..LoadSpec::everything(&plan) })?;
+    let beside = if has_later_program { ", before a CNI's program" } else { "" };
     let row = |(name, frame)| {
         let label = Label {
-            name: format!("flow recorder, outgoing {name}"),
+            name: format!("flow recorder, outgoing {name}{beside}"),
             ours: true,
             bar: Some(Bar::Empties(2.0)),
         };

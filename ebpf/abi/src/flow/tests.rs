@@ -97,3 +97,17 @@ fn a_forwarded_flow_has_no_reaction_until_an_answer_passes() {
         assert_eq!(sent(&[(7, FORWARDED), (7, answer), (8, FORWARDED)]).state(), answer);
     }
 }
+
+#[test]
+fn a_connection_cannot_close_the_entry_that_it_shares_with_another() {
+    let packet = |port, state| FlowEntry::new(FlowKey::from_hash(1 << 40), port, 100, state);
+    let state_after = |packets: &[(u16, u64)]| {
+        let entries = packets.iter().map(|(port, state)| packet(*port, *state));
+        entries.reduce(FlowEntry::after).map(FlowEntry::state)
+    };
+    assert_eq!(state_after(&[(1, CONNECTED), (1, CLOSING)]), Some(CLOSING));
+    assert_eq!(state_after(&[(1, CONNECTED), (1, CLOSING), (2, CONNECTED)]), Some(CONNECTED));
+    for (port, state) in [(1, CLOSING), (2, CLOSING), (2, REJECTED), (3, SENT)] {
+        assert_eq!(state_after(&[(1, CONNECTED), (2, CONNECTED), (port, state)]), Some(CONNECTED));
+    }
+}

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use sluice_plan::NodePlan;
 
 use super::Datapath;
-use super::flow_evidence::withhold_mitigations;
 use super::loaded_program::{LoadParams, LoadedProgram, code_hash};
 use super::stage::Allocations;
 use crate::counter_names::CounterNames;
@@ -41,10 +40,10 @@ impl Datapath {
             return Ok(());
         }
         self.widen_peers(plan)?;
-        let gaps = self.evidence_gaps(plan, interfaces);
+        let evidence = self.evidence(plan, interfaces);
         let selections = select(plan, interfaces, &self.node_maps.site).into_iter().flatten();
         let selections = selections.map(|mut selection| {
-            withhold_mitigations(plan, &gaps, &mut selection);
+            evidence.adapt(plan, &mut selection);
             self.handle_stripped_tags(plan, &mut selection);
             selection
         });

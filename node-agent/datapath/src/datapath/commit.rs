@@ -107,7 +107,7 @@ impl Datapath {
             plan: staged.plan,
             hash: staged.hash,
             rejected: staged.rejected,
-            evidence_gaps: staged.evidence_gaps,
+            evidence: staged.evidence,
         });
         self.interfaces = staged.interfaces;
         self.egress = self.node_maps.site.next_hops.values().map(|hop| hop.ifindex).collect();
@@ -129,14 +129,12 @@ impl Datapath {
         }
         self.attach_recorders()?;
         // A gap that has appeared since staging shows as drift, which makes the agent apply the plan again.
-        let warnings: Vec<_> = self
-            .current
-            .iter()
-            .flat_map(|current| self.evidence_gaps(&current.plan, &self.interfaces))
-            .collect();
-        let affected =
-            policies.iter_mut().filter(|outcome| !warnings.is_empty() && self.needs_flows(&outcome.policy));
-        affected.for_each(|outcome| outcome.notes.extend(warnings.clone()));
+        if let Some(Current { plan, .. }) = &self.current {
+            let evidence = self.evidence(plan, &self.interfaces);
+            policies
+                .iter_mut()
+                .for_each(|outcome| outcome.notes.extend(evidence.warnings(plan, &outcome.policy)));
+        }
         self.keep_running(members)?;
         self.update_capture_coverage();
         self.free_slots(&staged.owners, &staged.limiting)?;

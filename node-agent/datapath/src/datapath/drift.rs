@@ -131,9 +131,11 @@ impl Datapath {
         {
             found.push(Drift::OtherBalancerImage);
         }
-        if self.current.as_ref().is_some_and(|current| {
-            current.evidence_gaps != self.evidence_gaps(&current.plan, &self.interfaces)
-        }) {
+        if self
+            .current
+            .as_ref()
+            .is_some_and(|current| current.evidence != self.evidence(&current.plan, &self.interfaces))
+        {
             found.push(Drift::FlowEvidenceChanged);
         }
         let leads_elsewhere =

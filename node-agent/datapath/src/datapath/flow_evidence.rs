@@ -1,10 +1,11 @@
-//! Checks that the flow table shows packets as they leave the node, and withholds the mitigations that need it if not.
+//! Decides what the node can know about its flows, and adapts the programs and the status to that.
 //!
-//! Other egress programs run after the recorder. One that translates ports, as Cilium's does, makes answered clients look ignored.
-//! The agent lacks the capability to read another program's code, so every such program counts.
+//! Other egress programs run after the recorder, and Cilium's translates the node's end of each packet. The agent lacks the
+//! capability to read another program's code, so every such program counts. The node then identifies flows by their remote end, and
+//! audits that this end stays as it was recorded.
 
 use sluice_abi::entry_flags::{CONNECTION, NEEDS_FLOW};
-use sluice_plan::{FilterPart, NodePlan};
+use sluice_plan::{FilterPart, NodePlan, PolicyRef};
 
 use super::Datapath;
 use super::flow_recording::{answering_interfaces, egress_filter, parts_with_flags};
@@ -13,51 +14,97 @@ use crate::error::{Problem, reason};
 use crate::load::entries;
 use crate::select::{Exclusion, LocalInterface, Selection, selects};
 
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Evidence {
+    /// The interfaces at whose egress another eBPF program runs.
+    pub later_programs: Vec<LaterProgram>,
+    /// The reasons why the flow table misses flows.
+    pub gaps: Vec<Problem>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct LaterProgram {
+    pub interface: String,
+    pub ifindex: u32,
+}
+
 impl Datapath {
-    /// Returns the reasons why the flow table would miss flows under this plan.
-    pub(super) fn evidence_gaps(&self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Vec<Problem> {
+    /// Inspects the interfaces by which the node would answer under this plan.
+    pub(super) fn evidence(&self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Evidence {
         let protections = plan.filters.parts.iter().filter(|part| part.is_sampled());
         let parts: Vec<&FilterPart> = protections.chain(parts_with_flags(plan, CONNECTION)).collect();
-        let is_selected =
-            |interface: &LocalInterface| parts.iter().any(|part| selects(&part.interfaces, interface));
-        let unverified = answering_interfaces(interfaces, is_selected)
-            .into_iter()
-            .filter_map(|interface| self.later_program(interface));
-        self.recorders.failures().iter().cloned().chain(unverified).collect()
+        let is_selected = |interface: &LocalInterface| {
+            parts.iter().any(|part| selects(&part.interfaces, interface))
+                || (!plan.balancers.parts.is_empty() && (interface.default_route || interface.has_subnet))
+        };
+        let own = [self.recorders.hook(), self.clamp.hook()];
+        let later = answering_interfaces(interfaces, is_selected).into_iter().filter(|interface| {
+            let ifindex = interface.ifindex;
+            has_other_program(ifindex, own, egress_filter(&self.links)(ifindex)).unwrap_or(true)
+        });
+        let later_programs: Vec<_> =
+            later.map(|one| LaterProgram { interface: one.name.clone(), ifindex: one.ifindex }).collect();
+        let failed = later_programs.iter().filter_map(|later| {
+            let (name, cause) = (&later.interface, self.recorders.audit_failure(later.ifindex)?);
+            let detail = format!(
+                "interface {name}: cannot verify the recorded flows ({cause}), so this node skips mitigation rules that depend on \
+                 flows, and a filter's `connection` may be wrong; `bpftool net show dev {name}` lists the programs"
+            );
+            Some(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail })
+        });
+        let gaps = self.recorders.failures().iter().cloned().chain(failed).collect();
+        Evidence { later_programs, gaps }
     }
 
     pub(super) fn has_flow_evidence(&self) -> bool {
         self.recorders.is_complete()
-            && self.current.as_ref().is_some_and(|current| current.evidence_gaps.is_empty())
+            && self.current.as_ref().is_some_and(|current| current.evidence.gaps.is_empty())
     }
 
-    fn later_program(&self, LocalInterface { name, ifindex, .. }: &LocalInterface) -> Option<Problem> {
-        let own = [self.recorders.hook(), self.clamp.hook()];
-        let cause = match has_other_program(*ifindex, own, egress_filter(&self.links)(*ifindex)) {
-            Ok(false) => return None,
-            Ok(true) => "another eBPF program at tc egress may translate them".to_owned(),
-            Err(error) => format!("listing the programs at tc egress failed: {error}"),
-        };
-        let detail = format!(
-            "interface {name}: cannot verify the recorded flows ({cause}), so this node skips mitigation rules that depend on \
-             flows, and a filter's `connection` may be wrong; `bpftool net show dev {name}` lists the programs"
-        );
-        Some(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail })
+    /// Returns the interfaces at whose egress another program ran when the active plan was staged.
+    pub(super) fn later_programs(&self) -> &[LaterProgram] {
+        self.current.as_ref().map_or(&[], |current| &current.evidence.later_programs)
     }
 }
 
-/// If there is a gap, leaves out each mitigation's rule that tells clients from a flood by their flows, even an active one.
-///
-/// A user's filter keeps running, because leaving it out would open a firewall.
-pub(super) fn withhold_mitigations(plan: &NodePlan, gaps: &[Problem], selection: &mut Selection) {
-    let Some(gap) = gaps.first() else { return };
-    for filter in selection.filters.clone() {
-        let part = &plan.filters.parts[filter];
-        let own = entries(plan).enumerate().take(part.end.into()).skip(part.first.into());
-        let dependent: Vec<usize> =
-            own.filter(|(_, entry)| entry.flags & (NEEDS_FLOW | CONNECTION) != 0).map(|(at, _)| at).collect();
-        if part.spares_flows && !dependent.is_empty() {
-            selection.exclude_entries(plan, &dependent, Exclusion { filter, problem: gap.clone() });
+impl Evidence {
+    /// Adapts an interface's program. With a gap, it leaves out each mitigation's rule that tells clients from a flood by their flows.
+    ///
+    /// A user's filter keeps running, because leaving it out would open a firewall.
+    pub(super) fn adapt(&self, plan: &NodePlan, selection: &mut Selection) {
+        selection.variant.has_later_program = !self.later_programs.is_empty();
+        let Some(gap) = self.gaps.first() else { return };
+        for filter in selection.filters.clone() {
+            let part = &plan.filters.parts[filter];
+            let own = entries(plan).enumerate().take(part.end.into()).skip(part.first.into());
+            let dependent: Vec<usize> = own
+                .filter(|(_, entry)| entry.flags & (NEEDS_FLOW | CONNECTION) != 0)
+                .map(|(at, _)| at)
+                .collect();
+            if part.spares_flows && !dependent.is_empty() {
+                selection.exclude_entries(plan, &dependent, Exclusion { filter, problem: gap.clone() });
+            }
         }
+    }
+
+    /// Returns the warnings for one policy of the plan.
+    pub(super) fn warnings(&self, plan: &NodePlan, policy: &PolicyRef) -> Vec<Problem> {
+        if self.gaps.is_empty() && self.later_programs.is_empty() {
+            return Vec::new();
+        }
+        let part = parts_with_flags(plan, CONNECTION).into_iter().find(|part| part.policy.uid == policy.uid);
+        if part.is_none() && !policy.is_protection() {
+            return Vec::new();
+        }
+        // Only a firewall promises to tell the flows of one remote end apart.
+        let later = self.later_programs.first().filter(|_| part.is_some_and(|part| !part.spares_flows));
+        let coarse = later.map(|LaterProgram { interface, .. }| Problem {
+            reason: reason::COARSE_FLOW_MATCHING.into(),
+            detail: format!(
+                "interface {interface}: another eBPF program at tc egress may translate ports, so `connection` ignores the local \
+                 port; a remote address and port that the node has sent to can reach every UDP port, but cannot open a TCP connection"
+            ),
+        });
+        self.gaps.iter().cloned().chain(coarse).collect()
     }
 }

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use sluice_abi::{Reaction, SampledFlow, entry_flags};
-use sluice_plan::{FilterPart, Hook, NodePlan, PolicyRef};
+use sluice_plan::{FilterPart, Hook, NodePlan};
 
 use super::drift::is_there;
 use super::{Datapath, Drift};
@@ -41,15 +41,10 @@ impl Datapath {
         selected.extend(self.interfaces_matching_connections());
         let wanted =
             answering_interfaces(&self.interfaces, |interface| selected.contains(&interface.ifindex));
-        self.recorders.attach_to(&wanted, self.state.limit_seed, egress_filter(&self.links))?;
+        let audited: Vec<u32> = self.later_programs().iter().map(|later| later.ifindex).collect();
+        self.recorders.attach_to(&wanted, &audited, self.state.limit_seed, egress_filter(&self.links))?;
         self.pinned.open_new()?;
         Ok(())
-    }
-
-    /// Whether the policy needs the flow recorder.
-    pub(super) fn needs_flows(&self, policy: &PolicyRef) -> bool {
-        policy.is_protection()
-            || self.parts_matching_connections().iter().any(|part| part.policy.uid == policy.uid)
     }
 
     fn parts_matching_connections(&self) -> Vec<&FilterPart> {

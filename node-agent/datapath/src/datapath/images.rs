@@ -9,7 +9,9 @@ use sluice_plan::{BalancerPart, Hash, Hook, NodePlan};
 
 use super::loaded_program::{LoadedProgram, Serving};
 use super::{Datapath, Staged};
-use crate::balancer::{BalancerMask, BalancerSlots, ConnectionRecords, Detours, Image, KernelImage};
+use crate::balancer::{
+    ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Detours, Image, KernelImage,
+};
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
 use crate::probes::ProbeRegistry;
@@ -77,6 +79,12 @@ impl Datapath {
             connections: self.pinned.on_demand(SharedMap::Connections)?,
             handshakes: self.pinned.on_demand(SharedMap::Handshakes)?,
         })
+    }
+
+    /// Returns the program's own record of the slots in use, if another program may forward connections without conntrack.
+    pub fn active_slots(&self) -> Option<ActiveSlots> {
+        self.later_programs().first()?;
+        self.pinned.on_demand(SharedMap::ActiveSlots).map(ActiveSlots)
     }
 
     /// Fails on a kernel without AF_XDP.

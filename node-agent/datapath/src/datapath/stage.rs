@@ -8,11 +8,11 @@ use sluice_abi::{LIMIT_REGIONS, MAX_SLOTS, SET_PLACES};
 use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
 use super::Datapath;
-use super::flow_evidence::withhold_mitigations;
+use super::flow_evidence::Evidence;
 use super::loaded_program::{LoadParams, LoadedProgram, code_hash};
 use crate::balancer::KernelImage;
 use crate::counter_names::CounterNames;
-use crate::error::{Context, Error, Problem, Result};
+use crate::error::{Context, Error, Result};
 use crate::link::Link;
 use crate::load::{ImageNeeds, LoadSpec, Loaded};
 use crate::pinned_maps::load_replacing_pins;
@@ -38,7 +38,7 @@ pub struct Staged {
     pub(super) selections: Vec<(Selection, Arc<LoadedProgram>)>,
     pub(super) conflicts: Vec<Conflict>,
     pub(super) rejected: RejectedFilters,
-    pub(super) evidence_gaps: Vec<Problem>,
+    pub(super) evidence: Evidence,
     pub(super) slots: SlotTable,
     /// Owners of slots under this plan.
     pub(super) owners: BTreeSet<SlotKey>,
@@ -101,7 +101,7 @@ impl Datapath {
             interfaces: interfaces.to_vec(),
             selections: Vec::new(),
             conflicts: Vec::new(),
-            evidence_gaps: self.evidence_gaps(plan, interfaces),
+            evidence: self.evidence(plan, interfaces),
             rejected: same_filters.map(|current| current.rejected.clone()).unwrap_or_default(),
             slots,
             owners,
@@ -115,7 +115,7 @@ impl Datapath {
         for selected in select(plan, interfaces, &self.node_maps.site) {
             match selected {
                 Ok(mut selection) => {
-                    withhold_mitigations(plan, &staged.evidence_gaps, &mut selection);
+                    staged.evidence.adapt(plan, &mut selection);
                     self.handle_stripped_tags(plan, &mut selection);
                     let member = self.accepted_program(&mut staged, &names, &mut selection)?;
                     staged.selections.push((selection, member));
@@ -253,6 +253,7 @@ impl Datapath {
             limit_seed: self.state.limit_seed,
             bound_to: variant.bound_to,
             samples: variant.samples,
+            has_later_program: variant.has_later_program,
             capture: None,
             without_fast_path: false,
             pins: Some(self.root.clone()),

@@ -94,6 +94,8 @@ fn plan_features(tables: &FilterTables, spec: &LoadSpec, bits: usize, straight: 
 }
 
 fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
+    let has_flow_table = spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled);
+    let has_connections = has_xdp_entry(plan, spec, |entry| entry.flags & entry_flags::CONNECTION != 0);
     let is_on = |feature: &&Feature| match feature {
         Feature::Failsafe | Feature::DropStream => true,
         Feature::Balancer => image(spec).is_some(),
@@ -101,8 +103,10 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::Egress => spec.hook == Hook::TcEgress,
         Feature::VlanMetadata => spec.bound_to.is_some(),
         Feature::Sampling => spec.samples,
-        Feature::FlowTable => spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled),
-        Feature::Connections => has_xdp_entry(plan, spec, |entry| entry.flags & entry_flags::CONNECTION != 0),
+        Feature::FlowTable => has_flow_table,
+        Feature::Connections => has_connections,
+        Feature::RemoteEnds => spec.has_later_program && (has_flow_table || has_connections),
+        Feature::Deliveries => spec.has_later_program && image(spec).is_some(),
         Feature::Challenge => has_xdp_entry(plan, spec, |entry| entry.action == EntryAction::Challenge as u8),
         // The plan decides on these.
         Feature::Entries

@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
 use aya::maps::MapData;
 use aya_obj::Object;
-use sluice_abi::SharedMap;
+use sluice_abi::{Config, Feature, SharedMap};
 use sluice_plan::{Hook, NodePlan};
 
 use super::constants::node_config;
@@ -98,8 +98,10 @@ pub fn load_flow_recorder(
     table: BorrowedFd<'_>,
     words: BorrowedFd<'_>,
     seed: u64,
+    records_remote_ends: bool,
 ) -> Result<OwnedFd, LoadError> {
-    let mut object = elf_cache::object(Hook::TcEgress, &node_config(seed))?;
+    let node_features = u64::from(records_remote_ends) * Feature::RemoteEnds.bits();
+    let mut object = elf_cache::object(Hook::TcEgress, &Config { node_features, ..node_config(seed) })?;
     let (btf, text) = (btf(Hook::TcEgress)?, object.functions.keys().map(|(section, _)| *section).collect());
     let definitions = std::mem::take(&mut object.maps);
     let constants = definitions.get(RODATA).ok_or_else(|| LoadError::Object(format!("no {RODATA}")))?;
@@ -127,15 +129,18 @@ pub struct TracePrograms {
 
 pub fn load_trace_programs() -> Result<TracePrograms, LoadError> {
     let counts = own_map(EXCEPTIONS_MAP)?;
-    let load = |name| Ok((name, load_alone(name, ProgramKind::RawTracepoint, EXCEPTIONS_MAP, &counts)?));
+    let load = |name| {
+        Ok((name, load_alone(name, ProgramKind::RawTracepoint, &[(EXCEPTIONS_MAP, counts.fd().as_fd())])?))
+    };
     let programs = TRACE_PROGRAMS.into_iter().map(load).collect::<Result<_, LoadError>>()?;
     Ok(TracePrograms { counts, programs })
 }
 
-/// Returns the program and its empty map.
-pub fn load_mss_clamp() -> Result<(OwnedFd, MapData), LoadError> {
+/// Returns the program and its empty map of sizes. `syns` is the map `VIP_SYNS`.
+pub fn load_mss_clamp(syns: BorrowedFd<'_>) -> Result<(OwnedFd, MapData), LoadError> {
     let sizes = own_map(MSS_MAP)?;
-    Ok((load_alone(MSS_CLAMP, ProgramKind::Tcx, MSS_MAP, &sizes)?, sizes))
+    let maps = [(MSS_MAP, sizes.fd().as_fd()), (SharedMap::VipSyns.name(), syns)];
+    Ok((load_alone(MSS_CLAMP, ProgramKind::Tcx, &maps)?, sizes))
 }
 
 fn own_map(name: &str) -> Result<MapData, LoadError> {
@@ -144,18 +149,16 @@ fn own_map(name: &str) -> Result<MapData, LoadError> {
     new_map::new(name, definition.clone(), btf(Hook::Xdp)?)
 }
 
-/// Loads a program that has one map and calls no function.
-fn load_alone(name: &str, kind: ProgramKind, map_name: &str, map: &MapData) -> Result<OwnedFd, LoadError> {
+/// Loads a program that uses only these maps and calls no function.
+fn load_alone(name: &str, kind: ProgramKind, maps: &[(&str, BorrowedFd<'_>)]) -> Result<OwnedFd, LoadError> {
     let mut object = parsed(Hook::Xdp)?.clone();
     let text = object.functions.keys().map(|(section, _)| *section).collect();
-    let definition =
-        object.maps.remove(map_name).ok_or_else(|| LoadError::Object(format!("no map {map_name}")))?;
+    let definitions = std::mem::take(&mut object.maps);
     object.programs.retain(|other, _| other == name);
     let own = object.programs.get(name).map(aya_obj::Program::function_key);
     object.functions.retain(|key, _| Some(*key) == own);
-    object
-        .relocate_maps([(map_name, map.fd().as_fd().as_raw_fd(), &definition)].into_iter(), &text)
-        .map_err(broken)?;
+    let maps = maps.iter().filter_map(|(name, map)| Some((*name, map.as_raw_fd(), definitions.get(*name)?)));
+    object.relocate_maps(maps, &text).map_err(broken)?;
     object.relocate_calls(&text).map_err(broken)?;
     load_one(&object, name, kind, btf(Hook::Xdp)?)
 }

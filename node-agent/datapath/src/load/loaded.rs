@@ -95,6 +95,7 @@ impl Loaded {
             self.shared(SharedMap::Flows)?,
             self.shared(SharedMap::Defence)?,
             self.config.limit_seed,
+            self.config.has(sluice_abi::Feature::RemoteEnds),
         )
     }
 

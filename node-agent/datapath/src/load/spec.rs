@@ -34,6 +34,8 @@ pub struct LoadSpec {
     pub bound_to: Option<u32>,
     /// Runs the flow sampler.
     pub samples: bool,
+    /// Another eBPF program at the node's egress may translate packets.
+    pub has_later_program: bool,
     /// Adds the code of this packet capture.
     pub capture: Option<Arc<CaptureParts>>,
     /// Leaves the generated fast path out, so that tests can compare the two.

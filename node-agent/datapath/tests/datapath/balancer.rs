@@ -18,7 +18,7 @@ pub const VIP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
 pub const BACKEND: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
 const BALANCER_NODE: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 100);
 
-fn balancer() -> Balancer {
+pub fn balancer() -> Balancer {
     Balancer {
         object: ObjectRef {
             kind: "XdpLoadBalancer".into(),
@@ -49,7 +49,7 @@ pub fn plan(balances: bool) -> NodePlan {
     plan_of(balancer(), balances)
 }
 
-fn plan_of(balancer: Balancer, balances: bool) -> NodePlan {
+pub fn plan_of(balancer: Balancer, balances: bool) -> NodePlan {
     let filter = filter("edge", &["eth0"], vec![drop_port(7)]);
     let protection = protection(&["eth0"]);
     let rings = sluice_compile::balance::repair_all(&BTreeMap::new(), &balancer, &BTreeSet::new());

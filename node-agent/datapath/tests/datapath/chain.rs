@@ -30,23 +30,38 @@ fn bpf(command: libc::c_int, attr: &[u32]) -> OwnedFd {
 /// Attaches a program that returns `verdict` at the front of the chain. It stays until the returned link is dropped.
 pub fn attach_other(interface: &LocalInterface, hook: Hook, verdict: i32) -> OwnedFd {
     const BEFORE: u32 = 8;
-    attach_with_flags(interface, hook, verdict, BEFORE)
+    attach_with_flags(interface, hook, &[], verdict, BEFORE)
 }
 
 /// Attaches a program that ends the egress chain, as a CNI does.
 pub fn attach_last_at_egress(interface: &LocalInterface) -> OwnedFd {
-    attach_with_flags(interface, Hook::TcEgress, PASS, 0)
+    attach_with_flags(interface, Hook::TcEgress, &[], PASS, 0)
 }
 
-fn attach_with_flags(interface: &LocalInterface, hook: Hook, verdict: i32, flags: u32) -> OwnedFd {
+/// Attaches a program that ends the egress chain and overwrites two bytes of each frame. It does not correct checksums.
+pub fn attach_rewriter(interface: &LocalInterface, offset: u32, value: u16) -> OwnedFd {
+    // *(u16 *)(r10 - 2) = value; bpf_skb_store_bytes(r1, offset, r10 - 2, 2, 0)
+    let store = [[0xfffe_0a6a, value.to_be().into()], [0x2b7, offset], [0xa3bf, 0], [0x307, -2i32 as u32]];
+    let call = [[0x4b7, 2], [0x5b7, 0], [0x85, 9]];
+    attach_with_flags(interface, Hook::TcEgress, &[&store[..], &call].concat(), PASS, 0)
+}
+
+fn attach_with_flags(
+    interface: &LocalInterface,
+    hook: Hook,
+    start: &[[u32; 2]],
+    verdict: i32,
+    flags: u32,
+) -> OwnedFd {
     const PROG_LOAD: libc::c_int = 5;
     const LINK_CREATE: libc::c_int = 28;
     const SCHED_CLS: u32 = 3;
     // r0 = verdict; exit
-    let code: [u32; 4] = [0xb7, verdict as u32, 0x95, 0];
+    let code = [start, &[[0xb7, verdict as u32], [0x95, 0]]].concat();
     let [code_at, license_at] = [code.as_ptr() as u64, c"Apache-2.0".as_ptr() as u64];
     let halves = |address: u64| [address as u32, (address >> 32) as u32];
-    let program = bpf(PROG_LOAD, &[[SCHED_CLS, 2], halves(code_at), halves(license_at)].concat());
+    let program =
+        bpf(PROG_LOAD, &[[SCHED_CLS, code.len() as u32], halves(code_at), halves(license_at)].concat());
     let attach_type = if hook == Hook::TcIngress { 46 } else { 47 };
     bpf(LINK_CREATE, &[program.as_raw_fd() as u32, interface.ifindex, attach_type, flags])
 }

@@ -12,6 +12,7 @@ mod bounds;
 mod chain;
 mod challenge;
 mod counters;
+mod deliveries;
 mod drops;
 mod established;
 mod exclusion;

@@ -76,6 +76,8 @@ impl Stages {
             | Feature::Established
             | Feature::Connections
             | Feature::FlowTable => {}
+            // The compiled code that the fast path copies or calls checks these itself.
+            Feature::RemoteEnds | Feature::Deliveries => {}
             // The generator has no code for these, so a wrong role costs only speed.
             Feature::Large | Feature::Egress | Feature::VlanMetadata => return None,
         }

@@ -1,17 +1,23 @@
-//! Tests a node whose flow table may be wrong, because another program can translate packets after the recorder.
+//! Tests a node on which another program can translate packets after the recorder.
 
-use std::time::Instant;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
+use etherparse::PacketBuilder;
+use sluice_abi::Reaction;
 use sluice_datapath::{Applied, Datapath, Drift, LocalInterface};
 use sluice_plan::NodePlan;
 use sluice_policy::pattern::Connection;
 use sluice_policy::{Filter, Hook, Rule, Sparing};
 
-use super::{NODE, incoming, with_and_without_tcx};
-use crate::chain::attach_last_at_egress;
+use super::{NODE, incoming, send_to, with_and_without_tcx};
+use crate::chain::{attach_last_at_egress, attach_rewriter};
 use crate::plans::{compile, drop_port, filter, mitigation, protection};
-use crate::traffic::{passes, udp_from};
+use crate::traffic::{Wire, passes, udp_from};
 use crate::world;
+
+/// The offset in an IPv4 frame. The destination port follows.
+const SOURCE_PORT: u32 = 34;
 
 /// Three mitigations drop the ports 1, 2, 3 and 5, and a user's filter drops port 4.
 fn plan() -> NodePlan {
@@ -51,8 +57,34 @@ fn repair(datapath: &mut Datapath, interfaces: &[LocalInterface]) -> Applied {
     applied
 }
 
+/// Returns each warning's policy and reason.
+fn warnings(applied: &Applied) -> Vec<(&str, &str)> {
+    let policies = applied.policies.iter();
+    policies
+        .flat_map(|outcome| outcome.notes.iter().map(|note| (&*outcome.policy.name, &*note.reason)))
+        .collect()
+}
+
+const COARSE: [(&str, &str); 1] = [("firewall", "CoarseFlowMatching")];
+
+/// Whether a datagram from the port that [`send_to`] has sent to passes at another local port than it has sent from.
+fn is_known(peer: u8, port: u16) -> bool {
+    passes("eth0", &udp_from([192, 0, 2, peer], NODE, port, b"incoming"))
+}
+
+/// Sends `outgoing` for four seconds, or until the data plane notices a change.
+fn send_for_a_while(datapath: &mut Datapath, interfaces: &[LocalInterface], outgoing: impl Fn(u8)) {
+    for number in 0..200 {
+        outgoing(number);
+        sleep(Duration::from_millis(20));
+        if !datapath.drift(interfaces).is_empty() {
+            return;
+        }
+    }
+}
+
 #[test]
-fn mitigations_that_need_flows_pause_while_another_program_is_attached() {
+fn flows_are_identified_by_their_remote_end_while_another_program_is_attached() {
     world::run(|world| {
         let eth = [
             world.veth("eth0"),
@@ -61,38 +93,90 @@ fn mitigations_that_need_flows_pause_while_another_program_is_attached() {
         ];
         let (mut datapath, _on_pod) = (world.open(), attach_last_at_egress(&eth[2]));
         datapath.apply(&plan(), &eth).unwrap();
-        for interface in &eth[..2] {
+        for (interface, peer) in eth[..2].iter().zip([10, 20]) {
             assert_eq!(dropped_ports(&mut datapath), [1, 2, 3, 4, 5]);
+            send_to(peer, &interface.name);
+            assert!(!is_known(peer, 4));
             let cni = attach_last_at_egress(interface);
             let applied = repair(&mut datapath, &eth);
-            assert_eq!(withheld(&applied), ["defence", "junk"]);
-            assert_eq!(dropped_ports(&mut datapath), [3, 4, 5]);
-            let firewall = applied.policies.iter().find(|outcome| outcome.policy.name == "firewall").unwrap();
-            assert!(
-                firewall.notes[0].detail.starts_with(&format!("interface {}: cannot verify", interface.name))
-            );
+            assert_eq!((withheld(&applied), warnings(&applied)), (vec![], COARSE.into()));
+            assert_eq!(dropped_ports(&mut datapath), [1, 2, 3, 4, 5]);
+            send_to(peer + 1, &interface.name);
+            assert!((1..=5).all(|port| is_known(peer + 1, port)));
             drop(cni);
-            assert!(repair(&mut datapath, &eth).policies.iter().all(|outcome| outcome.notes.is_empty()));
+            assert_eq!(warnings(&repair(&mut datapath, &eth)), []);
         }
     });
 }
 
 #[test]
-fn samples_have_no_flow_beside_another_program_even_after_a_restart() {
+fn a_connection_does_not_let_its_remote_end_open_another() {
     world::run(|world| {
         let (eth, mut datapath) = ([world.veth("eth0")], world.open());
         let _cni = attach_last_at_egress(&eth[0]);
+        let mut closed = drop_port(22);
+        closed.matches.protocols = vec![6];
+        closed.matches.patterns.connection = Some(Connection::Unrequested);
+        datapath.apply(&compile(&[filter("firewall", &["eth0"], vec![closed])]), &eth).unwrap();
+        datapath.seed_flow_table(Instant::now()).unwrap().join().unwrap();
+        let segment = |from, to, [source, destination]: [u16; 2], syn: bool, ack: bool| {
+            let mut header = etherparse::TcpHeader::new(source, destination, 1, 1000);
+            (header.syn, header.ack) = (syn, ack);
+            let mut frame = Vec::new();
+            let builder = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(from, to, 64);
+            builder.tcp_header(header).write(&mut frame, &[]).unwrap();
+            frame
+        };
+        Wire::on("eth0").send(&segment(NODE, [192, 0, 2, 1], [443, 5000], false, true));
+        let passes = |port, syn, ack| passes("eth0", &segment([192, 0, 2, 1], NODE, [port, 22], syn, ack));
+        assert!(passes(5000, false, true) && passes(5000, true, true));
+        assert!(!passes(5000, true, false) && !passes(5001, false, true));
+    });
+}
+
+#[test]
+fn samples_have_the_reaction_of_a_translated_port_even_after_a_restart() {
+    world::run(|world| {
+        let (eth, mut datapath) = ([world.veth("eth0")], world.open());
+        let _cni = attach_rewriter(&eth[0], SOURCE_PORT, 30_081);
         datapath.apply(&plan(), &eth).unwrap();
         let state = datapath.state().clone();
         drop(datapath);
         let mut datapath = world.open_with(state);
         let applied = datapath.adopt(&plan(), &eth).unwrap();
-        assert_eq!((withheld(&applied), applied.loaded), (vec!["defence", "junk"], 0));
+        assert_eq!((warnings(&applied), applied.loaded), (COARSE.into(), 0));
+        datapath.set_sampling_rate(1).unwrap();
+        assert!(is_known(1, 30_081));
+        let flow = datapath.flow_samples().unwrap().samples[0].flow.unwrap();
+        assert_eq!(datapath.reaction(flow, Duration::ZERO), Some(Reaction::Unanswered));
+        send_to(1, "eth0");
+        assert_eq!(datapath.reaction(flow, Duration::ZERO), Some(Reaction::Answered));
+
+        send_for_a_while(&mut datapath, &eth, |peer| send_to(peer, "eth0"));
+        assert_eq!(datapath.drift(&eth), []);
+    });
+}
+
+#[test]
+fn mitigations_that_need_flows_pause_while_a_program_translates_the_remote_end() {
+    world::run(|world| {
+        let (eth, mut datapath) = ([world.veth("eth0")], world.open());
+        let cni = attach_rewriter(&eth[0], SOURCE_PORT + 2, 7);
+        datapath.apply(&plan(), &eth).unwrap();
+        for _ in 0..3 {
+            send_for_a_while(&mut datapath, &eth, |_| send_to(2, "eth0"));
+        }
+        let applied = repair(&mut datapath, &eth);
+        assert_eq!(withheld(&applied), ["defence", "junk"]);
+        assert!(warnings(&applied).contains(&("firewall", "NoFlowEvidence")));
         let protection = applied.policies.iter().find(|outcome| outcome.policy.is_protection()).unwrap();
-        assert_eq!(protection.notes[0].reason, "NoFlowEvidence");
+        assert!(protection.notes[0].detail.starts_with("interface eth0: cannot verify"));
+        assert_eq!(dropped_ports(&mut datapath), [3, 4, 5]);
         datapath.set_sampling_rate(1).unwrap();
         assert!(passes("eth0", &incoming(1)));
         assert_eq!(datapath.flow_samples().unwrap().samples[0].flow, None);
+        drop(cni);
+        assert_eq!(warnings(&repair(&mut datapath, &eth)), []);
     });
 }
 
@@ -120,7 +204,7 @@ fn a_tc_filter_counts_if_it_runs_ebpf_at_egress() {
         add("egress", ["pinned", pin.to_str().unwrap()]);
         std::fs::remove_file(pin).unwrap();
         assert_eq!(drift, []);
-        assert_eq!(withheld(&repair(&mut datapath, &eth)), ["defence", "junk"]);
+        assert_eq!(warnings(&repair(&mut datapath, &eth)), COARSE);
     });
 }
 

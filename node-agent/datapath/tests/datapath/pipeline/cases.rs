@@ -80,6 +80,20 @@ pub fn of(feature: Feature) -> Option<Case> {
             unrequested.matches.patterns.connection = Some(Connection::Unrequested);
             (Node { sent: vec![V4.frame(&tcp(1, 1, ACK))], ..node(vec![unrequested]) }, is_dropped)
         }
+        Feature::RemoteEnds => {
+            let pod = V4 { source: "10.244.0.5", destination: V4.source, ..V4 };
+            let sent = vec![
+                pod.frame(&tcp(8080, 40_000, ACK)),
+                V4 { protocol: 17, ..pod }.frame(&udp(5353, 40_000, b"answer")),
+            ];
+            let mut unrequested = on_ports(Action::Drop);
+            unrequested.matches.patterns.connection = Some(Connection::Unrequested);
+            (Node { sent, has_later_program: true, ..node(vec![unrequested]) }, |seen| {
+                seen.all_get(XdpAction::Pass)
+            })
+        }
+        // `crate::deliveries` sends real packets, and reads the records.
+        Feature::Deliveries => return None,
         Feature::Challenge => {
             (node(vec![on_ports(Action::Challenge)]), |seen| seen.counted(Counted::Continue) == REPEATS)
         }

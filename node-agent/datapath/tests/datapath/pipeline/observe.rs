@@ -22,6 +22,7 @@ pub struct Node {
     pub samples: bool,
     pub watches_drops: bool,
     pub captures: bool,
+    pub has_later_program: bool,
     /// Frames that the node has sent.
     pub sent: Vec<Vec<u8>>,
 }
@@ -71,7 +72,13 @@ impl Node {
 
     fn load_with(&self, without_fast_path: bool, capture: Option<&Capture>) -> Loaded {
         let (samples, capture) = (self.samples || !self.sent.is_empty(), capture.map(Capture::parts));
-        let spec = LoadSpec { without_fast_path, samples, capture, ..LoadSpec::everything(&self.plan) };
+        let spec = LoadSpec {
+            without_fast_path,
+            samples,
+            capture,
+            has_later_program: self.has_later_program,
+            ..LoadSpec::everything(&self.plan)
+        };
         let loaded = load(&self.plan, &spec).unwrap_or_else(|error| panic!("{error}"));
         loaded.set_surroundings(&self.plan, &self.addresses).unwrap();
         loaded.put_sets(&self.plan, &self.sets).unwrap();

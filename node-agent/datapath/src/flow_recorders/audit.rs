@@ -1,0 +1,168 @@
+//! Checks that the flow table has the remote ends of the packets that really leave an interface.
+//!
+//! A packet socket sees packets after all egress programs. It costs a clone of each one, so it is open only for a moment each second.
+
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use sluice_abi::{FLOW_WAYS, FlowBucket, FlowEntry, FlowKey};
+use sluice_plan::protocol::{TCP, UDP};
+
+use crate::bpf;
+use crate::load::node_config;
+use crate::packet_socket::PacketSocket;
+
+/// A new recorder needs more than a second to add the remote ends of busy flows.
+const START_DELAY: Duration = Duration::from_millis(1_500);
+const PAUSE: Duration = Duration::from_millis(900);
+/// A round ends after this time or this many packets.
+const ROUND: (Duration, u32) = (Duration::from_millis(100), 64);
+const POLL: Duration = Duration::from_millis(2);
+/// A round fails if the table lacks at least one packet in this many. A flood can evict a few entries.
+const TOLERANCE: u32 = 8;
+/// Two failed rounds within this time are a failure, which lasts for the same time.
+const MEMORY: Duration = Duration::from_secs(10 * 60);
+const NETWORK: usize = 14;
+const RST: u8 = 0x04;
+
+/// The audit of one interface. Its thread ends when this is dropped.
+pub struct Audit(Arc<Mutex<Findings>>);
+
+#[derive(Default)]
+struct Findings {
+    /// The last two failed rounds, the newest first.
+    failed: [Option<Instant>; 2],
+    error: Option<String>,
+}
+
+impl Audit {
+    pub fn start(ifindex: u32, table: Arc<OwnedFd>, seed: u64) -> Audit {
+        let audit = Audit(Arc::default());
+        let (findings, table) =
+            (Arc::downgrade(&audit.0), Table { map: table, multipliers: node_config(seed).multipliers });
+        if let Err(error) =
+            thread::Builder::new().name("flow-audit".into()).spawn(move || run(ifindex, &table, &findings))
+        {
+            audit.0.lock().unwrap_or_else(PoisonError::into_inner).error =
+                Some(format!("cannot start a thread: {error}"));
+        }
+        audit
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        let findings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_failed = findings.failed[1].is_some_and(|at| at.elapsed() < MEMORY);
+        let cause = || "another eBPF program at tc egress changes their remote address or port".to_owned();
+        has_failed.then(cause).or_else(|| findings.error.clone())
+    }
+}
+
+fn run(ifindex: u32, table: &Table, findings: &Weak<Mutex<Findings>>) {
+    sleep(START_DELAY);
+    while findings.strong_count() > 0 {
+        let passed = round(ifindex, table);
+        if let Some(findings) = findings.upgrade() {
+            let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
+            if matches!(passed, Ok(false)) {
+                findings.failed = [Some(Instant::now()), findings.failed[0]];
+            }
+            findings.error = passed.err().map(|error| format!("cannot watch outgoing packets: {error}"));
+        }
+        sleep(PAUSE);
+    }
+}
+
+fn round(ifindex: u32, table: &Table) -> io::Result<bool> {
+    let (socket, begun) = (PacketSocket::outgoing(ifindex)?, Instant::now());
+    let (mut frame, mut seen, mut missing) = ([0; 128], 0, 0);
+    while begun.elapsed() < ROUND.0 && seen < ROUND.1 {
+        // An interface that is down sends nothing.
+        let Ok(received) = socket.receive(&mut frame) else {
+            sleep(POLL);
+            continue;
+        };
+        if let Some(end) = RemoteEnd::of(&frame[..received.length.min(frame.len())]) {
+            seen += 1;
+            missing += u32::from(!table.has(&end)?);
+        }
+    }
+    Ok(missing == 0 || missing * TOLERANCE < seen)
+}
+
+struct RemoteEnd {
+    /// An IPv4 address is in the low 32 bits.
+    address: u128,
+    protocol: u8,
+    port: u16,
+}
+
+impl RemoteEnd {
+    /// Reads unfragmented TCP and UDP without IP options. It skips resets, which the table may leave out.
+    fn of(frame: &[u8]) -> Option<RemoteEnd> {
+        let (ether_type, packet) = frame.get(NETWORK - 2..)?.split_first_chunk()?;
+        let (address, protocol, transport) = match u16::from_be_bytes(*ether_type) {
+            0x0800 => {
+                let (header, transport) = packet.split_first_chunk::<20>()?;
+                (header[0] == 0x45 && header[6] & 0x3f | header[7] == 0).then_some(())?;
+                (u32::from_be_bytes(*header.last_chunk()?).into(), header[9], transport)
+            }
+            0x86dd => {
+                let (header, transport) = packet.split_first_chunk::<40>()?;
+                (u128::from_be_bytes(*header.last_chunk()?), header[6], transport)
+            }
+            _ => return None,
+        };
+        (protocol == UDP || (protocol == TCP && transport.get(13)? & RST == 0)).then_some(())?;
+        Some(RemoteEnd { address, protocol, port: u16::from_be_bytes(*transport.get(2..)?.first_chunk()?) })
+    }
+}
+
+struct Table {
+    map: Arc<OwnedFd>,
+    multipliers: [u64; 4],
+}
+
+impl Table {
+    fn has(&self, end: &RemoteEnd) -> io::Result<bool> {
+        let (key, mut bucket): (_, FlowBucket) = (self.key(end), [0; FLOW_WAYS]);
+        bpf::lookup(self.map.as_fd(), &key.flow_bucket().to_ne_bytes(), bytemuck::bytes_of_mut(&mut bucket))?;
+        Ok(bucket.iter().any(|word| FlowEntry(*word).has_tag_of(key.tag())))
+    }
+
+    /// Repeats `remote_end` of `ebpf/src/flow_table.rs`.
+    fn key(&self, end: &RemoteEnd) -> FlowKey {
+        let mix = |hash: u64, word: u64| {
+            let mixed = (hash ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
+            mixed ^ mixed >> 32
+        };
+        let words = [96, 64, 32, 0].map(|shift| u64::from((end.address >> shift) as u32));
+        let products =
+            words.iter().zip(self.multipliers).map(|(word, multiplier)| word.wrapping_mul(multiplier));
+        let sum = products.fold(0, u64::wrapping_add);
+        let peer = FlowKey::from_hash(mix(sum >> 32, sum));
+        FlowKey::from_hash(mix(peer.bits(), u64::from(end.protocol) << 56 | u64::from(end.port) << 40))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn only_a_frame_with_a_whole_port_has_a_remote_end(rest in vec(any::<u8>(), 0..60), is_v6: bool) {
+            let start: &[u8] = if is_v6 { &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 0, UDP] } else { &[8, 0, 0x45, 0, 0, 0, 0, 0, 0, 0, 0, UDP] };
+            let frame = [&[0; 12], start, &rest].concat();
+            prop_assert_eq!(RemoteEnd::of(&frame).is_some(), frame.len() >= if is_v6 { 58 } else { 38 });
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Tests a backend whose CNI translates VIPs in eBPF, so that neither conntrack nor the source of a reply shows the VIP.
+
+use etherparse::{PacketBuilder, TcpOptionElement};
+use sluice_compile::balance::Flow;
+use sluice_datapath::{Datapath, LocalInterface};
+use sluice_policy::VipPort;
+
+use crate::balancer::{BACKEND, VIP, balancer, plan_of};
+use crate::chain::attach_last_at_egress;
+use crate::traffic::{Wire, passes};
+use crate::world::{self, World};
+
+const CLIENT: [u8; 4] = [192, 0, 2, 1];
+const POD: [u8; 4] = [10, 244, 0, 5];
+
+/// Starts a node that is the only backend of its own VIP.
+fn node(world: &World, eth: &[LocalInterface]) -> Datapath {
+    let mut balancer = balancer();
+    balancer.ports = vec![VipPort { name: "http".into(), protocol: 6, port: 80, end_port: None }];
+    balancer.backends.truncate(1);
+    let mut datapath = world.open();
+    datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
+    datapath.apply(&plan_of(balancer, true), eth).unwrap();
+    datapath
+}
+
+fn interface(world: &World) -> [LocalInterface; 1] {
+    [LocalInterface { default_route: true, mtu: 1500, ..world.veth("eth0") }]
+}
+
+fn connect_from(port: u16) {
+    let mut frame = Vec::new();
+    let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(CLIENT, VIP.octets(), 64);
+    header.tcp(port, 80, 1, 1000).syn().write(&mut frame, &[]).unwrap();
+    assert!(passes("eth0", &frame));
+}
+
+/// Returns the MSS with which the pod's SYN-ACK leaves.
+fn announced_mss(port: u16) -> u16 {
+    let (mut frame, peer) = (Vec::new(), Wire::on("xeth0"));
+    let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(POD, CLIENT, 64).tcp(8080, port, 1, 1000);
+    let header = header.syn().ack(2).options(&[TcpOptionElement::MaximumSegmentSize(1460)]).unwrap();
+    header.write(&mut frame, &[]).unwrap();
+    Wire::on("eth0").send(&frame);
+    let mut left = None;
+    world::eventually("the SYN-ACK's arrival", || {
+        left = peer.arrived().into_iter().find(|arrived| arrived.starts_with(&frame[..38]));
+        left.is_some()
+    });
+    u16::from_be_bytes(*left.unwrap().last_chunk().unwrap())
+}
+
+#[test]
+fn only_the_mss_for_a_client_of_the_vip_is_lowered() {
+    world::run(|world| {
+        let eth = interface(world);
+        let (_cni, _datapath) = (attach_last_at_egress(&eth[0]), node(world, &eth));
+        connect_from(5000);
+        assert_eq!([5000, 5001].map(announced_mss), [1440, 1460]);
+    });
+}
+
+#[test]
+fn the_slots_in_use_are_recorded_only_beside_another_program() {
+    world::run(|world| {
+        let eth = interface(world);
+        let mut datapath = node(world, &eth);
+        connect_from(5000);
+        assert!(datapath.active_slots().is_none());
+        let _cni = attach_last_at_egress(&eth[0]);
+        assert_eq!(datapath.drift(&eth), [sluice_datapath::Drift::FlowEvidenceChanged]);
+        datapath.interfaces_changed(&eth).unwrap();
+        connect_from(5001);
+        let [active] = datapath.active_slots().unwrap().read().unwrap()[..] else { panic!("not one slot") };
+        let flow = Flow {
+            source: CLIENT.into(),
+            source_port: 5001,
+            destination: VIP.into(),
+            destination_port: 80,
+            protocol: 6,
+        };
+        assert_eq!(
+            (active.vip, active.protocol, active.port, active.slot),
+            (VIP.into(), 6, 80, flow.slot(256))
+        );
+        assert!(active.quiet_for.as_secs() < 60);
+    });
+}
