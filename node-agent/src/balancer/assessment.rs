@@ -16,6 +16,8 @@ use super::next_hops::Paths;
 const GRACE: Duration = Duration::from_secs(5);
 /// After a detour, the standby keeps its connections for this long.
 const RETURN_TIME: Duration = Duration::from_hours(1);
+/// A kube-proxy whose port has been closed for this long counts as removed. A restart takes less time.
+const PROXY_REMOVAL_TIME: Duration = Duration::from_secs(30);
 
 /// The state of each load balancer, by uid.
 pub type Assessment = BTreeMap<String, BalancerState>;
@@ -25,7 +27,7 @@ pub struct BalancerState {
     /// A backend without an entry is not checked.
     pub backends: BTreeMap<IpAddr, BackendState>,
     pub proxy: Proxy,
-    /// kube-proxy has answered on this node.
+    /// kube-proxy has answered on this node, and has not been removed since.
     pub has_kube_proxy: bool,
     /// The backend that is this node.
     pub own_backend: Option<IpAddr>,
@@ -51,7 +53,7 @@ pub enum Proxy {
     Open,
     /// It takes no new connections, for this reason.
     Closed(String),
-    /// It has never answered, so the cluster may use a replacement.
+    /// It has never answered or has been removed, so the cluster may use a replacement.
     Absent(String),
 }
 
@@ -69,6 +71,8 @@ pub struct Findings {
 pub struct Assessor {
     /// The checks that have ever passed.
     passed: BTreeSet<CheckId>,
+    /// Since when the port of a kube-proxy that has answered is closed.
+    proxy_closed_at: Option<Instant>,
     /// By uid and backend.
     troubles: BTreeMap<(String, IpAddr), Trouble>,
 }
@@ -99,7 +103,7 @@ impl Assessor {
 
     /// Whether the findings can change without a new result.
     pub fn has_timers(&self) -> bool {
-        !self.troubles.is_empty()
+        !self.troubles.is_empty() || self.proxy_closed_at.is_some()
     }
 
     /// `own` are this node's addresses.
@@ -120,6 +124,10 @@ impl Assessor {
             .collect();
         self.passed.retain(|id| checks.contains_key(id));
         self.passed.extend(results.iter().filter(|(_, health)| health.healthy).map(|(id, _)| id.clone()));
+        self.forget_removed_proxy(
+            results.get(&healthz_id()).is_some_and(|health| !health.healthy && health.cannot_connect()),
+            now,
+        );
         let (mut findings, mut troubles) = (Findings::default(), BTreeMap::new());
         let has_kube_proxy = self.passed.contains(&healthz_id());
         for part in &plan.balancers.parts {
@@ -172,6 +180,14 @@ impl Assessor {
         }
         self.troubles = troubles;
         findings
+    }
+
+    fn forget_removed_proxy(&mut self, is_closed: bool, now: Instant) {
+        let is_missed = is_closed && self.passed.contains(&healthz_id());
+        self.proxy_closed_at = is_missed.then(|| self.proxy_closed_at.unwrap_or(now));
+        if self.proxy_closed_at.is_some_and(|since| now >= since + PROXY_REMOVAL_TIME) {
+            self.passed.remove(&healthz_id());
+        }
     }
 
     fn proxy(&self, part: &BalancerPart, results: &Results) -> Proxy {
@@ -253,6 +269,18 @@ mod tests {
                 .map_or('-', |detour| if detour.is_over { 'o' } else { 'D' })
         };
         (0..).zip(states.chars()).map(step).collect()
+    }
+
+    #[test]
+    fn kube_proxy_counts_as_removed_only_after_its_port_has_stayed_closed() {
+        let (mut assessor, start) =
+            (Assessor { passed: [healthz_id()].into(), ..Assessor::default() }, Instant::now());
+        for (second, is_closed, is_known) in
+            [(0, true, true), (20, false, true), (25, true, true), (54, true, true), (55, true, false)]
+        {
+            assessor.forget_removed_proxy(is_closed, start + Duration::from_secs(second));
+            assert_eq!(assessor.passed.contains(&healthz_id()), is_known, "{second}");
+        }
     }
 
     #[test]

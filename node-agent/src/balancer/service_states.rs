@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use sluice_client::Telemetry;
 use sluice_compile::balance::Flow;
-use sluice_datapath::TrackedConnection;
+use sluice_datapath::{ActiveSlot, ActiveSlots, TrackedConnection};
+use sluice_plan::protocol::TCP;
 use sluice_plan::{BalancerPart, NodePlan, SlotSet};
 use sluice_proto::v1::{ServiceState, ServiceStates};
 use tokio::sync::watch;
@@ -15,14 +17,20 @@ use tokio::time::{Instant, sleep_until};
 
 use super::assessment::{Assessment, BackendState, Proxy};
 use super::last_failure::LastFailure;
+use crate::datapath_thread::DatapathHandle;
 
 /// Conntrack is read this often while a slot drains from this node.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// With a large table, a scan waits this multiple of its own duration instead.
 pub const SCAN_BACKOFF_FACTOR: u32 = 50;
+/// Without conntrack, a slot is busy for this long after a packet. Cilium forgets an idle TCP connection after 8,000 s.
+const TCP_IDLE_TIME: Duration = Duration::from_secs(8_192);
+/// Conntrack's default for a UDP session.
+const UDP_IDLE_TIME: Duration = Duration::from_secs(120);
 
 /// Runs until a channel closes.
 pub async fn run(
+    kernel: DatapathHandle,
     plan: watch::Receiver<Arc<NodePlan>>,
     mut assessment: watch::Receiver<Arc<Assessment>>,
     telemetry: watch::Sender<Telemetry>,
@@ -32,7 +40,8 @@ pub async fn run(
         let states = assessment.borrow_and_update().clone();
         if Instant::now() >= scan_at {
             let (begun, plan, states) = (Instant::now(), plan.borrow().clone(), states.clone());
-            let scanned = tokio::task::spawn_blocking(move || scan(&plan, &states)).await?;
+            let active = kernel.call(|datapath| datapath.active_slots()).await?;
+            let scanned = tokio::task::spawn_blocking(move || scan(&plan, &states, active.as_ref())).await?;
             idle = scanned.as_ref().cloned().unwrap_or_default();
             last_failure.note(scanned.map(drop));
             scan_at = begun + SCAN_INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);
@@ -71,13 +80,28 @@ fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceS
         .collect()
 }
 
-/// Returns the idle slots by balancer uid.
-fn scan(plan: &NodePlan, states: &Assessment) -> anyhow::Result<BTreeMap<String, SlotSet>> {
+/// Returns the idle slots by balancer uid. A slot is busy if conntrack or the program's own record says so.
+fn scan(
+    plan: &NodePlan,
+    states: &Assessment,
+    active: Option<&ActiveSlots>,
+) -> anyhow::Result<BTreeMap<String, SlotSet>> {
     let mut draining = DrainingSlots::of(plan, states);
-    if !draining.ports.is_empty() {
-        sluice_datapath::tracked_connections(|connection| draining.note(&connection)).map_err(|error| {
+    if draining.ports.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let tracked = sluice_datapath::tracked_connections(|connection| draining.note(&connection));
+    match active {
+        // Such a node need not have conntrack.
+        Some(active) => {
+            let slots = active
+                .read()
+                .context("cannot read the active slots, so the drains of Services do not end")?;
+            slots.iter().for_each(|slot| draining.note_activity(slot));
+        }
+        None => tracked.map_err(|error| {
             anyhow::anyhow!("cannot read conntrack, so the drains of Services do not end: {error}")
-        })?;
+        })?,
     }
     Ok(draining.idle())
 }
@@ -144,6 +168,14 @@ impl<'a> DrainingSlots<'a> {
         }
     }
 
+    fn note_activity(&mut self, active: &ActiveSlot) {
+        let idle_time = if active.protocol == TCP { TCP_IDLE_TIME } else { UDP_IDLE_TIME };
+        let Some(port) = self.ports.get(&(active.vip, active.protocol, active.port)) else { return };
+        if active.quiet_for < idle_time && port.slots.contains(&active.slot) {
+            self.busy.insert((&port.part.policy.uid, active.slot));
+        }
+    }
+
     fn idle(&self) -> BTreeMap<String, SlotSet> {
         let mut idle = BTreeMap::<&str, Vec<u32>>::new();
         for port in self.ports.values() {
@@ -186,6 +218,23 @@ mod tests {
             Flow { source, source_port: 5000, destination: ip(VIP), destination_port: 80, protocol: 6 };
         let idle = &draining.idle()[""];
         assert_eq!((0..256).filter(|slot| !idle.contains(*slot)).collect::<Vec<_>>(), [flow.slot(256)]);
+    }
+
+    #[test]
+    fn a_slot_that_conntrack_does_not_know_is_busy_until_it_has_been_quiet_for_long() {
+        let view = view(|part| {
+            (part.settings.is_service, part.service.slots) = (true, 256);
+            part.settings.drains =
+                vec![Drain { vip: 0, previous: vec![ip(BACKEND)], slots: (0..4).collect() }];
+        });
+        let state = BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() };
+        let mut draining = DrainingSlots::of(&view.plan, &[(String::new(), state)].into());
+        for (slot, port, quiet_for) in
+            [(0, 80, Duration::from_secs(3_600)), (1, 80, TCP_IDLE_TIME), (2, 81, Duration::ZERO)]
+        {
+            draining.note_activity(&ActiveSlot { vip: ip(VIP), protocol: TCP, port, slot, quiet_for });
+        }
+        assert_eq!(draining.idle()[""], (1..4).collect());
     }
 
     #[test]

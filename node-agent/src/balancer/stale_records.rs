@@ -37,7 +37,10 @@ pub async fn run(
         if !assessment.borrow().values().any(|state| state.has_kube_proxy || !has_services) {
             continue;
         }
-        let Some(records) = kernel.call(|datapath| datapath.own_connection_records()).await? else {
+        // The same holds for a CNI's eBPF program, even while kube-proxy runs beside it or the CNI answers on its port.
+        let tracked = kernel
+            .call(|datapath| datapath.own_connection_records().filter(|_| datapath.active_slots().is_none()));
+        let Some(records) = tracked.await? else {
             continue;
         };
         let begun = Instant::now();
