@@ -29,11 +29,16 @@ const PACKET_TYPE: u32 = 0xffff_f004;
 const MULTICAST: u32 = 2;
 /// The packet type of frames for another MAC address, or for a VLAN that this node has no device for.
 const OTHER_HOST: u32 = 3;
+/// `SKF_AD_OFF + SKF_AD_VLAN_TAG_PRESENT`.
+const HAS_VLAN_TAG: u32 = 0xffff_f030;
 
-/// Accepts only multicast frames, because the replies to health checks have the same EtherType.
-const HEARTBEAT_FILTER: [Instruction; 4] = [
+/// Accepts only multicast frames, because the replies to health checks have the same EtherType. A frame that still has its VLAN tag
+/// belongs to another LAN than the receiving device.
+const HEARTBEAT_FILTER: [Instruction; 6] = [
     (LOAD_WORD, 0, 0, PACKET_TYPE),
-    (JUMP_IF_EQUAL, 0, 1, MULTICAST),
+    (JUMP_IF_EQUAL, 0, 3, MULTICAST),
+    (LOAD_WORD, 0, 0, HAS_VLAN_TAG),
+    (JUMP_IF_EQUAL, 0, 1, 0),
     (RETURN, 0, 0, FRAME_BYTES as u32),
     (RETURN, 0, 0, 0),
 ];
@@ -75,9 +80,10 @@ impl Sockets {
         if self.sender.is_none() && !(all.is_empty() && wanted.backends.is_empty()) {
             self.sender = Some(PacketSocket::open(0).inspect_err(|_| *wanted = Announcements::default())?);
         }
-        let heartbeats = self.heartbeats.update(ETHER_TYPE_HEARTBEAT, &HEARTBEAT_FILTER, &all);
-        let arp = self.arp.update(ETHER_TYPE_ARP, &ARP_FILTER, &all);
-        let ndp = self.ndp.update(ETHER_TYPE_IPV6, &NDP_FILTER, &ipv6);
+        let heartbeats =
+            self.heartbeats.update(|| PacketSocket::before_tc(ETHER_TYPE_HEARTBEAT, &HEARTBEAT_FILTER), &all);
+        let arp = self.arp.update(|| filtered(ETHER_TYPE_ARP, &ARP_FILTER), &all);
+        let ndp = self.ndp.update(|| filtered(ETHER_TYPE_IPV6, &NDP_FILTER), &ipv6);
         // A candidate that cannot hear heartbeats would become a second owner.
         wanted.vips.retain(|vip| {
             let listener = if vip.address.is_ipv4() { &self.arp } else { &self.ndp };
@@ -107,6 +113,12 @@ impl Sockets {
     }
 }
 
+fn filtered(ether_type: u16, filter: &[Instruction]) -> io::Result<PacketSocket> {
+    let socket = PacketSocket::open(ether_type)?;
+    socket.filter(filter)?;
+    Ok(socket)
+}
+
 /// The receiving socket of one EtherType. It is open only while an interface needs it.
 #[derive(Default)]
 struct Listener {
@@ -117,7 +129,11 @@ struct Listener {
 
 impl Listener {
     #[expect(deprecated, reason = "the replacement is unsafe, and PacketSocket owns its descriptor")]
-    fn update(&mut self, ether_type: u16, filter: &[Instruction], wanted: &BTreeSet<u32>) -> io::Result<()> {
+    fn update(
+        &mut self,
+        open: impl FnOnce() -> io::Result<PacketSocket>,
+        wanted: &BTreeSet<u32>,
+    ) -> io::Result<()> {
         self.interfaces.retain(|ifindex| wanted.contains(ifindex));
         if wanted.is_empty() {
             self.socket = None;
@@ -125,11 +141,7 @@ impl Listener {
         }
         let socket = match &mut self.socket {
             Some(socket) => socket,
-            closed => {
-                let socket = PacketSocket::open(ether_type)?;
-                socket.filter(filter)?;
-                closed.insert(AsyncFd::with_interest(socket, Interest::READABLE)?)
-            }
+            closed => closed.insert(AsyncFd::with_interest(open()?, Interest::READABLE)?),
         };
         for ifindex in wanted - &self.interfaces {
             socket.get_ref().join(ifindex, HEARTBEAT_MAC)?;

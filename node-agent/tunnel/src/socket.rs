@@ -1,6 +1,7 @@
 //! A packet socket on the tokio runtime.
 
 use std::io;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use sluice_datapath::PacketSocket;
@@ -14,7 +15,11 @@ const MACS: usize = 12;
 /// The error for a frame that the driver dropped.
 const ENOBUFS: i32 = 105;
 
-pub(crate) struct Socket(AsyncFd<PacketSocket>);
+pub(crate) struct Socket {
+    socket: AsyncFd<PacketSocket>,
+    /// The last frame's interface and bytes.
+    last: Mutex<(u32, Vec<u8>)>,
+}
 
 impl Socket {
     #[expect(
@@ -22,12 +27,13 @@ impl Socket {
         reason = "the replacement is unsafe; `PacketSocket` owns its descriptor, so this is sound"
     )]
     pub fn open(ether_type: u16) -> io::Result<Socket> {
-        Ok(Socket(AsyncFd::with_interest(PacketSocket::open(ether_type)?, Interest::READABLE)?))
+        let socket = AsyncFd::with_interest(PacketSocket::before_tc(ether_type, &[])?, Interest::READABLE)?;
+        Ok(Socket { socket, last: Mutex::default() })
     }
 
     /// Never waits. A full queue loses the frame without an error, as a congested link would.
     pub fn send(&self, ifindex: u32, frame: &[u8]) -> io::Result<()> {
-        match self.0.get_ref().send(ifindex, frame) {
+        match self.socket.get_ref().send(ifindex, frame) {
             Err(error)
                 if error.kind() == io::ErrorKind::WouldBlock || error.raw_os_error() == Some(ENOBUFS) =>
             {
@@ -39,15 +45,33 @@ impl Socket {
 
     /// Waits for the next frame, and retries after errors.
     pub async fn receive<'a>(&self, buffer: &'a mut [u8]) -> &'a [u8] {
-        // A flood must not starve the other tasks.
-        tokio::task::coop::consume_budget().await;
         loop {
-            match self.0.async_io(Interest::READABLE, |socket| socket.receive(buffer)).await {
-                Ok(received) => return &buffer[..received.length.min(buffer.len())],
-                Err(error) => tracing::debug!(%error, "cannot read from a packet socket"),
+            // A flood must not starve the other tasks.
+            tokio::task::coop::consume_budget().await;
+            match self.socket.async_io(Interest::READABLE, |socket| socket.receive(buffer)).await {
+                Ok(received) => {
+                    let length = received.length.min(buffer.len());
+                    if !self.is_copy(received.ifindex, &buffer[..length]) {
+                        return &buffer[..length];
+                    }
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read from a packet socket");
+                    tokio::time::sleep(PAUSE_AFTER_ERROR).await;
+                }
             }
-            tokio::time::sleep(PAUSE_AFTER_ERROR).await;
         }
+    }
+
+    /// Whether this is the last frame again, as a VLAN, bond or bridge device above its interface receives it.
+    fn is_copy(&self, ifindex: u32, frame: &[u8]) -> bool {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_copy = last.0 != ifindex && last.1 == frame;
+        if !is_copy {
+            last.0 = ifindex;
+            frame.clone_into(&mut last.1);
+        }
+        is_copy
     }
 }
 
