@@ -8,11 +8,16 @@ use sluice_index::Snapshot;
 use crate::nodes::bgp::BgpSessions;
 use crate::nodes::registry::NodeRegistry;
 
+/// Two nodes can both report a VIP for this long during a failover, because their reports are not synchronised.
+const HANDOVER_MS: i64 = 5_000;
+
 /// The reports of all reachable nodes, by VIP.
 #[derive(Debug, Default)]
 pub struct Announcers<'a> {
     pub bgp: BgpSessions<'a>,
     nodes: BTreeMap<IpAddr, &'a str>,
+    /// The nodes that have reported the VIP for longer than a failover takes, and still do.
+    lasting_owners: BTreeMap<IpAddr, Vec<&'a str>>,
     /// The reporting node and the MAC address.
     conflicts: BTreeMap<IpAddr, (&'a str, &'a str)>,
     /// The reporting node and its interface.
@@ -26,8 +31,11 @@ impl<'a> Announcers<'a> {
         for is_connected in [true, false] {
             let nodes = registry.nodes().iter().filter(|(_, node)| node.connected == is_connected);
             for (name, node) in nodes.filter(|(_, node)| !node.is_unreachable(now)) {
-                for vip in &node.layer2.announced {
+                for (vip, since) in &node.layer2.announced {
                     all.nodes.entry(*vip).or_insert(name);
+                    if is_connected && now - node.last_report < HANDOVER_MS && now - since > 2 * HANDOVER_MS {
+                        all.lasting_owners.entry(*vip).or_default().push(name);
+                    }
                 }
                 for (vip, interface) in &node.layer2.unselected {
                     all.unselected.entry(*vip).or_insert((name, interface));
@@ -71,6 +79,20 @@ impl<'a> Announcers<'a> {
 
     /// Describes the first conflict among `vips`.
     pub fn conflict(&self, vips: &[IpAddr]) -> Option<String> {
+        self.second_owner(vips).or_else(|| self.other_host(vips))
+    }
+
+    fn second_owner(&self, vips: &[IpAddr]) -> Option<String> {
+        vips.iter().find_map(|vip| {
+            let [first, second] = self.lasting_owners.get(vip)?.first_chunk()?;
+            Some(format!(
+                "nodes {first} and {second} both announce {vip}, because they do not receive each other's heartbeats: let the \
+                 switches and firewalls between them pass multicast frames with the EtherType 0x88b5"
+            ))
+        })
+    }
+
+    fn other_host(&self, vips: &[IpAddr]) -> Option<String> {
         let (vip, (node, mac)) = vips.iter().find_map(|vip| self.conflicts.get_key_value(vip))?;
         Some(if mac.is_empty() {
             format!(
@@ -91,6 +113,26 @@ mod tests {
 
     use super::*;
     use crate::nodes::node::UNREACHABLE_MS;
+
+    #[test]
+    fn a_second_owner_is_a_conflict_unless_it_is_new_or_silent() {
+        let vip = IpAddr::from([192, 0, 2, 200]);
+        let layer2 = Some(Layer2Report { announced: vec![vip.to_string()], ..Layer2Report::default() });
+        let (mut registry, report) = (NodeRegistry::default(), Report { layer2, ..Report::default() });
+        ["a", "b"].into_iter().for_each(|name| _ = registry.connected(name, &Hello::default(), 0));
+        let mut conflict_at = |now, reporting: &[&str]| {
+            for name in reporting {
+                registry.report(name, &report, now);
+            }
+            Announcers::of(&registry, now).conflict(&[vip])
+        };
+        assert_eq!(conflict_at(0, &["a"]), None);
+        assert_eq!(conflict_at(20_000, &["a", "b"]), None);
+        assert!(
+            conflict_at(31_000, &["a", "b"]).unwrap().starts_with("nodes a and b both announce 192.0.2.200")
+        );
+        assert_eq!(conflict_at(37_000, &["b"]), None);
+    }
 
     #[test]
     fn a_connected_announcer_is_preferred_and_an_unreachable_one_is_omitted() {

@@ -1,5 +1,6 @@
 //! Parses a node's report about the VIPs that it announces on a LAN.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_proto::v1::Layer2Report;
@@ -12,15 +13,18 @@ const NAME_LENGTH: usize = 15;
 /// One node's last report.
 #[derive(Debug, Default)]
 pub struct Layer2State {
-    pub(super) announced: Vec<IpAddr>,
+    /// Each VIP that the node announces, with the time since which it has reported that.
+    pub(super) announced: BTreeMap<IpAddr, i64>,
     /// Each VIP that is not free, with the MAC address of its user. That is empty for a network or broadcast address.
     pub(super) conflicts: Vec<(IpAddr, String)>,
     /// Each VIP that lies in the subnet of an interface that its load balancer does not select.
     pub(super) unselected: Vec<(IpAddr, String)>,
 }
 
-impl From<&Layer2Report> for Layer2State {
-    fn from(report: &Layer2Report) -> Layer2State {
+impl Layer2State {
+    /// Returns the state after a report that arrives at `now`.
+    pub(super) fn after(&self, report: &Layer2Report, now: i64) -> Layer2State {
+        let announced = report.announced.iter().filter_map(|vip| vip.parse().ok());
         let conflicts = report.conflicts.iter().filter_map(|conflict| {
             Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_LENGTH).collect()))
         });
@@ -30,7 +34,7 @@ impl From<&Layer2Report> for Layer2State {
             .filter_map(|(vip, name)| Some((vip.parse().ok()?, name.chars().take(NAME_LENGTH).collect())));
         Layer2State {
             unselected: unselected.collect(),
-            announced: report.announced.iter().filter_map(|vip| vip.parse().ok()).collect(),
+            announced: announced.map(|vip| (vip, self.announced.get(&vip).copied().unwrap_or(now))).collect(),
             conflicts: conflicts.collect(),
         }
     }

@@ -235,7 +235,7 @@ impl NodeRegistry {
             node.facts = info.clone();
         }
         if let Some(layer2) = &report.layer2 {
-            node.layer2 = Arc::new(layer2.into());
+            node.layer2 = Arc::new(node.layer2.after(layer2, now));
         }
         if let Some(bgp) = &report.bgp {
             node.bgp = bgp.sessions.as_slice().into();
