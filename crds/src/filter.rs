@@ -235,7 +235,8 @@ pub struct FilterWarning {
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or
-    /// InvalidName. Nodes report MarkNotPossible, GenericFallback and NoFlowEvidence. More counts omitted warnings.
+    /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, NoFlowEvidence and
+    /// CoarseFlowMatching. More counts omitted warnings.
     #[schemars(length(max = 63))]
     pub reason: String,
     /// The problem and its fix.

@@ -19,6 +19,7 @@ mod limit_tests;
 #[cfg(test)]
 mod mitigation_tests;
 mod mitigations;
+mod reserved_hook;
 mod rings;
 #[cfg(test)]
 mod set_tests;
@@ -71,7 +72,7 @@ pub struct FleetPlan {
     pub kept_filters: BTreeMap<(String, i64), Arc<Filter>>,
     /// By node, the earlier contents of the sets that have outgrown it.
     pub earlier_sets: BTreeMap<String, EarlierSets>,
-    /// Mitigations that a class has no room for: (reason, message) by class and uid.
+    /// Mitigations that a class has no room for, and policies whose hook the CNI needs: (reason, message) by class and uid.
     pub unfit: BTreeMap<(String, String), (String, String)>,
 }
 

@@ -70,10 +70,15 @@ rules:
 - apiGroups: [authorization.k8s.io]
   resources: [subjectaccessreviews]
   verbs: [create]
-# The cluster's public client CA in kube-system, to verify CLI users who have a client certificate.
+# The cluster's public client CA in kube-system, to verify CLI users who have a client certificate. Cilium's XDP settings.
 - apiGroups: [""]
   resources: [configmaps]
-  resourceNames: [extension-apiserver-authentication]
+  resourceNames: [extension-apiserver-authentication, cilium-config]
+  verbs: [get]
+# Calico's XDP setting.
+- apiGroups: [crd.projectcalico.org]
+  resources: [felixconfigurations]
+  resourceNames: [default]
   verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -23,7 +23,7 @@ pub fn each_permission_is_required(server: &Server, operator: Operator) {
     let (read, done): (Vec<Permission>, Vec<Permission>) =
         roles.lines().into_iter().partition(is_read_at_the_start);
     assert!(
-        read.len() == 25 && done.len() == 26,
+        read.len() == 26 && done.len() == 26,
         "the permissions changed: update these counts and `exercise`"
     );
     each_is_required_at_runtime(&mut roles, &done, server, &operator);
@@ -58,9 +58,10 @@ fn each_is_required_at_runtime(
     node.unwrap_or_else(|error| panic!("{error:#}\n{}", operator.log()));
 }
 
-/// These permissions need a restart to test: an open watch outlives its permission, and the operator lists only once.
+/// These permissions need a restart to test: an open watch outlives its permission, the operator lists only once, and it polls rarely.
 fn is_read_at_the_start(line: &Permission) -> bool {
-    ["list", "watch"].contains(&line.verb.as_str()) && line.resource != "configmaps"
+    (["list", "watch"].contains(&line.verb.as_str()) && line.resource != "configmaps")
+        || line.resource == "felixconfigurations"
 }
 
 /// Waits for the API server's error message, which names the missing permission.

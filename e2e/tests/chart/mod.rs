@@ -123,12 +123,16 @@ fn the_operator_has_only_the_permissions_it_needs() {
         "tokenreviews: create",
         "subjectaccessreviews: create",
         "configmaps: get",
+        "felixconfigurations: get",
     ];
     assert_eq!(operator_rules(&[]), expected);
     let role = find(&render(&[]).unwrap(), "ClusterRole", "sluice-operator").clone();
     let config_maps =
         role["rules"].as_array().unwrap().iter().find(|rule| rule["resources"][0] == "configmaps");
-    assert_eq!(config_maps.unwrap()["resourceNames"], json!(["extension-apiserver-authentication"]));
+    assert_eq!(
+        config_maps.unwrap()["resourceNames"],
+        json!(["extension-apiserver-authentication", "cilium-config"])
+    );
     // The readiness taint needs one more permission.
     expected.insert(19, "nodes: patch");
     assert_eq!(operator_rules(&["agent.readinessTaint=true"]), expected);

@@ -11,6 +11,7 @@ use sluice_plan::{Fleet, Hash};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter};
 use sluice_sets::Contents;
 
+use crate::cni::CniSettings;
 use crate::desired::ObjectKey;
 use crate::missing_agents::MissingAgent;
 use crate::node::{Capabilities, KnownNode};
@@ -29,6 +30,7 @@ pub struct Snapshot {
     /// The time against which expiries were evaluated, in Unix milliseconds.
     pub now: i64,
     pub fleet: Fleet,
+    pub cni: CniSettings,
     pub classes: BTreeMap<ClassKey, Class>,
     pub node_class: BTreeMap<String, ClassKey>,
     /// The capabilities of each node, by name.

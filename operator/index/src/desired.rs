@@ -16,6 +16,7 @@ use sluice_plan::{FailsafeEntry, Fleet, Hash, encode};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
 
+use crate::cni::CniSettings;
 use crate::service::{Endpoints, ServiceKey};
 
 /// A snapshot of a source.
@@ -56,6 +57,7 @@ pub struct Desired {
     pub nodes: Option<BTreeMap<String, NodeObject>>,
     /// The labels of the cluster's namespaces. `None` while they are unread, and if no pool selects namespaces.
     pub namespaces: Option<BTreeMap<String, BTreeMap<String, String>>>,
+    pub cni: CniSettings,
     /// The number of the last relist request that this state reflects. A source that never needs a relist uses the maximum.
     pub listed: u64,
     /// Counts the source's recoveries from outages. After one, the API server may have been restored from an older backup,
@@ -81,12 +83,13 @@ impl Desired {
     /// retains the objects that it has.
     #[must_use]
     pub fn without_objects(&self) -> Desired {
-        let Desired { synced, fleet, ports_without_kubernetes, nodes, listed, .. } = self.clone();
+        let Desired { synced, fleet, ports_without_kubernetes, nodes, cni, listed, .. } = self.clone();
         Desired {
             synced,
             fleet,
             ports_without_kubernetes,
             nodes,
+            cni,
             listed,
             partial: true,
             endpoints_unread: true,

@@ -162,6 +162,7 @@ impl Index {
             || nodes_changed
             || self.desired.pools_version() != desired.pools_version()
             || !self.desired.empty_fields().eq(desired.empty_fields())
+            || self.desired.cni != desired.cni
             || self.desired.problems != desired.problems;
         self.desired = desired;
         changed

@@ -11,7 +11,7 @@ use kube::api::Api;
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
 use sluice_crds::{ConfigMapList, Kind};
-use sluice_index::{Desired, NodeObject, Object};
+use sluice_index::{CniSettings, Desired, NodeObject, Object};
 use sluice_plan::{ControlEndpoint, Fleet};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
@@ -26,6 +26,7 @@ pub use reflector::{events, never};
 
 mod approvals;
 mod client;
+pub mod cni;
 mod config_maps;
 mod endpoints;
 mod namespaces;
@@ -64,6 +65,7 @@ struct Stores {
     services: ServiceWatch,
     namespaces: NamespaceWatch,
     pods: PodWatch,
+    cni: watch::Receiver<Option<CniSettings>>,
     /// Of each kind of policy, and of the nodes, by whose labels policies go.
     listed: Vec<Arc<Listed>>,
 }
@@ -104,6 +106,7 @@ pub fn watch_cluster(
         services,
         namespaces: NamespaceWatch::start(client.clone(), changed.clone(), asked.clone()),
         pods: PodWatch::new(client.clone(), changed.clone()),
+        cni: cni::poll(client.clone(), changed.clone()),
     };
     let config_maps = ConfigMaps::new(client, changed, asked.clone());
     let (sender, receiver) = watch::channel(Arc::new(Desired::default()));
@@ -179,9 +182,11 @@ impl StaticConfig {
 
 impl Stores {
     async fn wait_for_extras(&self) {
-        let (services, endpoints) = tokio::join!(
+        let mut cni = self.cni.clone();
+        let (services, endpoints, _) = tokio::join!(
             timeout(EXTRAS, self.services.store.wait_until_ready()),
             timeout(EXTRAS, self.endpoints.wait_until_ready()),
+            timeout(EXTRAS, cni.changed()),
         );
         if services.is_err() {
             tracing::warn!(
@@ -205,6 +210,7 @@ impl Stores {
             store.read(seen, &mut next, &mut desired);
         }
         self.approvals.read(&mut desired);
+        desired.cni = self.cni.borrow().clone().unwrap_or_default();
         desired.nodes =
             Some(self.nodes.state().iter().map(|node| (node.name_any(), given.node(node))).collect());
         *seen = next;

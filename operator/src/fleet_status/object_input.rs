@@ -140,8 +140,18 @@ impl<'a> InputBuilder<'a> {
             missing_agents: self.fleet_plan.snapshot.missing_agents.get(uid).cloned().unwrap_or_default(),
             at: wall,
             upstream: self.announcers.bgp.upstream(uid, &self.fleet_plan.snapshot),
+            cni_conflict: self.cni_conflict(uid),
             ..StatusInput::default()
         }
+    }
+
+    fn cni_conflict(&self, uid: &str) -> Option<sluice_index::CniConflict> {
+        let filter = self
+            .filters
+            .get(uid)
+            .filter(|filter| sluice_index::uses_xdp(filter))
+            .map(|filter| &filter.interfaces);
+        self.fleet_plan.snapshot.cni.conflict(filter.or_else(|| Some(&self.balancers.get(uid)?.interfaces))?)
     }
 
     fn add_protection(&self, input: &mut StatusInput, entry: &IndexEntry) {

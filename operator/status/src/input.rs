@@ -38,6 +38,7 @@ pub struct StatusInput {
     /// Wall-clock time in Unix milliseconds, for comparison with the creation times in `missing_agents`.
     pub at: i64,
     pub upstream: UpstreamInfo,
+    pub cni_conflict: Option<sluice_index::CniConflict>,
     pub detail: Detail,
 }
 

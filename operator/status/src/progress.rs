@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::fmt;
 
 use sluice_crds::reason;
-use sluice_index::MissingAgent;
+use sluice_index::{CNI_CONFLICT, MissingAgent};
 use sluice_plan::{Hash, Schema, Section};
 use sluice_proto::v1::{Note, PolicyVerdict, VerdictStage};
 
@@ -93,6 +93,10 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
     let mut state = NodeCounts::default();
     if input.expired_at().is_some() {
         state.count_expired(&input.uid, registry, now);
+    }
+    if let Some(conflict) = &input.cni_conflict {
+        let note = NodeNote { node: conflict.cni.to_owned(), detail: conflict.message(), others: 0 };
+        state.notes.insert(CNI_CONFLICT.to_owned(), note);
     }
     let mut joining = 0;
     for expected in &*input.nodes {

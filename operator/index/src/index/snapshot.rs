@@ -75,6 +75,7 @@ impl Index {
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
             fleet: self.state.fleet.clone(),
+            cni: self.desired.cni.clone(),
             sets: sets.chain(self.cluster_set(nodes)).collect(),
             rejected,
             pools,

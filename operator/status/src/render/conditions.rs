@@ -243,6 +243,10 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         );
         return (true, reason::PROGRAMMED, message);
     }
+    // A load balancer's status has no warnings.
+    if let Some(conflict) = input.cni_conflict.as_ref().filter(|_| input.balancer().is_some()) {
+        return (true, reason::PROGRAMMED, format!("{programmed}; {}", conflict.message()));
+    }
     (true, reason::PROGRAMMED, programmed)
 }
 
