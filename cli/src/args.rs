@@ -2,6 +2,7 @@
 
 mod block;
 mod capture;
+mod check;
 mod connection;
 mod drops;
 mod duration;
@@ -24,6 +25,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
 pub use capture::*;
+pub use check::Check;
 pub use connection::Connection;
 pub use drops::{Drops, DropsOutput};
 pub use import::{Import, ImportMetallb, ImportOutput};
@@ -43,6 +45,7 @@ pub use status::{Counters, Get, Replicas, Status};
 pub use why::{PolicyName, Why};
 
 const HELP: &str = "Examples:
+  kubectl sluice check
   kubectl sluice status --watch
   kubectl sluice block 192.0.2.7 --for 1h
   kubectl sluice why 192.0.2.7
@@ -71,6 +74,8 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Check a cluster before or after the installation, and show how to fix each problem
+    Check(Check),
     /// List policies with their mode, rules, programmed nodes, drops and readiness
     Status(Status),
     /// Explain why an address is blocked, or why a policy is or is not enforced on a node

@@ -3,6 +3,7 @@
 mod args;
 mod block;
 mod capture;
+mod check;
 mod compile;
 mod completion;
 mod connect;
@@ -92,6 +93,9 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         _ => {}
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if let Command::Check(args) = &cli.command {
+        return runtime.block_on(check::run(&cli.connection, args));
+    }
     runtime.block_on(async {
         match cli.command {
             Command::Status(args) => status::run(&cli.connection, &args).await,
@@ -116,13 +120,14 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Revoke(args) => revoke::run(&cli.connection, &args).await,
             Command::LogLevel(args) => log_level::run(&cli.connection, &args).await,
             Command::Version => version::run(&cli.connection).await,
-            Command::Compile(_)
+            Command::Check(_)
+            | Command::Compile(_)
             | Command::Lint(_)
             | Command::Explain(_)
             | Command::Test(_)
             | Command::Simulate(_)
             | Command::Pattern(_)
-            | Command::Standalone(_) => unreachable!("handled before the runtime was made"),
+            | Command::Standalone(_) => unreachable!("handled above"),
         }
     })
 }

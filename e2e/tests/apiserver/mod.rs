@@ -9,6 +9,7 @@
 mod agent;
 mod block;
 mod certificates;
+mod cni;
 mod crds;
 mod fault_proxy;
 mod gitops;

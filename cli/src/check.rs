@@ -1,0 +1,74 @@
+//! `kubectl sluice check`.
+
+mod cluster;
+mod facts;
+mod installation;
+mod network;
+mod outcome;
+#[cfg(test)]
+mod tests;
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use comfy_table::Cell;
+use serde_json::json;
+
+use self::facts::Facts;
+use self::outcome::{Outcome, Verdict};
+use crate::args::{Check, Connection, Output};
+use crate::connect::cluster_client;
+use crate::output::{Head, Tone, for_terminal, print_line, print_structured, print_table, table, toned};
+
+pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCode> {
+    let client = cluster_client(connection).await.context("check needs a Kubernetes cluster")?;
+    let facts = Facts::read(&client, &connection.namespace).await?;
+    let mut outcomes = evaluate(&facts);
+    outcomes.extend(installation::check(connection, &facts).await);
+    match args.output {
+        Output::Json | Output::Yaml => print_structured(&json!({"checks": outcomes}), args.output)?,
+        Output::Table | Output::Wide => print(&outcomes)?,
+    }
+    let has_problem =
+        outcomes.iter().any(|outcome| matches!(outcome.result, Verdict::Warning | Verdict::Failed));
+    Ok(if has_problem { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn evaluate(facts: &Facts) -> Vec<Outcome> {
+    let checks: [(_, fn(&Facts) -> outcome::Judged); 11] = [
+        ("kubernetes", cluster::kubernetes),
+        ("kernels", cluster::kernels),
+        ("cni", network::cni),
+        ("service-proxy", network::service_proxy),
+        ("cilium-xdp", network::cilium_xdp),
+        ("calico-xdp", network::calico_xdp),
+        ("strict-arp", network::strict_arp),
+        ("other-load-balancers", network::other_load_balancers),
+        ("exclusion-label", cluster::exclusion_label),
+        ("storage", cluster::storage),
+        ("pod-security", cluster::pod_security),
+    ];
+    checks.into_iter().map(|(name, check)| Outcome::of(name, check(facts))).collect()
+}
+
+fn print(outcomes: &[Outcome]) -> anyhow::Result<()> {
+    let mut rows = table(&[Head::Text("CHECK"), Head::Text("RESULT"), Head::Text("DETAIL")]);
+    for Outcome { name, result, message, .. } in outcomes {
+        let tone = match result {
+            Verdict::Passed => Tone::Good,
+            Verdict::Warning | Verdict::Unknown => Tone::Doubtful,
+            Verdict::Failed => Tone::Bad,
+        };
+        rows.add_row([
+            Cell::new(name),
+            toned(format!("{result:?}"), tone),
+            Cell::new(for_terminal(message, false)),
+        ]);
+    }
+    print_table(&rows)?;
+    // The fixes follow the table, so that no command in them is wrapped.
+    for (name, fix) in outcomes.iter().filter_map(|outcome| Some((outcome.name, outcome.fix.as_ref()?))) {
+        print_line(format_args!("\n{name}: {fix}"))?;
+    }
+    Ok(())
+}

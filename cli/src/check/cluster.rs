@@ -1,0 +1,145 @@
+//! Checks the cluster's versions, node labels, storage and Pod Security. No I/O.
+
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+
+use super::facts::Facts;
+use super::outcome::{Judged, Verdict, passed, problem, some_of};
+
+const MIN_KUBERNETES: (u32, u32) = (1, 33);
+const MIN_KERNEL: (u32, u32) = (6, 1);
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
+const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+
+/// Reads the first two numbers of a version such as `v1.34.3-eks` or `6.1.0-18-amd64`.
+fn major_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers =
+        version.trim_start_matches('v').split(|char: char| !char.is_ascii_digit()).map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+pub fn kubernetes(Facts { version, .. }: &Facts) -> Judged {
+    if major_minor(version).ok_or_else(|| format!("cannot read the version {version}"))? >= MIN_KUBERNETES {
+        return passed(version);
+    }
+    problem(
+        Verdict::Failed,
+        format!("{version} rejects the validation rules of Sluice's CRDs"),
+        "upgrade to Kubernetes 1.33 or later",
+    )
+}
+
+pub fn kernels(facts: &Facts) -> Judged {
+    let kernel = |node: &Node| Some(node.status.as_ref()?.node_info.as_ref()?.kernel_version.clone());
+    let nodes = nodes(facts)?;
+    let old = nodes.iter().filter_map(|node| {
+        let kernel = kernel(node)?;
+        (major_minor(&kernel)? < MIN_KERNEL).then(|| format!("{} ({kernel})", node.name_any()))
+    });
+    let old: Vec<String> = old.collect();
+    if !old.is_empty() {
+        // RHEL 9 has backports, but the agent has never run there.
+        let verdict =
+            if old.iter().all(|node| node.contains(".el9")) { Verdict::Warning } else { Verdict::Failed };
+        let fix = "upgrade those nodes, or exclude them with the Helm value agent.nodeSelector";
+        return problem(verdict, format!("older than Linux 6.1: {}", some_of(&old)), fix);
+    }
+    match nodes.iter().find(|node| kernel(node).as_deref().and_then(major_minor).is_none()) {
+        Some(node) => Err(format!("node {} reports no kernel version", node.name_any())),
+        None => passed("every node has Linux 6.1 or later"),
+    }
+}
+
+pub fn exclusion_label(facts: &Facts) -> Judged {
+    let nodes = nodes(facts)?;
+    let excluded: Vec<String> =
+        nodes.iter().filter(|node| node.labels().contains_key(EXCLUDED)).map(ResourceExt::name_any).collect();
+    if excluded.is_empty() {
+        return passed("every node may balance Services");
+    }
+    if excluded.len() < nodes.len() {
+        return passed(format!("by default, these nodes do not balance Services: {}", some_of(&excluded)));
+    }
+    let fix =
+        format!("run `kubectl label nodes --all {EXCLUDED}-`, or set the Helm value services.nodeSelector");
+    problem(
+        Verdict::Warning,
+        format!("every node has the label {EXCLUDED}, so by default none balances Services"),
+        fix,
+    )
+}
+
+fn nodes(facts: &Facts) -> Result<&[Node], String> {
+    Some(&facts.nodes.as_ref()?[..])
+        .filter(|nodes| !nodes.is_empty())
+        .ok_or_else(|| "the cluster has no nodes".to_owned())
+}
+
+pub fn storage(facts: &Facts) -> Judged {
+    if facts.operator.as_ref()?.is_some() {
+        return claims(facts);
+    }
+    let classes = facts.storage_classes.as_ref()?;
+    if let Some(class) = classes
+        .iter()
+        .find(|class| class.annotations().get(DEFAULT_CLASS).is_some_and(|value| value == "true"))
+    {
+        return passed(format!("the default StorageClass is {}", class.name_any()));
+    }
+    let choice = match classes.iter().map(ResourceExt::name_any).collect::<Vec<_>>() {
+        names if names.is_empty() => "a new StorageClass".to_owned(),
+        names => format!("one of {}", some_of(&names)),
+    };
+    let fix = format!(
+        "set the Helm value operator.persistence.storageClass to {choice}, or to `-` for a volume that you create"
+    );
+    problem(Verdict::Warning, "there is no default StorageClass for the operator's 1 GiB volume", fix)
+}
+
+fn claims(facts: &Facts) -> Judged {
+    let claims = facts.claims.as_ref()?;
+    let unbound = claims
+        .iter()
+        .find(|claim| claim.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Bound"));
+    match unbound.map(ResourceExt::name_any) {
+        Some(name) => {
+            let fix = format!("run `kubectl describe pvc {name} -n {}` for the cause", facts.namespace);
+            problem(Verdict::Failed, format!("the claim {name} has no volume"), fix)
+        }
+        None if claims.is_empty() => problem(
+            Verdict::Warning,
+            "the operator has no volume, so each new pod needs `kubectl sluice recover`",
+            "install with the Helm value operator.persistence.enabled=true",
+        ),
+        None => passed("the operator's volumes are bound"),
+    }
+}
+
+pub fn pod_security(facts: &Facts) -> Judged {
+    let (name, labels) = (&facts.namespace, facts.namespace_labels.as_ref()?);
+    let label = format!("`kubectl label --overwrite namespace {name} {POD_SECURITY}=privileged`");
+    let has_agents =
+        |sets: &Vec<_>| super::installation::agents(sets, name).is_some_and(|(started, _)| started > 0);
+    match labels.as_ref().map(|labels| labels.get(POD_SECURITY).map(String::as_str)) {
+        Some(Some("privileged")) => passed(format!("the namespace {name} admits privileged pods")),
+        Some(Some(level)) => problem(
+            Verdict::Failed,
+            format!("the level {level} of the namespace {name} rejects the agents"),
+            format!("run {label}"),
+        ),
+        Some(None) if facts.daemon_sets.as_ref().is_ok_and(has_agents) => {
+            passed("the cluster's default level has admitted the agents")
+        }
+        Some(None) => problem(
+            Verdict::Unknown,
+            format!("the namespace {name} has the cluster's default level, which no API shows"),
+            format!("run {label}"),
+        ),
+        None => problem(
+            Verdict::Unknown,
+            format!("the namespace {name} does not exist, and no API shows the cluster's default level"),
+            format!("run `kubectl create namespace {name}` and {label}"),
+        ),
+    }
+}

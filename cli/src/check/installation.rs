@@ -1,0 +1,73 @@
+//! Checks an installed Sluice: its agents' pods, and the diagnosis of each node that `kubectl sluice nodes NODE` shows.
+
+use k8s_openapi::api::apps::v1::DaemonSet;
+use kube::ResourceExt;
+use sluice_proto::v1::{ListRequest, NodeStatus};
+
+use super::facts::Facts;
+use super::outcome::{Judged, Outcome, Verdict, passed, problem, some_of};
+use crate::args::Connection;
+use crate::connect::{answer, connect};
+use crate::nodes::findings::{Severity, diagnose};
+
+pub async fn check(connection: &Connection, facts: &Facts) -> Vec<Outcome> {
+    let pods = Outcome::of("installation", pods(facts));
+    if !matches!(facts.operator, Ok(Some(_))) {
+        return vec![pods];
+    }
+    let nodes = async {
+        anyhow::Ok(answer(connect(connection).await?.list_nodes(ListRequest::default()).await)?.nodes)
+    };
+    let nodes = nodes.await.map_err(|error| format!("{error:#}"));
+    vec![pods, Outcome::of("nodes", nodes.and_then(|nodes| diagnosis(&nodes)))]
+}
+
+/// Returns how many agent pods are ready, and how many should be.
+pub fn agents(sets: &[DaemonSet], namespace: &str) -> Option<(i32, i32)> {
+    let is_own = |set: &&DaemonSet| {
+        set.namespace().as_deref() == Some(namespace)
+            && set.labels().get("app.kubernetes.io/name").is_some_and(|name| name == "sluice")
+    };
+    let status = sets.iter().find(is_own)?.status.as_ref()?;
+    Some((status.number_ready, status.desired_number_scheduled))
+}
+
+fn pods(facts: &Facts) -> Judged {
+    let namespace = &facts.namespace;
+    let Some(operator) = facts.operator.as_ref()? else {
+        return passed(format!("Sluice is not installed in {namespace}"));
+    };
+    let operators = operator.status.as_ref().and_then(|status| status.ready_replicas).unwrap_or_default();
+    let replicas = operator.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
+    let (ready, wanted) = agents(facts.daemon_sets.as_ref()?, namespace).unwrap_or_default();
+    let message = format!("{operators} of {replicas} operator pods and {ready} of {wanted} agents are ready");
+    if operators >= replicas.max(1) && ready >= wanted.max(1) {
+        return passed(message);
+    }
+    problem(
+        Verdict::Failed,
+        message,
+        format!("run `kubectl describe pods,daemonsets -n {namespace}` for the cause"),
+    )
+}
+
+fn diagnosis(nodes: &[NodeStatus]) -> Judged {
+    let now = jiff::Timestamp::now().as_millisecond();
+    let first_warning =
+        |node| diagnose(node, now).into_iter().find(|finding| finding.severity == Severity::Warning);
+    let troubled: Vec<_> = nodes.iter().filter_map(|node| Some((&node.name, first_warning(node)?))).collect();
+    let Some((first, finding)) = troubled.first() else {
+        return if nodes.is_empty() {
+            Err("the operator knows no node".to_owned())
+        } else {
+            passed("no NIC has a problem")
+        };
+    };
+    let names: Vec<String> =
+        troubled.iter().map(|(node, finding)| format!("{node} ({})", finding.reason)).collect();
+    let fix = format!(
+        "on {first}, {}: {}; `kubectl sluice nodes NODE` shows all findings",
+        finding.message, finding.fix
+    );
+    problem(Verdict::Warning, some_of(&names), fix)
+}

@@ -1,0 +1,91 @@
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::*;
+
+fn object<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn node(kernel: &str, labels: Value) -> k8s_openapi::api::core::v1::Node {
+    object(
+        json!({"metadata": {"name": "a", "labels": labels}, "status": {"nodeInfo": {"kernelVersion": kernel}}}),
+    )
+}
+
+fn daemon_sets(names: &[&str]) -> facts::Fact<Vec<k8s_openapi::api::apps::v1::DaemonSet>> {
+    let set = |name: &&str| {
+        name.split_once('/')
+            .map(|(namespace, name)| json!({"metadata": {"namespace": namespace, "name": name}}))
+    };
+    Ok(names.iter().filter_map(set).map(object).collect())
+}
+
+fn healthy() -> Facts {
+    let class = json!({"metadata": {"name": "fast", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}});
+    Facts {
+        namespace: "sluice-system".into(),
+        version: "v1.34.3-eks-1".into(),
+        nodes: Ok(vec![node("6.12.0-1-amd64", json!({}))]),
+        daemon_sets: daemon_sets(&["kube-flannel/kube-flannel-ds", "kube-system/kube-proxy"]),
+        services: Ok(Vec::new()),
+        cilium: Ok(None),
+        felix: Ok(None),
+        kube_proxy: Ok(Some(json!({"mode": ""}))),
+        storage_classes: Ok(vec![object(class)]),
+        namespace_labels: Ok(Some(
+            [("pod-security.kubernetes.io/enforce".into(), "privileged".into())].into(),
+        )),
+        operator: Ok(None),
+        claims: Ok(Vec::new()),
+    }
+}
+
+fn not_passed(facts: &Facts) -> Vec<(&'static str, Verdict)> {
+    let outcomes = evaluate(facts).into_iter().map(|outcome| (outcome.name, outcome.result));
+    outcomes.filter(|(_, result)| *result != Verdict::Passed).collect()
+}
+
+#[test]
+fn each_problem_affects_only_its_own_check() {
+    use Verdict::{Failed, Unknown, Warning};
+    assert_eq!(not_passed(&healthy()), []);
+    let excluded = json!({"node.kubernetes.io/exclude-from-external-load-balancers": ""});
+    let accelerated = [("bpf-lb-acceleration".into(), "native".into())].into();
+    let baseline = [("pod-security.kubernetes.io/enforce".into(), "baseline".into())].into();
+    let served = json!({"metadata": {"name": "web"}, "spec": {}, "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
+    let metallb = daemon_sets(&["kube-system/kindnet", "kube-system/kube-proxy", "metallb-system/speaker"]);
+    for (facts, expected) in [
+        (Facts { version: "v1.9.1".into(), ..healthy() }, ("kubernetes", Failed)),
+        (Facts { nodes: Ok(vec![node("5.15.0-91-generic", json!({}))]), ..healthy() }, ("kernels", Failed)),
+        (
+            Facts { nodes: Ok(vec![node("5.14.0-427.el9.x86_64", json!({}))]), ..healthy() },
+            ("kernels", Warning),
+        ),
+        (Facts { nodes: Ok(vec![node("", json!({}))]), ..healthy() }, ("kernels", Unknown)),
+        (Facts { nodes: Ok(vec![node("6.1.0", excluded)]), ..healthy() }, ("exclusion-label", Warning)),
+        (Facts { cilium: Ok(Some(accelerated)), ..healthy() }, ("cilium-xdp", Failed)),
+        (Facts { felix: Ok(Some(Value::Null)), ..healthy() }, ("calico-xdp", Warning)),
+        (Facts { kube_proxy: Ok(Some(json!({"mode": "ipvs"}))), ..healthy() }, ("strict-arp", Warning)),
+        (Facts { daemon_sets: metallb, ..healthy() }, ("other-load-balancers", Warning)),
+        (Facts { services: Ok(vec![object(served)]), ..healthy() }, ("other-load-balancers", Warning)),
+        (Facts { storage_classes: Ok(Vec::new()), ..healthy() }, ("storage", Warning)),
+        (Facts { namespace_labels: Ok(Some(baseline)), ..healthy() }, ("pod-security", Failed)),
+        (Facts { namespace_labels: Ok(None), ..healthy() }, ("pod-security", Unknown)),
+    ] {
+        assert_eq!(not_passed(&facts), [expected]);
+    }
+}
+
+#[test]
+fn a_replacement_makes_the_leftover_settings_of_kube_proxy_irrelevant() {
+    let facts = Facts {
+        cilium: Ok(Some([("kube-proxy-replacement".into(), "true".into())].into())),
+        daemon_sets: daemon_sets(&["kube-system/cilium"]),
+        kube_proxy: Ok(Some(json!({"mode": "ipvs"}))),
+        ..healthy()
+    };
+    assert_eq!(not_passed(&facts), []);
+    let messages: Vec<String> = evaluate(&facts).into_iter().map(|outcome| outcome.message).collect();
+    assert_eq!(messages[2..4], ["Cilium", "Cilium's kube-proxy replacement"]);
+}
