@@ -2,7 +2,7 @@
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
 .PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bgp bench-latency bench-protection bench-scale bench-services static image dist clean
-.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance
+.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
@@ -81,8 +81,12 @@ test-upgrade: build-tests ## upgrade from the programs of the previous release a
 	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster:: $(ALONE)
 	$(WITH_FORMER) cargo test --workspace --test e2e -- faults::upgrade:: $(ALONE)
 
+test-cni: build-tests ## filters, Services and protection on real Cilium and on a network like Flannel's (TESTS=filter)
+	./setup.sh cni
+	cargo nextest run --workspace --profile cni $(TESTS)
+
 test-conformance: build ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
-	./setup.sh conformance
+	./setup.sh conformance $(if $(findstring cilium,$(CONFORMANCE)),cni)
 	e2e/cluster/conformance/run.py $(TARGET_DIR)/debug --focus '$(TESTS)' $(CONFORMANCE)
 
 verify: ## check formatting, lints, layers, licences, advisories, generated files, links, the README's figures and rustdoc

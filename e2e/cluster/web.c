@@ -1,5 +1,6 @@
 // A web server for test pods, on port 8080. It answers each request with its host name and the client's address, and keeps the
 // connection open. After SIGTERM it serves for three more seconds, as a server with a graceful shutdown does.
+// It also answers each UDP datagram to that port with its host name.
 #include <arpa/inet.h>
 #include <pthread.h>
 #include <signal.h>
@@ -27,13 +28,27 @@ static void *serve(void *argument) {
   return NULL;
 }
 
+static void *answer_datagrams(void *argument) {
+  int server = (int)(long)argument;
+  char host[65] = "", request[64];
+  gethostname(host, sizeof host - 1);
+  for (;;) {
+    struct sockaddr peer;
+    socklen_t length = sizeof peer;
+    if (recvfrom(server, request, sizeof request, 0, &peer, &length) >= 0) sendto(server, host, strlen(host), 0, &peer, length);
+  }
+}
+
 int main(void) {
   signal(SIGTERM, terminate);
   signal(SIGALRM, terminate);
   signal(SIGPIPE, SIG_IGN);
   struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(8080)};
   int listener = socket(AF_INET, SOCK_STREAM, 0);
-  if (bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 1024)) {
+  long datagrams = socket(AF_INET, SOCK_DGRAM, 0);
+  pthread_t thread;
+  if (bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 1024) ||
+      bind(datagrams, (struct sockaddr *)&address, sizeof address) || pthread_create(&thread, NULL, answer_datagrams, (void *)datagrams)) {
     perror("port 8080");
     return 1;
   }
@@ -42,7 +57,6 @@ int main(void) {
   pthread_attr_setdetachstate(&attributes, PTHREAD_CREATE_DETACHED);
   pthread_attr_setstacksize(&attributes, 1 << 17);
   for (;;) {
-    pthread_t thread;
     long connection = accept(listener, NULL, NULL);
     if (connection >= 0 && pthread_create(&thread, &attributes, serve, (void *)connection)) close(connection);
   }

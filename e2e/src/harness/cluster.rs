@@ -42,6 +42,7 @@ impl Cluster {
     }
 
     /// Starts a complete cluster. The nodes import the images of `releases` in parallel before they become Ready.
+    /// Options of `up.sh` may precede the names in `nodes`.
     pub fn with_nodes(name: &str, nodes: &[&str], releases: &[Release]) -> anyhow::Result<Cluster> {
         let images = tempfile::tempdir()?;
         let mut arguments = Vec::new();

@@ -1,7 +1,7 @@
 //! An HTTP client on the nodes' LAN. It has no route to a VIP, so it depends on the agents' ARP replies.
 
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -15,7 +15,13 @@ pub const CLIENT: Ipv4Addr = Ipv4Addr::new(172, 30, 0, 100);
 const TIMEOUT: Duration = Duration::from_millis(2500);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
-pub struct Client(Netns);
+pub struct Client(pub Netns);
+
+/// A UDP socket with the pod that has answered its first datagram.
+pub struct Session {
+    socket: UdpSocket,
+    pub pod: String,
+}
 
 /// An open connection with the server's first response.
 pub struct Connection {
@@ -52,6 +58,11 @@ impl Client {
         self.0.spawn(move || (0..count).map(|_| Connection::open(vip)).collect()).join().unwrap()
     }
 
+    /// Opens UDP sessions. Each sends one datagram, and does not repeat it.
+    pub fn open_sessions(&self, server: SocketAddr, count: usize) -> io::Result<Vec<Session>> {
+        self.0.spawn(move || (0..count).map(|_| Session::open(server)).collect()).join().unwrap()
+    }
+
     /// Limits the source ports, and frees each as soon as its connection closes.
     pub fn reuse_ports(&self, count: u16) {
         let range = format!("net.ipv4.ip_local_port_range=20000 {}", 20000 + count - 1);
@@ -80,6 +91,25 @@ impl Client {
     }
 }
 
+impl Session {
+    fn open(server: SocketAddr) -> io::Result<Session> {
+        let socket = UdpSocket::bind((CLIENT, 0))?;
+        socket.connect(server)?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        let mut session = Session { socket, pod: String::new() };
+        session.pod = session.request()?;
+        Ok(session)
+    }
+
+    /// Returns the pod's name.
+    pub fn request(&self) -> io::Result<String> {
+        self.socket.send(b"hello")?;
+        let mut answer = [0; 64];
+        let length = self.socket.recv(&mut answer)?;
+        Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
+    }
+}
+
 impl Connection {
     fn open(vip: SocketAddr) -> io::Result<Connection> {
         let stream = TcpStream::connect_timeout(&vip, TIMEOUT)?;
@@ -92,7 +122,13 @@ impl Connection {
 
     /// Returns the pod's name and the address that it sees.
     pub fn request(&mut self) -> io::Result<(String, String)> {
-        self.stream.get_mut().write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")?;
+        self.upload(0)
+    }
+
+    /// Like [`Self::request`], with a header of this many bytes.
+    pub fn upload(&mut self, bytes: usize) -> io::Result<(String, String)> {
+        let request = format!("GET / HTTP/1.1\r\nHost: web{}\r\n\r\n", "b".repeat(bytes));
+        self.stream.get_mut().write_all(request.as_bytes())?;
         // The status, one header, an empty line and the body.
         let lines = (&mut self.stream).lines().take(4).collect::<io::Result<Vec<_>>>()?;
         let (pod, source) =

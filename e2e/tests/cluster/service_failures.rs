@@ -2,6 +2,7 @@
 //! while nodes, kube-proxy or the operator fail.
 
 mod bgp;
+mod cni;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -26,7 +27,13 @@ struct Lan {
 
 impl Lan {
     fn start(name: &str, with_tunnels: bool) -> Lan {
-        let cluster = Cluster::with_nodes(name, &NODES, &[Release::this().unwrap()]).unwrap();
+        Lan::start_with(name, with_tunnels, &[])
+    }
+
+    /// `options` are those of `up.sh`.
+    fn start_with(name: &str, with_tunnels: bool, options: &[&str]) -> Lan {
+        let cluster =
+            Cluster::with_nodes(name, &[options, &NODES].concat(), &[Release::this().unwrap()]).unwrap();
         let client = Client::join_lan(&cluster);
         if with_tunnels {
             Client::enable_tunnels(&cluster);
