@@ -23,22 +23,28 @@ type Instruction = (u16, u8, u8, u32);
 const LOAD_WORD: u16 = 0x20;
 const LOAD_BYTE: u16 = 0x30;
 const JUMP_IF_EQUAL: u16 = 0x15;
+const JUMP_IF_ANY_BIT: u16 = 0x45;
 const RETURN: u16 = 0x06;
 /// `SKF_AD_OFF + SKF_AD_PKTTYPE`.
 const PACKET_TYPE: u32 = 0xffff_f004;
 const MULTICAST: u32 = 2;
 /// The packet type of frames for another MAC address, or for a VLAN that this node has no device for.
 const OTHER_HOST: u32 = 3;
+/// `SKF_AD_OFF + SKF_AD_VLAN_TAG`.
+const VLAN_TAG: u32 = 0xffff_f02c;
 /// `SKF_AD_OFF + SKF_AD_VLAN_TAG_PRESENT`.
 const HAS_VLAN_TAG: u32 = 0xffff_f030;
+const VLAN_ID: u32 = 0xfff;
 
-/// Accepts only multicast frames, because the replies to health checks have the same EtherType. A frame that still has its VLAN tag
-/// belongs to another LAN than the receiving device.
-const HEARTBEAT_FILTER: [Instruction; 6] = [
+/// Accepts only multicast frames, because the replies to health checks have the same EtherType. A frame that still has a VLAN ID
+/// belongs to another LAN than the receiving device. Some NICs add a tag with the ID 0 to every frame.
+const HEARTBEAT_FILTER: [Instruction; 8] = [
     (LOAD_WORD, 0, 0, PACKET_TYPE),
-    (JUMP_IF_EQUAL, 0, 3, MULTICAST),
+    (JUMP_IF_EQUAL, 0, 5, MULTICAST),
     (LOAD_WORD, 0, 0, HAS_VLAN_TAG),
-    (JUMP_IF_EQUAL, 0, 1, 0),
+    (JUMP_IF_EQUAL, 2, 0, 0),
+    (LOAD_WORD, 0, 0, VLAN_TAG),
+    (JUMP_IF_ANY_BIT, 1, 0, VLAN_ID),
     (RETURN, 0, 0, FRAME_BYTES as u32),
     (RETURN, 0, 0, 0),
 ];
@@ -161,5 +167,41 @@ impl Listener {
             frames.push((received.ifindex, buffer[..received.length].to_vec()));
         }
         Ok(frames)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+
+    /// The test runner's network namespace has only this interface.
+    const LOOPBACK: u32 = 1;
+
+    #[test]
+    fn a_heartbeat_is_received_unless_it_is_unicast_or_of_another_vlan() {
+        let Ok(socket) = PacketSocket::before_tc(ETHER_TYPE_HEARTBEAT, &HEARTBEAT_FILTER) else {
+            return assert!(
+                std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some(),
+                "the test needs CAP_NET_RAW"
+            );
+        };
+        let frames: [([u8; 6], &[u8]); 4] = [
+            (HEARTBEAT_MAC, &[0x81, 0, 0, 7]),
+            ([0; 6], &[]),
+            (HEARTBEAT_MAC, &[0x81, 0, 0xe0, 0]),
+            (HEARTBEAT_MAC, &[]),
+        ];
+        for (number, (destination, tag)) in (0..).zip(frames) {
+            let frame =
+                [&destination[..], &[2; 6], tag, &ETHER_TYPE_HEARTBEAT.to_be_bytes(), &[number; 46]].concat();
+            socket.send(LOOPBACK, &frame).unwrap();
+        }
+        let (mut numbers, mut buffer, begun) = (Vec::new(), [0; FRAME_BYTES], Instant::now());
+        while !numbers.contains(&3) && begun.elapsed() < Duration::from_secs(10) {
+            numbers.extend(socket.receive(&mut buffer).ok().map(|_| buffer[20]));
+        }
+        assert_eq!(numbers, [2, 3]);
     }
 }
