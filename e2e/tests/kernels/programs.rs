@@ -136,10 +136,15 @@ fn a_mitigation_spares_a_recorded_flow() {
     );
     let queries = [1, 2].map(|host| udp([192, 0, 2, host], 53));
     let answer = patched(patched(queries[0].clone(), 30, &[192, 0, 2, 1]), 34, &[0, 53, 0x9c, 0x40]);
-    for without_fast_path in [false, true] {
+    for (without_fast_path, has_later_program) in [(false, false), (true, false), (false, true)] {
         let loaded = load(
             &node.plan,
-            &LoadSpec { samples: true, without_fast_path, ..LoadSpec::everything(&node.plan) },
+            &LoadSpec {
+                samples: true,
+                without_fast_path,
+                has_later_program,
+                ..LoadSpec::everything(&node.plan)
+            },
         )
         .unwrap();
         loaded.put_sets(&node.plan, &node.world.sets).unwrap();
@@ -175,13 +180,22 @@ fn the_defences_load_and_decide_live_packets() {
         [syn(([192, 0, 2, 1], 7), (DESTINATION, 80), 1), udp([192, 0, 2, 1], 53)],
         live_interface().unwrap(),
     );
-    for (balancers, without_fast_path) in
-        [(Vec::new(), false), (Vec::new(), true), (with_balancer.world.services, false)]
-    {
+    let services = with_balancer.world.services;
+    for (balancers, without_fast_path, has_later_program) in [
+        (Vec::new(), false, false),
+        (Vec::new(), true, false),
+        (services.clone(), false, false),
+        (services, false, true),
+    ] {
         let node = Node::with_sets(filters.clone(), balancers, sets.clone().into()).unwrap();
         let loaded = load(
             &node.plan,
-            &LoadSpec { samples: true, without_fast_path, ..LoadSpec::everything(&node.plan) },
+            &LoadSpec {
+                samples: true,
+                without_fast_path,
+                has_later_program,
+                ..LoadSpec::everything(&node.plan)
+            },
         )
         .unwrap();
         println!("{:?}", loaded.facts().unwrap());

@@ -4,7 +4,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use sluice_datapath::{Drift, LocalInterface};
+use sluice_datapath::{Drift, LocalInterface, PacketSocket};
 use sluice_policy::{Action, Filter, Hook, Mark, Match};
 
 use crate::plans::{compile, drop_port, filter, rule};
@@ -190,5 +190,22 @@ fn moving_to_the_front_lets_no_packet_through() {
         });
         assert!(counted(&datapath, "port-7") > 0);
         assert!(receiver.recv(&mut [0; 64]).is_err(), "a blocked packet arrived");
+    });
+}
+
+#[test]
+fn the_agent_receives_its_frames_although_a_firewall_at_tc_drops_them() {
+    world::run(|world| {
+        let _firewall = attach_other(&world.veth("eth0"), Hook::TcIngress, DROP);
+        let ether_type = sluice_abi::PROBE_ETHER_TYPE;
+        let sockets = [PacketSocket::before_tc(ether_type, &[]), PacketSocket::open(ether_type)];
+        let [before, after] = sockets.map(Result::unwrap);
+        let (wire, mut buffer) = (Wire::on("xeth0"), [0; 64]);
+        wire.send(&udp_from([192, 0, 2, 1], [192, 0, 2, 2], 9, b"another EtherType"));
+        let frame = [&[0xff; 12][..], &ether_type.to_be_bytes(), &[7; 50]].concat();
+        wire.send(&frame);
+        world::eventually("the frame's arrival", || before.receive(&mut buffer).is_ok());
+        assert_eq!(buffer[..], frame);
+        assert!(before.receive(&mut buffer).is_err() && after.receive(&mut buffer).is_err());
     });
 }
