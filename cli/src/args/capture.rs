@@ -68,3 +68,22 @@ pub enum CaptureVerdict {
     /// Sent to another interface or to a socket
     Redirect,
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{Cli, Command};
+
+    #[test]
+    fn the_runbook_captures_every_verdict_except_drop() {
+        let page = include_str!("../../../docs/operations/under-attack.md");
+        let line = page.lines().find(|line| line.starts_with("kubectl sluice capture ")).unwrap();
+        let cli = Cli::try_parse_from(line.split_whitespace().skip(1)).unwrap();
+        let Command::Capture(capture) = cli.command else { panic!("{line}") };
+        for verdict in CaptureVerdict::value_variants() {
+            assert_eq!(capture.verdicts.contains(verdict), *verdict != CaptureVerdict::Drop, "{verdict:?}");
+        }
+    }
+}
