@@ -4,6 +4,7 @@ mod all_traffic;
 mod attacks;
 #[cfg(test)]
 pub mod fixtures;
+mod fleet_traffic;
 mod nodes;
 mod policies;
 mod rates;
@@ -139,7 +140,7 @@ impl Model {
             attacks,
             rules: policies::busiest_rules(&totals, |counter| self.latest_packets(counter)),
             sources: self.samples.top(&self.rates),
-            all_traffic: self.traffic_samples.top(),
+            all_traffic: self.traffic_samples.top(|node| self.rates.is_backend(node)),
             policies: policies::list(&self.policies.policies),
             problems: self.policies.problems.clone(),
             balancers: policies::balancers(&self.policies.policies, &totals),

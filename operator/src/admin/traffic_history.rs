@@ -47,8 +47,11 @@ impl TrafficHistory {
 fn rates(status: &FleetStatus, now: i64) -> TrafficPoint {
     let mut point =
         TrafficPoint { known: status.nodes.values().any(|node| node.connected), ..TrafficPoint::default() };
+    let (mut forwarded, mut decapsulated) = (0.0_f64, 0.0_f64);
     for node in status.nodes.values().filter(|node| node.has_rates(now)) {
         point.received += node.packets_per_second;
+        forwarded += node.balanced_per_second - node.failed_per_second;
+        decapsulated += node.decapsulated_per_second;
         for ((_, _, verdict), total) in &node.counters {
             match verdict.as_str() {
                 "drop" => point.dropped += total.packets_per_second,
@@ -58,6 +61,8 @@ fn rates(status: &FleetStatus, now: i64) -> TrafficPoint {
             }
         }
     }
+    // Both the balancer and the backend have counted these packets.
+    point.received -= forwarded.min(decapsulated);
     point
 }
 
@@ -81,6 +86,20 @@ mod tests {
         status.nodes = [0, 9_000, 9_500].map(node).into();
         let point = rates(&status, 10_000);
         assert_eq!((point.known, point.received, point.dropped), (true, 200.0, 80.0));
+    }
+
+    #[test]
+    fn a_balanced_packet_counts_once_in_the_history() {
+        let node = |(name, received, balanced, decapsulated): (&str, f64, f64, f64)| {
+            let mut node = NodeState::default();
+            (node.packets_per_second, node.balanced_per_second) = (received, balanced);
+            (node.connected, node.decapsulated_per_second) = (true, decapsulated);
+            (name.to_owned(), Arc::new(node))
+        };
+        let mut status = FleetStatus::default();
+        assert!(!rates(&status, 0).known);
+        status.nodes = [("edge", 300.0, 300.0, 0.0), ("web", 400.0, 0.0, 300.0)].map(node).into();
+        assert_eq!(rates(&status, 0).received, 400.0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! Estimates the top sources, targets and ports of all received traffic from weighted samples.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 
 use etherparse::{LaxNetSlice, LaxSlicedPacket, TransportSlice};
@@ -89,13 +89,27 @@ impl TrafficSamples {
         shown.collect()
     }
 
-    pub fn top(&self) -> AllTraffic {
+    /// A backend samples a balanced packet again after it has removed the tunnel header. Only the balancer's samples count.
+    pub fn top(&self, is_backend: impl Fn(&str) -> bool) -> AllTraffic {
+        let balanced: HashSet<_> = self
+            .all()
+            .filter(|(_, sample)| sample.is_balanced())
+            .filter_map(|(_, sample)| sample.service())
+            .collect();
         let mut seconds = HashMap::<&str, f64>::new();
         for batch in &self.batches {
             *seconds.entry(&batch.node).or_default() += batch.seconds;
         }
         let rated: Vec<_> = self
             .all()
+            .filter(|&(batch, sample)| {
+                // A node can be both balancer and backend, and its dropped packets may have come directly from the client.
+                let is_repeated = !sample.raw.dropped
+                    && !sample.is_balanced()
+                    && sample.service().is_some_and(|service| balanced.contains(&service))
+                    && is_backend(batch.node.as_str());
+                !is_repeated
+            })
             .map(|(batch, sample)| (sample, f64::from(sample.raw.weight) / seconds[batch.node.as_str()]))
             .collect();
         AllTraffic {
@@ -126,6 +140,16 @@ impl Sample {
         let port = sliced.as_ref().and_then(port).unwrap_or_else(|| "not IP".to_owned());
         drop(sliced);
         Sample { addresses, port, raw }
+    }
+
+    /// Whether a load balancer chose a backend for the packet.
+    fn is_balanced(&self) -> bool {
+        !self.raw.dropped && self.raw.kind == "XdpLoadBalancer"
+    }
+
+    /// Returns the destination address, with the protocol and port.
+    fn service(&self) -> Option<(IpAddr, &str)> {
+        Some((self.addresses?.1, self.port.as_str()))
     }
 }
 

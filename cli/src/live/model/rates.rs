@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use sluice_proto::v1::{NodeCounters, NodeStatus};
 
+use super::fleet_traffic;
 use crate::live::view::Traffic;
 
 /// A node whose totals have not changed keeps its rates for this long, because its next report may still be due.
@@ -55,6 +56,9 @@ struct Reading {
     reported_ms: Option<i64>,
     received: Option<u64>,
     forwarded: Option<u64>,
+    /// Packets that came out of a load balancer's tunnel.
+    decapsulated: u64,
+    decapsulated_pps: f64,
     counters: Counters,
     traffic: Option<Traffic>,
     /// The totals had grown since the previous reading.
@@ -127,16 +131,14 @@ impl Rates {
         names
     }
 
+    /// Whether the node has received packets from a load balancer's tunnel.
+    pub fn is_backend(&self, node: &str) -> bool {
+        self.0.get(node).is_some_and(|reading| reading.decapsulated > 0)
+    }
+
     pub fn fleet_traffic(&self) -> Option<Traffic> {
-        self.0.values().filter_map(|reading| reading.traffic).reduce(|a, b| Traffic {
-            received_pps: add(a.received_pps, b.received_pps),
-            received_bps: add(a.received_bps, b.received_bps),
-            forwarded_pps: add(a.forwarded_pps, b.forwarded_pps),
-            dropped_pps: a.dropped_pps + b.dropped_pps,
-            dropped_bps: a.dropped_bps + b.dropped_bps,
-            audited_pps: a.audited_pps + b.audited_pps,
-            redirected_pps: a.redirected_pps + b.redirected_pps,
-        })
+        let known = self.0.values().filter_map(|reading| Some((reading.traffic?, reading.decapsulated_pps)));
+        fleet_traffic::sum(&known.collect::<Vec<_>>())
     }
 
     /// Sums each counter over all nodes.
@@ -169,6 +171,8 @@ impl Reading {
             reported_ms,
             received: node.stats.get("packets").copied(),
             forwarded: node.stats.get("transmitted").copied(),
+            decapsulated: node.stats.get("decapsulated").copied().unwrap_or_default(),
+            decapsulated_pps: 0.0,
             counters: counters.collect(),
             traffic: None,
             was_busy: false,
@@ -231,6 +235,7 @@ impl Reading {
                 _ => {}
             }
         }
+        self.decapsulated_pps = rate(self.decapsulated, previous.decapsulated);
         self.traffic = Some(traffic);
     }
 

@@ -67,6 +67,8 @@ pub struct NodeState {
     /// The rate of packets to VIPs over the same interval. `failed_per_second` counts those that reached no backend.
     pub balanced_per_second: f64,
     pub failed_per_second: f64,
+    /// The rate of packets that came out of a load balancer's tunnel, over the same interval.
+    pub decapsulated_per_second: f64,
     /// Health check results by policy uid and backend address.
     pub backends: BackendReports,
     /// The state of its own kube-proxy and drains, by policy uid.

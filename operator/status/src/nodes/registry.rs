@@ -20,6 +20,8 @@ const PACKETS: &str = "packets";
 /// The statistic for VIP packets that were sent to a backend. `FAILED` lists those for packets that reached none.
 const TRANSMITTED: &str = "transmitted";
 const FAILED: [&str; 3] = ["no_backend", "no_next_hop", "oversize"];
+/// The statistic for packets that a backend received from a load balancer.
+const DECAPSULATED: &str = "decapsulated";
 
 /// The latest state of each node. The caller passes in all times, in milliseconds. Status snapshots share unchanged nodes.
 #[derive(Debug, Default)]
@@ -220,9 +222,9 @@ impl NodeRegistry {
             Some(since(*before, *now))
         };
         let rate = |name: &str| more(name).unwrap_or_default() as f64 / seconds;
-        let (met, sent) = (rate(PACKETS), rate(TRANSMITTED));
+        let (met, sent, decapsulated) = (rate(PACKETS), rate(TRANSMITTED), rate(DECAPSULATED));
         let failed = FAILED.iter().map(|name| rate(name)).sum();
-        node.packets_per_second = met;
+        (node.packets_per_second, node.decapsulated_per_second) = (met, decapsulated);
         (node.balanced_per_second, node.failed_per_second) = (sent + failed, failed);
         node.stats.extend(report.stats.iter().map(|(name, value)| (name.clone(), *value)));
         let mut judges_anew = !report.backends.is_empty() && node.update_backends(&report.backends);
