@@ -11,6 +11,9 @@ use crate::args::{Connection, Counters, Output, PolicyName};
 use crate::connect::{Operator, answer, connect};
 use crate::output::{Head, print_line, print_structured, print_table, table, wide_table};
 
+/// The entry of a node's statistics that holds the time of its totals, in Unix milliseconds of the node's clock.
+pub const MEASURED_AT: &str = "measured_at_ms";
+
 pub async fn run(connection: &Connection, args: &Counters) -> anyhow::Result<ExitCode> {
     let mut operator = connect(connection).await?;
     let mut name = String::new();
@@ -91,8 +94,8 @@ fn policy(counter: &NamedCounter) -> String {
 
 fn structured_node(node: &NodeCounters) -> Value {
     let counters: Vec<Value> = node.counters.iter().map(structured).collect();
-    let stats: BTreeMap<_, _> = node.stats.iter().collect();
-    json!({"node": node.node, "counters": counters, "stats": stats})
+    let stats: BTreeMap<_, _> = node.stats.iter().filter(|(name, _)| name.as_str() != MEASURED_AT).collect();
+    json!({"node": node.node, "counters": counters, "stats": stats, "measuredAtMs": node.stats.get(MEASURED_AT)})
 }
 
 fn structured(counter: &NamedCounter) -> Value {

@@ -9,6 +9,7 @@ mod drop_watch;
 pub mod force_new_cluster;
 mod leader_proxy;
 mod mitigations;
+mod node_stats;
 mod responses;
 mod revoke;
 pub mod traffic_history;
@@ -174,7 +175,7 @@ impl Admin for AdminService {
         let name = &request.get_ref().name;
         let nodes = fleet_status.nodes.iter().map(|(node, state)| NodeCounters {
             node: node.clone(),
-            stats: state.stats.clone().into_iter().filter(|_| sees_nodes).collect(),
+            stats: node_stats::visible(state, sees_nodes),
             counters: responses::counters(&fleet_status, &visibility, node, name),
         });
         Ok(Response::new(ListCountersResponse { nodes: nodes.collect() }))

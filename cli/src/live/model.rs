@@ -5,6 +5,7 @@ mod attacks;
 #[cfg(test)]
 pub mod fixtures;
 mod fleet_traffic;
+mod interval;
 mod nodes;
 mod policies;
 mod rates;

@@ -1,19 +1,16 @@
 //! Derives rates from the counter totals of each node.
-//!
-//! Agents report on their own schedule, so the time between two queries is not the time between two totals. The divisor is
-//! therefore the time between the node's reports, where that is known.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use sluice_proto::v1::{NodeCounters, NodeStatus};
 
 use super::fleet_traffic;
+use super::interval::{REPORT_WAIT_MS, Times};
+use crate::counters::MEASURED_AT;
 use crate::live::view::Traffic;
 
-/// A node whose totals have not changed keeps its rates for this long, because its next report may still be due.
-const REPORT_WAIT_MS: i64 = 6_000;
-/// After that, its rates are unknown until this time has passed, and only then zero. An agent reports nothing while its node
-/// is idle, but also while it loads plans, which happens during an attack.
+/// After `REPORT_WAIT_MS` without a change, the rates of a node are unknown until this time has passed, and only then zero.
+/// An agent reports nothing while its node is idle, but also while it loads plans, which happens during an attack.
 const IDLE_AFTER_MS: i64 = 60_000;
 /// A node that receives this many packets per second should have samples of them.
 const BUSY_PPS: f64 = 10.0;
@@ -51,9 +48,7 @@ pub struct Rates(HashMap<String, Reading>);
 
 /// The totals of one node, and the rates since its previous reading.
 struct Reading {
-    queried_ms: i64,
-    /// By the operator's clock.
-    reported_ms: Option<i64>,
+    times: Times,
     received: Option<u64>,
     forwarded: Option<u64>,
     /// Packets that came out of a load balancer's tunnel.
@@ -166,9 +161,9 @@ impl Reading {
             };
             (key, Counter { packets: counter.packets, bytes: counter.bytes, ..Counter::default() })
         });
+        let measured_ms = node.stats.get(MEASURED_AT).and_then(|ms| i64::try_from(*ms).ok());
         Reading {
-            queried_ms,
-            reported_ms,
+            times: Times { queried_ms, reported_ms, measured_ms },
             received: node.stats.get("packets").copied(),
             forwarded: node.stats.get("transmitted").copied(),
             decapsulated: node.stats.get("decapsulated").copied().unwrap_or_default(),
@@ -183,7 +178,7 @@ impl Reading {
 
     /// Returns this reading with its rates, or the previous one while the node's next report is due.
     fn after(mut self, previous: Reading, is_dropping: bool) -> Reading {
-        let elapsed_ms = self.queried_ms - previous.queried_ms;
+        let elapsed_ms = self.times.queried_ms - previous.times.queried_ms;
         let is_unchanged = self.packets() == previous.packets();
         if is_unchanged && previous.was_busy && (0..REPORT_WAIT_MS).contains(&elapsed_ms) {
             return previous;
@@ -199,11 +194,8 @@ impl Reading {
         if is_first_report || elapsed_ms <= 0 {
             return self;
         }
-        // A much longer time between reports means that the node was idle. A much shorter one ended with a heartbeat.
-        let plausible = (elapsed_ms / 3).max(1)..=REPORT_WAIT_MS.max(elapsed_ms * 2);
-        let between_reports = self.reported_ms.zip(previous.reported_ms).map(|(now, before)| now - before);
-        let seconds =
-            between_reports.filter(|ms| plausible.contains(ms)).unwrap_or(elapsed_ms) as f64 / 1000.0;
+        let was_idle = previous.traffic.is_some() && !previous.was_busy;
+        let seconds = self.times.seconds_since(previous.times, was_idle);
         self.measure(&previous, seconds);
         self.was_busy = !is_unchanged;
         self
