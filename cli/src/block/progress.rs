@@ -14,6 +14,8 @@ use crate::connect::{Operator, answer};
 
 /// The pause between queries grows up to this, so that many callers at once do not slow the operator down.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The operator accepts requests of up to 16 KiB, and an IPv6 prefix takes up to 45 bytes.
+const ADDRESSES_PER_REQUEST: usize = 256;
 
 pub struct Enforcement {
     programmed: u32,
@@ -33,11 +35,15 @@ impl Enforcement {
 }
 
 pub async fn look_up(operator: &mut Operator, addresses: &[IpNet]) -> anyhow::Result<Vec<AddressReport>> {
-    let request = LookUpAddressesRequest {
-        prefixes: addresses.iter().map(IpNet::to_string).collect(),
-        all_rules: false,
-    };
-    Ok(answer(operator.look_up_addresses(request).await)?.addresses)
+    let mut reports = Vec::with_capacity(addresses.len());
+    for part in addresses.chunks(ADDRESSES_PER_REQUEST) {
+        let request = LookUpAddressesRequest {
+            prefixes: part.iter().map(IpNet::to_string).collect(),
+            all_rules: false,
+        };
+        reports.extend(answer(operator.look_up_addresses(request).await)?.addresses);
+    }
+    Ok(reports)
 }
 
 /// Whether the committed block list has an entry for exactly this prefix.

@@ -1,5 +1,6 @@
 //! Tests `kubectl sluice block`, `unblock`, `blocked` and `why ADDRESS` against a node that receives real packets.
 
+mod bulk;
 mod fail2ban;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
