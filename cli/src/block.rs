@@ -8,6 +8,7 @@ mod objects;
 mod own;
 mod progress;
 mod store;
+mod unblock;
 
 use std::process::ExitCode;
 
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use sluice_crds::printable;
 use sluice_proto::v1::AddressReport;
 
-use crate::args::{Block, BlockChange, Blocked, Connection, Output, Unblock};
+use crate::args::{Block, BlockChange, Blocked, Connection, Output};
 use crate::connect::{Operator, connect};
 use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
 use crate::why::address::Verdict;
@@ -26,9 +27,10 @@ use entries::{Ban, Edit};
 use objects::NAME;
 use progress::{Enforcement, is_listed, look_up};
 use store::Store;
+pub use unblock::unblock;
 
 pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<ExitCode> {
-    let (change, addresses) = (&args.change, &args.change.addresses[..]);
+    let (change, addresses) = (&args.change, &args.addresses[..]);
     let store = Store::open(connection, &change.place).await?;
     let mut operator = connect(connection).await;
     if !args.force {
@@ -68,7 +70,8 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     }
     let has_expired = || expires.is_some_and(|at| at <= Timestamp::now());
     let enforcement =
-        wait(operator, change, |prefix, report| is_listed(prefix, report) || has_expired()).await?;
+        wait(operator, change, addresses, |prefix, report| is_listed(prefix, report) || has_expired())
+            .await?;
 
     let changed: Vec<_> = outcome.after.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
     let on_nodes = enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words);
@@ -125,56 +128,6 @@ async fn look_up_patiently(
     result
 }
 
-pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<ExitCode> {
-    let (change, addresses) = (&args.change, &args.change.addresses[..]);
-    let store = Store::open(connection, &change.place).await?;
-    let edit =
-        |bans: &[Option<Ban>]| Edit::unblock(bans, addresses, args.reason.as_deref(), Timestamp::now());
-    let entries::Outcome { removed, after } = store.edit(&edit).await?;
-    let removed: Vec<_> = removed.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
-    let is_deleted = removed.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
-    let remains = |prefix: &IpNet| after.iter().any(|ban| ban.prefix == *prefix);
-    let is_done = |prefix: &IpNet, report: &AddressReport| !is_listed(prefix, report) || remains(prefix);
-    let enforcement =
-        if removed.is_empty() { None } else { wait(connect(connection).await, change, is_done).await? };
-
-    let overlaps = |ban: &&Ban, prefix: &IpNet| ban.prefix.contains(prefix) || prefix.contains(&ban.prefix);
-    let remaining: Vec<_> =
-        after.iter().filter(|ban| addresses.iter().any(|prefix| overlaps(ban, prefix))).collect();
-    let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
-    for (index, prefix) in addresses.iter().enumerate().filter(|_| !is_structured(change.output)) {
-        let state = if let Some(ban) = remaining.iter().find(|ban| overlaps(ban, prefix)) {
-            let unmatched = args.reason.as_ref().filter(|_| !removed.iter().any(|ban| ban.prefix == *prefix));
-            let unmatched = unmatched
-                .map(|reason| format!("has no block with the reason \"{reason}\", and "))
-                .unwrap_or_default();
-            format!("{unmatched}is still affected by the block of {}{}", ban.prefix, reason_words(ban))
-        } else if is_deleted {
-            "may still be blocked".to_owned()
-        } else if !removed.iter().any(|ban| ban.prefix == *prefix) {
-            "was not in the block list".to_owned()
-        } else if reports.get(index).is_some_and(|report| Verdict::of(report) != Verdict::NotBlocked) {
-            format!("is removed, but another rule applies to it: see `kubectl sluice why {}`", prefix.addr())
-        } else {
-            format!(
-                "is unblocked{}",
-                enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words)
-            )
-        };
-        print_line(format_args!("{prefix} {state}"))?;
-    }
-    // With a reason, the caller only asked to remove its own block.
-    let is_complete = !is_deleted && (remaining.is_empty() || args.reason.is_some());
-    if is_structured(change.output) {
-        let nodes = enforcement.as_ref().map(Enforcement::structured);
-        print_structured(
-            &json!({"unblocked": structured(removed), "remaining": structured(remaining), "nodes": nodes}),
-            change.output,
-        )?;
-    }
-    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
 pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<ExitCode> {
     let (store, now) = (Store::open(connection, &args.place).await?, Timestamp::now());
     let mut bans: Vec<Ban> =
@@ -214,11 +167,12 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
 async fn wait(
     operator: anyhow::Result<Operator>,
     change: &BlockChange,
+    addresses: &[IpNet],
     is_done: impl Fn(&IpNet, &AddressReport) -> bool,
 ) -> anyhow::Result<Option<Enforcement>> {
     match operator {
         _ if change.timeout.is_zero() => Ok(None),
-        Ok(mut operator) => progress::wait(&mut operator, change, is_done).await.map(Some),
+        Ok(mut operator) => progress::wait(&mut operator, addresses, change.timeout, is_done).await.map(Some),
         Err(error) => {
             eprintln!("warning: the change is saved, and takes effect when the operator reads it: {error:#}");
             Ok(None)

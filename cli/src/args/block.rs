@@ -25,6 +25,9 @@ A blocked address still reaches SSH unless the fleet configuration has adminNetw
 #[derive(Clone, Debug, Args)]
 #[command(after_help = BLOCK_HELP)]
 pub struct Block {
+    /// IP addresses or prefixes
+    #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
+    pub addresses: Vec<IpNet>,
     #[command(flatten)]
     pub change: BlockChange,
     /// Unblock after this time, such as 10m, 1h or 7d [default: never]
@@ -40,9 +43,15 @@ pub struct Block {
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kubectl sluice unblock 192.0.2.7\n  kubectl sluice unblock 192.0.2.7 --reason 'fail2ban sshd'"
+    after_help = "Examples:\n  kubectl sluice unblock 192.0.2.7\n  kubectl sluice unblock 192.0.2.7 --reason 'fail2ban sshd'\n  kubectl sluice unblock --all"
 )]
 pub struct Unblock {
+    /// IP addresses or prefixes
+    #[arg(required_unless_present = "all", value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
+    pub addresses: Vec<IpNet>,
+    /// Remove all blocks, or with --reason all that have this reason
+    #[arg(long, conflicts_with = "addresses")]
+    pub all: bool,
     #[command(flatten)]
     pub change: BlockChange,
     /// Remove only the block with this reason
@@ -63,9 +72,6 @@ pub struct Blocked {
 
 #[derive(Clone, Debug, Args)]
 pub struct BlockChange {
-    /// IP addresses or prefixes
-    #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
-    pub addresses: Vec<IpNet>,
     /// Wait this long for the nodes; 0s returns as soon as the change is saved
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     pub timeout: Duration,

@@ -101,12 +101,26 @@ impl Edit {
         reason: Option<&str>,
         now: Timestamp,
     ) -> anyhow::Result<Edit> {
+        Ok(Edit::remove_where(bans, |prefix| addresses.contains(prefix), reason, now))
+    }
+
+    /// Removes the blocks of every address, or only those with `reason`. Also removes all expired entries.
+    pub fn unblock_all(bans: &[Option<Ban>], reason: Option<&str>, now: Timestamp) -> Edit {
+        Edit::remove_where(bans, |_| true, reason, now)
+    }
+
+    fn remove_where(
+        bans: &[Option<Ban>],
+        is_chosen: impl Fn(&IpNet) -> bool,
+        reason: Option<&str>,
+        now: Timestamp,
+    ) -> Edit {
         let goes = |ban: &Ban| {
             let has_reason = reason.is_none_or(|reason| ban.reason.as_deref() == Some(reason));
-            ban.has_expired(now) || has_reason && addresses.contains(&ban.prefix)
+            ban.has_expired(now) || has_reason && is_chosen(&ban.prefix)
         };
         let remove = (0..bans.len()).filter(|index| bans[*index].as_ref().is_some_and(goes)).collect();
-        Ok(Edit { remove, add: Vec::new() })
+        Edit { remove, add: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -164,6 +178,14 @@ mod tests {
             |reason| Edit::unblock(&bans, &[new.prefix], reason, NOW).unwrap().outcome(bans.to_vec()).after;
         assert_eq!((unblock(Some("jail")), unblock(None)), (vec![ban(7, None, "manual")], Vec::new()));
         assert_eq!(Ban::parse(&new.entry()), Some(new));
+    }
+
+    #[test]
+    fn unblocking_all_spares_other_reasons_and_invalid_entries() {
+        let bans =
+            [Some(ban(7, None, "manual")), None, Some(ban(8, None, "jail")), Some(ban(9, Some(100), "old"))];
+        assert_eq!(Edit::unblock_all(&bans, Some("jail"), NOW).remove, [2, 3]);
+        assert_eq!(Edit::unblock_all(&bans, None, NOW).remove, [0, 2, 3]);
     }
 
     #[test]

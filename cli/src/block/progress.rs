@@ -9,7 +9,6 @@ use sluice_proto::v1::{AddressReport, ListRequest, LookUpAddressesRequest, Polic
 use tokio::time::{Instant, sleep};
 
 use super::objects::NAME;
-use crate::args::BlockChange;
 use crate::connect::{Operator, answer};
 
 /// The pause between queries grows up to this, so that many callers at once do not slow the operator down.
@@ -57,15 +56,16 @@ pub fn is_listed(prefix: &IpNet, report: &AddressReport) -> bool {
 /// No node enforces the change.
 pub async fn wait(
     operator: &mut Operator,
-    change: &BlockChange,
+    addresses: &[IpNet],
+    timeout: Duration,
     is_done: impl Fn(&IpNet, &AddressReport) -> bool,
 ) -> anyhow::Result<Enforcement> {
-    let (deadline, mut pause) = (Instant::now() + change.timeout, Duration::from_millis(15));
+    let (deadline, mut pause) = (Instant::now() + timeout, Duration::from_millis(15));
     let policies = loop {
         sleep(pause).await;
         pause = MAX_PAUSE.min(pause.mul_f64(1.4));
         let is_late = Instant::now() > deadline;
-        match committed(operator, &change.addresses, &is_done).await {
+        match committed(operator, addresses, &is_done).await {
             Ok(Some(policies)) if is_late || policies.iter().all(has_settled) => break policies,
             Ok(_) if is_late => {
                 bail!("the change is saved, but the operator has not applied it: see `kubectl sluice status`")
@@ -84,8 +84,7 @@ pub async fn wait(
     if slowest.programmed < slowest.desired {
         eprintln!("warning: {}/{NAME}: {}", slowest.kind, sluice_crds::printable(&slowest.message));
     }
-    let reports =
-        look_up(operator, &change.addresses).await.context("the change is saved, but not confirmed")?;
+    let reports = look_up(operator, addresses).await.context("the change is saved, but not confirmed")?;
     Ok(Enforcement { programmed: slowest.programmed, desired: slowest.desired, reports })
 }
 

@@ -13,3 +13,18 @@ fn one_call_blocks_and_unblocks_a_thousand_addresses() {
     scene.run(&format!("unblock {list}")).succeeds();
     assert_eq!((scene.blocked().len(), scene.connects(WEB)), (0, true));
 }
+
+#[test]
+fn unblock_all_removes_the_blocks_of_one_reason_or_of_every_reason() {
+    let scene = Scene::start("slbz");
+    scene.run(&format!("block {CLIENT} --reason manual")).succeeds();
+    scene.run(&format!("block {CLIENT} 192.0.2.7 --reason jail")).succeeds();
+    scene.run("unblock").fails(2, &["ADDRESS"]);
+    scene.run(&format!("unblock --all {CLIENT}")).fails(2, &["--all"]);
+    let said = scene.run("unblock --all --reason jail -o json").json();
+    assert_eq!(said["unblocked"].as_array().unwrap().len(), 2, "{said}");
+    assert_eq!((scene.blocked().len(), scene.connects(WEB)), (1, false));
+    assert_eq!(scene.run("unblock --all").succeeds(), format!("{CLIENT}/32 is unblocked on 1 of 1 nodes\n"));
+    assert!(scene.connects(WEB));
+    assert_eq!(scene.run("unblock --all").succeeds(), "No blocks to remove.\n");
+}
