@@ -7,7 +7,7 @@ use std::path::Path;
 use sluice_e2e::harness::process::{Process, eventually, program};
 
 use super::{CLIENT, Scene, WEB};
-use crate::cli::fleet::PATIENCE;
+use crate::cli::fleet::{Cli, PATIENCE};
 use crate::cli::run::{CliOutput, without_cli_env};
 
 const ACTION: &str = include_str!("../../../../docs/examples/fail2ban-action.conf");
@@ -73,6 +73,9 @@ fn fail2ban_bans_and_unbans_through_the_action() {
     let ban = wait_for_entries(1).remove(0);
     assert!(ban["reason"] == "fail2ban forever" && ban["expiresAt"].is_null(), "{ban}");
 
+    // Only the flush removes a block that fail2ban does not know.
+    let mut block = Cli(&scene.fleet).command("block 192.0.2.7 --reason");
+    CliOutput::of(block.arg("fail2ban forever").arg("--data").arg(scene.fleet.data())).succeeds();
     CliOutput::of(&mut client("stop")).succeeds();
     wait_for_entries(0);
     scene.wait_until(WEB, true);
