@@ -23,7 +23,7 @@ mod why;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
+pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock, prefix as parse_block_address};
 pub use capture::*;
 pub use check::Check;
 pub use connection::Connection;
@@ -155,6 +155,8 @@ impl Cli {
     /// The mistakes that clap cannot see, such as two uses of standard input.
     pub fn check(self) -> Result<Cli, clap::Error> {
         let files = match &self.command {
+            Command::Block(args) => args.change.files.iter().collect(),
+            Command::Unblock(args) => args.change.files.iter().collect(),
             Command::Compile(args) => args.policies.files.iter().collect(),
             Command::Lint(args) => args.policies.files.iter().collect(),
             Command::Explain(args) => args.policies.files.iter().chain(&args.pcap).collect(),

@@ -4,6 +4,7 @@ mod cluster;
 mod deleted;
 mod directory;
 mod entries;
+mod input;
 mod objects;
 mod own;
 mod progress;
@@ -30,7 +31,8 @@ use store::Store;
 pub use unblock::unblock;
 
 pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<ExitCode> {
-    let (change, addresses) = (&args.change, &args.addresses[..]);
+    let named = input::addresses(&args.addresses, &args.change.files)?;
+    let (change, addresses) = (&args.change, &named[..]);
     let store = Store::open(connection, &change.place).await?;
     let mut operator = connect(connection).await;
     if !args.force {

@@ -16,6 +16,7 @@ const MAX_REASON_CHARS: usize = 128;
 const BLOCK_HELP: &str = "Examples:
   kubectl sluice block 192.0.2.7 --for 1h --reason 'guesses passwords'
   kubectl sluice block 198.51.100.0/24 2001:db8:bad::/48
+  kubectl sluice block -f scanners.txt --for 7d
   kubectl sluice blocked
 
 The command adds entries to the XdpAddressSet sluice-blocked, and creates it and an XdpFilter of that name if necessary. \
@@ -26,7 +27,7 @@ A blocked address still reaches SSH unless the fleet configuration has adminNetw
 #[command(after_help = BLOCK_HELP)]
 pub struct Block {
     /// IP addresses or prefixes
-    #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
+    #[arg(required_unless_present = "files", value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
     pub addresses: Vec<IpNet>,
     #[command(flatten)]
     pub change: BlockChange,
@@ -47,10 +48,10 @@ pub struct Block {
 )]
 pub struct Unblock {
     /// IP addresses or prefixes
-    #[arg(required_unless_present = "all", value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
+    #[arg(required_unless_present_any = ["all", "files"], value_name = "ADDRESS", value_delimiter = ',', value_parser = prefix)]
     pub addresses: Vec<IpNet>,
     /// Remove all blocks, or with --reason all that have this reason
-    #[arg(long, conflicts_with = "addresses")]
+    #[arg(long, conflicts_with_all = ["addresses", "files"])]
     pub all: bool,
     #[command(flatten)]
     pub change: BlockChange,
@@ -72,6 +73,9 @@ pub struct Blocked {
 
 #[derive(Clone, Debug, Args)]
 pub struct BlockChange {
+    /// Read addresses from this file, one per line, or from standard input for -
+    #[arg(short = 'f', long = "file", value_name = "FILE")]
+    pub files: Vec<PathBuf>,
     /// Wait this long for the nodes; 0s returns as soon as the change is saved
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     pub timeout: Duration,
@@ -89,7 +93,7 @@ pub struct BlockPlace {
 }
 
 /// Logs of dual-stack servers show an IPv4 client as `::ffff:192.0.2.7`, so that form means the IPv4 address.
-fn prefix(text: &str) -> Result<IpNet, String> {
+pub fn prefix(text: &str) -> Result<IpNet, String> {
     match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_canonical().into()),
         Err(_) => sluice_admit::parse_prefix(text),

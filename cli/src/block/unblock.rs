@@ -11,7 +11,7 @@ use sluice_proto::v1::AddressReport;
 use super::entries::{Ban, Edit, Outcome};
 use super::progress::{Enforcement, is_listed};
 use super::store::Store;
-use super::{deleted, is_structured, reason_words, structured, wait};
+use super::{deleted, input, is_structured, reason_words, structured, wait};
 use crate::args::{Connection, Unblock};
 use crate::connect::connect;
 use crate::output::{print_line, print_structured};
@@ -19,7 +19,7 @@ use crate::why::address::Verdict;
 
 pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<ExitCode> {
     let (change, reason, now) = (&args.change, args.reason.as_deref(), Timestamp::now());
-    let named = args.addresses.clone();
+    let named = input::addresses(&args.addresses, &change.files)?;
     let store = Store::open(connection, &change.place).await?;
     let edit = |bans: &[Option<Ban>]| {
         if args.all {

@@ -1,6 +1,9 @@
 //! Tests `block` and `unblock` with many addresses at once.
 
+use std::fs::{self, File};
+
 use super::{CLIENT, Scene, WEB};
+use crate::cli::fleet::Cli;
 
 #[test]
 fn one_call_blocks_and_unblocks_a_thousand_addresses() {
@@ -27,4 +30,22 @@ fn unblock_all_removes_the_blocks_of_one_reason_or_of_every_reason() {
     assert_eq!(scene.run("unblock --all").succeeds(), format!("{CLIENT}/32 is unblocked on 1 of 1 nodes\n"));
     assert!(scene.connects(WEB));
     assert_eq!(scene.run("unblock --all").succeeds(), "No blocks to remove.\n");
+}
+
+#[test]
+fn addresses_come_from_a_file_or_standard_input() {
+    let scene = Scene::start("slbi");
+    let list = scene.directory.path().join("list.txt");
+    fs::write(&list, format!("{CLIENT}\nnonsense\n")).unwrap();
+    scene.run(&format!("block -f {}", list.display())).fails(1, &["line 2"]);
+    scene.run("block -f - -f -").fails(2, &["only once"]);
+    assert!(scene.blocked().is_empty());
+
+    fs::write(&list, format!("# scanners\n{CLIENT}\n192.0.2.0/24\n")).unwrap();
+    scene.run(&format!("block -f {}", list.display())).succeeds();
+    assert_eq!((scene.blocked().len(), scene.connects(WEB)), (2, false));
+    let mut unblock = Cli(&scene.fleet).command("unblock -f - --data");
+    let output = unblock.arg(scene.fleet.data()).stdin(File::open(&list).unwrap()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!((scene.blocked().len(), scene.connects(WEB)), (0, true));
 }
