@@ -26,6 +26,8 @@ const RETRY_FOR: Duration = Duration::from_secs(300);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// The API server retries concurrent patches of one object against each other, so callers must spread out after a timeout.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(30);
+/// The API server refuses a JSON patch with more operations.
+const MAX_OPERATIONS: usize = 10_000;
 
 pub struct ClusterStore {
     client: Client,
@@ -143,5 +145,36 @@ fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
     operations.extend(
         edit.add.iter().map(|ban| json!({"op": "add", "path": "/spec/entries/-", "value": ban.entry()})),
     );
-    operations
+    if operations.len() <= MAX_OPERATIONS {
+        return operations;
+    }
+    // This form conflicts with every concurrent edit, so it is only the fallback.
+    let mut entries = set.spec.entries.clone();
+    edit.apply(&mut entries);
+    vec![
+        json!({"op": "test", "path": "/metadata/generation", "value": set.metadata.generation}),
+        json!({"op": "add", "path": "/spec/entries", "value": entries}),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+
+    use super::*;
+
+    #[test]
+    fn renewing_thousands_of_blocks_fits_into_one_patch() {
+        let ban = |host: u32| Ban {
+            prefix: IpAddr::from(Ipv4Addr::from(host)).into(),
+            expires: None,
+            reason: None,
+        };
+        let mut set = XdpAddressSet::new(NAME, Default::default());
+        set.spec.entries = (0..4_001).map(|host| ban(host).entry()).collect();
+        let edit = Edit { remove: (0..4_000).collect(), add: (0..4_000).map(ban).collect() };
+        let patch = operations(&set, &edit);
+        assert_eq!((patch.len(), patch[0]["path"].as_str()), (2, Some("/metadata/generation")));
+        assert_eq!(patch[1]["value"].as_array().unwrap().len(), 4_001);
+    }
 }
