@@ -15,18 +15,13 @@ use crate::{Input, password};
 /// RFC 6793 reserves this AS number.
 const AS_TRANS: u32 = 23456;
 /// The field, the difference and the action.
-const UNSUPPORTED: [[&str; 3]; 4] = [
+const UNSUPPORTED: [[&str; 3]; 3] = [
     [
         "sourceAddress",
         "Sluice connects from the address of the route to the router",
         "let the router accept it",
     ],
     ["routerID", "Sluice chooses each node's router ID", "check that the router expects no particular ID"],
-    [
-        "keepaliveTime",
-        "Sluice sends a keepalive after a third of the hold time",
-        "adjust holdTime if necessary",
-    ],
     ["connectTime", "Sluice chooses the delay between connection attempts", "no action is needed"],
 ];
 
@@ -69,7 +64,7 @@ fn read<'a>(object: &'a Object, profiles: &Profiles) -> Result<Option<Peer<'a>>>
         "localAsn": local_asn,
         "nodeSelector": (!nodes.is_everything()).then(|| nodes.to_json()),
         "multihop": flag("ebgpMultiHop")?.then_some(true),
-        "holdTime": timers::hold_time(&found.get("holdTime")?)?,
+        "holdTime": timers::hold_time(&found)?,
         "gracefulRestart": {"enabled": flag("enableGracefulRestart")?},
         "bfd": bfd,
         "passwordSecret": password_source.as_ref().map(|_| json!({"key": object.new_name()})),

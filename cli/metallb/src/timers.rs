@@ -19,9 +19,13 @@ const UNITS: [(&str, f64); 6] =
 /// The `bfd` field of an XdpBgpPeer, by profile name.
 pub type Profiles<'a> = BTreeMap<&'a str, Value>;
 
-pub fn hold_time(field: &Field) -> Result<String> {
-    let found = field.optional(|field| field.parse("a duration such as 90s or 1m30s", seconds))?;
-    let wanted = found.filter(|seconds| *seconds != 0).unwrap_or(DEFAULT_HOLD_SECONDS);
+/// Returns the hold time of a BGPPeer. Without `holdTime`, MetalLB uses three times `keepaliveTime`.
+pub fn hold_time(spec: &Field) -> Result<String> {
+    let (field, keepalive_field) = (spec.get("holdTime")?, spec.get("keepaliveTime")?);
+    let keepalive = duration(&keepalive_field)?;
+    let found = duration(&field)?.or(keepalive.map(|seconds| seconds * 3.0));
+    // BGP carries whole seconds.
+    let wanted = found.map_or(DEFAULT_HOLD_SECONDS, |seconds| seconds as u32);
     let allowed = wanted.clamp(3, 3600);
     if allowed != wanted {
         field.note(
@@ -29,11 +33,21 @@ pub fn hold_time(field: &Field) -> Result<String> {
             "check that the router accepts it",
         );
     }
+    if keepalive.is_some_and(|seconds| seconds as u32 != allowed / 3) {
+        keepalive_field
+            .note("Sluice sends a keepalive after a third of the hold time", "adjust holdTime if necessary");
+    }
     Ok(format!("{allowed}s"))
 }
 
-/// Parses a Go duration. BGP carries whole seconds.
-fn seconds(mut text: &str) -> Option<u32> {
+/// Returns the seconds of a duration that is set and not zero.
+fn duration(field: &Field) -> Result<Option<f64>> {
+    let found = field.optional(|field| field.parse("a duration such as 90s or 1m30s", seconds))?;
+    Ok(found.filter(|seconds| *seconds > 0.0))
+}
+
+/// Parses a Go duration.
+fn seconds(mut text: &str) -> Option<f64> {
     let mut total = 0.0;
     while !["", "0"].contains(&text) {
         let (number, rest) = text.split_at(text.find(|char| !matches!(char, '0'..='9' | '.'))?);
@@ -41,7 +55,7 @@ fn seconds(mut text: &str) -> Option<u32> {
         total += number.parse::<f64>().ok()? * factor;
         text = &rest[unit.len()..];
     }
-    Some(total as u32)
+    Some(total)
 }
 
 pub fn bfd_profiles(input: &Input) -> Result<Profiles<'_>> {

@@ -25,6 +25,12 @@ fn settings_get_a_note_only_if_they_change() {
     for (setting, key, value, notes) in [
         ("holdTime: 0s, passwordSecret: {}", "holdTime", json!("90s"), 0),
         ("holdTime: 1.5h", "holdTime", json!("3600s"), 1),
+        ("keepaliveTime: 1s", "holdTime", json!("3s"), 0),
+        ("keepaliveTime: 2500ms", "holdTime", json!("7s"), 0),
+        ("keepaliveTime: 500ms", "holdTime", json!("3s"), 2),
+        ("keepaliveTime: 0s", "holdTime", json!("90s"), 0),
+        ("holdTime: 30s, keepaliveTime: 10s", "holdTime", json!("30s"), 0),
+        ("holdTime: 30s, keepaliveTime: 1s", "holdTime", json!("30s"), 1),
         ("ebgpMultiHop: true", "multihop", json!(true), 0),
         ("disableMP: true", "cidrs", json!(["0.0.0.0/0"]), 0),
         ("enableGracefulRestart: true", "gracefulRestart", json!({"enabled": true}), 0),
