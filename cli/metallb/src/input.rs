@@ -22,7 +22,9 @@ pub const RESOURCES: [[&str; 4]; 8] = [
 ];
 const STATUS_KINDS: [&str; 3] = ["ServiceL2Status", "ServiceBGPStatus", "ConfigurationState"];
 const LEGACY: &str = "the format of MetalLB 0.12 and older is not imported";
-const UPGRADE: &str = "convert it to IPAddressPools and advertisements first";
+const CONVERT_CONFIG_MAP: &str = "save the ConfigMap as config.yaml, convert it with MetalLB's image \
+    quay.io/metallb/configmaptocrs, and pass the resulting resources.yaml with -f";
+const CONVERT_POOL: &str = "rewrite it as an IPAddressPool with an L2Advertisement or a BGPAdvertisement";
 
 #[derive(Default)]
 pub struct Input {
@@ -98,7 +100,7 @@ impl Input {
             return Err(object.error("metadata.name", &message));
         }
         if is_legacy(&object) {
-            object.note("kind", LEGACY, UPGRADE);
+            object.note("kind", LEGACY, conversion(&object));
         } else if !is_known(&object.kind) {
             object.note(
                 "kind",
@@ -118,10 +120,10 @@ impl Input {
     pub(crate) fn check(&self) -> Result<()> {
         if self.of_kind("IPAddressPool").chain(self.of_kind("BGPPeer")).next().is_none() {
             return Err(match self.objects.values().find(|object| is_legacy(object)) {
-                Some(object) => object.error("kind", &format!("{LEGACY}: {UPGRADE}")),
+                Some(object) => object.error("kind", &format!("{LEGACY}: {}", conversion(object))),
                 None => Error::new(&format!(
                     "found no IPAddressPool and no BGPPeer: choose another cluster or file; if MetalLB still uses a \
-                     ConfigMap, {UPGRADE}"
+                     ConfigMap, {CONVERT_CONFIG_MAP}"
                 )),
             });
         }
@@ -155,6 +157,11 @@ fn is_known(kind: &str) -> bool {
 
 fn is_legacy(object: &Object) -> bool {
     matches!(object.kind.as_str(), "ConfigMap" | "AddressPool")
+}
+
+/// Returns the steps that turn a legacy object into current ones.
+fn conversion(object: &Object) -> &'static str {
+    if object.kind == "ConfigMap" { CONVERT_CONFIG_MAP } else { CONVERT_POOL }
 }
 
 /// Omits the library's message, which can quote a password.

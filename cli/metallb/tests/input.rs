@@ -54,9 +54,16 @@ fn errors_name_the_place_the_value_and_the_fix() {
 #[test]
 fn legacy_configuration_is_reported() {
     let map = "kind: ConfigMap\nmetadata: {name: config}\ndata: {config: 'address-pools: []'}\n";
-    for legacy in [map.to_owned(), object("AddressPool", "old", "protocol: layer2")] {
-        assert!(try_import(&legacy).unwrap_err().to_string().contains("MetalLB 0.12"));
-        assert_note(&import(&[legacy, pool(1, "")]), "MetalLB 0.12");
+    for (legacy, fix) in [
+        (map.to_owned(), "quay.io/metallb/configmaptocrs"),
+        (object("AddressPool", "old", "protocol: layer2"), "rewrite it as an IPAddressPool"),
+    ] {
+        let error = try_import(&legacy).unwrap_err().to_string();
+        let import = import(&[legacy, pool(1, "")]);
+        for words in ["MetalLB 0.12", fix] {
+            assert!(error.contains(words), "{error}");
+            assert_note(&import, words);
+        }
     }
 }
 
