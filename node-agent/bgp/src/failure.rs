@@ -1,7 +1,7 @@
 //! The reasons for which a session fails, with the text for the status and the NOTIFICATION for the peer.
 
 use bytes::Bytes;
-use rustbgpd_wire::notification::{cease_subcode, description, open_subcode};
+use rustbgpd_wire::notification::{cease_subcode, description, extract_shutdown_communication, open_subcode};
 use rustbgpd_wire::{DecodeError, Message, NotificationCode as Code, NotificationMessage};
 
 #[derive(Debug, thiserror::Error)]
@@ -46,8 +46,9 @@ pub enum Failure {
     BadIdentifier,
     #[error("the router offers a hold time below 3 seconds; raise it on the router")]
     BadHoldTime,
-    #[error("the router ended the session: {}; {}", description(*.0, *.1), advice(*.0, *.1))]
-    Notified(Code, u8),
+    /// The code, the subcode and the shutdown message (RFC 9003), which may be empty.
+    #[error("the router ended the session: {}{}; {}", description(*.0, *.1), quoted(.2), advice(*.0, *.1))]
+    Notified(Code, u8, String),
     #[error("the router sent a malformed message; check that spec.address is a BGP router")]
     Malformed(#[source] DecodeError),
     #[error("the router sent a message out of order; check the router's log")]
@@ -65,14 +66,18 @@ impl Failure {
     pub fn is_caused_by_routes(&self) -> bool {
         matches!(
             self,
-            Self::Notified(Code::UpdateMessage, _) | Self::Notified(Code::Cease, cease_subcode::MAX_PREFIXES)
+            Self::Notified(Code::UpdateMessage, ..)
+                | Self::Notified(Code::Cease, cease_subcode::MAX_PREFIXES, _)
         )
     }
 
     /// Classifies a message that the session's state does not allow.
     pub fn from_message(message: Message) -> Self {
         match message {
-            Message::Notification(notification) => Self::Notified(notification.code, notification.subcode),
+            Message::Notification(notification) => {
+                let text = extract_shutdown_communication(&notification).ok().flatten().unwrap_or_default();
+                Self::Notified(notification.code, notification.subcode, text.to_owned())
+            }
             _ => Self::OutOfOrder,
         }
     }
@@ -81,7 +86,9 @@ impl Failure {
     pub fn is_refusal(&self) -> bool {
         matches!(
             self,
-            Self::Refused | Self::Rejected | Self::Notified(Code::Cease, cease_subcode::CONNECTION_REJECTED)
+            Self::Refused
+                | Self::Rejected
+                | Self::Notified(Code::Cease, cease_subcode::CONNECTION_REJECTED, _)
         )
     }
 
@@ -105,6 +112,11 @@ impl Failure {
         };
         Some(NotificationMessage::new(code, subcode, Bytes::new()))
     }
+}
+
+/// Escapes control characters, because the router's text reaches logs and terminals.
+fn quoted(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!(", with the message {text:?}") }
 }
 
 fn advice(code: Code, subcode: u8) -> &'static str {

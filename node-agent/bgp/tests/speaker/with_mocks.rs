@@ -74,6 +74,24 @@ fn wrong_asn_is_named() {
 }
 
 #[test]
+fn shutdown_message_is_shown_escaped_unless_it_is_malformed() {
+    let cases: [(&[u8], &str); 4] = [
+        (b"\x06\x02\x0bback at six", r#"Shutdown, with the message "back at six"; check"#),
+        (b"\x06\x04\x03a\n\x1b", r#"Reset, with the message "a\n\u{1b}"; check"#),
+        (b"\x06\x02\x09short", "Shutdown; check"),
+        (b"\x06\x02", "Shutdown; check"),
+    ];
+    for (notification, expected) in cases {
+        let mock = Mock::listen();
+        let speaker = Speaker::start(mock.wanted(|_| {}));
+        let mut connection = mock.accept();
+        connection.next(UPDATE).unwrap();
+        connection.send(NOTIFICATION, notification);
+        speaker.wait_for_failure(expected);
+    }
+}
+
+#[test]
 fn silent_peer_gets_keepalives_until_the_hold_time_expires() {
     let mock = Mock::listen();
     let speaker = Speaker::start(mock.wanted(|peer| peer.config.hold_time = Duration::from_secs(3)));
