@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sluice_plan::FlowRule;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -22,7 +22,8 @@ const STABLE_SESSION: Duration = Duration::from_secs(10);
 /// Returns once the peer is removed and its session is closed.
 pub async fn run(assignments: Assignments, reporter: Reporter, listeners: bfd::Listeners) {
     let (bfd_settings, settings) = watch::channel(None);
-    let bfd_failed = Notify::new();
+    // Only changes count, so the initial value is never read.
+    let (bfd_failed, _) = watch::channel(bfd::Loss::ReportedDown);
     let driver = Driver {
         assignments,
         reporter: &reporter,
@@ -38,7 +39,7 @@ struct Driver<'a> {
     reporter: &'a Reporter,
     /// BFD stops only after the Cease. In the other order, a router could begin a graceful restart and keep the routes.
     bfd_settings: watch::Sender<Option<bfd::Settings>>,
-    bfd_failed: &'a Notify,
+    bfd_failed: &'a watch::Sender<bfd::Loss>,
     withheld_rules: BTreeSet<FlowRule>,
 }
 
@@ -136,13 +137,13 @@ impl Driver<'_> {
         config: &PeerConfig,
     ) -> Result<(), Failure> {
         let reporter = self.reporter;
-        let mut bfd_failed = std::pin::pin!(self.bfd_failed.notified());
+        let mut bfd_failed = self.bfd_failed.subscribe();
         let first = self.assignments.current();
         let mut next = self.accept(first, config);
         while let Some(assignment) = next {
             next = tokio::select! {
                 next = self.next_assignment(config) => next,
-                () = &mut bfd_failed => return Err(Failure::BfdDown),
+                Ok(()) = bfd_failed.changed() => return Err(Failure::BfdDown(*bfd_failed.borrow())),
                 Err(failure) = session.announce(&assignment, reporter) => return Err(failure),
             };
         }
