@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::advertisement::Advertisement;
+use crate::exclusion::{self, Exclusion};
 use crate::field::Field;
 use crate::object::Object;
 use crate::peer::Peer;
@@ -13,10 +14,14 @@ use crate::selector::Selector;
 
 const MAX_PEERS: usize = 16;
 const MAX_INTERFACES: usize = 64;
-/// MetalLB and Sluice's default selector skip nodes with this label. A pool's selector replaces that default.
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-pub fn add(spec: &mut Value, pool: &Pool, advertisements: &[Advertisement], peers: &[Peer]) {
+pub fn add(
+    spec: &mut Value,
+    pool: &Pool,
+    advertisements: &[Advertisement],
+    peers: &[Peer],
+    exclusion: &Exclusion,
+) {
     let own: Vec<_> = advertisements.iter().filter(|one| one.covers(pool)).collect();
     if own.iter().all(|one| one.is_bgp) {
         pool.object.note(
@@ -25,12 +30,12 @@ pub fn add(spec: &mut Value, pool: &Pool, advertisements: &[Advertisement], peer
             "keep the pool outside those subnets, or set the Helm value agent.layer2: false for all pools",
         );
     }
-    spec["nodeSelector"] = nodes(pool.object, &own);
+    spec["nodeSelector"] = nodes(pool.object, &own, exclusion);
     spec["interfaces"] = interfaces(pool.object, &own);
     spec["bgp"] = bgp(pool.object, &own, peers);
 }
 
-fn nodes(pool: &Object, own: &[&Advertisement]) -> Value {
+fn nodes(pool: &Object, own: &[&Advertisement], exclusion: &Exclusion) -> Value {
     let field = Field { path: "nodeSelector".to_owned(), ..pool.root() };
     let selectors: Vec<_> = own.iter().map(|one| one.nodes.clone()).collect();
     let joined = Selector::any_of(&selectors, &field);
@@ -40,7 +45,11 @@ fn nodes(pool: &Object, own: &[&Advertisement]) -> Value {
             "narrow the nodeSelector of the pool or of the peers if that is too wide",
         );
     }
-    if joined.is_everything() { Value::Null } else { joined.without_label(EXCLUDED).to_json() }
+    if exclusion.is_ignored() {
+        // Even an empty selector replaces the default, which skips the excluded nodes.
+        return joined.to_json();
+    }
+    if joined.is_everything() { Value::Null } else { joined.without_label(exclusion::LABEL).to_json() }
 }
 
 fn interfaces(pool: &Object, own: &[&Advertisement]) -> Value {

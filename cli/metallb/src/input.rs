@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
+use crate::exclusion::Exclusion;
 use crate::object::Object;
 use crate::report::Result;
 use crate::{Error, Note};
@@ -29,6 +30,7 @@ const CONVERT_POOL: &str = "rewrite it as an IPAddressPool with an L2Advertiseme
 #[derive(Default)]
 pub struct Input {
     objects: BTreeMap<String, Object>,
+    pub(crate) exclusion: Exclusion,
 }
 
 impl Input {
@@ -81,6 +83,10 @@ impl Input {
                 )));
             }
             "Service" => value["spec"]["type"] == "LoadBalancer",
+            "DaemonSet" => {
+                self.exclusion.read(&value);
+                false
+            }
             "ConfigMap" => {
                 value["data"]["config"].as_str().is_some_and(|text| text.contains("address-pools:"))
             }

@@ -6,6 +6,7 @@ mod addresses;
 mod advertisement;
 mod announcement;
 mod attributes;
+mod exclusion;
 mod field;
 mod input;
 mod object;
@@ -36,7 +37,7 @@ pub fn convert(input: Input, namespace: &str) -> Result<Import> {
     let mut objects = Vec::new();
     for pool in &pools {
         let mut spec = pool.spec.clone();
-        announcement::add(&mut spec, pool, &advertisements, &peers);
+        announcement::add(&mut spec, pool, &advertisements, &peers, &input.exclusion);
         objects.push(pool.object.converted("XdpAddressPool", spec));
     }
     for peer in &peers {
@@ -46,6 +47,7 @@ pub fn convert(input: Input, namespace: &str) -> Result<Import> {
     }
     let passwords =
         peers.iter().filter_map(|peer| Some((peer.object.new_name(), peer.password_source.as_ref()?)));
-    let notes = input.notes().chain(password::note(passwords, namespace)).collect();
+    let exclusion = input.exclusion.note().filter(|_| !pools.is_empty());
+    let notes = input.notes().chain(exclusion).chain(password::note(passwords, namespace)).collect();
     Ok(Import { objects, notes })
 }

@@ -1,6 +1,7 @@
 //! The crate's tests, linked as one binary, and their builders.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
+mod exclusion;
 mod input;
 mod mutations;
 mod peers;

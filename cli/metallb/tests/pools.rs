@@ -28,7 +28,7 @@ fn sample_pools_are_converted() {
     });
     assert_eq!([&import.objects[0]["spec"], &import.objects[1]["spec"]], [&lan, &public]);
     let fields: Vec<_> = import.notes.iter().map(|note| &note.field).collect();
-    assert_eq!(fields, ["spec.addresses", "interfaces", "spec.ports[0].protocol", "data"]);
+    assert_eq!(fields, ["spec.addresses", "interfaces", "spec.ports[0].protocol", "ignoreExcludeLB", "data"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Lists MetalLB's objects and the Services of all namespaces.
+//! Lists MetalLB's objects, the Services and the DaemonSets of all namespaces.
 
 use anyhow::{Context, bail};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -8,10 +8,13 @@ use sluice_metallb::{Input, RESOURCES};
 use crate::args::Connection;
 use crate::connect::cluster_client;
 
+/// The speaker's DaemonSet shows whether MetalLB ignores the exclusion label. Without it, the import prints a note.
+const DAEMON_SETS: [&str; 4] = ["apps", "v1", "DaemonSet", "daemonsets"];
+
 pub async fn read(connection: &Connection) -> anyhow::Result<Input> {
     let client = cluster_client(connection).await.context("without -f, the import needs a cluster")?;
     let mut input = Input::default();
-    for [group, version, kind, plural] in RESOURCES {
+    for [group, version, kind, plural] in RESOURCES.into_iter().chain([DAEMON_SETS]) {
         let resource =
             ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural);
         let api: Api<DynamicObject> = Api::all_with(client.clone(), &resource);
@@ -19,6 +22,7 @@ pub async fn read(connection: &Connection) -> anyhow::Result<Input> {
             Ok(list) => list.items,
             // The set of CRDs depends on MetalLB's version.
             Err(kube::Error::Api(status)) if status.code == 404 => continue,
+            Err(kube::Error::Api(status)) if status.code == 403 && kind == "DaemonSet" => continue,
             Err(kube::Error::Api(status)) if status.code == 403 => {
                 bail!(
                     "you may not list {plural} in all namespaces: get that permission, or pass files with -f"
