@@ -21,18 +21,15 @@ pub struct Advertisement<'a> {
     pub interfaces: Vec<&'a str>,
     pub communities: Vec<String>,
     pub local_preference: Option<u32>,
-    pools: BTreeSet<&'a str>,
+    /// Positions in the list of all pools.
+    pub pools: BTreeSet<usize>,
     /// Empty means all peers.
-    peers: Vec<&'a str>,
+    peers: BTreeSet<&'a str>,
 }
 
 impl Advertisement<'_> {
-    pub fn covers(&self, pool: &Pool) -> bool {
-        self.pools.contains(pool.object.name.as_str())
-    }
-
     pub fn reaches(&self, peer: &Peer) -> bool {
-        self.is_bgp && (self.peers.is_empty() || self.peers.contains(&peer.object.name.as_str()))
+        self.is_bgp && (self.peers.is_empty() || self.peers.contains(peer.object.name.as_str()))
     }
 }
 
@@ -63,7 +60,7 @@ pub fn read_all<'a>(input: &'a Input, pools: &[Pool<'a>]) -> Result<Vec<Advertis
             is_bgp: true,
             communities: spec.get("communities")?.list(|field| field.parse(&wanted, resolve))?,
             local_preference: spec.get("localPref")?.number(0..=u32::MAX)?,
-            peers: references(&spec.get("peers")?, input, "BGPPeer")?,
+            peers: references(&spec.get("peers")?, input, "BGPPeer")?.into_iter().collect(),
             ..common(&spec, input, pools)?
         });
     }
@@ -74,12 +71,6 @@ pub fn read_all<'a>(input: &'a Input, pools: &[Pool<'a>]) -> Result<Vec<Advertis
 fn common<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Advertisement<'a>> {
     let names = references(&spec.get("ipAddressPools")?, input, "IPAddressPool")?;
     let selectors = spec.get("ipAddressPoolSelectors")?.list(Selector::read)?;
-    let selected = pools.iter().map(|pool| pool.object).filter(|pool| {
-        let labels = &pool.root().value["metadata"]["labels"];
-        (names.is_empty() && selectors.is_empty())
-            || names.contains(&pool.name.as_str())
-            || selectors.iter().any(|selector| selector.matches(labels))
-    });
     let (services, nodes) = (spec.get("serviceSelectors")?, spec.get("nodeSelectors")?);
     if !services.list(Selector::read)?.is_empty() {
         services.note(
@@ -88,16 +79,41 @@ fn common<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Adv
         );
     }
     Ok(Advertisement {
-        pools: selected.map(|pool| pool.name.as_str()).collect(),
+        pools: select(pools, &names, &selectors),
         nodes: Selector::any_of(&nodes.list(Selector::read)?, &nodes),
         ..Advertisement::default()
     })
 }
 
+/// Returns the positions of the selected pools. `pools` is sorted by name.
+fn select(pools: &[Pool], names: &[&str], selectors: &[Selector]) -> BTreeSet<usize> {
+    if names.is_empty() && selectors.is_empty() {
+        return (0..pools.len()).collect();
+    }
+    let mut selected = BTreeSet::new();
+    for &name in names {
+        selected.extend(pools.binary_search_by(|pool| pool.object.name.as_str().cmp(name)).ok());
+    }
+    for selector in selectors {
+        let matches = |index: &usize| selector.matches(&pools[*index].object.value["metadata"]["labels"]);
+        selected.extend((0..pools.len()).filter(matches));
+    }
+    selected
+}
+
+/// Returns the advertisements of each pool, in the order of the pools.
+pub fn by_pool<'a, 'b>(all: &'b [Advertisement<'a>], pools: &[Pool]) -> Vec<Vec<&'b Advertisement<'a>>> {
+    let mut lists = vec![Vec::new(); pools.len()];
+    for one in all {
+        one.pools.iter().for_each(|&index| lists[index].push(one));
+    }
+    lists
+}
+
 fn references<'a>(list: &Field<'a>, input: &Input, kind: &'static str) -> Result<Vec<&'a str>> {
     list.list(|field| {
         let name = field.text()?;
-        if !input.of_kind(kind).any(|object| object.name == name) {
+        if !input.contains(kind, name) {
             field.note(&format!("the input has no {kind} {name:?}"), "add it, or remove the reference");
         }
         Ok(name)

@@ -15,14 +15,8 @@ use crate::selector::Selector;
 const MAX_PEERS: usize = 16;
 const MAX_INTERFACES: usize = 64;
 
-pub fn add(
-    spec: &mut Value,
-    pool: &Pool,
-    advertisements: &[Advertisement],
-    peers: &[Peer],
-    exclusion: &Exclusion,
-) {
-    let own: Vec<_> = advertisements.iter().filter(|one| one.covers(pool)).collect();
+/// `own` holds the advertisements that cover the pool.
+pub fn add(spec: &mut Value, pool: &Pool, own: &[&Advertisement], peers: &[Peer], exclusion: &Exclusion) {
     if own.iter().all(|one| one.is_bgp) {
         pool.object.note(
             "spec.addresses",
@@ -30,9 +24,9 @@ pub fn add(
             "keep the pool outside those subnets, or set the Helm value agent.layer2: false for all pools",
         );
     }
-    spec["nodeSelector"] = nodes(pool.object, &own, exclusion);
-    spec["interfaces"] = interfaces(pool.object, &own);
-    spec["bgp"] = bgp(pool.object, &own, peers);
+    spec["nodeSelector"] = nodes(pool.object, own, exclusion);
+    spec["interfaces"] = interfaces(pool.object, own);
+    spec["bgp"] = bgp(pool.object, own, peers);
 }
 
 fn nodes(pool: &Object, own: &[&Advertisement], exclusion: &Exclusion) -> Value {

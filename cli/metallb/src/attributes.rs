@@ -1,6 +1,6 @@
 //! Derives a peer's route attributes. MetalLB sets them for each pool, and Sluice for each peer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -12,12 +12,12 @@ const MAX_COMMUNITIES: usize = 32;
 const ON_THE_ROUTER: &str = "set it by prefix in the router's import policy before you apply the peer";
 
 pub fn add(spec: &mut Value, peer: &Peer, advertisements: &[Advertisement], pools: &[Pool]) {
-    let is_used = |one: &&Advertisement| one.reaches(peer) && pools.iter().any(|pool| one.covers(pool));
+    let is_used = |one: &&Advertisement| one.reaches(peer) && !one.pools.is_empty();
     let own: Vec<_> = advertisements.iter().filter(is_used).collect();
-    let pools: Vec<_> = pools.iter().filter(|pool| own.iter().any(|one| one.covers(pool))).collect();
-    spec["communities"] = communities(peer, &own, &pools);
+    let reached: BTreeSet<usize> = own.iter().flat_map(|one| one.pools.iter().copied()).collect();
+    spec["communities"] = communities(peer, &own, pools, reached.len());
     spec["localPreference"] = json!(local_preference(peer, &own));
-    let mut entries = pools.iter().flat_map(|pool| &pool.addresses);
+    let mut entries = reached.iter().flat_map(|&index| &pools[index].addresses);
     if !peer.has_explicit_families && entries.any(|entry| entry.first.is_ipv4() != peer.address.is_ipv4()) {
         peer.object.note(
             "cidrs",
@@ -27,23 +27,29 @@ pub fn add(spec: &mut Value, peer: &Peer, advertisements: &[Advertisement], pool
     }
 }
 
-/// Keeps the communities that all pools have. Another pool's community could make the router discard a route.
-fn communities(peer: &Peer, own: &[&Advertisement], pools: &[&Pool]) -> Value {
-    let mut communities: BTreeSet<_> = own.iter().flat_map(|one| &one.communities).collect();
-    communities.retain(|community| {
-        let has_it = |pool: &&&Pool| own.iter().any(|one| one.covers(pool) && one.communities.contains(community));
-        let names: Vec<_> = pools.iter().filter(has_it).map(|pool| pool.object.name.as_str()).collect();
-        if names.len() < pools.len() {
-            let difference = format!(
-                "{community} was left out because only some of the peer's pools have it ({}), so their routes may \
-                 spread further",
-                names.join(", ")
-            );
-            peer.object.note("communities", &difference, ON_THE_ROUTER);
+/// Keeps the communities that all `reached` pools have. Another pool's community could make the router discard a route.
+fn communities(peer: &Peer, own: &[&Advertisement], pools: &[Pool], reached: usize) -> Value {
+    let mut holders: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
+    for one in own {
+        for community in &one.communities {
+            holders.entry(community.as_str()).or_default().extend(one.pools.iter().copied());
         }
-        names.len() == pools.len()
-    });
-    json!(peer.object.at_most(MAX_COMMUNITIES, "communities", communities))
+    }
+    let mut common = Vec::new();
+    for (community, indexes) in holders {
+        if indexes.len() == reached {
+            common.push(community);
+            continue;
+        }
+        let names: Vec<_> = indexes.iter().map(|&index| pools[index].object.name.as_str()).collect();
+        let difference = format!(
+            "{community} was left out because only some of the peer's pools have it ({}), so their routes may \
+             spread further",
+            names.join(", ")
+        );
+        peer.object.note("communities", &difference, ON_THE_ROUTER);
+    }
+    json!(peer.object.at_most(MAX_COMMUNITIES, "communities", common))
 }
 
 fn local_preference(peer: &Peer, own: &[&Advertisement]) -> Option<u32> {

@@ -122,6 +122,11 @@ impl Input {
         self.objects.values().filter(move |object| object.kind == kind)
     }
 
+    /// Looks up one of MetalLB's objects.
+    pub(crate) fn contains(&self, kind: &str, name: &str) -> bool {
+        self.objects.contains_key(&format!("{kind}/{name}"))
+    }
+
     /// Checks that the objects form one configuration.
     pub(crate) fn check(&self) -> Result<()> {
         if self.of_kind("IPAddressPool").chain(self.of_kind("BGPPeer")).next().is_none() {

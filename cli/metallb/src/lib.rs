@@ -35,9 +35,9 @@ pub fn convert(input: Input, namespace: &str) -> Result<Import> {
     service::check_all(&input, &pools)?;
 
     let mut objects = Vec::new();
-    for pool in &pools {
+    for (pool, own) in pools.iter().zip(advertisement::by_pool(&advertisements, &pools)) {
         let mut spec = pool.spec.clone();
-        announcement::add(&mut spec, pool, &advertisements, &peers, &input.exclusion);
+        announcement::add(&mut spec, pool, &own, &peers, &input.exclusion);
         objects.push(pool.object.converted("XdpAddressPool", spec));
     }
     for peer in &peers {

@@ -1,7 +1,6 @@
 //! Converts the addresses and allocation rules of IPAddressPools.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -22,19 +21,15 @@ pub struct Pool<'a> {
     priority: Option<u32>,
 }
 
-impl Pool<'_> {
-    pub fn contains(&self, address: IpAddr) -> bool {
-        self.addresses.iter().any(|entry| (entry.first..=entry.last).contains(&address))
-    }
-}
-
+/// Returns the pools sorted by name. Their addresses do not overlap.
 pub fn read_all(input: &Input) -> Result<Vec<Pool<'_>>> {
     let mut pools = input.of_kind("IPAddressPool").map(read).collect::<Result<Vec<_>>>()?;
     check_overlaps(&pools)?;
     // MetalLB tries the lowest number first and pools without a priority last. Sluice tries the highest first.
     let priorities: BTreeSet<u32> = pools.iter().filter_map(|pool| pool.priority).collect();
+    let ranks: BTreeMap<u32, usize> = priorities.into_iter().rev().zip(1..).collect();
     for pool in &mut pools {
-        pool.spec["priority"] = json!(pool.priority.map(|own| priorities.range(own..).count()));
+        pool.spec["priority"] = json!(pool.priority.and_then(|own| ranks.get(&own)));
     }
     Ok(pools)
 }

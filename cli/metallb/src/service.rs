@@ -20,15 +20,18 @@ const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ran
 pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
     // The fields that claim each address or sharing key, with the number of their Service's ports.
     let mut claims: BTreeMap<String, Vec<(Field, usize)>> = BTreeMap::new();
+    let names: BTreeSet<String> = pools.iter().map(|pool| pool.object.new_name()).collect();
+    let ranges: BTreeMap<IpAddr, IpAddr> =
+        pools.iter().flat_map(|pool| &pool.addresses).map(|entry| (entry.first, entry.last)).collect();
     for service in input.of_kind("Service") {
         let ports = check_spec(&service.spec()?)?;
-        check_annotations(service, pools)?;
+        check_annotations(service, &names)?;
         let (addresses, key) = (addresses(service)?, annotation(service, "allow-shared-ip")?);
         if addresses.is_empty() && key.is_set() {
             claims.entry(format!("the key {}", key.value)).or_default().push((key, ports));
         }
         for (address, field) in addresses {
-            if !pools.iter().any(|pool| pool.contains(address)) {
+            if ranges.range(..=address).next_back().is_none_or(|(_, last)| *last < address) {
                 let difference =
                     format!("no imported pool has {address}, so Sluice would report AddressNotGranted");
                 field.note(&difference, "add the address to a pool");
@@ -78,7 +81,7 @@ fn check_spec(spec: &Field) -> Result<usize> {
     Ok(protocols.len())
 }
 
-fn check_annotations(service: &Object, pools: &[Pool]) -> Result<()> {
+fn check_annotations(service: &Object, pool_names: &BTreeSet<String>) -> Result<()> {
     let all = annotations(service)?;
     for key in all.keys()? {
         let name = PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix));
@@ -93,7 +96,7 @@ fn check_annotations(service: &Object, pools: &[Pool]) -> Result<()> {
         );
     }
     let wanted = annotation(service, "address-pool")?;
-    if !pools.iter().any(|pool| *wanted.value == pool.object.new_name()) {
+    if !wanted.value.as_str().is_some_and(|name| pool_names.contains(name)) {
         wanted.unsupported(&format!("no imported pool is named {}", wanted.value), "name an XdpAddressPool");
     }
     Ok(())

@@ -6,6 +6,7 @@ mod input;
 mod mutations;
 mod peers;
 mod pools;
+mod scale;
 mod services;
 
 use sluice_metallb::{Error, Import, Input, convert};
