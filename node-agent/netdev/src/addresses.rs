@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use futures::TryStreamExt;
-use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
 
 use crate::{NetdevError, Netlink, vips};
 
@@ -30,9 +30,23 @@ impl NodeAddr {
 impl Netlink {
     /// Returns all addresses except 127.0.0.0/8 and ::1.
     pub async fn addresses(&self) -> Result<BTreeSet<NodeAddr>, NetdevError> {
-        let messages: Vec<AddressMessage> = self.route.address().get().execute().try_collect().await?;
-        Ok(messages.iter().filter_map(node_address).filter(|a| !a.address.is_loopback()).collect())
+        Ok(self.address_sets().await?.0)
     }
+
+    /// Returns the result of [`Self::addresses`], and those of its global addresses that are not preferred.
+    pub(crate) async fn address_sets(&self) -> Result<(BTreeSet<NodeAddr>, BTreeSet<NodeAddr>), NetdevError> {
+        let messages: Vec<AddressMessage> = self.route.address().get().execute().try_collect().await?;
+        let all = messages.iter().filter_map(node_address).filter(|own| !own.address.is_loopback());
+        let unpreferred = messages.iter().filter(|message| !is_preferred(message)).filter_map(node_address);
+        Ok((all.collect(), unpreferred.filter(|own| own.global).collect()))
+    }
+}
+
+/// An address is preferred once it has passed duplicate address detection, and until it is deprecated (RFC 4862).
+fn is_preferred(message: &AddressMessage) -> bool {
+    let flags =
+        AddressHeaderFlags::Deprecated | AddressHeaderFlags::Tentative | AddressHeaderFlags::Dadfailed;
+    !message.header.flags.intersects(flags)
 }
 
 fn node_address(message: &AddressMessage) -> Option<NodeAddr> {

@@ -11,6 +11,8 @@ pub struct Facts {
     /// All interfaces except the loopback, sorted by index.
     pub nics: Vec<Nic>,
     pub addresses: BTreeSet<NodeAddr>,
+    /// The global addresses that are deprecated, tentative or duplicates.
+    pub unpreferred: BTreeSet<NodeAddr>,
     /// Empty unless an interface has an IPv6 address without a subnet.
     pub on_link: BTreeSet<OnLinkPrefix>,
     pub softnet: Option<Softnet>,
@@ -30,7 +32,7 @@ impl Netlink {
     /// Reads the facts with known default routes, which avoids a dump of the whole routing table.
     pub async fn facts_with(&self, default_routes: &BTreeSet<u32>) -> Result<Facts, NetdevError> {
         // Addresses come first. Otherwise an interface that is removed in between would appear without its addresses.
-        let addresses = self.addresses().await?;
+        let (addresses, unpreferred) = self.address_sets().await?;
         let mut nics = self.links().await?;
         nics.retain(|nic| !nic.loopback);
         if let Some(ethtool) = &self.ethtool {
@@ -49,6 +51,6 @@ impl Netlink {
         let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
         let mut history = self.error_history.lock().unwrap_or_else(PoisonError::into_inner);
         history.record(&mut nics, Instant::now(), unix_ms);
-        Ok(Facts { nics, addresses, on_link, softnet: Softnet::read() })
+        Ok(Facts { nics, addresses, unpreferred, on_link, softnet: Softnet::read() })
     }
 }

@@ -9,6 +9,8 @@ pub struct Snapshot {
     /// By ifindex, without the loopback.
     pub links: BTreeMap<u32, LinkState>,
     pub addresses: BTreeSet<NodeAddr>,
+    /// The global addresses that are deprecated, tentative or duplicates.
+    pub unpreferred: BTreeSet<NodeAddr>,
     pub default_routes: BTreeSet<u32>,
 }
 
@@ -83,7 +85,8 @@ impl Netlink {
             let Nic { name, alt_names, mac, mtu, controller, up, link_flaps: flaps, xdp, .. } = nic;
             (nic.index, LinkState { name, alt_names, mac, mtu, controller, up, flaps, xdp })
         };
-        Ok(Snapshot { links: links.map(state).collect(), addresses: self.addresses().await?, default_routes })
+        let (addresses, unpreferred) = self.address_sets().await?;
+        Ok(Snapshot { links: links.map(state).collect(), addresses, unpreferred, default_routes })
     }
 }
 
@@ -100,7 +103,7 @@ impl Snapshot {
         }
         let came = self.links.iter().filter(|(index, _)| !before.links.contains_key(index));
         events.extend(came.map(|(&index, link)| Event::Came { index, name: link.name.clone() }));
-        if self.addresses != before.addresses {
+        if self.addresses != before.addresses || self.unpreferred != before.unpreferred {
             events.push(Event::AddressesChanged);
         }
         if self.default_routes != before.default_routes {

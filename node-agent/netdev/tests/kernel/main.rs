@@ -138,6 +138,20 @@ fn hop_uses_the_route_mtu() {
     });
 }
 
+#[test]
+fn deprecation_of_an_address_is_reported() {
+    let Some(sandbox) = Sandbox::new("deprecated") else { return };
+    sandbox.enter(async {
+        let (first, mut changes) = watch().await.expect("watching");
+        assert!(first.unpreferred.is_empty(), "{:?}", first.unpreferred);
+        run("ip", &["address", "change", "2001:db8::1/64", "dev", "eth0", "nodad", "preferred_lft", "0"]);
+        expect(&mut changes, |event| *event == Event::AddressesChanged).await;
+        let facts = Netlink::open().expect("netlink").facts().await.expect("facts");
+        let unpreferred: Vec<_> = facts.unpreferred.iter().map(|own| own.address.to_string()).collect();
+        assert_eq!(unpreferred, ["2001:db8::1"]);
+    });
+}
+
 /// Waits for a matching event.
 async fn expect(changes: &mut Receiver<Changes>, wanted: impl Fn(&Event) -> bool) {
     let seen = timeout(WITHIN, async {

@@ -78,11 +78,31 @@ fn router_id(node: &str) -> Ipv4Addr {
 /// Maps each of the node's addresses to one of the other IP family on the same interface.
 fn other_family(facts: &Facts) -> BTreeMap<IpAddr, IpAddr> {
     let mut own: Vec<_> = facts.addresses.iter().filter(|own| own.global && !own.vip).collect();
-    // An address without a subnet may be one that moves between nodes.
-    own.sort_by_key(|own| own.is_single());
+    // The router may have no route to a deprecated prefix. An address without a subnet may move between nodes.
+    own.sort_by_key(|own| (facts.unpreferred.contains(*own), own.is_single()));
     let best: BTreeMap<_, _> =
         own.iter().rev().map(|own| ((own.index, own.address.is_ipv4()), own.address)).collect();
     own.iter()
         .filter_map(|own| Some((own.address, *best.get(&(own.index, own.address.is_ipv6()))?)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balancer::node_view::fixtures::{address, ip};
+
+    #[test]
+    fn deprecated_address_is_the_next_hop_only_if_there_is_no_other() {
+        let (session, old) = (address(2, "192.0.2.11", 24), address(2, "2001:db8:1::11", 64));
+        for (other, expected) in [
+            (address(2, "2001:db8:2::11", 64), "2001:db8:2::11"),
+            (address(2, "2001:db8:2::11", 128), "2001:db8:2::11"),
+            (address(3, "2001:db8:2::11", 64), "2001:db8:1::11"),
+        ] {
+            let addresses = [session, old, other].into();
+            let facts = Facts { addresses, unpreferred: [old].into(), ..Facts::default() };
+            assert_eq!(other_family(&facts)[&session.address], ip(expected), "{other:?}");
+        }
+    }
 }
