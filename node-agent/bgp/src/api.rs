@@ -18,7 +18,7 @@ pub struct PeerConfig {
     pub router_id: Ipv4Addr,
     /// The TCP MD5 key, of 1 to 80 bytes.
     pub password: Option<Vec<u8>>,
-    /// Lifts the TTL limit of 1 from an eBGP session, and selects multihop BFD.
+    /// Lets an eBGP session cross gateways, and selects multihop BFD.
     pub multihop: bool,
     /// Clamped to between 3 and 65,535 seconds.
     pub hold_time: Duration,

@@ -17,6 +17,7 @@ mod session;
 mod socket;
 mod speaker;
 mod table;
+mod ttl;
 mod unsent;
 mod wire;
 

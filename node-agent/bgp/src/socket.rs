@@ -42,7 +42,7 @@ pub fn create(address: SocketAddr, kind: Type, ttl: u8) -> io::Result<Socket> {
 }
 
 pub async fn connect(config: &PeerConfig) -> Result<TcpStream, Failure> {
-    let socket = tcp_socket(config).map_err(Failure::Connect)?;
+    let socket = tcp_socket(config, crate::ttl::of(config).await).map_err(Failure::Connect)?;
     if let Some(password) = &config.password {
         setsockopt(&socket, TcpMd5Sig, &md5_option(config.address, password)?).map_err(Failure::Md5)?;
     }
@@ -56,8 +56,7 @@ pub async fn connect(config: &PeerConfig) -> Result<TcpStream, Failure> {
     }
 }
 
-fn tcp_socket(config: &PeerConfig) -> io::Result<TcpSocket> {
-    let ttl = if config.multihop || config.is_internal() { MAX_TTL } else { 1 };
+fn tcp_socket(config: &PeerConfig, ttl: u8) -> io::Result<TcpSocket> {
     let socket = create(config.address, Type::STREAM, ttl)?;
     socket.set_tcp_nodelay(true)?;
     socket.set_tcp_user_timeout(Some(SEND_TIMEOUT.max(config.hold_time)))?;

@@ -60,6 +60,16 @@ fn internal_session_over_ipv6_has_a_password_and_multihop_bfd() {
 }
 
 #[test]
+fn router_with_ttl_security_gets_the_routes() {
+    for (neighbour, address) in [("192.0.2.2", IPV4), ("2001:db8::2", IPV6)] {
+        let options = format!("neighbor {neighbour} as 4200000000; ttl security on");
+        let Some(bird) = Bird::start(&options) else { return };
+        let _speaker = Speaker::start(wanted(address, |_| {}));
+        bird.wait_for_routes(2);
+    }
+}
+
+#[test]
 fn router_behind_a_gateway_needs_multihop() {
     let Some(network) = Network::routed() else { return };
     let bird = Bird::start_in(network, &format!("{EXTERNAL}; local 198.51.100.2; multihop; bfd on"));

@@ -1,0 +1,37 @@
+//! Chooses the TTL of a session's packets.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::sys::socket::SockaddrStorage;
+
+use crate::PeerConfig;
+use crate::socket::MAX_TTL;
+
+/// A router with TTL security (RFC 5082) accepts only the highest TTL, and other routers accept any.
+/// An eBGP router outside the node's subnets gets a TTL of 1, so that only `multihop` lets a session cross a gateway.
+pub async fn of(config: &PeerConfig) -> u8 {
+    if config.multihop || config.is_internal() {
+        return MAX_TTL;
+    }
+    let router = config.address.ip();
+    // A node can have thousands of addresses, and reading them must not delay BFD.
+    let is_adjacent = tokio::task::spawn_blocking(move || is_in_own_subnet(router)).await;
+    if is_adjacent.unwrap_or(false) { MAX_TTL } else { 1 }
+}
+
+fn is_in_own_subnet(router: IpAddr) -> bool {
+    getifaddrs().is_ok_and(|all| all.filter_map(|own| subnet(&own)).any(|subnet| subnet.contains(&router)))
+}
+
+fn subnet(own: &InterfaceAddress) -> Option<IpNet> {
+    IpNet::with_netmask(ip(own.address.as_ref()?)?, ip(own.netmask.as_ref()?)?).ok()
+}
+
+fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    match address.as_sockaddr_in() {
+        Some(address) => Some(IpAddr::V4(address.ip())),
+        None => address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())),
+    }
+}
