@@ -1,6 +1,7 @@
 //! Replaces a corrupt store with an empty one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::database::Store;
 use super::error::{Error, Result};
@@ -14,8 +15,7 @@ pub fn open_or_replace<T>(dir: &Path, read: impl Fn(&Store) -> Result<T>) -> Res
     };
     match attempt() {
         Err(Error::Corrupt { path, detail }) => {
-            let copy =
-                sluice_atomic_file::set_aside(&path).map_err(|source| Error::io(path.clone(), source))?;
+            let copy = set_aside(&path).map_err(|source| Error::io(path.clone(), source))?;
             tracing::error!(
                 "{} is corrupt ({detail}) and was moved to {}: counters restart at 0, and an agent of a fleet in \
                  directory mode needs a new token from `kubectl sluice join NODE`",
@@ -26,4 +26,11 @@ pub fn open_or_replace<T>(dir: &Path, read: impl Fn(&Store) -> Result<T>) -> Res
         }
         opened => opened,
     }
+}
+
+/// Gives the file the first free name `NAME.damaged-N`, as the operator does with its own files.
+fn set_aside(path: &Path) -> io::Result<PathBuf> {
+    let mut names = (1_u32..).map(|number| path.with_added_extension(format!("damaged-{number}")));
+    let free = names.find(|name| name.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists)?;
+    fs::rename(path, &free).map(|()| free)
 }
