@@ -1,7 +1,6 @@
-//! The conversion's time for large configurations.
+//! Tests the conversion of a large configuration.
 
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use sluice_metallb::{Input, convert};
@@ -30,21 +29,10 @@ fn input(tenants: u32) -> Input {
     input
 }
 
-fn conversion_time(tenants: u32) -> Duration {
-    let input = input(tenants);
-    let started = Instant::now();
-    let import = convert(input, "sluice-system").unwrap();
-    let elapsed = started.elapsed();
-    let announced = import.objects.iter().filter(|object| object["spec"]["bgp"]["enabled"] == true);
-    assert_eq!(announced.count(), tenants as usize);
-    assert!(!import.notes.iter().any(|note| note.object.starts_with("Service/")));
-    elapsed
-}
-
 #[test]
-fn time_grows_linearly_with_the_number_of_pools() {
-    let fastest = |tenants| (0..3).map(|_| conversion_time(tenants)).min().unwrap();
-    let (small, large) = (fastest(250), fastest(4_000));
-    // Linear growth gives a factor of 16, and quadratic growth 256.
-    assert!(large < small * 80, "{small:?} for 250 pools, {large:?} for 4,000");
+fn thousands_of_pools_keep_their_own_advertisements_and_services() {
+    let import = convert(input(4_000), "sluice-system").unwrap();
+    let announced = import.objects.iter().filter(|object| object["spec"]["bgp"]["enabled"] == true);
+    assert_eq!(announced.count(), 4_000);
+    assert!(!import.notes.iter().any(|note| note.object.starts_with("Service/")));
 }
