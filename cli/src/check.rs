@@ -35,7 +35,8 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
 }
 
 fn evaluate(facts: &Facts) -> Vec<Outcome> {
-    let checks: [(_, fn(&Facts) -> outcome::Judged); 11] = [
+    type Checker = fn(&Facts) -> outcome::Judged;
+    let checks: [(_, Checker); 11] = [
         ("kubernetes", cluster::kubernetes),
         ("kernels", cluster::kernels),
         ("cni", network::cni),

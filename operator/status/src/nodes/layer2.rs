@@ -119,7 +119,7 @@ mod tests {
         let vip = IpAddr::from([192, 0, 2, 200]);
         let layer2 = Some(Layer2Report { announced: vec![vip.to_string()], ..Layer2Report::default() });
         let (mut registry, report) = (NodeRegistry::default(), Report { layer2, ..Report::default() });
-        ["a", "b"].into_iter().for_each(|name| _ = registry.connected(name, &Hello::default(), 0));
+        ["a", "b"].into_iter().for_each(|name| registry.connected(name, &Hello::default(), 0));
         let mut conflict_at = |now, reporting: &[&str]| {
             for name in reporting {
                 registry.report(name, &report, now);
