@@ -95,6 +95,9 @@ fn commands_report_the_state_of_a_running_fleet() {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::build(Options::unique("slcl", 2, directory.path())).unwrap();
     fleet.write_policy("edge.yaml", EDGE).unwrap();
+    // The default ports depend on whether the nodes have Kubernetes, which `compile` cannot know.
+    let ports = "failsafe: {ports: [{port: 22, protocol: TCP}, {port: 9443, protocol: TCP}]}\n";
+    fleet.write_policy("fleet.yaml", ports).unwrap();
     fleet.start().unwrap();
     fleet.wait_ready("edge", 2, "", PATIENCE).unwrap();
 
