@@ -7,7 +7,7 @@ mod transport;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, sleep_until};
 use tracing::warn;
 
@@ -18,15 +18,6 @@ use crate::channels::Reporter;
 use crate::{Bfd, PeerConfig};
 
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(250);
-
-/// The way in which a working session failed.
-#[derive(Clone, Copy, Debug)]
-pub enum Loss {
-    /// The router's packets stopped for the detection time.
-    Timeout,
-    /// The router reported the state Down.
-    ReportedDown,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
@@ -48,7 +39,7 @@ pub async fn run(
     mut updates: watch::Receiver<Option<Settings>>,
     listeners: &Listeners,
     reporter: &Reporter,
-    failed: &watch::Sender<Loss>,
+    failed: &Notify,
 ) {
     while updates.has_changed().is_ok() {
         let settings = *updates.borrow_and_update();
@@ -93,7 +84,7 @@ impl Session {
         mut self,
         updates: &mut watch::Receiver<Option<Settings>>,
         reporter: &Reporter,
-        failed: &watch::Sender<Loss>,
+        failed: &Notify,
     ) {
         loop {
             tokio::select! {
@@ -112,11 +103,7 @@ impl Session {
             }
             reporter.update(|status| status.bfd_is_up = Some(self.machine.is_up()));
             if self.machine.take_failure() {
-                failed.send_replace(if self.machine.has_timed_out() {
-                    Loss::Timeout
-                } else {
-                    Loss::ReportedDown
-                });
+                failed.notify_waiters();
             }
         }
         self.transport.send_last(&self.machine.disable());

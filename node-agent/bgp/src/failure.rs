@@ -4,8 +4,6 @@ use bytes::Bytes;
 use rustbgpd_wire::notification::{cease_subcode, description, extract_shutdown_communication, open_subcode};
 use rustbgpd_wire::{DecodeError, Message, NotificationCode as Code, NotificationMessage};
 
-use crate::bfd::Loss;
-
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error(
@@ -60,7 +58,7 @@ pub enum Failure {
     #[error("the router sent nothing within the hold time; check the router and the link to it")]
     HoldTimer,
     #[error("BFD lost contact with the router; check the link, or raise spec.bfd.interval")]
-    BfdDown(Loss),
+    BfdDown,
 }
 
 impl Failure {
@@ -110,9 +108,6 @@ impl Failure {
             Self::BadHoldTime => (Code::OpenMessage, open_subcode::UNACCEPTABLE_HOLD_TIME),
             Self::OutOfOrder => (Code::FsmError, 0),
             Self::HoldTimer => (Code::HoldTimerExpired, 0),
-            // A router that still hears this node would take a silent close for a graceful restart (RFC 9384).
-            // A reported Down gets no Cease, because FRR also sends it when BFD is turned off.
-            Self::BfdDown(Loss::Timeout) => (Code::Cease, cease_subcode::BFD_DOWN),
             _ => return None,
         };
         Some(NotificationMessage::new(code, subcode, Bytes::new()))

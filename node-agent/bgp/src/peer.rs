@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sluice_plan::FlowRule;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -22,8 +22,7 @@ const STABLE_SESSION: Duration = Duration::from_secs(10);
 /// Returns once the peer is removed and its session is closed.
 pub async fn run(assignments: Assignments, reporter: Reporter, listeners: bfd::Listeners) {
     let (bfd_settings, settings) = watch::channel(None);
-    // Only changes count, so the initial value is never read.
-    let (bfd_failed, _) = watch::channel(bfd::Loss::ReportedDown);
+    let bfd_failed = Notify::new();
     let driver = Driver {
         assignments,
         reporter: &reporter,
@@ -39,7 +38,7 @@ struct Driver<'a> {
     reporter: &'a Reporter,
     /// BFD stops only after the Cease. In the other order, a router could begin a graceful restart and keep the routes.
     bfd_settings: watch::Sender<Option<bfd::Settings>>,
-    bfd_failed: &'a watch::Sender<bfd::Loss>,
+    bfd_failed: &'a Notify,
     withheld_rules: BTreeSet<FlowRule>,
 }
 
@@ -137,13 +136,13 @@ impl Driver<'_> {
         config: &PeerConfig,
     ) -> Result<(), Failure> {
         let reporter = self.reporter;
-        let mut bfd_failed = self.bfd_failed.subscribe();
+        let mut bfd_failed = std::pin::pin!(self.bfd_failed.notified());
         let first = self.assignments.current();
         let mut next = self.accept(first, config);
         while let Some(assignment) = next {
             next = tokio::select! {
                 next = self.next_assignment(config) => next,
-                Ok(()) = bfd_failed.changed() => return Err(Failure::BfdDown(*bfd_failed.borrow())),
+                () = &mut bfd_failed => return Err(Failure::BfdDown),
                 Err(failure) = session.announce(&assignment, reporter) => return Err(failure),
             };
         }

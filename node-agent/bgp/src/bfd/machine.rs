@@ -74,11 +74,6 @@ impl Machine {
         std::mem::take(&mut self.has_failed)
     }
 
-    /// Returns true if the session last went down because the peer's packets stopped.
-    pub fn has_timed_out(&self) -> bool {
-        self.diagnostic == DETECTION_TIME_EXPIRED
-    }
-
     pub fn receive(&mut self, packet: &Packet, now: Instant) {
         if self.last_sent.is_none() && packet.state == State::Up {
             self.discriminator = packet.your_discriminator;

@@ -1,7 +1,6 @@
 //! Tests the speaker against BIRD, GoBGP and mock peers.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
-mod bfd_failures;
 mod bird;
 mod blackholes;
 mod daemon;

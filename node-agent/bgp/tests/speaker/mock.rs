@@ -1,4 +1,4 @@
-//! A scripted IPv4 peer, by default on loopback.
+//! A scripted IPv4 peer on loopback.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -18,11 +18,7 @@ pub struct Mock(TcpListener);
 
 impl Mock {
     pub fn listen() -> Self {
-        Self::listen_on("127.0.0.1:0")
-    }
-
-    pub fn listen_on(address: &str) -> Self {
-        let listener = TcpListener::bind(address).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         // Accepted connections inherit the timeouts.
         SockRef::from(&listener).set_read_timeout(Some(TIMEOUT)).unwrap();
         SockRef::from(&listener).set_write_timeout(Some(TIMEOUT)).unwrap();

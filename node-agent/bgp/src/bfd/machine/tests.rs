@@ -51,7 +51,6 @@ fn silence_is_detected_after_three_intervals() {
     assert!(!link.fails_after_silence(600));
     assert!(link.fails_after_silence(300));
     assert!(link.node.take_failure());
-    assert!(link.router.has_timed_out() && !link.node.has_timed_out());
     link.assert_stays_up();
 }
 
