@@ -116,7 +116,7 @@ struct Current {
     plan: NodePlan,
     hash: Hash,
     rejected: RejectedFilters,
-    /// What the node knew about its flows when the plan was staged.
+    /// The other egress programs and the gaps in the flow table, as found before the plan was loaded.
     evidence: flow_evidence::Evidence,
 }
 

@@ -130,10 +130,7 @@ impl Datapath {
         self.attach_recorders()?;
         // A gap that has appeared since staging shows as drift, which makes the agent apply the plan again.
         if let Some(Current { plan, .. }) = &self.current {
-            let evidence = self.evidence(plan, &self.interfaces);
-            policies
-                .iter_mut()
-                .for_each(|outcome| outcome.notes.extend(evidence.warnings(plan, &outcome.policy)));
+            self.evidence(plan, &self.interfaces).warn(plan, &mut policies);
         }
         self.keep_running(members)?;
         self.update_capture_coverage();

@@ -12,6 +12,7 @@ use super::flow_recording::{answering_interfaces, egress_filter, parts_with_flag
 use crate::egress_hook::has_other_program;
 use crate::error::{Problem, reason};
 use crate::load::entries;
+use crate::outcome::PolicyOutcome;
 use crate::select::{Exclusion, LocalInterface, Selection, selects};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,12 +88,19 @@ impl Evidence {
         }
     }
 
-    /// Returns the warnings for one policy of the plan.
-    pub(super) fn warnings(&self, plan: &NodePlan, policy: &PolicyRef) -> Vec<Problem> {
+    /// Adds the warnings to each policy that needs flows.
+    pub(super) fn warn(&self, plan: &NodePlan, policies: &mut [PolicyOutcome]) {
         if self.gaps.is_empty() && self.later_programs.is_empty() {
-            return Vec::new();
+            return;
         }
-        let part = parts_with_flags(plan, CONNECTION).into_iter().find(|part| part.policy.uid == policy.uid);
+        let with_connection = parts_with_flags(plan, CONNECTION);
+        for outcome in policies {
+            outcome.notes.extend(self.warnings(&outcome.policy, &with_connection));
+        }
+    }
+
+    fn warnings(&self, policy: &PolicyRef, with_connection: &[&FilterPart]) -> Vec<Problem> {
+        let part = with_connection.iter().find(|part| part.policy.uid == policy.uid);
         if part.is_none() && !policy.is_protection() {
             return Vec::new();
         }
