@@ -166,7 +166,10 @@ fn forward(
     if packet.hop_limit <= 1 {
         return refuse(packet, Stat::HopLimitExceeded);
     }
-    if packet.end - packet.network + target.overhead() > target.hop.mtu as u32 {
+    let is_oversize = packet.end - packet.network + target.overhead() > target.hop.mtu as u32;
+    let follows = packet.fragment != kind::WHOLE
+        && identify::follows_oversize(context, packet, is_oversize as u32) != 0;
+    if is_oversize || follows {
         let verdict = oversize::handle_oversize(context, packet, target, entropy, signal);
         if verdict == XDP_PASS {
             return (verdict, Counted::Pass);

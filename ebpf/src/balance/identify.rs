@@ -15,6 +15,8 @@ use crate::packet::{Packet, SPECIAL, protocol};
 const FRAGMENT_HEADER: u8 = 44;
 /// The entries of one group in the table of fragmented datagrams. A datagram stays until this many newer ones have come to its group.
 const WAYS: u32 = 8;
+/// Distinguishes the entry of [`follows_oversize`] from the one with the datagram's ports.
+const OVERSIZE: u32 = 1 << 31;
 
 /// Rewrites the parsed packet to look like one that the flow's client sent. Returns 0 if it has no flow. Filters have already run.
 #[unsafe(no_mangle)]
@@ -52,10 +54,7 @@ fn fragment(frame: Frame, packet: &mut Packet) -> Option<()> {
     {
         return None;
     }
-    let datagram =
-        (identification(frame, packet)? as u64) << 32 | (packet.staged << 8 | packet.protocol) as u64;
-    let hash = Flow::of(packet).hash(datagram ^ limit_seed());
-    let (first, fingerprint) = ((hash as u32 % MAX_FRAGMENTED) & !(WAYS - 1), hash >> 32 | 1);
+    let (first, fingerprint) = place(frame, packet, 0)?;
     if packet.fragment == kind::FIRST {
         let ports = packet.source_port << 16 | packet.destination_port;
         return remember(first, fingerprint << 32 | ports as u64);
@@ -63,6 +62,40 @@ fn fragment(frame: Frame, packet: &mut Packet) -> Option<()> {
     let entry = recall(first, fingerprint)?;
     (packet.source_port, packet.destination_port) = ((entry >> 16) as u16 as u32, entry as u16 as u32);
     Some(())
+}
+
+/// Notes that a first fragment is too large for the tunnel, and returns 1 for the later fragments of such a datagram.
+///
+/// The agent must send those too. Otherwise a small last fragment overtakes the first one, and a CNI that forwards fragments
+/// without reassembling them drops it.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn follows_oversize(context: *mut xdp_md, packet: *const Packet, is_oversize: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Balancer) || packet.is_v6() {
+        return 0;
+    }
+    let Some((first, fingerprint)) = place(Frame::new(context).by(Access::Helper), packet, OVERSIZE) else {
+        return 0;
+    };
+    if packet.is_later() {
+        return recall(first, fingerprint).is_some() as u32;
+    }
+    if is_oversize != 0 {
+        _ = remember(first, fingerprint << 32);
+    }
+    0
+}
+
+/// Returns the first entry of the datagram's group, and its fingerprint.
+#[inline(always)]
+fn place(frame: Frame, packet: &Packet, kind: u32) -> Option<(u32, u64)> {
+    let datagram =
+        (identification(frame, packet)? as u64) << 32 | (kind | packet.staged << 8 | packet.protocol) as u64;
+    let hash = Flow::of(packet).hash(datagram ^ limit_seed());
+    Some(((hash as u32 % MAX_FRAGMENTED) & !(WAYS - 1), hash >> 32 | 1))
 }
 
 /// Puts the entry in front of its group, and forgets the group's oldest one. Each entry is copied before it is overwritten, so

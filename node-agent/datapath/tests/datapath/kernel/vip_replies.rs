@@ -117,3 +117,17 @@ fn an_oversize_packet_that_may_be_fragmented_goes_to_the_agent() {
     );
     assert_eq!(node.stat(Stat::Oversize), 0);
 }
+
+#[test]
+fn a_small_last_fragment_does_not_overtake_a_first_one_that_went_to_the_agent() {
+    let node = Node::balancer(&plan(), NextHop { mtu: 1400, ..hop() }, &[]);
+    for (id, size, expected) in [(1u16, 1472, XdpAction::Pass), (2, 1000, XdpAction::Tx)] {
+        for (fragment, payload) in
+            [(0x2000, udp(4711, 53, &vec![0; size])), (size as u16 / 8 + 1, vec![0; 52])]
+        {
+            let frame = V4 { protocol: 17, fragment, ..to_vip() }.frame(&payload);
+            let frame = [&frame[..18], &id.to_be_bytes(), &frame[20..]].concat();
+            assert_eq!(run(&node.loaded, &frame).verdict, expected, "{size} {fragment}");
+        }
+    }
+}
