@@ -6,7 +6,7 @@
 #   The default is the first three.
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), libpcap, network tools
-#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, GoBGP, and a real Kubernetes with runc and CNI plugins
+#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, GoBGP, FRR, and a real Kubernetes with runc and CNI plugins
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
@@ -66,7 +66,8 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            binutils, libpcap 1.10 as a static library (libpcap.a), ip, bpftool, ethtool, tcpdump
   test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
-           sfcapd, nfdump, sfacctd, promtool, BIRD 2, GoBGP, p0f, fail2ban
+           sfcapd, nfdump, sfacctd, promtool, BIRD 2, GoBGP, p0f, fail2ban,
+           the files of Debian's packages frr and libyang2 in $CACHE/tools/frr
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm
   images   buildah
@@ -204,6 +205,21 @@ promtool_from_debian() {
   ln -sf "$folder/usr/bin/promtool" "${CARGO_HOME:-$HOME/.cargo}/bin/"
 }
 
+# Installing FRR would add users and start its daemons, so it is only unpacked, with its libraries. e2e/scripts/frr.sh runs it.
+frr_from_debian() {
+  local folder=$CACHE/tools/frr libraries package
+  [ ! -d "$folder" ] || return 0
+  step "FRR"
+  rm -rf "$folder.new"
+  mkdir -p "$folder.new"
+  [ -n "${UPDATED:-}" ] || [ "$(id -u)" != 0 ] || { apt update; UPDATED=1; }
+  mapfile -t libraries < <(LC_ALL=C apt-cache depends frr | awk '$1 == "Depends:" && $2 ~ /^lib(yang|json-c|c-ares)/ {print $2}')
+  (cd "$folder.new" && apt download frr "${libraries[@]}")
+  for package in "$folder.new"/*.deb; do dpkg-deb --extract "$package" "$folder.new"; done
+  rm "$folder.new"/*.deb
+  mv "$folder.new" "$folder"
+}
+
 cluster_binaries() {
   go_toolchain
   "$ROOT/e2e/cluster/binaries.sh" --there || {
@@ -220,6 +236,7 @@ setup_test() {
     sflow_collectors
     bgp_daemon bird2 bird
     bgp_daemon gobgpd gobgpd
+    frr_from_debian
     fail2ban_server
     promtool_from_debian
   else

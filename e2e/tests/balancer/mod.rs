@@ -18,6 +18,7 @@ mod layer2;
 mod no_resets;
 mod packets;
 mod protection;
+mod routers;
 mod simulate;
 mod traffic;
 mod tunnels;

@@ -1,0 +1,31 @@
+//! Tests sessions with routers as people configure them.
+
+use super::*;
+
+#[test]
+fn the_configuration_of_the_guide_spreads_the_vips_and_accepts_no_others() {
+    let site = Site::start("slrg", 3);
+    site.balancer("other", json!({"addresses": ["198.19.0.10"]}));
+    site.wait(|| site.readiness("other").starts_with("Programmed"));
+    site.peer(json!({"bfd": {"multiplier": 20}}));
+    site.wait(|| site.is_routed_to(&[1, 2, 3]) && site.router.bfd_sessions() == 3);
+    site.wait_until_served(&VIPS);
+    assert_eq!(site.next_hops("198.19.0.10"), [""; 0]);
+}
+
+#[test]
+fn a_router_with_ttl_security_gets_the_vips() {
+    let site = Site::start("slrt", 1);
+    site.router.configure(&["neighbor nodes ttl-security hops 1"]);
+    site.peer(json!({}));
+    site.wait_until_served(&VIPS);
+}
+
+#[test]
+fn a_deprecated_address_is_not_the_next_hop() {
+    let site = Site::start("slrd", 1);
+    sh(site.lan.node(1), "ip addr add 2001:db8:0:9::11/64 dev eth0 nodad preferred_lft 0 valid_lft 7200");
+    site.peer(json!({}));
+    site.wait_until_served(&VIPS);
+    assert!(site.is_routed_to(&[1]));
+}
