@@ -1,5 +1,6 @@
 //! Tests common variations of routers and LANs, with FRR as the router. The last node is the backend, and the others balance.
 
+mod failures;
 mod frr;
 mod peers;
 

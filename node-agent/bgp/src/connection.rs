@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::failure::Failure;
-use crate::wire;
+use crate::{socket, wire};
 
 const READ_BYTES: usize = 16 << 10;
 /// The time that a peer gets to read the last messages.
@@ -38,6 +38,10 @@ impl Connection {
 
     pub fn is_flushed(&self) -> bool {
         self.output.is_empty()
+    }
+
+    pub fn acknowledged_bytes(&self) -> Option<u64> {
+        socket::acknowledged_bytes(&self.stream)
     }
 
     /// Cancel safe.

@@ -108,6 +108,7 @@ impl Failure {
             Self::BadHoldTime => (Code::OpenMessage, open_subcode::UNACCEPTABLE_HOLD_TIME),
             Self::OutOfOrder => (Code::FsmError, 0),
             Self::HoldTimer => (Code::HoldTimerExpired, 0),
+            Self::BfdDown => (Code::Cease, cease_subcode::BFD_DOWN),
             _ => return None,
         };
         Some(NotificationMessage::new(code, subcode, Bytes::new()))
@@ -128,6 +129,7 @@ fn advice(code: Code, subcode: u8) -> &'static str {
             "raise spec.holdTime to the router's minimum"
         }
         (Code::HoldTimerExpired, _) => "check the link, or raise spec.holdTime",
+        (Code::Cease, cease_subcode::BFD_DOWN) => "check the link, or raise spec.bfd.interval",
         (Code::Cease, cease_subcode::MAX_PREFIXES) => "raise the router's prefix limit for this node",
         (Code::Cease, cease_subcode::CONNECTION_COLLISION_RESOLUTION) => {
             "check that no other program on the node peers with the router"

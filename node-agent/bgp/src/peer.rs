@@ -135,14 +135,18 @@ impl Driver<'_> {
         session: &mut Session,
         config: &PeerConfig,
     ) -> Result<(), Failure> {
-        let reporter = self.reporter;
-        let mut bfd_failed = std::pin::pin!(self.bfd_failed.notified());
+        let (reporter, bfd_failures) = (self.reporter, self.bfd_failed);
+        let mut bfd_failed = std::pin::pin!(bfd_failures.notified());
         let first = self.assignments.current();
         let mut next = self.accept(first, config);
         while let Some(assignment) = next {
             next = tokio::select! {
                 next = self.next_assignment(config) => next,
-                () = &mut bfd_failed => return Err(Failure::BfdDown),
+                () = &mut bfd_failed => {
+                    bfd_failed.set(bfd_failures.notified());
+                    session.start_probe();
+                    Some(assignment.clone())
+                }
                 Err(failure) = session.announce(&assignment, reporter) => return Err(failure),
             };
         }

@@ -20,6 +20,15 @@ use crate::{PeerConfig, socket};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Route refresh requests within this time are answered together, which bounds the work that a peer can cause.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The time in which the router must acknowledge a message after BFD has failed. It allows for two retransmissions.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A test of whether the connection still works in both directions.
+#[derive(Clone, Copy)]
+struct Probe {
+    deadline: Instant,
+    acknowledged_before: Option<u64>,
+}
 
 pub struct Session {
     connection: Connection,
@@ -28,6 +37,7 @@ pub struct Session {
     last_received: Instant,
     last_keepalive: Instant,
     next_refresh: Instant,
+    probe: Option<Probe>,
 }
 
 impl Session {
@@ -50,6 +60,7 @@ impl Session {
                     last_received: now,
                     last_keepalive: now,
                     next_refresh: now,
+                    probe: None,
                 })
             }
             Err(Failure::Closed) => Err(Failure::Rejected),
@@ -78,6 +89,7 @@ impl Session {
             }
             let can_send = self.connection.is_flushed();
             let needs_refresh = self.announcements.needs_refresh();
+            let probe_deadline = self.probe.map(|probe| probe.deadline);
             tokio::select! {
                 // The hold timer comes last, so that messages that arrived while this process was stalled count.
                 biased;
@@ -92,9 +104,27 @@ impl Session {
                 event = self.connection.next_event() => if let Event::Received(message) = event? {
                     self.handle(message)?;
                 },
+                () = sleep_until(probe_deadline.unwrap_or_else(Instant::now)), if probe_deadline.is_some() => self.end_probe()?,
                 () = sleep_until(self.last_received + hold_time), if has_timers => return Err(Failure::HoldTimer),
             }
         }
+    }
+
+    /// Makes the session fail unless the router acknowledges a KEEPALIVE in time.
+    ///
+    /// BFD also fails when a router merely turns it off, and the routes must then stay. On a broken link, the router ends the session
+    /// itself. Closing the connection first would look like a graceful restart, and the router would keep the routes.
+    pub fn start_probe(&mut self) {
+        if self.probe.is_none() {
+            let acknowledged_before = self.connection.acknowledged_bytes();
+            self.probe = Some(Probe { deadline: Instant::now() + PROBE_TIMEOUT, acknowledged_before });
+            self.connection.queue(&Message::Keepalive);
+        }
+    }
+
+    fn end_probe(&mut self) -> Result<(), Failure> {
+        let before = self.probe.take().and_then(|probe| probe.acknowledged_before);
+        if self.connection.acknowledged_bytes() > before { Ok(()) } else { Err(Failure::BfdDown) }
     }
 
     fn handle(&mut self, message: Message) -> Result<(), Failure> {

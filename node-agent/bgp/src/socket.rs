@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use nix::sys::socket::setsockopt;
-use nix::{libc, setsockopt_impl, sockopt_impl};
+use nix::sys::socket::{getsockopt, setsockopt};
+use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -26,6 +26,11 @@ const MD5_KEY_OFFSET: usize = 136;
 type Md5Option = [u8; MD5_KEY_OFFSET + libc::TCP_MD5SIG_MAXKEYLEN];
 
 sockopt_impl!(TcpMd5Sig, SetOnly, libc::IPPROTO_TCP, libc::TCP_MD5SIG, Md5Option);
+
+/// The start of Linux's `struct tcp_info`. The last word is `tcpi_bytes_acked`.
+type InfoStart = [u64; 16];
+
+sockopt_impl!(TcpInfo, GetOnly, libc::IPPROTO_TCP, libc::TCP_INFO, InfoStart);
 
 /// Creates a non-blocking socket in the family of `address`.
 pub fn create(address: SocketAddr, kind: Type, ttl: u8) -> io::Result<Socket> {
@@ -56,6 +61,11 @@ pub async fn connect(config: &PeerConfig) -> Result<TcpStream, Failure> {
     }
 }
 
+/// Returns the number of bytes that the peer's TCP has acknowledged.
+pub fn acknowledged_bytes(stream: &TcpStream) -> Option<u64> {
+    getsockopt(stream, TcpInfo).ok().map(|[.., acknowledged]| acknowledged)
+}
+
 fn tcp_socket(config: &PeerConfig, ttl: u8) -> io::Result<TcpSocket> {
     let socket = create(config.address, Type::STREAM, ttl)?;
     socket.set_tcp_nodelay(true)?;
@@ -77,4 +87,26 @@ fn md5_option(peer: SocketAddr, key: &[u8]) -> Result<Md5Option, Failure> {
     put(MD5_KEY_LENGTH_OFFSET, &(key.len() as u16).to_ne_bytes());
     put(MD5_KEY_OFFSET, key);
     Ok(option)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn acknowledged_bytes_follow_the_sent_data() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut node = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut router, _) = listener.accept().await.unwrap();
+        let before = acknowledged_bytes(&node).unwrap();
+        node.write_all(&[0; 19]).await.unwrap();
+        router.read_exact(&mut [0; 19]).await.unwrap();
+        // The reply carries the acknowledgement.
+        router.write_u8(0).await.unwrap();
+        node.read_u8().await.unwrap();
+        assert_eq!(acknowledged_bytes(&node), Some(before + 19));
+    }
 }

@@ -2,6 +2,9 @@
 //!
 //! Beyond the RFC, a new session listens before it sends. If the router still has the previous process's session up, the new
 //! one adopts its discriminator and continues it. Starting in the Down state would make the router withdraw the routes.
+//!
+//! Also beyond the RFC, the first packet after the detection time still has the router's discriminator. FRR ignores a packet
+//! without it while its own session is up, and would notice a one-way link only after a second detection time.
 
 #[cfg(test)]
 mod tests;
@@ -103,10 +106,15 @@ impl Machine {
     /// Runs the timers, and returns the next packet that is due.
     pub fn advance(&mut self, now: Instant) -> Option<Packet> {
         if self.expiry().is_some_and(|expiry| expiry <= now) {
-            self.remote = None;
-            self.has_failed |= self.is_up();
+            let was_up = self.is_up();
+            self.has_failed |= was_up;
             if self.state != State::Down {
                 self.enter(State::Down, DETECTION_TIME_EXPIRED);
+            }
+            let addressed = self.packet();
+            self.remote = None;
+            if was_up {
+                return Some(addressed);
             }
         }
         if self.interval != self.timers.interval && self.previous_interval.is_none() {

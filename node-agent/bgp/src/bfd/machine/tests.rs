@@ -55,6 +55,15 @@ fn silence_is_detected_after_three_intervals() {
 }
 
 #[test]
+fn only_the_first_packet_after_silence_has_the_peers_discriminator() {
+    let mut link = Link::up();
+    let expiry = link.now + TIMERS.interval * 3;
+    let packets = Vec::from_iter(std::iter::from_fn(|| link.node.advance(expiry)));
+    let found = Vec::from_iter(packets.iter().map(|packet| (packet.state, packet.your_discriminator)));
+    assert_eq!(found, [(State::Down, link.router.discriminator), (State::Down, 0)]);
+}
+
+#[test]
 fn timers_change_without_a_failure() {
     let mut link = Link::up();
     for interval in [3_000, 50].map(Duration::from_millis) {
