@@ -2,9 +2,11 @@
 
 mod failures;
 mod frr;
+mod interfaces;
 mod peers;
 
 use serde_json::{Value, json};
+use sluice_e2e::harness::netns::{End, connect};
 use sluice_e2e::harness::process::eventually;
 
 use self::frr::Frr;
@@ -52,6 +54,18 @@ impl Site {
     fn write(&self, kind: &str, name: &str, spec: &Value) {
         let object = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         self.lan.fleet.write_policy(&format!("{name}.yaml"), &object.to_string()).unwrap();
+    }
+
+    /// Links the router to the first node's `eth1`, with these addresses at each end.
+    fn second_link(&self, router: &[&str], node: &[&str]) {
+        let (hub, first) = (&self.lan.fleet.hub, self.lan.node(1));
+        connect(
+            End { netns: hub, interface: "second", addresses: router },
+            End { netns: first, interface: "eth1", addresses: node },
+        )
+        .unwrap();
+        sh(hub, "ethtool -K second tx off gro on");
+        sh(first, "ethtool -K eth1 tx off");
     }
 
     /// Returns the next hops in the router's kernel, sorted.

@@ -98,6 +98,8 @@ pub struct Datapath {
     interfaces: Vec<LocalInterface>,
     /// The interfaces that led to backends when the plan was applied.
     egress: BTreeSet<u32>,
+    /// The interface that led to each BGP peer when the plan was applied.
+    router_links: Vec<(String, u32)>,
     audit: AuditCursor,
     /// The sets that failed the audit, until their rebuilt maps are installed.
     altered: BTreeSet<String>,
@@ -160,6 +162,7 @@ impl Datapath {
             programs,
             interfaces: Vec::new(),
             egress: BTreeSet::new(),
+            router_links: Vec::new(),
             audit: AuditCursor::default(),
             altered: BTreeSet::new(),
             exceptions,

@@ -117,14 +117,25 @@ impl Conflict {
     }
 }
 
+/// Returns the uid of each BGP peer with the interface that leads to it. [`select`] must run again when they change.
+pub fn router_links(plan: &NodePlan, site: &Site) -> Vec<(String, u32)> {
+    balancers::router_interfaces(&plan.bgp_peers, site)
+        .map(|(peer, index)| (peer.uid.clone(), index))
+        .collect()
+}
+
 /// Returns what to run on each interface and hook that at least one policy needs.
 pub fn select(
     plan: &NodePlan,
     interfaces: &[LocalInterface],
     site: &Site,
 ) -> Vec<std::result::Result<Selection, Box<Conflict>>> {
-    let needed: Vec<_> =
-        plan.balancers.parts.iter().map(|part| balancers::interfaces(part, interfaces, site)).collect();
+    let needed: Vec<_> = plan
+        .balancers
+        .parts
+        .iter()
+        .map(|part| balancers::interfaces(part, &plan.bgp_peers, interfaces, site))
+        .collect();
     interfaces
         .iter()
         // The program recognises test runs by the loopback's index, so it must never be attached there.

@@ -1,4 +1,4 @@
-//! Resolves and refreshes the next hop of each backend that this node balances to.
+//! Resolves and refreshes the next hop of each backend that this node balances to, and of each router that gets its VIPs.
 
 mod lookup;
 mod path;
@@ -15,7 +15,7 @@ use sluice_plan::NodePlan;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::lookup::{Lookup, backends, look_up};
+use self::lookup::{Lookup, destinations, look_up};
 pub use self::prepare::{known, prepare};
 use self::table::Unused;
 use crate::datapath_thread::DatapathHandle;
@@ -79,7 +79,7 @@ impl Resolver {
         let mut failure = None;
         loop {
             let plan = plans.borrow_and_update().clone();
-            let (wanted, known) = (backends(&plan), self.paths.borrow().clone());
+            let (wanted, known) = (destinations(&plan), self.paths.borrow().clone());
             pending.retain(|backend| wanted.contains(backend) && known.contains_key(backend));
             let mut batch: Vec<IpAddr> =
                 wanted.iter().filter(|backend| !known.contains_key(backend)).take(BATCH).copied().collect();

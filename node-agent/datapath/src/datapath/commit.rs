@@ -103,6 +103,7 @@ impl Datapath {
         let keep = staged.keep();
         let marking = staged.marking(&outcomes)?;
         self.excluded.replace(&staged.plan, staged.selections.iter().map(|(selection, _)| selection))?;
+        self.router_links = crate::select::router_links(&staged.plan, &self.node_maps.site);
         self.current = Some(Current {
             plan: staged.plan,
             hash: staged.hash,

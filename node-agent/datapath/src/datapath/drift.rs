@@ -140,7 +140,11 @@ impl Datapath {
         }
         let leads_elsewhere =
             self.node_maps.site.next_hops.values().any(|hop| !self.egress.contains(&hop.ifindex));
-        if self.current.is_some() && (self.interfaces != interfaces || leads_elsewhere) {
+        let has_moved_router = self.current.as_ref().is_some_and(|current| {
+            let links = crate::select::router_links(&current.plan, &self.node_maps.site);
+            links.iter().any(|link| !self.router_links.contains(link))
+        });
+        if self.current.is_some() && (self.interfaces != interfaces || leads_elsewhere || has_moved_router) {
             found.push(Drift::OtherInterfaces);
         }
         found

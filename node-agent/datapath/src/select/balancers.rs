@@ -3,17 +3,23 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_plan::BalancerPart;
+use sluice_plan::{BalancerPart, BgpPart};
 
 use super::interface::{LocalInterface, selects};
 use crate::balancer::Site;
 
 /// A node that balances needs the named interfaces and those that lead to backends: most drivers transmit XDP frames only while
-/// they run a program, and backends return packets there.
+/// they run a program, and backends return packets there. It also needs those that lead to the BGP peers that get its VIPs, because
+/// their traffic arrives there.
 ///
 /// A backend needs the named interfaces and the one with its address. If it has none of the names, they belong to the balancer
 /// nodes, and its default-route interfaces take their place.
-pub fn interfaces(part: &BalancerPart, all: &[LocalInterface], site: &Site) -> BTreeSet<u32> {
+pub fn interfaces(
+    part: &BalancerPart,
+    peers: &[BgpPart],
+    all: &[LocalInterface],
+    site: &Site,
+) -> BTreeSet<u32> {
     let backends = || part.targets.iter().map(|target| target.backend);
     let own: BTreeSet<IpAddr> = backends().filter(|backend| site.addresses.contains(backend)).collect();
     if !part.balances && own.is_empty() {
@@ -32,13 +38,23 @@ pub fn interfaces(part: &BalancerPart, all: &[LocalInterface], site: &Site) -> B
     let hops = backends()
         .filter(|_| part.balances && !part.service.without_tunnel)
         .filter_map(|backend| site.next_hops.get(&backend));
-    let egress: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
+    let mut egress: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
+    let has_vip =
+        |peer: &BgpPart| part.balances && part.vips.iter().any(|vip| peer.settings.covers(vip.address));
+    let to_routers =
+        router_interfaces(peers, site).filter(|(peer, index)| !named.contains(index) && has_vip(peer));
+    egress.extend(to_routers.map(|(_, index)| index));
     let added = indexes(&|interface| {
         let holds_backend = interface.backend_addresses.iter().any(|address| own.contains(address));
         let is_covered = interface.related.iter().any(|other| named.contains(other));
         (holds_backend || egress.contains(&interface.ifindex)) && !is_covered && !interface.without_ethernet
     });
     &named | &added
+}
+
+/// Returns each peer whose next hop is known, with the interface that leads to it.
+pub fn router_interfaces<'a>(peers: &'a [BgpPart], site: &Site) -> impl Iterator<Item = (&'a BgpPart, u32)> {
+    peers.iter().filter_map(|peer| Some((peer, site.next_hops.get(&peer.settings.address.ip())?.ifindex)))
 }
 
 #[cfg(test)]
@@ -78,7 +94,7 @@ mod tests {
                 .collect(),
             ..Site::default()
         };
-        interfaces(&part, &all, &site).into_iter().collect()
+        interfaces(&part, &[], &all, &site).into_iter().collect()
     }
 
     #[test]

@@ -24,10 +24,13 @@ pub struct Source {
     pub address: IpAddr,
 }
 
-/// Returns the backends that this node balances to.
-pub fn backends(plan: &NodePlan) -> BTreeSet<IpAddr> {
-    let balancing = plan.balancers.parts.iter().filter(|part| part.balances);
-    balancing.flat_map(|part| &part.targets).map(|target| target.backend).collect()
+/// Returns the backends that this node balances to, and the routers that get its VIPs.
+pub fn destinations(plan: &NodePlan) -> BTreeSet<IpAddr> {
+    let balancing = || plan.balancers.parts.iter().filter(|part| part.balances);
+    let backends = balancing().flat_map(|part| &part.targets).map(|target| target.backend);
+    let routers =
+        plan.bgp_peers.iter().filter(|peer| peer.settings.takes_vips && balancing().next().is_some());
+    backends.chain(routers.map(|peer| peer.settings.address.ip())).collect()
 }
 
 /// Also makes the kernel resolve a neighbour whose entry is missing or stale.

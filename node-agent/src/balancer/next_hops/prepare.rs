@@ -10,7 +10,7 @@ use sluice_netdev::{Netlink, Unresolved};
 use sluice_plan::NodePlan;
 use tokio::time::{sleep, timeout};
 
-use super::lookup::{Lookup, backends, look_up};
+use super::lookup::{Lookup, destinations, look_up};
 use crate::datapath_thread::DatapathHandle;
 
 /// A plan waits at most this long for the first lookups, however many backends it has.
@@ -27,7 +27,7 @@ static UNRESOLVED: Mutex<BTreeSet<IpAddr>> = Mutex::new(BTreeSet::new());
 /// # Errors
 /// The data plane's thread has ended.
 pub async fn prepare(kernel: &DatapathHandle, netlink: &Netlink, plan: &NodePlan) -> anyhow::Result<()> {
-    let mut missing = backends(plan);
+    let mut missing = destinations(plan);
     if !missing.is_empty() {
         let without_hop = kernel.call(move |datapath| {
             missing.retain(|backend| !datapath.next_hops().contains_key(backend));
@@ -55,7 +55,7 @@ pub async fn prepare(kernel: &DatapathHandle, netlink: &Netlink, plan: &NodePlan
 
 /// Returns the next hops for the stored plan at startup.
 pub async fn known(netlink: &Netlink, plan: &NodePlan) -> BTreeMap<IpAddr, NextHop> {
-    resolve(netlink, &backends(plan)).await
+    resolve(netlink, &destinations(plan)).await
 }
 
 /// Returns the hops that were found in time.
