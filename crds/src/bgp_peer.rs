@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::condition::conditions_schema;
 use crate::selector::node_selector_schema;
-use crate::{Cidr, Condition, Duration, IpAddress, LabelSelector, MAX_ENTRIES, NodeSummary};
+use crate::{Cidr, Condition, Duration, LabelSelector, MAX_ENTRIES, NodeSummary, RouterAddress};
 
 /// Upper limit of `communities`, which keeps room for routes in each UPDATE message.
 pub const MAX_COMMUNITIES: usize = 32;
@@ -48,8 +48,8 @@ pub struct XdpBgpPeerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "node_selector_schema")]
     pub node_selector: Option<LabelSelector>,
-    /// The router's address.
-    pub address: IpAddress,
+    /// The router's address. An IPv4 address may be link-local.
+    pub address: RouterAddress,
     /// The router's TCP port. Default: 179.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]

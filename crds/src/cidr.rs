@@ -38,6 +38,26 @@ text_type! {
 }
 
 text_type! {
+    /// The address of a router, in canonical form (RFC 5952). An IPv4 address may be link-local.
+    RouterAddress, {
+        "type": "string",
+        "maxLength": 39,
+        "x-kubernetes-validations": [{
+            "rule": "isIP(self)",
+            "messageExpression": "'\"' + self + '\" is not an IP address: write one such as 203.0.113.10 or 2001:db8::10'"
+        }, {
+            "rule": "!isIP(self) || ip.isCanonical(self)",
+            "messageExpression": "'\"%s\" is not in canonical form: write %s'.format([self, \
+                string(ip(self))])"
+        }, {
+            "rule": "!isIP(self) || ip(self).isGlobalUnicast() || self.startsWith('169.254.')",
+            "messageExpression": "'\"' + self + '\" is a loopback, IPv6 link-local, multicast or unspecified \
+                address: write a unicast address'"
+        }]
+    }
+}
+
+text_type! {
     /// An IPv4 or IPv6 address in canonical form (RFC 5952).
     IpAddress, {
         "type": "string",

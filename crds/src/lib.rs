@@ -73,7 +73,7 @@ pub use bgp_peer::{
     Bfd, BgpSessionStatus, GracefulRestart, MAX_COMMUNITIES, MAX_PEER_NAMES, MAX_STATUS_SESSIONS,
     PasswordSecret, RouteKind, XdpBgpPeer, XdpBgpPeerSpec, XdpBgpPeerStatus,
 };
-pub use cidr::{Cidr, IpAddress, PrefixOrSet};
+pub use cidr::{Cidr, IpAddress, PrefixOrSet, RouterAddress};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
 pub use duration::Duration;
 pub use feed::{Feed, FeedFormat, FeedInterval, FeedUrl, Growth, MAX_FEED_BYTES, Percent};

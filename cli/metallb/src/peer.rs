@@ -102,7 +102,7 @@ fn router_address(spec: &Field) -> Result<Option<IpAddr>> {
     }
     let address = field.parse("an IP address such as 192.0.2.1", address)?;
     let is_link_scoped = match address {
-        IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
+        IpAddr::V4(address) => address.is_broadcast(),
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
     if is_link_scoped || address.is_loopback() || address.is_multicast() || address.is_unspecified() {

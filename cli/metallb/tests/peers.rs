@@ -73,6 +73,12 @@ fn unsupported_sessions_are_left_out() {
 }
 
 #[test]
+fn a_router_with_an_ipv4_link_local_address_is_kept() {
+    let import = import(&[SAMPLE.replace("198.51.100.1", "169.254.42.1")]);
+    assert_eq!(import.objects[2]["spec"]["address"], "169.254.42.1");
+}
+
+#[test]
 fn only_attributes_of_all_pools_are_kept() {
     let all = object("BGPAdvertisement", "all", "communities: ['1:1']");
     let one = object("BGPAdvertisement", "one", "communities: ['1:2'], localPref: 7, ipAddressPools: [p2]");

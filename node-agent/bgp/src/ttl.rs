@@ -11,11 +11,13 @@ use crate::socket::MAX_TTL;
 
 /// A router with TTL security (RFC 5082) accepts only the highest TTL, and other routers accept any.
 /// An eBGP router outside the node's subnets gets a TTL of 1, so that only `multihop` lets a session cross a gateway.
+/// Gateways do not forward packets to a link-local address, which is often the far end of a /32.
 pub async fn of(config: &PeerConfig) -> u8 {
-    if config.multihop || config.is_internal() {
+    let router = config.address.ip();
+    let is_link_local = matches!(router, IpAddr::V4(address) if address.is_link_local());
+    if config.multihop || config.is_internal() || is_link_local {
         return MAX_TTL;
     }
-    let router = config.address.ip();
     // A node can have thousands of addresses, and reading them must not delay BFD.
     let is_adjacent = tokio::task::spawn_blocking(move || is_in_own_subnet(router)).await;
     if is_adjacent.unwrap_or(false) { MAX_TTL } else { 1 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_crds::{AddressMatch, Cidr, IpAddress, MAX_ENTRIES};
+use sluice_crds::{AddressMatch, Cidr, IpAddress, MAX_ENTRIES, RouterAddress};
 use sluice_policy::PrefixSet;
 
 use crate::error::Validator;
@@ -55,7 +55,23 @@ pub fn prefix(text: &str) -> Result<IpNet, String> {
 
 /// A canonical global unicast address.
 pub(crate) fn unicast(found: &IpAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
-    let text = found.as_str();
+    address(found.as_str(), is_unicast, "link-local", path, validator)
+}
+
+/// Also accepts an IPv4 link-local address. An IPv6 one would need an interface.
+pub(crate) fn router(found: &RouterAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
+    let is_allowed = |address| is_unicast(address) || matches!(address, IpAddr::V4(v4) if v4.is_link_local());
+    address(found.as_str(), is_allowed, "IPv6 link-local", path, validator)
+}
+
+/// `link_local` describes the link-local addresses that `is_allowed` rejects.
+fn address(
+    text: &str,
+    is_allowed: fn(IpAddr) -> bool,
+    link_local: &str,
+    path: &str,
+    validator: &mut Validator,
+) -> Option<IpAddr> {
     let Ok(address) = text.parse::<IpAddr>() else {
         let message =
             format!("\"{text}\" is not an IP address: write one such as 203.0.113.10 or 2001:db8::10");
@@ -64,8 +80,9 @@ pub(crate) fn unicast(found: &IpAddress, path: &str, validator: &mut Validator) 
     };
     if address.to_string() != text {
         validator.reject(path, format!("\"{text}\" is not in canonical form: write {address}"));
-    } else if !is_unicast(address) {
-        let message = "is a loopback, link-local, multicast or unspecified address: write a unicast address";
+    } else if !is_allowed(address) {
+        let message =
+            format!("is a loopback, {link_local}, multicast or unspecified address: write a unicast address");
         validator.reject(path, format!("\"{text}\" {message}"));
     }
     Some(address)

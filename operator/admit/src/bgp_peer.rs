@@ -11,7 +11,7 @@ use sluice_crds::{
 use sluice_plan::BgpSettings;
 use sluice_policy::{BgpPeer, ObjectRef};
 
-use crate::addresses::{prefixes, unicast};
+use crate::addresses::{prefixes, router};
 use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
 use crate::names::{check_name, is_name};
@@ -102,7 +102,7 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
 }
 
 fn address(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> SocketAddr {
-    let address = unicast(&spec.address, "spec.address", validator).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let address = router(&spec.address, "spec.address", validator).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     validator.require(spec.port != Some(0), "spec.port", "0 is not a valid port: write 1 to 65535");
     SocketAddr::new(address, spec.port.unwrap_or(DEFAULT_PORT))
 }
@@ -186,6 +186,11 @@ mod tests {
         let settings = admit("communities", json!(["no-export", "1:2", "4200000000:1:2", "1:2"])).unwrap();
         assert_eq!(settings.communities, [0x1_0002, 0xffff_ff01]);
         assert_eq!(settings.large_communities, [[4_200_000_000, 1, 2]]);
+    }
+
+    #[test]
+    fn a_router_may_have_an_ipv4_link_local_address() {
+        assert_eq!(admit("address", json!("169.254.42.1")).unwrap().address.to_string(), "169.254.42.1:179");
     }
 
     #[test]

@@ -29,3 +29,15 @@ fn a_deprecated_address_is_not_the_next_hop() {
     site.wait_until_served(&VIPS);
     assert!(site.is_routed_to(&[1]));
 }
+
+#[test]
+fn a_router_with_an_ipv4_link_local_address_gets_both_families() {
+    let site = Site::start("slrl", 1);
+    site.second_link(&["169.254.42.1/30", "2001:db8:2::1/64"], &["2001:db8:2::11/64"]);
+    sh(site.lan.node(1), "ip addr add 169.254.42.2/30 dev eth1 scope link");
+    site.router.configure(&["neighbor 169.254.42.2 peer-group nodes"]);
+    site.peer(json!({"address": "169.254.42.1", "bfd": {"multiplier": 20}}));
+    site.wait_until_served(&VIPS);
+    site.wait(|| site.router.bfd_sessions() == 1);
+    assert_eq!(VIPS.map(|vip| site.next_hops(vip)), [["169.254.42.2"], ["2001:db8:2::11"]]);
+}

@@ -82,9 +82,9 @@ fn other_family(facts: &Facts) -> BTreeMap<IpAddr, IpAddr> {
     own.sort_by_key(|own| (facts.unpreferred.contains(*own), own.is_single()));
     let best: BTreeMap<_, _> =
         own.iter().rev().map(|own| ((own.index, own.address.is_ipv4()), own.address)).collect();
-    own.iter()
-        .filter_map(|own| Some((own.address, *best.get(&(own.index, own.address.is_ipv6()))?)))
-        .collect()
+    // A session's own address may have link scope.
+    let local = facts.addresses.iter().filter(|own| !own.vip && (own.global || own.address.is_ipv4()));
+    local.filter_map(|own| Some((own.address, *best.get(&(own.index, own.address.is_ipv6()))?))).collect()
 }
 
 #[cfg(test)]
