@@ -4,3 +4,4 @@ pub mod capabilities;
 pub mod interfaces;
 mod memory;
 pub mod node_facts;
+pub mod stacking;

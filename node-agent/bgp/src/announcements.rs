@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use rustbgpd_wire::{RouteRefreshMessage, UpdateMessage};
 use sluice_plan::FlowRule;
@@ -104,10 +105,11 @@ impl Announcements {
     }
 
     pub fn report(&self, peer: &Peer, status: &mut SessionStatus) {
-        let announced =
-            || self.tables.iter().flat_map(Table::hosts).filter(|host| peer.routes.contains_key(host));
-        status.announced = announced().count();
-        status.announced_ipv6 = announced().filter(IpAddr::is_ipv6).count();
+        let sent = self.tables.iter().flat_map(Table::hosts);
+        status.routes = Arc::new(sent.filter(|host| peer.routes.contains_key(host)).collect());
+        status.local_address = Some(self.local_address);
+        status.announced = status.routes.len();
+        status.announced_ipv6 = status.routes.iter().filter(|host| host.is_ipv6()).count();
         status.unannounced = peer.routes.len() - status.announced;
         status.has_flow_spec = !self.flow_tables.is_empty();
         status.flow_rules = self.flow_tables.iter().flat_map(|table| &table.rules).cloned().collect();

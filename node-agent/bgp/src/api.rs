@@ -98,7 +98,11 @@ pub struct Wanted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionStatus {
     pub is_established: bool,
+    /// The address of the established session, which is the next hop of its routes.
+    pub local_address: Option<IpAddr>,
     /// The sent addresses of [`Peer::routes`], including those that a blackhole replaces.
+    pub routes: Arc<BTreeSet<IpAddr>>,
+    /// The number of `routes`.
     pub announced: usize,
     /// The IPv6 routes among `announced`.
     pub announced_ipv6: usize,

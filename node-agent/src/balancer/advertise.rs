@@ -14,6 +14,7 @@ use sluice_bgp::Preference;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+pub use readiness::balancing_interfaces;
 pub use routes::RouteKeeper;
 
 use super::NodeView;

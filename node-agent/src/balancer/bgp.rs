@@ -1,6 +1,7 @@
 //! Gives the BGP speaker the plan's peers and the served VIPs, and reports its sessions.
 
 mod passwords;
+mod reach;
 mod upstream;
 mod wanted;
 
@@ -61,7 +62,7 @@ impl Bgp {
             let peers = &view.plan.bgp_peers;
             let sessions: Vec<_> = peers
                 .iter()
-                .map(|peer| report(peer, known.get(&peer.name), problems.get(&peer.name)))
+                .map(|peer| report(&view, peer, known.get(&peer.name), problems.get(&peer.name)))
                 .collect();
             self.telemetry.send_if_modified(|telemetry| {
                 std::mem::replace(&mut telemetry.bgp, sessions) != telemetry.bgp
@@ -93,13 +94,19 @@ async fn withdraw_on_exit(
     _ = statuses.wait_for(|statuses| !names().any(|name| statuses.contains_key(name))).await;
 }
 
-fn report(peer: &BgpPart, status: Option<&SessionStatus>, problem: Option<&String>) -> BgpSession {
+fn report(
+    view: &NodeView,
+    peer: &BgpPart,
+    status: Option<&SessionStatus>,
+    problem: Option<&String>,
+) -> BgpSession {
     let status = status.cloned().unwrap_or_default();
     let without_bfd = (status.is_established && status.bfd_is_up == Some(false)).then(|| {
         "BGP works, but BFD is down: turn BFD on at the router, stop any other BFD daemon on the node, or remove spec.bfd".to_owned()
     });
     let sent = peer.settings.announcements.iter().filter(|one| upstream::is_sent(one, &status));
     BgpSession {
+        routes: Some(reach::routes(view, &status)),
         upstream: sent.map(|one| (one.uid.clone(), one.generation)).collect(),
         upstream_failure: status.upstream_failure.unwrap_or_default(),
         has_flow_spec: status.has_flow_spec,

@@ -41,3 +41,18 @@ fn a_router_with_an_ipv4_link_local_address_gets_both_families() {
     site.wait(|| site.router.bfd_sessions() == 1);
     assert_eq!(VIPS.map(|vip| site.next_hops(vip)), [["169.254.42.2"], ["2001:db8:2::11"]]);
 }
+
+#[test]
+fn a_vip_is_not_ready_while_only_nodes_without_a_session_serve_it() {
+    let site = Site::start("slrv", 1);
+    site.peer(json!({}));
+    site.wait_until_served(&VIPS);
+    let on = |role| json!({"addresses": ["203.0.113.20"], "nodeSelector": {"matchLabels": {"role": role}}});
+    site.balancer("other", on("web"));
+    site.wait(|| site.readiness("other").starts_with("NotAnnounced"));
+    assert!(site.readiness("web").starts_with("Programmed"));
+    site.balancer("other", on("edge"));
+    site.wait(|| {
+        site.readiness("other").starts_with("Programmed") && site.next_hops("203.0.113.20").len() == 1
+    });
+}

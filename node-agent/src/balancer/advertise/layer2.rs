@@ -11,6 +11,7 @@ use sluice_plan::{BalancerPart, Hash};
 use super::readiness::balancing_interfaces;
 use crate::balancer::NodeView;
 use crate::host::interfaces;
+use crate::host::stacking::with_upper_devices;
 
 /// Announces each served VIP on the interfaces on whose link it lies and whose frames pass the balancer.
 ///
@@ -112,17 +113,6 @@ fn subnet(own: &NodeAddr) -> Option<(u32, IpNet)> {
 fn binding(facts: &Facts, ifindex: u32, address: IpAddr) -> Option<Binding> {
     let nic = facts.nic(ifindex).filter(|nic| nic.up && !nic.without_ethernet)?;
     Some(Binding { ifindex, address, mac: nic.mac? })
-}
-
-/// Adds the VLAN devices, bonds and bridges that are stacked on these interfaces, at any depth.
-fn with_upper_devices(facts: &Facts, mut indexes: BTreeSet<u32>) -> BTreeSet<u32> {
-    let mut pending: Vec<u32> = indexes.iter().copied().collect();
-    while let Some(lower) = pending.pop() {
-        let vlans = facts.nics.iter().filter(|nic| nic.vlan_parent == Some(lower)).map(|nic| nic.index);
-        let controller = facts.nic(lower).and_then(|nic| nic.controller);
-        pending.extend(vlans.chain(controller).filter(|upper| indexes.insert(*upper)));
-    }
-    indexes
 }
 
 #[cfg(test)]

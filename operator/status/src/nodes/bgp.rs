@@ -1,6 +1,6 @@
 //! Collects the BGP sessions that the nodes report.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -8,14 +8,13 @@ use sluice_crds::MAX_STATUS_SESSIONS;
 use sluice_policy::BgpPeer;
 use sluice_proto::v1::BgpSession;
 
+use crate::nodes::layer2_state::NAME_LENGTH;
 use crate::nodes::registry::NodeRegistry;
 
 #[derive(Debug, Default)]
 pub struct BgpSessions<'a> {
     /// By peer uid, the name and the session of each reachable node.
     by_peer: BTreeMap<&'a str, Vec<(&'a str, &'a BgpSession)>>,
-    /// The uid of each peer that has routes, and whether they are IPv4.
-    routed: BTreeSet<(&'a str, bool)>,
 }
 
 impl<'a> BgpSessions<'a> {
@@ -23,10 +22,7 @@ impl<'a> BgpSessions<'a> {
         let mut all = BgpSessions::default();
         for (name, node) in registry.nodes().iter().filter(|(_, node)| !node.is_unreachable(now)) {
             for session in node.bgp.iter() {
-                let uid = session.peer_uid.as_str();
-                all.by_peer.entry(uid).or_default().push((name, session));
-                all.routed.extend(session.announces_ipv4.then_some((uid, true)));
-                all.routed.extend(session.announces_ipv6.then_some((uid, false)));
+                all.by_peer.entry(&session.peer_uid).or_default().push((name, session));
             }
         }
         all
@@ -41,16 +37,87 @@ impl<'a> BgpSessions<'a> {
     pub fn listed(&self, uid: &str) -> Vec<BgpSession> {
         let mut sessions = self.by_peer.get(uid).cloned().unwrap_or_default();
         sessions.sort_by_key(|(_, session)| session.is_established);
-        let named =
-            |(node, session): (&str, &BgpSession)| BgpSession { node: node.to_owned(), ..session.clone() };
+        let named = |(node, session): (&str, &BgpSession)| BgpSession {
+            node: node.to_owned(),
+            routes: None,
+            ..session.clone()
+        };
         sessions.into_iter().take(MAX_STATUS_SESSIONS).map(named).collect()
     }
 
-    /// Returns a message if the VIP is meant for some of the peers, and none of those has a route of its IP family.
+    /// Returns a message if the VIP is meant for some of the peers, and no node both announces it to one and serves it.
     pub fn unannounced(&self, vip: IpAddr, peers: &[Arc<BgpPeer>]) -> Option<String> {
-        let mut covering = peers.iter().filter(|peer| peer.settings.covers(vip)).map(|peer| &peer.object);
-        let name = &covering.clone().next()?.name;
-        let is_routed = covering.any(|peer| self.routed.contains(&(peer.uid.as_str(), vip.is_ipv4())));
-        (!is_routed).then(|| format!("no node announces {vip}: see the status of XdpBgpPeer {name}"))
+        let covering = peers.iter().filter(|peer| peer.settings.covers(vip)).map(|peer| &peer.object);
+        let first = &covering.clone().next()?.name;
+        let sessions = covering.flat_map(|peer| {
+            let own = self.by_peer.get(peer.uid.as_str()).into_iter().flatten();
+            own.map(move |(node, session)| (&peer.name, *node, *session))
+        });
+        let mut established = sessions.filter(|(.., session)| session.is_established);
+        if established.clone().any(|(.., session)| carries(session, vip)) {
+            return None;
+        }
+        let misdirected = established.clone().find_map(|(peer, node, session)| {
+            let interface = &session.routes.as_ref()?.unbalanced_interface;
+            let interface: String = interface.chars().take(NAME_LENGTH).collect();
+            (!interface.is_empty()).then(|| {
+                format!(
+                    "XdpBgpPeer {peer} sends the traffic for {vip} to {interface} on node {node}, where the load balancer does \
+                     not run: add that to spec.interfaces"
+                )
+            })
+        });
+        Some(misdirected.unwrap_or_else(|| match established.next() {
+            Some((peer, ..)) => format!(
+                "no node announces {vip}: the nodes that have a session with XdpBgpPeer {peer} cannot serve it, or the session \
+                 lacks its IP family: compare the nodeSelectors, and see the peer's status.sessions"
+            ),
+            None => format!("no node announces {vip}: see the status of XdpBgpPeer {first}"),
+        }))
+    }
+}
+
+/// An agent before release 0.5.0 reports only the IP families of its routes.
+fn carries(session: &BgpSession, vip: IpAddr) -> bool {
+    match (&session.routes, vip) {
+        (Some(routes), IpAddr::V4(vip)) => routes.ipv4.as_chunks().0.binary_search(&vip.octets()).is_ok(),
+        (Some(routes), IpAddr::V6(vip)) => routes.ipv6.as_chunks().0.binary_search(&vip.octets()).is_ok(),
+        (None, IpAddr::V4(_)) => session.announces_ipv4,
+        (None, IpAddr::V6(_)) => session.announces_ipv6,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use sluice_crds::XdpBgpPeer;
+    use sluice_proto::v1::BgpRoutes;
+
+    use super::*;
+
+    fn unannounced(routes: Option<BgpRoutes>, vip: &str) -> Option<String> {
+        let spec = json!({"address": "192.0.2.1", "asn": 64512, "localAsn": 64513});
+        let peer = XdpBgpPeer::new("border", serde_json::from_value(spec).unwrap());
+        let session =
+            BgpSession { is_established: true, announces_ipv4: true, routes, ..BgpSession::default() };
+        let sessions = BgpSessions { by_peer: [("", vec![("edge-1", &session)])].into() };
+        sessions.unannounced(vip.parse().unwrap(), &[Arc::new(sluice_admit::admit_bgp_peer(&peer).unwrap())])
+    }
+
+    #[test]
+    fn the_route_of_one_vip_does_not_count_for_another() {
+        let routes = || BgpRoutes { ipv4: vec![203, 0, 113, 9, 203, 0, 113, 11], ..BgpRoutes::default() };
+        assert_eq!(unannounced(Some(routes()), "203.0.113.11"), None);
+        for vip in ["203.0.113.10", "2001:db8::10"] {
+            assert!(unannounced(Some(routes()), vip).unwrap().contains("cannot serve it"), "{vip}");
+        }
+        let misdirected = BgpRoutes { unbalanced_interface: "wg0".into(), ..routes() };
+        assert!(unannounced(Some(misdirected), "203.0.113.10").unwrap().contains("to wg0 on node edge-1"));
+    }
+
+    #[test]
+    fn an_older_agent_is_judged_by_the_ip_family() {
+        assert_eq!(unannounced(None, "203.0.113.10"), None);
+        assert!(unannounced(None, "2001:db8::10").is_some());
     }
 }

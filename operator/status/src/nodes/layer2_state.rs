@@ -8,7 +8,7 @@ use sluice_proto::v1::Layer2Report;
 /// The length of a formatted MAC address.
 const MAC_LENGTH: usize = 17;
 /// The longest name of an interface.
-const NAME_LENGTH: usize = 15;
+pub(super) const NAME_LENGTH: usize = 15;
 
 /// One node's last report.
 #[derive(Debug, Default)]

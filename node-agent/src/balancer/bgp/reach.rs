@@ -1,0 +1,88 @@
+//! Determines which of a session's routes lead to their load balancer. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use sluice_bgp::SessionStatus;
+use sluice_netdev::Nic;
+use sluice_proto::v1::BgpRoutes;
+
+use crate::balancer::NodeView;
+use crate::balancer::advertise::balancing_interfaces;
+use crate::host::stacking::with_upper_devices;
+
+/// Returns the sent VIPs, except those whose traffic arrives on an interface that does not balance them.
+pub fn routes(view: &NodeView, status: &SessionStatus) -> BgpRoutes {
+    let entry = status.local_address.and_then(|address| entry_interface(view, address));
+    let lost = entry.map(|nic| unbalanced(view, nic.index)).unwrap_or_default();
+    let mut routes = BgpRoutes::default();
+    for vip in status.routes.difference(&lost) {
+        match vip {
+            IpAddr::V4(vip) => routes.ipv4.extend(vip.octets()),
+            IpAddr::V6(vip) => routes.ipv6.extend(vip.octets()),
+        }
+    }
+    if let Some(nic) = entry.filter(|_| !status.routes.is_disjoint(&lost)) {
+        routes.unbalanced_interface.clone_from(&nic.name);
+    }
+    routes
+}
+
+/// Returns the interface that receives the traffic for a next hop. That of a loopback or dummy device can arrive anywhere.
+fn entry_interface(view: &NodeView, next_hop: IpAddr) -> Option<&Nic> {
+    let mut holders = view.facts.addresses.iter().filter(|own| own.address == next_hop);
+    let nic = view.facts.nic(holders.next()?.index).filter(|_| holders.next().is_none())?;
+    (nic.driver.as_deref() != Some("dummy")).then_some(nic)
+}
+
+/// Returns the VIPs with a load balancer that does not see this interface's frames. kube-proxy serves a Service on any interface.
+fn unbalanced(view: &NodeView, index: u32) -> BTreeSet<IpAddr> {
+    let (mut known, mut vips) = (BTreeMap::new(), BTreeSet::new());
+    for part in view.plan.balancers.parts.iter().filter(|part| part.balances && !part.settings.is_service) {
+        let is_covered = known
+            .entry(balancing_interfaces(view, part))
+            .or_insert_with_key(|own| with_upper_devices(&view.facts, own.clone()).contains(&index));
+        if !*is_covered {
+            vips.extend(part.vips.iter().map(|vip| vip.address));
+        }
+    }
+    vips
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::balancer::node_view::fixtures::{VIP, address, ip, nic, view};
+
+    /// Interface 2 balances and carries VLAN device 3. Interface 4 is another NIC, and 5 a dummy device.
+    #[test]
+    fn a_route_counts_only_if_its_traffic_reaches_the_load_balancer() {
+        for (holder, is_service, is_reached) in [
+            (2, false, true),
+            (3, false, true),
+            (4, false, false),
+            (4, true, true),
+            (5, false, true),
+            (1, false, true),
+        ] {
+            let mut view = view(|part| part.settings.is_service = is_service);
+            view.facts.nics = vec![
+                nic(2),
+                Nic { vlan_parent: Some(2), ..nic(3) },
+                Nic { name: "eth1".into(), ..nic(4) },
+                Nic { driver: Some("dummy".into()), ..nic(5) },
+            ];
+            view.facts.addresses = [address(holder, "198.18.0.11", 24)].into();
+            let status = SessionStatus {
+                local_address: Some(ip("198.18.0.11")),
+                routes: Arc::new([ip(VIP)].into()),
+                ..SessionStatus::default()
+            };
+            let found = routes(&view, &status);
+            let expected = if is_reached { (vec![192, 0, 2, 10], "") } else { (vec![], "eth1") };
+            assert_eq!((found.ipv4, found.unbalanced_interface.as_str()), expected, "{holder} {is_service}");
+        }
+    }
+}
