@@ -73,6 +73,26 @@ pub struct XdpAddressPoolSpec {
     /// The routers that get routes to the pool's addresses. Default: every XdpBgpPeer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bgp: Option<PoolBgp>,
+    /// Whether nodes answer ARP and NDP for the pool's addresses. Default: for those in a subnet of the interfaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layer2: Option<PoolLayer2>,
+    /// The handling of a Service without serving pods. Refuse keeps announcing its address and refuses connections. Withdraw stops
+    /// announcing it, so that another site can take over. Default: Refuse.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub without_endpoints: Option<WithoutEndpoints>,
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct PoolLayer2 {
+    /// If true, nodes also answer for addresses outside the interfaces' subnets. If false, they never answer.
+    pub enabled: bool,
+}
+
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[schemars(inline)]
+pub enum WithoutEndpoints {
+    Refuse,
+    Withdraw,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

@@ -57,7 +57,8 @@ mod unknown;
 mod upstream;
 
 pub use address_pool::{
-    MAX_POOL_ENTRIES, PoolBgp, PoolUsage, XdpAddressPool, XdpAddressPoolSpec, XdpAddressPoolStatus,
+    MAX_POOL_ENTRIES, PoolBgp, PoolLayer2, PoolUsage, WithoutEndpoints, XdpAddressPool, XdpAddressPoolSpec,
+    XdpAddressPoolStatus,
 };
 pub use address_set::{
     ColumnName, ConfigMapList, CountryCode, ListFile, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS,

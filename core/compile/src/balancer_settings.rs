@@ -1,10 +1,12 @@
-//! Compiles a balancer's health check and its entries in the plan's `balancing` and `services` sections.
+//! Compiles a balancer's health check and its entries in the plan's `balancing`, `services` and `advertising` sections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_plan::{BalancerSettings, Drain, HealthCheck, Probe, ServiceSettings, TargetRef, VipRef};
-use sluice_policy::{self as policy, Balancer, Tunnel};
+use sluice_plan::{
+    Advertising, BalancerSettings, Drain, HealthCheck, Probe, ServiceSettings, TargetRef, VipRef,
+};
+use sluice_policy::{self as policy, AddressPool, Balancer, Tunnel};
 
 use crate::input::BalancerInput;
 
@@ -61,6 +63,17 @@ pub fn service_settings(input: &BalancerInput) -> ServiceSettings {
         is_empty: input.is_empty,
         drains_udp: balancer.options.service.is_some() && input.drains.keys().any(|vip| vip.is_udp()),
         slots: if needs_size { balancer.slots } else { 0 },
+    }
+}
+
+pub fn advertising(input: &BalancerInput) -> Advertising {
+    let vips = || input.balancer.addresses.iter().copied().filter(|_| input.balances);
+    let is_withdrawn = |vip: &IpAddr| {
+        input.is_empty && input.pools.iter().any(|pool| pool.withdraws_empty && pool.holds(*vip))
+    };
+    Advertising {
+        layer2: vips().filter_map(|vip| Some((vip, AddressPool::layer2_of(input.pools, vip)?))).collect(),
+        withdrawn: vips().filter(is_withdrawn).collect(),
     }
 }
 

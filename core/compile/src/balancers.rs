@@ -8,7 +8,7 @@ use sluice_plan::{BalancerPart, BalancerTables, TargetRef, VipRef};
 use sluice_policy::{Balancer, ObjectRef};
 
 use crate::balance::{Ring, Vip, draining_backends};
-use crate::balancer_settings::{health_check, service_settings, settings};
+use crate::balancer_settings::{advertising, health_check, service_settings, settings};
 use crate::encode::bytes;
 use crate::error::CompileError;
 use crate::flatten::interfaces;
@@ -75,6 +75,7 @@ impl Tables {
             check: health_check(balancer),
             settings: settings(input, &vips, &targets),
             service: service_settings(input),
+            advertising: advertising(input),
             vips,
             targets,
         }

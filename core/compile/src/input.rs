@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_plan::{Failsafe, NodeSampling};
-use sluice_policy::{Balancer, BgpPeer, Filter};
+use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter};
 
 use crate::balance::{Drain, Drains, Rings, Vip};
 
@@ -37,6 +37,8 @@ pub struct BalancerInput<'a> {
     pub health_port: u16,
     /// The Service has no endpoint that takes new connections.
     pub is_empty: bool,
+    /// All pools, in the order in which they assign addresses.
+    pub pools: &'a [AddressPool],
 }
 
 impl<'a> BalancerInput<'a> {
@@ -53,6 +55,7 @@ impl<'a> BalancerInput<'a> {
             agents,
             health_port: 0,
             is_empty: false,
+            pools: &[],
         }
     }
 

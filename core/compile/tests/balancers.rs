@@ -254,3 +254,22 @@ fn the_youngest_balancer_is_the_one_over_a_limit() {
     let error = plan_of(&inputs).unwrap_err();
     assert!(error.to_string().starts_with("XdpLoadBalancer/default/0007: "), "{error}");
 }
+
+#[test]
+fn a_pool_withdraws_only_its_own_addresses_and_only_without_endpoints() {
+    let web = balancer("web", &["203.0.113.10", "198.51.100.10"], &[("192.0.2.1", 1)]);
+    let (rings, vip) = (repair_all(&Rings::new(), &web, &BTreeSet::new()), ip("203.0.113.10"));
+    let ranges = vec![sluice_policy::AddressRange { first: vip, last: vip, is_prefix: false }];
+    let pools = [sluice_policy::AddressPool {
+        ranges,
+        layer2: Some(false),
+        withdraws_empty: true,
+        ..Default::default()
+    }];
+    for (is_empty, withdrawn) in [(false, vec![]), (true, vec![vip])] {
+        let input = BalancerInput { is_empty, pools: &pools, ..BalancerInput::steady(&web, true, &rings) };
+        let plan = compile(&ClassInput { balancers: vec![input], ..ClassInput::default() }).unwrap();
+        let expected = sluice_plan::Advertising { layer2: vec![(vip, false)], withdrawn };
+        assert_eq!(plan.balancers.parts[0].advertising, expected);
+    }
+}

@@ -26,6 +26,12 @@ pub struct AddressPool {
     pub interfaces: Option<Interfaces>,
     /// The names of the BGP peers that get its addresses. `None` for all.
     pub peers: Option<Vec<String>>,
+    /// Whether nodes answer ARP and NDP for its addresses. `None` leaves that to each node's subnets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub layer2: Option<bool>,
+    /// Nodes stop announcing the address of a Service without endpoints.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub withdraws_empty: bool,
     /// The object no longer grants these addresses. They stay only while they are in use.
     pub is_retired: bool,
 }
@@ -46,6 +52,11 @@ impl From<&sluice_plan::AddressPool> for AddressPool {
 impl AddressPool {
     pub fn holds(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(address))
+    }
+
+    /// Returns the layer 2 setting of the first pool that has one and holds the address.
+    pub fn layer2_of(pools: &[AddressPool], address: IpAddr) -> Option<bool> {
+        pools.iter().find_map(|pool| pool.layer2.filter(|_| pool.holds(address)))
     }
 
     pub fn is_granted_to(&self, namespace: &str) -> bool {

@@ -13,3 +13,5 @@ spec:
   nodeSelector: {matchLabels: {role: edge}}
   interfaces: {names: [eth1]}
   bgp: {enabled: true, peers: [border]}
+  layer2: {enabled: false}
+  withoutEndpoints: Withdraw

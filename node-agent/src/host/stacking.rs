@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sluice_netdev::Facts;
+use sluice_netdev::{Facts, Nic};
 
 /// Adds the VLAN devices, bonds and bridges that are stacked on these interfaces, at any depth.
 pub fn with_upper_devices(facts: &Facts, mut indexes: BTreeSet<u32>) -> BTreeSet<u32> {
@@ -13,4 +13,11 @@ pub fn with_upper_devices(facts: &Facts, mut indexes: BTreeSet<u32>) -> BTreeSet
         pending.extend(vlans.chain(controller).filter(|upper| indexes.insert(*upper)));
     }
     indexes
+}
+
+/// Returns the bond or bridge that speaks for this interface on its LAN, or the interface itself.
+pub fn top_controller<'a>(facts: &'a Facts, nic: &'a Nic) -> &'a Nic {
+    let is_switch = |upper: &&Nic| matches!(upper.driver.as_deref(), Some("bond" | "bridge" | "team"));
+    let chain = std::iter::successors(Some(nic), |nic| facts.nic(nic.controller?).filter(is_switch));
+    chain.take(facts.nics.len()).last().unwrap_or(nic)
 }

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use sluice_crds::{Kind, LabelSelector, MAX_POOL_ENTRIES, MAX_SELECTORS, PoolBgp, XdpAddressPool};
+use sluice_crds::{
+    Kind, LabelSelector, MAX_POOL_ENTRIES, MAX_SELECTORS, PoolBgp, WithoutEndpoints, XdpAddressPool,
+};
 use sluice_policy::{AddressPool, AddressRange, NodeSelector, ObjectRef};
 
 use crate::addresses::{is_unicast, prefix};
@@ -43,6 +45,8 @@ pub fn admit_address_pool(found: &XdpAddressPool) -> Result<AddressPool, Vec<Val
             .map(|found| selection::nodes(Some(found), "spec.nodeSelector", &mut validator)),
         interfaces: spec.interfaces.as_ref().map(|found| selection::interfaces(found, &mut validator)),
         peers: spec.bgp.as_ref().and_then(|bgp| peers(bgp, &mut validator)),
+        layer2: spec.layer2.as_ref().map(|layer2| layer2.enabled),
+        withdraws_empty: spec.without_endpoints == Some(WithoutEndpoints::Withdraw),
         ..AddressPool::default()
     };
     validator.finish(pool)

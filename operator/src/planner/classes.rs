@@ -311,6 +311,7 @@ impl Planner<'_> {
             unhealthy: self.backends.unusable(uid),
             health_port: facts.health_port,
             is_empty: facts.is_empty,
+            pools: &self.snapshot.pools,
             agents: if chosen.balances && (!drains.is_empty() || chosen.balancer.options.service.is_some()) {
                 self.agents(&chosen.balancer)
             } else {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{BalancerSettings, Interfaces, PolicyRef, ServiceSettings};
+use crate::{Advertising, BalancerSettings, Interfaces, PolicyRef, ServiceSettings};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balancers {
@@ -30,6 +30,9 @@ pub struct BalancerPart {
     /// Encoded in a section.
     #[serde(skip)]
     pub service: ServiceSettings,
+    /// Encoded in a section.
+    #[serde(skip)]
+    pub advertising: Advertising,
 }
 
 /// Position in this list + the part's offset = `Vip::slot`.

@@ -3,6 +3,7 @@
 //! A plan is plain data with one canonical encoding of each [`Schema`], so that the same input gives the same bytes and the same hash on
 //! every replica, and so that an agent can recompute the hash from what its kernel returns.
 
+mod advertising;
 mod balancers;
 mod balancing;
 mod bgp;
@@ -24,6 +25,7 @@ mod section;
 mod slots;
 pub mod steering;
 
+pub use advertising::Advertising;
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use balancing::{BalancerSettings, Drain, Probe, ServiceSettings};
 pub use bgp::{Announcement, BgpPart, BgpSettings, Discard};

@@ -6,10 +6,11 @@
 
 use std::fmt;
 
+use serde::Serialize;
 use strum::VariantArray;
 
 use crate::encoding::{DecodeError, decode, encode};
-use crate::{BalancerSettings, Exception, NodePlan, NodeSampling, ServiceSettings};
+use crate::{Advertising, BalancerSettings, Exception, NodePlan, NodeSampling, ServiceSettings};
 
 /// One version of one section. A released encoding never changes: a new version is a new variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
@@ -31,6 +32,8 @@ pub enum Section {
     Services,
     /// [`NodePlan::bgp_peers`], unless there are none.
     Bgp,
+    /// Each [`BalancerPart::advertising`](crate::BalancerPart::advertising) that is not the default, with the part's position.
+    Advertising,
 }
 
 impl Section {
@@ -45,6 +48,7 @@ impl Section {
             Section::Defences => ("defences", 1),
             Section::Services => ("services", 1),
             Section::Bgp => ("bgp", 1),
+            Section::Advertising => ("advertising", 1),
         }
     }
 
@@ -61,6 +65,7 @@ impl Section {
             Section::Defences => "rules cannot use Challenge or connection",
             Section::Services => "Services always use the tunnel, and kube-proxy is not checked",
             Section::Bgp => "the node opens no BGP session",
+            Section::Advertising => "the layer2 and withoutEndpoints settings of pools do not apply",
         }
     }
 
@@ -71,7 +76,7 @@ impl Section {
                 part == Part::Filter
             }
             Section::Sampling => part == Part::Protection,
-            Section::Balancing | Section::Services => part == Part::Balancer,
+            Section::Balancing | Section::Services | Section::Advertising => part == Part::Balancer,
             Section::Bgp => part == Part::BgpPeer,
         }
     }
@@ -84,24 +89,15 @@ impl Section {
                 (!disabled.is_empty()).then(|| encode(&Exception::to_bits(disabled)))
             }
             Section::Sampling => (plan.sampling != NodeSampling::default()).then(|| encode(&plan.sampling)),
-            Section::Balancing => {
-                let all = (0u32..).zip(plan.balancers.parts.iter().map(|part| &part.settings));
-                let used: Vec<_> =
-                    all.filter(|(_, settings)| **settings != BalancerSettings::default()).collect();
-                (!used.is_empty()).then(|| encode(&used))
-            }
+            Section::Balancing => encode_used(plan.balancers.parts.iter().map(|part| &part.settings)),
             Section::Steering => {
                 let steering = &plan.filters.tables.steering;
                 (!steering.is_empty()).then(|| encode(steering))
             }
             Section::Defences => None,
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
-            Section::Services => {
-                let all = (0u32..).zip(plan.balancers.parts.iter().map(|part| part.service));
-                let used: Vec<_> =
-                    all.filter(|(_, service)| *service != ServiceSettings::default()).collect();
-                (!used.is_empty()).then(|| encode(&used))
-            }
+            Section::Services => encode_used(plan.balancers.parts.iter().map(|part| &part.service)),
+            Section::Advertising => encode_used(plan.balancers.parts.iter().map(|part| &part.advertising)),
             Section::Patterns => {
                 let programs = &plan.filters.tables.programs;
                 (!programs.entries.is_empty()).then(|| encode(programs))
@@ -121,6 +117,12 @@ impl Section {
                     part.ok_or(DecodeError::NotCanonical)?.service = service;
                 }
             }
+            Section::Advertising => {
+                for (position, advertising) in decode::<Vec<(u32, Advertising)>>(bytes)? {
+                    let part = plan.balancers.parts.get_mut(position as usize);
+                    part.ok_or(DecodeError::NotCanonical)?.advertising = advertising;
+                }
+            }
             Section::Patterns => plan.filters.tables.programs = decode(bytes)?,
             Section::Steering => plan.filters.tables.steering = decode(bytes)?,
             Section::Balancing => {
@@ -132,6 +134,14 @@ impl Section {
         }
         Ok(())
     }
+}
+
+/// Encodes each entry that is not the default, with its position. Returns `None` if there is none.
+fn encode_used<'a, T: Default + PartialEq + Serialize + 'a>(
+    entries: impl Iterator<Item = &'a T>,
+) -> Option<Vec<u8>> {
+    let used: Vec<_> = (0u32..).zip(entries).filter(|(_, entry)| **entry != T::default()).collect();
+    (!used.is_empty()).then(|| encode(&used))
 }
 
 /// The kinds of policy that a plan contains.

@@ -222,6 +222,7 @@ fn plan() -> NodePlan {
         policy: PolicyRef { kind: "XdpLoadBalancer".into(), ..policy("web", -1) },
         balances: true,
         service: Default::default(),
+        advertising: Default::default(),
         interfaces,
         vips: vec![VipRef {
             address: "203.0.113.10".parse().unwrap(),
@@ -365,5 +366,19 @@ fn the_bgp_section_has_fixed_bytes() {
     let section =
         [&[1, 3][..], b"bgp", &[1, 108], &session, &routes, &flows, &components, &blackhole].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn the_advertising_section_has_these_bytes() {
+    let vip = std::net::IpAddr::from([203, 0, 113, 1]);
+    let mut without = NodePlan { schema: Schema::V4, ..plan() };
+    without.balancers.parts = vec![BalancerPart::default(); 2];
+    let mut with = without.clone();
+    with.balancers.parts[1].advertising =
+        sluice_plan::Advertising { layer2: vec![(vip, true)], withdrawn: vec![vip] };
+    let entry = [1, 1, 1, 0, 203, 0, 113, 1, 1, 1, 0, 203, 0, 113, 1];
+    let section = [&[1, 11][..], b"advertising", &[1, 15], &entry].concat();
+    assert_eq!(with.encode(), [without.encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

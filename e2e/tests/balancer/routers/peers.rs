@@ -50,7 +50,7 @@ fn a_vip_is_not_ready_while_only_nodes_without_a_session_serve_it() {
     let on = |role| json!({"addresses": ["203.0.113.20"], "nodeSelector": {"matchLabels": {"role": role}}});
     site.balancer("other", on("web"));
     site.wait(|| site.readiness("other").starts_with("NotAnnounced"));
-    assert!(site.readiness("web").starts_with("Programmed"));
+    site.wait_until_served(&VIPS);
     site.balancer("other", on("edge"));
     site.wait(|| {
         site.readiness("other").starts_with("Programmed") && site.next_hops("203.0.113.20").len() == 1

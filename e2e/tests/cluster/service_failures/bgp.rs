@@ -8,6 +8,9 @@ use crate::cluster::address;
 const OBJECTS: &str = "
 {apiVersion: sluice.dev/v1alpha1, kind: XdpAddressPool, metadata: {name: routed}, spec: {addresses: [198.18.0.10-198.18.0.20]}}
 ---
+{apiVersion: sluice.dev/v1alpha1, kind: XdpAddressPool, metadata: {name: anycast},
+ spec: {addresses: [198.18.0.30], autoAssign: false, withoutEndpoints: Withdraw}}
+---
 {apiVersion: sluice.dev/v1alpha1, kind: XdpBgpPeer, metadata: {name: router},
  spec: {address: 172.30.0.100, asn: 64512, localAsn: 64513, bfd: {multiplier: 10}, gracefulRestart: {time: 2m}}}";
 
@@ -49,6 +52,7 @@ fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
     let counters = output(router.command("nft").arg("list table ip hops")).unwrap();
     assert!(!counters.contains("packets 0 "), "{counters}");
     a_shared_address_without_a_common_node_is_reported(&lan, lost);
+    only_the_anycast_pool_withdraws_a_service_without_pods(&lan);
 
     lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{lost}"), "nomaster"]).unwrap();
     lan.wait("the router withdraws the node", || next_hops() == 2);
@@ -81,4 +85,22 @@ fn a_shared_address_without_a_common_node_is_reported(lan: &Lan, other_node: &st
     lan.wait("the status explains", || {
         lan.kubectl("get service one -o=jsonpath={.status.conditions}").contains(&expected)
     });
+}
+
+fn only_the_anycast_pool_withdraws_a_service_without_pods(lan: &Lan) {
+    let vips = [("routed", "198.18.0.20"), ("anycast", "198.18.0.30")];
+    for (name, vip) in vips {
+        let spec = json!({"type": "LoadBalancer", "loadBalancerIP": vip, "selector": {"app": "other"}, "ports": [{"port": 80}]});
+        let metadata = json!({"namespace": "lan", "name": name});
+        let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
+        lan.cluster.apply(&service.to_string()).unwrap();
+    }
+    let router = lan.cluster.netns("client");
+    let next_hops =
+        || vips.map(|(_, vip)| router.ip(&["route", "show", vip]).unwrap().matches("via ").count());
+    lan.wait("all nodes announce both Services", || next_hops() == [3, 3]);
+    lan.kubectl("label pod second app=none --overwrite");
+    lan.wait("only the anycast Service is withdrawn", || next_hops() == [3, 0]);
+    lan.kubectl("label pod second app=other --overwrite");
+    lan.wait("the anycast Service returns", || next_hops() == [3, 3]);
 }

@@ -44,7 +44,8 @@ async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
             "steering/1",
             "defences/1",
             "services/1",
-            "bgp/1"
+            "bgp/1",
+            "advertising/1"
         ]
     );
     assert_eq!(hello.signer, Hash::of(b"a certificate").0);

@@ -8,12 +8,14 @@ use sluice_announce::{Announcements, Binding};
 use sluice_netdev::{Facts, NodeAddr};
 use sluice_plan::{BalancerPart, Hash};
 
+use super::off_link;
 use super::readiness::balancing_interfaces;
 use crate::balancer::NodeView;
 use crate::host::interfaces;
 use crate::host::stacking::with_upper_devices;
 
-/// Announces each served VIP on the interfaces on whose link it lies and whose frames pass the balancer.
+/// Announces each served VIP on the interfaces on whose link it lies and whose frames pass the balancer. If there is none,
+/// [`off_link`] chooses. A pool can turn the announcements off.
 ///
 /// The node takes those served VIPs that are also in `last_resort` only while no fitter candidate exists.
 pub fn announcements(
@@ -30,8 +32,10 @@ pub fn announcements(
     };
     let mut links: BTreeSet<u32> = answering_interfaces(facts, &subnets).collect();
     for part in view.plan.balancers.parts.iter().filter(|part| part.balances) {
-        let covered = with_upper_devices(facts, balancing_interfaces(view, part));
-        for vip in part.vips.iter().map(|vip| vip.address).collect::<BTreeSet<_>>() {
+        let balancing = balancing_interfaces(view, part);
+        let covered = with_upper_devices(facts, balancing.clone());
+        let vips = part.vips.iter().map(|vip| vip.address).collect::<BTreeSet<_>>();
+        for vip in vips.into_iter().filter(|vip| part.advertising.layer2_of(*vip) != Some(false)) {
             let mut on_link: Vec<_> = subnets.iter().filter(|(_, subnet)| subnet.contains(&vip)).collect();
             // Heartbeats also tell the peers that a restarted agent no longer serves a VIP.
             links.extend(on_link.iter().map(|(index, _)| index));
@@ -40,13 +44,18 @@ pub fn announcements(
                 .filter_map(|(index, _)| facts.nic(*index))
                 .find(|nic| nic.up && !nic.without_ethernet);
             on_link.retain(|(index, _)| covered.contains(index));
-            if on_link.is_empty() && !covered.is_empty() {
+            let mut chosen: BTreeSet<u32> = on_link.iter().map(|(index, _)| *index).collect();
+            if chosen.is_empty() {
+                chosen = off_link::interfaces(view, part, &balancing, vip, nic.is_some());
+                links.extend(&chosen);
+            }
+            if chosen.is_empty() && !covered.is_empty() {
                 wanted.unselected.extend(nic.map(|nic| (vip, nic.name.clone())));
             }
             if on_link.iter().any(|(_, subnet)| is_reserved(subnet, vip)) {
                 wanted.reserved.insert(vip);
-            } else if served.contains(&vip) && !on_link.is_empty() {
-                wanted.vips.extend(on_link.iter().filter_map(|(index, _)| binding(facts, *index, vip)));
+            } else if served.contains(&vip) && !chosen.is_empty() {
+                wanted.vips.extend(chosen.iter().filter_map(|index| binding(facts, *index, vip)));
                 *wanted.revisions.entry(vip).or_default() ^= revision(part);
             }
         }
@@ -158,6 +167,26 @@ mod tests {
         });
         view.facts.addresses = own.iter().copied().collect();
         announcements(&view, &[ip(vip)].into(), &BTreeSet::new())
+    }
+
+    #[test]
+    fn a_pool_turns_the_announcements_on_or_off() {
+        for (own, setting, is_announced) in [
+            ("192.0.2.1", None, true),
+            ("192.0.2.1", Some(false), false),
+            ("198.51.100.1", None, false),
+            ("198.51.100.1", Some(true), true),
+        ] {
+            let wanted = serving(VIP, &[address(2, own, 24)], |part| {
+                part.interfaces.patterns = vec!["*".into()];
+                part.advertising.layer2 = Vec::from_iter(setting.map(|is_on| (ip(VIP), is_on)));
+            });
+            assert_eq!(
+                [wanted.vips.is_empty(), wanted.interfaces.is_empty()],
+                [!is_announced; 2],
+                "{own} {setting:?}"
+            );
+        }
     }
 
     #[test]

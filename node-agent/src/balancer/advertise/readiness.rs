@@ -100,6 +100,7 @@ impl Readiness {
                 let Some(vip) = part.vips.get(target.vip as usize) else { continue };
                 planned.entry(vip.address).or_default().insert(target.backend);
             }
+            planned.retain(|vip, _| !part.advertising.withdrawn.contains(vip));
             for (vip, planned) in planned {
                 let (own, fitness) =
                     (backends.fitness(part, &planned), best.entry(vip).or_insert(Fitness::Unfit));
@@ -182,6 +183,18 @@ mod tests {
             let planned = has_pods.then(|| ip(BACKEND)).into_iter().collect();
             assert_eq!(backends.fitness(&part, &planned), expected, "{without_tunnel} {remote:?}");
         }
+    }
+
+    #[test]
+    fn a_withdrawn_service_leaves_its_vip_to_the_load_balancers_that_share_it() {
+        let mut empty = view(|part| {
+            (part.settings.is_service, part.service.is_empty) = (true, true);
+            part.advertising.withdrawn = vec![ip(VIP)];
+        });
+        assert!(!serves(&empty, Some(true), &[], true));
+        let other = view(|_| ()).plan.balancers.parts[0].clone();
+        std::sync::Arc::make_mut(&mut empty.plan).balancers.parts.push(other);
+        assert!(serves(&empty, Some(true), &[], false));
     }
 
     #[test]

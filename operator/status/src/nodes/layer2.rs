@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use sluice_crds::reason;
 use sluice_index::Snapshot;
+use sluice_policy::AddressPool;
 
 use crate::nodes::bgp::BgpSessions;
 use crate::nodes::registry::NodeRegistry;
@@ -53,11 +55,27 @@ impl<'a> Announcers<'a> {
         vips.iter().filter_map(|vip| Some((*vip, (*self.nodes.get(vip)?).to_owned()))).collect()
     }
 
-    /// Returns the reason why no node attracts a VIP's traffic. A VIP that is meant for neither a LAN nor a peer may have static routes.
-    pub fn unannounced(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<String> {
+    /// Returns a reason and a message if no node attracts a VIP's traffic. A VIP that is meant for neither a LAN nor a peer may have
+    /// static routes.
+    pub fn unannounced(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<(&'static str, String)> {
         if self.nodes.contains_key(&vip) {
             return None;
         }
+        if let Some(message) = self.obstacle(vip, snapshot) {
+            return Some((reason::NOT_ANNOUNCED, message));
+        }
+        // Each election takes a moment, which must not cause a warning.
+        let has_peer = || snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip));
+        (AddressPool::layer2_of(&snapshot.pools, vip) == Some(true) && !has_peer()).then(|| {
+            let message = format!(
+                "no node answers ARP or NDP for {vip} yet: if this lasts, upgrade the agents, and check the Helm value agent.layer2 \
+                 and the agents' logs"
+            );
+            (reason::PENDING, message)
+        })
+    }
+
+    fn obstacle(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<String> {
         if snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip)) {
             return self.bgp.unannounced(vip, &snapshot.bgp_peers);
         }
@@ -132,6 +150,18 @@ mod tests {
             conflict_at(31_000, &["a", "b"]).unwrap().starts_with("nodes a and b both announce 192.0.2.200")
         );
         assert_eq!(conflict_at(37_000, &["b"]), None);
+    }
+
+    #[test]
+    fn only_a_pool_that_turns_layer2_on_needs_an_announcer() {
+        let (vip, registry) = (IpAddr::from([192, 0, 2, 200]), NodeRegistry::default());
+        let ranges = vec![sluice_policy::AddressRange { first: vip, last: vip, is_prefix: false }];
+        for (layer2, expected) in [(Some(true), Some(reason::PENDING)), (Some(false), None), (None, None)] {
+            let pools = vec![AddressPool { ranges: ranges.clone(), layer2, ..AddressPool::default() }];
+            let found =
+                Announcers::of(&registry, 0).unannounced(vip, &Snapshot { pools, ..Snapshot::default() });
+            assert_eq!(found.map(|(why, _)| why), expected, "{layer2:?}");
+        }
     }
 
     #[test]

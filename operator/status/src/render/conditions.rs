@@ -234,8 +234,8 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         );
         return (false, reason::NO_HEALTHY_BACKENDS, message);
     }
-    if let Some(message) = input.balancer().and_then(|balancer| balancer.unannounced.clone()) {
-        return (false, reason::NOT_ANNOUNCED, message);
+    if let Some((why, message)) = input.balancer().and_then(|balancer| balancer.unannounced.clone()) {
+        return (false, why, message);
     }
     if input.balancer().is_some_and(|balancer| balancer.lacks_tunnel) {
         let message = format!(
