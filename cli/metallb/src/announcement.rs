@@ -1,4 +1,4 @@
-//! Derives a pool's nodes, interfaces and peers from its advertisements.
+//! Derives a pool's nodes, interfaces, peers and layer 2 setting from its advertisements.
 
 use std::collections::BTreeSet;
 
@@ -17,16 +17,27 @@ const MAX_INTERFACES: usize = 64;
 
 /// `own` holds the advertisements that cover the pool.
 pub fn add(spec: &mut Value, pool: &Pool, own: &[&Advertisement], peers: &[Peer], exclusion: &Exclusion) {
-    if own.iter().all(|one| one.is_bgp) {
-        pool.object.note(
-            "spec.addresses",
-            "the pool has no L2Advertisement, but Sluice answers ARP and NDP for addresses in a subnet of the nodes",
-            "keep the pool outside those subnets, or set the Helm value agent.layer2: false for all pools",
-        );
-    }
     spec["nodeSelector"] = nodes(pool.object, own, exclusion);
     spec["interfaces"] = interfaces(pool.object, own);
     spec["bgp"] = bgp(pool.object, own, peers);
+    spec["layer2"] = layer2(pool.object, own, spec["bgp"]["enabled"] == true);
+    // MetalLB announces no Service without endpoints.
+    spec["withoutEndpoints"] = json!("Withdraw");
+}
+
+/// MetalLB answers for any address. The nodes of a routed pool are often on several LANs, which would each elect an owner.
+fn layer2(pool: &Object, own: &[&Advertisement], is_routed: bool) -> Value {
+    let mut on_lans = own.iter().filter(|one| !one.is_bgp).peekable();
+    let is_enabled = on_lans.peek().is_some();
+    if is_routed && on_lans.any(|one| one.interfaces.is_empty()) {
+        pool.note(
+            "layer2",
+            "the pool also uses BGP, so Sluice answers ARP and NDP only for its addresses in a subnet of the nodes",
+            "write layer2: {enabled: true} if hosts on the nodes' LAN ask for the others",
+        );
+        return Value::Null;
+    }
+    json!({"enabled": is_enabled})
 }
 
 fn nodes(pool: &Object, own: &[&Advertisement], exclusion: &Exclusion) -> Value {
@@ -52,7 +63,7 @@ fn interfaces(pool: &Object, own: &[&Advertisement]) -> Value {
     if names.is_empty() {
         pool.note(
             "interfaces",
-            "MetalLB uses all interfaces, and Sluice by default only those with a default route",
+            "MetalLB uses all interfaces, and Sluice by default only those with a default route or towards a BGP peer",
             "set the pool's interfaces if its traffic arrives on others",
         );
         return Value::Null;

@@ -12,6 +12,8 @@ fn sample_pools_are_converted() {
         "avoidBuggyIPs": true,
         "bgp": {"enabled": false},
         "interfaces": {"names": ["eth1"]},
+        "layer2": {"enabled": true},
+        "withoutEndpoints": "Withdraw",
         "nodeSelector": {"matchExpressions": [
             {"key": "node.kubernetes.io/exclude-from-external-load-balancers", "operator": "DoesNotExist"},
             {"key": "rack", "operator": "In", "values": ["a", "b"]},
@@ -21,6 +23,8 @@ fn sample_pools_are_converted() {
         "addresses": ["203.0.113.0-203.0.113.15", "203.0.113.77"],
         "autoAssign": false,
         "bgp": {"enabled": true, "peers": ["tor"]},
+        "layer2": {"enabled": false},
+        "withoutEndpoints": "Withdraw",
         "priority": 1,
         "namespaces": ["shop"],
         "namespaceSelectors": [{"matchLabels": {"public": "yes"}}],
@@ -28,7 +32,7 @@ fn sample_pools_are_converted() {
     });
     assert_eq!([&import.objects[0]["spec"], &import.objects[1]["spec"]], [&lan, &public]);
     let fields: Vec<_> = import.notes.iter().map(|note| &note.field).collect();
-    assert_eq!(fields, ["spec.addresses", "interfaces", "spec.ports[0].protocol", "ignoreExcludeLB", "data"]);
+    assert_eq!(fields, ["interfaces", "spec.ports[0].protocol", "ignoreExcludeLB", "data"]);
 }
 
 #[test]
@@ -61,10 +65,24 @@ fn wider_announcements_get_notes() {
         ),
         object("BGPAdvertisement", "a", "aggregationLength: 24, serviceSelectors: [{matchLabels: {a: b}}]"),
     ]);
-    for words in
-        ["different nodes", "also receives", "no L2Adv", "host routes", "every Service", "both IP families"]
-    {
+    for words in ["different nodes", "also receives", "host routes", "every Service", "both IP families"] {
         assert_note(&import, words);
+    }
+}
+
+#[test]
+fn layer2_follows_the_advertisements() {
+    let (lan, bgp) = (|spec| object("L2Advertisement", "a", spec), || object("BGPAdvertisement", "a", ""));
+    for (advertisements, expected) in [
+        (String::new(), Some(false)),
+        (bgp(), Some(false)),
+        (lan(""), Some(true)),
+        (lan("interfaces: [eth1]") + &bgp(), Some(true)),
+        (lan("") + &bgp(), None),
+    ] {
+        let import = import(&[pool(1, ""), peer("a", ""), advertisements.clone()]);
+        assert_eq!(import.objects[0]["spec"]["layer2"]["enabled"].as_bool(), expected, "{advertisements}");
+        assert_eq!(import.notes.iter().any(|note| note.field == "layer2"), expected.is_none());
     }
 }
 
