@@ -54,6 +54,10 @@ pub struct XdpBgpPeerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<u16>,
+    /// The address from which a node connects, which is also its next hop. A prefix makes each node use its own address in it.
+    /// Default: the source address of the node's route to the router.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_address: Option<Cidr>,
     /// The router's AS number.
     #[schemars(with = "i64", range(min = 1, max = 4_294_967_294_u32))]
     pub asn: u32,
@@ -94,6 +98,19 @@ pub struct XdpBgpPeerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<i64>", range(min = 1, max = 4_294_967_295_u32))]
     pub local_preference: Option<u32>,
+    /// Settings for the FlowSpec rules that the router gets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flow_spec: Option<PeerFlowSpec>,
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct PeerFlowSpec {
+    /// The rules' communities. Write an empty list to let the rules pass a border that the VIPs must not. Default: spec.communities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = "MAX_COMMUNITIES"), inner(length(max = 32)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub communities: Option<Vec<String>>,
 }
 
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

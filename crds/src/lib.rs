@@ -72,7 +72,7 @@ pub use balancer_status::{
 };
 pub use bgp_peer::{
     Bfd, BgpSessionStatus, GracefulRestart, MAX_COMMUNITIES, MAX_PEER_NAMES, MAX_STATUS_SESSIONS,
-    PasswordSecret, RouteKind, XdpBgpPeer, XdpBgpPeerSpec, XdpBgpPeerStatus,
+    PasswordSecret, PeerFlowSpec, RouteKind, XdpBgpPeer, XdpBgpPeerSpec, XdpBgpPeerStatus,
 };
 pub use cidr::{Cidr, IpAddress, PrefixOrSet, RouterAddress};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};

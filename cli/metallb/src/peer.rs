@@ -15,12 +15,7 @@ use crate::{Input, password};
 /// RFC 6793 reserves this AS number.
 const AS_TRANS: u32 = 23456;
 /// The field, the difference and the action.
-const UNSUPPORTED: [[&str; 3]; 3] = [
-    [
-        "sourceAddress",
-        "Sluice connects from the address of the route to the router",
-        "let the router accept it",
-    ],
+const UNSUPPORTED: [[&str; 3]; 2] = [
     ["routerID", "Sluice chooses each node's router ID", "check that the router expects no particular ID"],
     ["connectTime", "Sluice chooses the delay between connection attempts", "no action is needed"],
 ];
@@ -59,6 +54,7 @@ fn read<'a>(object: &'a Object, profiles: &Profiles) -> Result<Option<Peer<'a>>>
     let own_family = address.map(|address| [if address.is_ipv4() { "0.0.0.0/0" } else { "::/0" }]);
     let spec = json!({
         "address": address,
+        "sourceAddress": source_address(&found, address)?,
         "port": found.get("peerPort")?.number(1..=65535)?,
         "asn": asn,
         "localAsn": local_asn,
@@ -113,6 +109,13 @@ fn router_address(spec: &Field) -> Result<Option<IpAddr>> {
         ));
     }
     Ok(Some(address))
+}
+
+fn source_address(spec: &Field, router: Option<IpAddr>) -> Result<Option<IpAddr>> {
+    let fits = |source: &IpAddr| router.is_none_or(|router| router.is_ipv4() == source.is_ipv4());
+    spec.get("sourceAddress")?.optional(|field| {
+        field.parse("an address in the IP family of peerAddress", |text| address(text).filter(fits))
+    })
 }
 
 fn left_out<T>(field: &Field, cause: &str, action: &str) -> Option<T> {

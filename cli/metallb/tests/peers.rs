@@ -34,7 +34,7 @@ fn settings_get_a_note_only_if_they_change() {
         ("ebgpMultiHop: true", "multihop", json!(true), 0),
         ("disableMP: true", "cidrs", json!(["0.0.0.0/0"]), 0),
         ("enableGracefulRestart: true", "gracefulRestart", json!({"enabled": true}), 0),
-        ("sourceAddress: 192.0.2.9, routerID: 192.0.2.9", "sourceAddress", json!(null), 2),
+        ("sourceAddress: 192.0.2.9, routerID: 192.0.2.9", "sourceAddress", json!("192.0.2.9"), 1),
         ("nodeSelectors: [{matchLabels: {a: b}}, {}]", "nodeSelector", json!(null), 0),
         (
             "nodeSelectors: [{matchLabels: {a: b}}, {matchLabels: {c: d}}]",

@@ -8,11 +8,12 @@ use sluice_policy::BgpPeer;
 const MULTIHOP_BFD: FailsafeEntry = FailsafeEntry { port: 4784, protocol: 17, sources: Vec::new() };
 
 pub fn parts(peers: &[&BgpPeer]) -> Vec<BgpPart> {
-    let part = |BgpPeer { object, settings, .. }: &BgpPeer| BgpPart {
+    let part = |BgpPeer { object, settings, options, .. }: &BgpPeer| BgpPart {
         name: object.name.clone(),
         uid: object.uid.clone(),
         generation: object.generation,
         settings: settings.clone(),
+        options: options.clone(),
     };
     let mut parts: Vec<BgpPart> = peers.iter().copied().map(part).collect();
     parts.sort_by(|one, other| one.name.cmp(&other.name));

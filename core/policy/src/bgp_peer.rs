@@ -1,7 +1,7 @@
 //! A validated XdpBgpPeer.
 
 use serde::{Deserialize, Serialize};
-use sluice_plan::BgpSettings;
+use sluice_plan::{BgpOptions, BgpSettings};
 
 use crate::{NodeSelector, ObjectRef};
 
@@ -10,4 +10,6 @@ pub struct BgpPeer {
     pub object: ObjectRef,
     pub nodes: NodeSelector,
     pub settings: BgpSettings,
+    #[serde(default, skip_serializing_if = "BgpOptions::is_default")]
+    pub options: BgpOptions,
 }

@@ -6,6 +6,7 @@ spec:
   nodeSelector: {matchLabels: {rack: a}}
   address: 2001:db8::1
   port: 1179
+  sourceAddress: 2001:db8:ff::/64
   asn: 4200000000
   localAsn: 4200000000
   passwordSecret: {key: border}
@@ -16,3 +17,4 @@ spec:
   cidrs: [203.0.113.0/24]
   communities: ["64512:100", "4200000000:1:2", no-export]
   localPreference: 200
+  flowSpec: {communities: ["64512:200"]}

@@ -114,6 +114,7 @@ fn vips(count: u32) -> impl Iterator<Item = IpAddr> {
 fn wanted(count: u32) -> Wanted {
     let config = PeerConfig {
         address: ([192, 0, 2, 1], 179).into(),
+        source: None,
         asn: 64512,
         local_asn: 64513,
         router_id: Ipv4Addr::new(192, 0, 2, 2),
@@ -128,6 +129,7 @@ fn wanted(count: u32) -> Wanted {
         attributes: Attributes::default(),
         routes: Arc::new(vips(count).map(|vip| (vip, Preference::Normal)).collect()),
         flow_rules: BTreeSet::new(),
+        flow_attributes: None,
         blackholes: BTreeMap::new(),
     };
     Wanted { peers: [("router".to_owned(), peer)].into(), is_complete: true, ..Wanted::default() }

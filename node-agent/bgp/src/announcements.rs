@@ -80,7 +80,12 @@ impl Announcements {
             if self.refresh_requests.remove(&table.family) {
                 table.refresh();
             }
-            updates.extend(table.update(&rules, path(&self.local_address), &mut unsent));
+            let attributes = peer.flow_attributes.as_ref().unwrap_or(&peer.attributes).clone();
+            updates.extend(table.update(
+                &rules,
+                Path { attributes, ..path(&self.local_address) },
+                &mut unsent,
+            ));
         }
         if assignment.is_complete && !self.has_sent_end_of_rib {
             updates.extend(self.negotiated.families.iter().copied().map(end_of_rib));

@@ -12,6 +12,8 @@ use sluice_plan::FlowRule;
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeerConfig {
     pub address: SocketAddr,
+    /// The local address of BGP and BFD. `None` lets the kernel choose.
+    pub source: Option<IpAddr>,
     pub asn: u32,
     pub local_asn: u32,
     /// The BGP identifier of a session over IPv6. A session over IPv4 uses its local address.
@@ -38,6 +40,7 @@ impl fmt::Debug for PeerConfig {
         formatter
             .debug_struct("PeerConfig")
             .field("address", &self.address)
+            .field("source", &self.source)
             .field("asn", &self.asn)
             .field("local_asn", &self.local_asn)
             .field("router_id", &self.router_id)
@@ -79,8 +82,10 @@ pub struct Peer {
     pub attributes: Attributes,
     /// The addresses to announce as host routes.
     pub routes: Arc<BTreeMap<IpAddr, Preference>>,
-    /// Announced with `attributes` and a traffic rate of 0. An invalid rule is skipped and reported.
+    /// Announced with a traffic rate of 0. An invalid rule is skipped and reported.
     pub flow_rules: BTreeSet<FlowRule>,
+    /// The attributes of `flow_rules`, if they differ from `attributes`.
+    pub flow_attributes: Option<Attributes>,
     /// Host routes with their own attributes. Each replaces the route of the same address in `routes`.
     pub blackholes: BTreeMap<IpAddr, Attributes>,
 }

@@ -4,7 +4,7 @@ pub mod machine;
 pub mod packet;
 mod transport;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, watch};
@@ -22,6 +22,7 @@ const BIND_RETRY_DELAY: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     peer: SocketAddr,
+    source: Option<IpAddr>,
     timers: Bfd,
     restart_time: Option<Duration>,
 }
@@ -30,7 +31,7 @@ impl Settings {
     pub fn of(config: &PeerConfig) -> Option<Self> {
         let mut peer = config.address;
         peer.set_port(if config.multihop { MULTIHOP_PORT } else { SINGLE_HOP_PORT });
-        Some(Self { peer, timers: config.bfd?, restart_time: config.graceful_restart })
+        Some(Self { peer, source: config.source, timers: config.bfd?, restart_time: config.graceful_restart })
     }
 }
 
@@ -49,7 +50,7 @@ pub async fn run(
             continue;
         };
         let transport = tokio::select! {
-            transport = open_transport(listeners, settings.peer) => transport,
+            transport = open_transport(listeners, settings) => transport,
             _ = updates.changed() => continue,
         };
         let machine = Machine::new(settings.timers, Instant::now());
@@ -57,10 +58,10 @@ pub async fn run(
     }
 }
 
-async fn open_transport(listeners: &Listeners, peer: SocketAddr) -> Transport {
+async fn open_transport(listeners: &Listeners, Settings { peer, source, .. }: Settings) -> Transport {
     let mut has_warned = false;
     loop {
-        match Transport::open(listeners, peer) {
+        match Transport::open(listeners, peer, source) {
             Ok(transport) => return transport,
             Err(_) if has_warned => {}
             Err(error) => {
@@ -79,7 +80,7 @@ struct Session {
 }
 
 impl Session {
-    /// Returns when BFD with this address is no longer wanted.
+    /// Returns when BFD between these addresses is no longer wanted.
     async fn run(
         mut self,
         updates: &mut watch::Receiver<Option<Settings>>,
@@ -91,7 +92,8 @@ impl Session {
                 biased;
                 changed = updates.changed() => {
                     let next = changed.ok().and(*updates.borrow_and_update());
-                    let Some(next) = next.filter(|next| next.peer == self.settings.peer) else { break };
+                    let ends = (self.settings.peer, self.settings.source);
+                    let Some(next) = next.filter(|next| (next.peer, next.source) == ends) else { break };
                     self.settings = next;
                     self.machine.set_timers(next.timers);
                 }

@@ -10,6 +10,8 @@ pub enum Failure {
         "cannot connect: {0}; check spec.address, and set spec.multihop if the router is not on the node's subnet"
     )]
     Connect(std::io::Error),
+    #[error("cannot connect from {0}: {1}; check spec.sourceAddress")]
+    Source(std::net::IpAddr, std::io::Error),
     #[error(
         "the router refused the connection; check spec.address and that the router accepts BGP connections"
     )]

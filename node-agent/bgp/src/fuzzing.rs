@@ -79,6 +79,7 @@ fn with_concatenation(examples: &[Vec<u8>]) -> Vec<Vec<u8>> {
 pub(crate) fn example_config() -> PeerConfig {
     PeerConfig {
         address: ([192, 0, 2, 1], 179).into(),
+        source: None,
         asn: 64512,
         local_asn: 64512,
         router_id: [192, 0, 2, 2].into(),

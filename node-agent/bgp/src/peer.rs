@@ -161,7 +161,7 @@ fn is_same_session(old: &PeerConfig, new: &PeerConfig) -> bool {
 
 /// Returns true if the router sees the new session as a restart of the old one, as with a new password or hold time.
 fn can_restart_gracefully(old: &PeerConfig, new: &PeerConfig) -> bool {
-    (old.address, old.asn, old.local_asn) == (new.address, new.asn, new.local_asn)
+    (old.address, old.source, old.asn, old.local_asn) == (new.address, new.source, new.asn, new.local_asn)
         && old.graceful_restart.is_some()
         && new.graceful_restart.is_some()
 }

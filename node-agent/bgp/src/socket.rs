@@ -48,6 +48,9 @@ pub fn create(address: SocketAddr, kind: Type, ttl: u8) -> io::Result<Socket> {
 
 pub async fn connect(config: &PeerConfig) -> Result<TcpStream, Failure> {
     let socket = tcp_socket(config, crate::ttl::of(config).await).map_err(Failure::Connect)?;
+    if let Some(source) = config.source {
+        socket.bind(SocketAddr::new(source, 0)).map_err(|error| Failure::Source(source, error))?;
+    }
     if let Some(password) = &config.password {
         setsockopt(&socket, TcpMd5Sig, &md5_option(config.address, password)?).map_err(Failure::Md5)?;
     }

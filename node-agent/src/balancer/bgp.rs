@@ -2,6 +2,7 @@
 
 mod passwords;
 mod reach;
+mod source;
 mod upstream;
 mod wanted;
 

@@ -367,8 +367,13 @@ mod tests {
             announcements: vec![],
         };
         let mut snapshot = moment(0);
-        let peer =
-            sluice_plan::BgpPart { name: "border".into(), uid: String::new(), generation: 1, settings };
+        let peer = sluice_plan::BgpPart {
+            name: "border".into(),
+            uid: String::new(),
+            generation: 1,
+            settings,
+            options: Default::default(),
+        };
         Arc::make_mut(&mut snapshot.plan).bgp_peers.push(peer);
         let session = sluice_proto::v1::BgpSession {
             is_established: true,

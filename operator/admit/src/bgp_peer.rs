@@ -8,10 +8,10 @@ use sluice_crds::{
     Bfd, Duration as ApiDuration, Kind, MAX_COMMUNITIES, MAX_PEER_NAMES, RouteKind, XdpBgpPeer,
     XdpBgpPeerSpec,
 };
-use sluice_plan::BgpSettings;
+use sluice_plan::{BgpOptions, BgpSettings};
 use sluice_policy::{BgpPeer, ObjectRef};
 
-use crate::addresses::{prefixes, router};
+use crate::addresses::{prefix, prefixes, router};
 use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
 use crate::names::{check_name, is_name};
@@ -39,7 +39,8 @@ pub fn admit_bgp_peer(found: &XdpBgpPeer) -> Result<BgpPeer, Vec<ValidationError
     check_name(&object.name, &mut validator);
     let nodes = selection::nodes(found.spec.node_selector.as_ref(), "spec.nodeSelector", &mut validator);
     let settings = settings(&found.spec, &mut validator);
-    validator.finish(BgpPeer { object, nodes, settings })
+    let options = options(&found.spec, &mut validator);
+    validator.finish(BgpPeer { object, nodes, settings, options })
 }
 
 /// Validates the peers that another object names.
@@ -99,6 +100,25 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
         takes_blackholes: kinds.contains(&RouteKind::Blackhole),
         announcements: Vec::new(),
     }
+}
+
+fn options(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpOptions {
+    let source = spec.source_address.as_ref().and_then(|text| {
+        let source =
+            prefix(text.as_str()).map_err(|message| validator.reject("spec.sourceAddress", message)).ok()?;
+        let message = format!(
+            "\"{text}\" has another IP family than spec.address: write an address of the same family"
+        );
+        validator.require(
+            source.addr().is_ipv6() == spec.address.as_str().contains(':'),
+            "spec.sourceAddress",
+            &message,
+        );
+        Some(source)
+    });
+    let texts = spec.flow_spec.as_ref().and_then(|flow_spec| flow_spec.communities.as_ref());
+    let flow_communities = texts.map(|texts| communities(texts, "spec.flowSpec.communities", validator));
+    BgpOptions { source, flow_communities }
 }
 
 fn address(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> SocketAddr {
@@ -199,6 +219,9 @@ mod tests {
             ("address", json!("fe80::1")),
             ("address", json!("router.example")),
             ("port", json!(0)),
+            ("sourceAddress", json!("2001:db8::11")),
+            ("sourceAddress", json!("192.0.2.11/24")),
+            ("flowSpec", json!({"communities": ["seven"]})),
             ("asn", json!(23456)),
             ("localAsn", json!(0)),
             ("holdTime", json!("2s")),

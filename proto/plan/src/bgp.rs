@@ -1,4 +1,4 @@
-//! The contents of the plan section `bgp`. Plans encode these types by field position, and the stored index by field name.
+//! The contents of the plan sections `bgp` and `bgp-options`. Plans encode these types by field position, and the stored index by field name.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -15,6 +15,25 @@ pub struct BgpPart {
     pub uid: String,
     pub generation: i64,
     pub settings: BgpSettings,
+    /// Encoded in its own section.
+    #[serde(skip)]
+    pub options: BgpOptions,
+}
+
+/// The settings that release 0.4.0 lacks. The default needs no section.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BgpOptions {
+    /// The node connects from its address in this prefix.
+    pub source: Option<IpNet>,
+    /// The standard and the large communities of FlowSpec rules, in place of the peer's.
+    pub flow_communities: Option<(Vec<u32>, Vec<[u32; 3]>)>,
+}
+
+impl BgpOptions {
+    pub fn is_default(&self) -> bool {
+        *self == BgpOptions::default()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

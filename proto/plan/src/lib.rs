@@ -28,7 +28,7 @@ pub mod steering;
 pub use advertising::Advertising;
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use balancing::{BalancerSettings, Drain, Probe, ServiceSettings};
-pub use bgp::{Announcement, BgpPart, BgpSettings, Discard};
+pub use bgp::{Announcement, BgpOptions, BgpPart, BgpSettings, Discard};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use strum::VariantArray;
 
 use crate::encoding::{DecodeError, decode, encode};
-use crate::{Advertising, BalancerSettings, Exception, NodePlan, NodeSampling, ServiceSettings};
+use crate::{Advertising, BalancerSettings, BgpOptions, Exception, NodePlan, NodeSampling, ServiceSettings};
 
 /// One version of one section. A released encoding never changes: a new version is a new variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
@@ -34,6 +34,8 @@ pub enum Section {
     Bgp,
     /// Each [`BalancerPart::advertising`](crate::BalancerPart::advertising) that is not the default, with the part's position.
     Advertising,
+    /// Each [`BgpPart::options`](crate::BgpPart::options) that is not the default, with the peer's position.
+    BgpOptions,
 }
 
 impl Section {
@@ -49,6 +51,7 @@ impl Section {
             Section::Services => ("services", 1),
             Section::Bgp => ("bgp", 1),
             Section::Advertising => ("advertising", 1),
+            Section::BgpOptions => ("bgp-options", 1),
         }
     }
 
@@ -66,6 +69,7 @@ impl Section {
             Section::Services => "Services always use the tunnel, and kube-proxy is not checked",
             Section::Bgp => "the node opens no BGP session",
             Section::Advertising => "the layer2 and withoutEndpoints settings of pools do not apply",
+            Section::BgpOptions => "sourceAddress and flowSpec.communities of its peers do not apply",
         }
     }
 
@@ -77,7 +81,7 @@ impl Section {
             }
             Section::Sampling => part == Part::Protection,
             Section::Balancing | Section::Services | Section::Advertising => part == Part::Balancer,
-            Section::Bgp => part == Part::BgpPeer,
+            Section::Bgp | Section::BgpOptions => part == Part::BgpPeer,
         }
     }
 
@@ -96,6 +100,7 @@ impl Section {
             }
             Section::Defences => None,
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
+            Section::BgpOptions => encode_used(plan.bgp_peers.iter().map(|peer| &peer.options)),
             Section::Services => encode_used(plan.balancers.parts.iter().map(|part| &part.service)),
             Section::Advertising => encode_used(plan.balancers.parts.iter().map(|part| &part.advertising)),
             Section::Patterns => {
@@ -111,6 +116,12 @@ impl Section {
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Defences => {}
             Section::Bgp => plan.bgp_peers = decode(bytes)?,
+            Section::BgpOptions => {
+                for (position, options) in decode::<Vec<(u32, BgpOptions)>>(bytes)? {
+                    plan.bgp_peers.get_mut(position as usize).ok_or(DecodeError::NotCanonical)?.options =
+                        options;
+                }
+            }
             Section::Services => {
                 for (position, service) in decode::<Vec<(u32, ServiceSettings)>>(bytes)? {
                     let part = plan.balancers.parts.get_mut(position as usize);

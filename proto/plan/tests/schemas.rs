@@ -355,7 +355,13 @@ fn the_bgp_section_has_fixed_bytes() {
         takes_blackholes: true,
         announcements: [sluice_plan::Discard::Flows(vec![rule]), blackhole].map(announcement).into(),
     };
-    let bgp_peers = vec![sluice_plan::BgpPart { name: "n".into(), uid: "u".into(), generation: 1, settings }];
+    let bgp_peers = vec![sluice_plan::BgpPart {
+        name: "n".into(),
+        uid: "u".into(),
+        generation: 1,
+        settings,
+        options: Default::default(),
+    }];
     let with = NodePlan { schema: Schema::V4, bgp_peers, ..plan() };
     let session =
         [1, 1, b'n', 1, b'u', 2, 0, 192, 0, 2, 1, 179, 1, 3, 4, 1, 1, b'k', 1, 9, 0, 1, 30, 0, 1, 5, 0, 6];
@@ -365,7 +371,17 @@ fn the_bgp_section_has_fixed_bytes() {
     let blackhole = [1, b'a', 4, 1, 6, 1, 0, 203, 0, 113, 2, 1, 7, 0];
     let section =
         [&[1, 3][..], b"bgp", &[1, 108], &session, &routes, &flows, &components, &blackhole].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section.clone()].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+
+    let mut with = with;
+    with.bgp_peers[0].options = sluice_plan::BgpOptions {
+        source: Some("192.0.2.0/24".parse().unwrap()),
+        flow_communities: Some((vec![7], vec![[1, 2, 3]])),
+    };
+    let options = [1, 0, 1, 0, 192, 0, 2, 0, 24, 1, 1, 7, 1, 1, 2, 3];
+    let sections = [&[2][..], &section[1..], &[11], b"bgp-options", &[1, 16], &options].concat();
+    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), sections].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 

@@ -56,3 +56,21 @@ fn a_vip_is_not_ready_while_only_nodes_without_a_session_serve_it() {
         site.readiness("other").starts_with("Programmed") && site.next_hops("203.0.113.20").len() == 1
     });
 }
+
+#[test]
+fn each_node_connects_from_its_address_in_the_source_prefix() {
+    let site = Site::start("slrs", 2);
+    site.router
+        .configure(&["neighbor 192.0.2.101 peer-group nodes", "neighbor 192.0.2.102 peer-group nodes"]);
+    sh(site.lan.node(1), "ip addr add 192.0.2.101/24 dev eth0");
+    site.peer(json!({"sourceAddress": "192.0.2.96/28", "bfd": {"multiplier": 20}}));
+    site.wait(|| site.readiness("border").contains("edge-2: SessionDown: spec.sourceAddress"));
+    sh(site.lan.node(2), "ip addr add 192.0.2.102/24 dev eth0");
+    site.wait(|| {
+        site.next_hops(VIPS[0]) == ["192.0.2.101", "192.0.2.102"] && site.router.bfd_sessions() == 2
+    });
+    site.wait_until_served(&VIPS);
+
+    site.peer(json!({"bfd": {"multiplier": 20}}));
+    site.wait(|| site.is_routed_to(&[1, 2]));
+}

@@ -67,12 +67,14 @@ pub struct Transport {
 }
 
 impl Transport {
-    pub fn open(listeners: &Listeners, peer: SocketAddr) -> io::Result<Self> {
+    pub fn open(listeners: &Listeners, peer: SocketAddr, source: Option<IpAddr>) -> io::Result<Self> {
         let any: IpAddr =
             if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let listener = listeners.get_or_bind(SocketAddr::new(any, peer.port()))?;
         let sender = socket::create(peer, Type::DGRAM, MAX_TTL)?;
-        let bind = |_| sender.bind(&SocketAddr::new(any, rand::random_range(SOURCE_PORTS)).into()).ok();
+        let bind = |_| {
+            sender.bind(&SocketAddr::new(source.unwrap_or(any), rand::random_range(SOURCE_PORTS)).into()).ok()
+        };
         (0..SOURCE_PORT_ATTEMPTS).find_map(bind).ok_or_else(|| io::Error::other("no source port is free"))?;
         let (queue, received) = mpsc::channel(QUEUED_PACKETS);
         match lock(&listener.queues).entry(peer.ip()) {
@@ -148,8 +150,9 @@ mod tests {
     #[tokio::test]
     async fn single_hop_accepts_only_the_peer_with_the_highest_ttl() {
         let listeners = Listeners::default();
-        let mut transport = Transport::open(&listeners, ([127, 0, 0, 2], SINGLE_HOP_PORT).into()).unwrap();
-        let _other = Transport::open(&listeners, ([127, 0, 0, 3], SINGLE_HOP_PORT).into()).unwrap();
+        let mut transport =
+            Transport::open(&listeners, ([127, 0, 0, 2], SINGLE_HOP_PORT).into(), None).unwrap();
+        let _other = Transport::open(&listeners, ([127, 0, 0, 3], SINGLE_HOP_PORT).into(), None).unwrap();
         let packet = Packet::decode(&crate::fuzzing::bfd_examples()[0]).unwrap();
         for (multiplier, source, ttl) in
             [(1, "127.0.0.2:0", 254), (2, "127.0.0.3:0", 255), (3, "127.0.0.2:0", 255)]

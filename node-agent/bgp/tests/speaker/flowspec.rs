@@ -48,6 +48,9 @@ fn every_component_is_announced_and_withdrawn_within_one_session() {
     speaker.wait(|status| status.flow_rules == with_every_component() && status.announced == 2);
     speaker.edit(|peer| peer.attributes.large_communities = vec![[1, 2, 3]]);
     wait_for_count(&bird, "(1, 2, 3)", 4);
+    speaker.edit(|peer| peer.flow_attributes = Some(Default::default()));
+    wait_for_count(&bird, "(1, 2, 3)", 0);
+    wait_for_rules(&bird, 4);
 
     speaker.edit(|peer| peer.flow_rules.clear());
     wait_for_rules(&bird, 0);

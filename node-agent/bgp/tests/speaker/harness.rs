@@ -71,6 +71,7 @@ pub fn wait_for<T: Debug>(read: impl Fn() -> T, condition: impl Fn(&T) -> bool) 
 pub fn wanted(address: &str, change: impl FnOnce(&mut Peer)) -> Wanted {
     let config = PeerConfig {
         address: address.parse().unwrap(),
+        source: None,
         asn: 64512,
         local_asn: 4_200_000_000,
         router_id: [192, 0, 2, 2].into(),
@@ -85,6 +86,7 @@ pub fn wanted(address: &str, change: impl FnOnce(&mut Peer)) -> Wanted {
         attributes: Attributes::default(),
         routes: routes(1, Preference::Normal),
         flow_rules: BTreeSet::new(),
+        flow_attributes: None,
         blackholes: BTreeMap::new(),
     };
     change(&mut peer);

@@ -45,7 +45,8 @@ async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
             "defences/1",
             "services/1",
             "bgp/1",
-            "advertising/1"
+            "advertising/1",
+            "bgp-options/1"
         ]
     );
     assert_eq!(hello.signer, Hash::of(b"a certificate").0);

@@ -1,11 +1,16 @@
 //! Hands the plan's FlowSpec rules and blackhole routes to the speaker until their deadlines. No I/O.
 
 use sluice_bgp::{Attributes, Peer, SessionStatus};
-use sluice_plan::{Announcement, BgpSettings, Discard};
+use sluice_plan::{Announcement, BgpOptions, BgpSettings, Discard};
 
 /// Returns the announcements that have not expired at `now`, in Unix milliseconds.
 pub fn current(settings: &BgpSettings, now: i64) -> impl Iterator<Item = &Announcement> {
     settings.announcements.iter().filter(move |one| one.deadline.is_none_or(|deadline| now < deadline))
+}
+
+pub fn flow_attributes(settings: &BgpSettings, options: &BgpOptions) -> Option<Attributes> {
+    let (communities, large_communities) = options.flow_communities.clone()?;
+    Some(Attributes { communities, large_communities, local_preference: settings.local_preference })
 }
 
 pub fn add(peer: &mut Peer, announcement: &Announcement) {

@@ -8,7 +8,7 @@ use sluice_bgp::{Attributes, Bfd, Peer, PeerConfig, Preference, Wanted};
 use sluice_netdev::Facts;
 use sluice_plan::{BgpPart, BgpSettings, Hash};
 
-use super::upstream;
+use super::{source, upstream};
 use crate::balancer::NodeView;
 
 /// The VIPs that this node serves.
@@ -23,17 +23,22 @@ pub fn of(
     mut read_password: impl FnMut(&str) -> (Option<Vec<u8>>, Option<String>),
 ) -> (Wanted, BTreeMap<String, String>) {
     let (mut peers, mut problems) = (BTreeMap::<String, Peer>::new(), BTreeMap::new());
-    for BgpPart { name, settings, .. } in &view.plan.bgp_peers {
+    for BgpPart { name, settings, options, .. } in &view.plan.bgp_peers {
         let (password, problem) =
             settings.password_key.as_deref().map(&mut read_password).unwrap_or_default();
         problems.extend(problem.map(|problem| (name.clone(), problem)));
+        let source = options.source.map(|prefix| source::choose(prefix, &view.facts)).transpose();
         if let Some((other, _)) = peers.iter().find(|(_, other)| other.config.address == settings.address) {
             let problem = format!(
                 "spec.address: XdpBgpPeer {other} has the same address on this node: delete one, or select other nodes"
             );
             problems.insert(name.clone(), problem);
+        } else if let Err(problem) = &source {
+            problems.insert(name.clone(), problem.clone());
         } else if password.is_some() || settings.password_key.is_none() {
             let mut peer = peer(node, settings, password, routes);
+            peer.config.source = source.unwrap_or_default();
+            peer.flow_attributes = upstream::flow_attributes(settings, options);
             upstream::current(settings, now).for_each(|one| upstream::add(&mut peer, one));
             peers.insert(name.clone(), peer);
         }
@@ -53,6 +58,7 @@ fn peer(node: &str, settings: &BgpSettings, password: Option<Vec<u8>>, routes: O
     Peer {
         config: PeerConfig {
             address,
+            source: None,
             asn,
             local_asn,
             router_id,
@@ -65,6 +71,7 @@ fn peer(node: &str, settings: &BgpSettings, password: Option<Vec<u8>>, routes: O
         attributes: Attributes { communities, large_communities, local_preference },
         routes: Arc::new(covered.map(|(vip, preference)| (*vip, *preference)).collect()),
         flow_rules: Default::default(),
+        flow_attributes: None,
         blackholes: Default::default(),
     }
 }
