@@ -106,6 +106,11 @@ pub struct XdpBgpPeerSpec {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerFlowSpec {
+    /// The most FlowSpec routes of all filters and mitigations together. Write the router's limit, beyond which it would end the
+    /// session and lose the VIPs. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i64>", range(min = 1, max = 4_294_967_295_u32))]
+    pub max_routes: Option<u32>,
     /// The rules' communities. Write an empty list to let the rules pass a border that the VIPs must not. Default: spec.communities.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = "MAX_COMMUNITIES"), inner(length(max = 32)))]

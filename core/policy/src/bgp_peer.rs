@@ -12,4 +12,7 @@ pub struct BgpPeer {
     pub settings: BgpSettings,
     #[serde(default, skip_serializing_if = "BgpOptions::is_default")]
     pub options: BgpOptions,
+    /// The index gives the peer at most this many FlowSpec routes, so agents need not know the limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_flow_routes: Option<u32>,
 }

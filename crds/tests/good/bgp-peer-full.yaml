@@ -17,4 +17,4 @@ spec:
   cidrs: [203.0.113.0/24]
   communities: ["64512:100", "4200000000:1:2", no-export]
   localPreference: 200
-  flowSpec: {communities: ["64512:200"]}
+  flowSpec: {maxRoutes: 100, communities: ["64512:200"]}

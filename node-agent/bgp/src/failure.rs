@@ -132,7 +132,9 @@ fn advice(code: Code, subcode: u8) -> &'static str {
         }
         (Code::HoldTimerExpired, _) => "check the link, or raise spec.holdTime",
         (Code::Cease, cease_subcode::BFD_DOWN) => "check the link, or raise spec.bfd.interval",
-        (Code::Cease, cease_subcode::MAX_PREFIXES) => "raise the router's prefix limit for this node",
+        (Code::Cease, cease_subcode::MAX_PREFIXES) => {
+            "raise the router's prefix limit for this node, and write its limit for FlowSpec in spec.flowSpec.maxRoutes"
+        }
         (Code::Cease, cease_subcode::CONNECTION_COLLISION_RESOLUTION) => {
             "check that no other program on the node peers with the router"
         }

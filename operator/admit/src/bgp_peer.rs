@@ -40,7 +40,13 @@ pub fn admit_bgp_peer(found: &XdpBgpPeer) -> Result<BgpPeer, Vec<ValidationError
     let nodes = selection::nodes(found.spec.node_selector.as_ref(), "spec.nodeSelector", &mut validator);
     let settings = settings(&found.spec, &mut validator);
     let options = options(&found.spec, &mut validator);
-    validator.finish(BgpPeer { object, nodes, settings, options })
+    let max_flow_routes = found.spec.flow_spec.as_ref().and_then(|flow_spec| flow_spec.max_routes);
+    validator.require(
+        max_flow_routes != Some(0),
+        "spec.flowSpec.maxRoutes",
+        "0 is out of range: write 1 or more",
+    );
+    validator.finish(BgpPeer { object, nodes, settings, options, max_flow_routes })
 }
 
 /// Validates the peers that another object names.
@@ -221,6 +227,7 @@ mod tests {
             ("port", json!(0)),
             ("sourceAddress", json!("2001:db8::11")),
             ("sourceAddress", json!("192.0.2.11/24")),
+            ("flowSpec", json!({"maxRoutes": 0})),
             ("flowSpec", json!({"communities": ["seven"]})),
             ("asn", json!(23456)),
             ("localAsn", json!(0)),

@@ -1,5 +1,6 @@
 //! Collects the announcements that ask routers to drop traffic, and withholds those that could lock administrators out.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use sluice_plan::{Announcement, Discard, Failsafe, FlowRule, flow_allows};
@@ -93,12 +94,81 @@ let address = self.cut_off_by(rule)?;
     }
 }
 
-/// Gives the peer the announcements that name it and whose kind it takes.
-pub(crate) fn with_announcements(mut peer: BgpPeer, requests: &[UpstreamRequest]) -> BgpPeer {
-    let own = requests
-        .iter()
-        .filter(|request| request.obstacle.is_none() && request.peers.contains(&peer.object.name));
-    let own = own.map(|request| &request.announcement).filter(|one| peer.settings.takes(&one.discard));
-    peer.settings.announcements = own.cloned().collect();
+/// Gives the peer the announcements that name it, whose kind it takes, and that fit within its limit.
+pub(crate) fn with_announcements(
+    mut peer: BgpPeer,
+    of_filters: &[UpstreamRequest],
+    of_floods: &[UpstreamRequest],
+) -> BgpPeer {
+    let mut routes = BTreeSet::new();
+    // The rules against a current flood take their share of the limit first.
+    let [of_floods, of_filters] = [of_floods, of_filters].map(|requests| {
+        let own = requests
+            .iter()
+            .filter(|request| request.obstacle.is_none() && request.peers.contains(&peer.object.name));
+        let own = own.map(|request| &request.announcement).filter(|one| peer.settings.takes(&one.discard));
+        let fitting = own
+            .filter(|one| peer.max_flow_routes.is_none_or(|limit| reserve(&mut routes, &one.discard, limit)));
+        fitting.cloned().collect::<Vec<_>>()
+    });
+    peer.settings.announcements = [of_filters, of_floods].concat();
     peer
+}
+
+/// Adds all FlowSpec routes of an announcement to `routes`. Returns false and adds none if they would exceed the limit.
+fn reserve(routes: &mut BTreeSet<FlowRule>, discard: &Discard, limit: u32) -> bool {
+    let Discard::Flows(rules) = discard else { return true };
+    let parts = rules.iter().filter_map(FlowRule::parts).flatten();
+    let mut new: BTreeSet<FlowRule> = parts.filter(|part| !routes.contains(part)).collect();
+    let fits = routes.len() + new.len() <= limit as usize;
+    if fits {
+        routes.append(&mut new);
+    }
+    fits
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use sluice_crds::XdpBgpPeer;
+
+    use super::*;
+
+    /// Each request has one rule for each list of ports, and the last `floods` are those of mitigations. Returns the positions of
+    /// the requests that the peer gets.
+    fn given(limit: Option<u32>, floods: usize, requests: &[&[&[u16]]]) -> Vec<i64> {
+        let spec = json!({
+            "address": "192.0.2.1", "asn": 64512, "localAsn": 64513, "announce": ["FlowSpec"], "flowSpec": {"maxRoutes": limit},
+        });
+        let peer =
+            sluice_admit::admit_bgp_peer(&XdpBgpPeer::new("border", serde_json::from_value(spec).unwrap()));
+        let rule = |ports: &&[u16]| FlowRule {
+            source_ports: ports.iter().map(|port| (*port, *port)).collect(),
+            ..FlowRule::default()
+        };
+        let request = |(generation, rules): (i64, &&[&[u16]])| {
+            let discard = Discard::Flows(rules.iter().map(rule).collect());
+            let announcement = Announcement { uid: String::new(), generation, deadline: None, discard };
+            UpstreamRequest { peers: vec!["border".into()], announcement, obstacle: None }
+        };
+        let requests: Vec<_> = (0..).zip(requests).map(request).collect();
+        let (of_filters, of_floods) = requests.split_at(requests.len() - floods);
+        let peer = with_announcements(peer.unwrap(), of_filters, of_floods);
+        peer.settings.announcements.iter().map(|one| one.generation).collect()
+    }
+
+    #[test]
+    fn a_request_that_does_not_fit_is_left_out_whole() {
+        let requests: [&[&[u16]]; 3] = [&[&[1], &[2]], &[&[3], &[4]], &[&[5]]];
+        assert_eq!(given(Some(3), 0, &requests), [0, 2]);
+        assert_eq!(given(Some(3), 2, &requests), [1, 2], "mitigations come first");
+        assert_eq!(given(Some(5), 0, &requests), [0, 1, 2]);
+        assert_eq!(given(None, 0, &requests), [0, 1, 2]);
+    }
+
+    #[test]
+    fn routes_are_counted_as_the_router_counts_them() {
+        assert_eq!(given(Some(1), 0, &[&[&[1]], &[&[1]]]), [0, 1], "equal rules share a route");
+        assert_eq!(given(Some(1), 0, &[&[&[1, 3, 5, 7, 9, 11]]]), [0; 0], "a long list takes two routes");
+    }
 }

@@ -13,6 +13,7 @@ mod exception;
 mod filters;
 mod fleet;
 mod fleet_text;
+mod flow_parts;
 mod flow_rule;
 pub mod flower;
 pub mod match_program;
@@ -36,6 +37,7 @@ pub use filters::{
     AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND, PolicyRef,
 };
 pub use fleet::{AddressPool, ControlEndpoint, Failsafe, FailsafeEntry, FeedTarget, Fleet};
+pub use flow_parts::MAX_FLOW_PARTS;
 pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 pub use programs::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 pub use queue_rule::QueueRule;

@@ -48,6 +48,18 @@ impl Site {
         self.send(6_000, move |number| Flood::Ntp.frame(number, target))
     }
 
+    /// Writes a filter that announces one rule for each number.
+    fn ban(&self, name: &str, numbers: std::ops::Range<u8>) {
+        let sources = Vec::from_iter(numbers.map(|number| format!("198.18.{}.0/24", 2 * number)));
+        let matches = json!({"sources": {"cidrs": sources}, "destinations": {"cidrs": [VIPS[0]]}});
+        let spec = json!({
+            "interfaces": {"names": ["eth0"]}, "upstream": {"peers": ["border"]},
+            "rules": [{"name": "ban", "action": "Drop", "match": matches}],
+        });
+        let filter = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": name}, "spec": spec});
+        self.lan.fleet.write_policy(&format!("{name}.yaml"), &filter.to_string()).unwrap();
+    }
+
     /// Returns the FlowSpec rules that the router has found valid.
     fn rules(&self) -> String {
         let table = self.birdc("show route table flows primary");
@@ -174,4 +186,24 @@ fn a_filter_is_announced_unless_it_could_lock_administrators_out() {
         text.replace(r#""mode""#, r#""nodeSelector": {"matchLabels": {"role": "none"}}, "mode""#);
     site.lan.fleet.write_policy("ban.yaml", &unselected).unwrap();
     site.wait(|| site.readiness_of("ban").starts_with("NoNodes") && site.rules().is_empty());
+}
+
+#[test]
+fn rules_beyond_the_routers_limit_are_withheld_and_the_vips_stay() {
+    let site = Site::start("slul", &FLOW_SPEC.replace("import all;", "import all; import limit 10;"));
+    site.peer(json!({"announce": ["VIPs", "FlowSpec"], "flowSpec": {"maxRoutes": 10}}));
+    site.wait_until_served();
+    site.ban("first", 0..6);
+    site.wait(|| site.rules().matches("flow4").count() == 6);
+    site.ban("second", 6..11);
+    site.wait(|| site.readiness_of("second").contains("above 10 FlowSpec routes"));
+    assert!(site.readiness_of("second").starts_with("NotAnnounced"));
+    site.ban("second", 6..10);
+    site.wait(|| {
+        site.rules().matches("flow4").count() == 10 && site.readiness_of("second").contains("announced to")
+    });
+    site.ban("first", 20..26);
+    site.wait(|| site.rules().contains("src 198.18.50.0/24") && site.rules().matches("flow4").count() == 10);
+    site.wait_until_served();
+    assert!(!site.bird.log().contains("limit"), "{}", site.bird.log());
 }

@@ -1,7 +1,6 @@
 //! Builds the UPDATE messages for FlowSpec rules. Each rule has its own message, so a router that rejects one keeps the others.
 
 mod components;
-mod split;
 #[cfg(test)]
 mod tests;
 
@@ -9,7 +8,7 @@ use rustbgpd_wire::{
     ExtendedCommunity, FlowSpecAction, FlowSpecRule, Ipv4UnicastMode, MAX_MESSAGE_LEN, MpReachNlri,
     MpUnreachNlri, PathAttribute, UpdateMessage,
 };
-use sluice_plan::FlowRule;
+use sluice_plan::{FlowRule, MAX_FLOW_PARTS};
 
 use super::Family;
 use super::update::{Path, empty_reach, empty_unreach};
@@ -20,7 +19,8 @@ const DISCARD: FlowSpecAction = FlowSpecAction::TrafficRateBytes { asn: 0, rate:
 
 /// Returns each part of the rule as the router identifies it, with its announcement.
 pub fn announce(rule: &FlowRule, path: &Path) -> Result<Vec<(FlowSpecRule, UpdateMessage)>, Unsent> {
-    split::parts(rule)?.iter().map(|part| announce_part(part, path)).collect()
+    let parts = rule.parts().ok_or(Unsent::TooManyParts(MAX_FLOW_PARTS))?;
+    parts.iter().map(|part| announce_part(part, path)).collect()
 }
 
 fn announce_part(rule: &FlowRule, path: &Path) -> Result<(FlowSpecRule, UpdateMessage), Unsent> {

@@ -113,12 +113,11 @@ impl Index {
         let protected = Protected { nodes, failsafe: &self.state.fleet.failsafe, peers: &peers };
         let active =
             filters.iter().filter_map(Versions::aim).filter(|filter| !filter.has_ended(self.sets.now));
-        let requests: Vec<_> = active
-            .filter_map(|filter| protected.request(filter).filter(|_| selects_node(filter)))
-            .chain(self.escalations.clone())
-            .collect();
-        let complete = |peer| Arc::new(with_announcements(restrict(peer, pools), &requests));
-        (peers.into_iter().map(complete).collect(), requests)
+        let of_filters: Vec<_> =
+            active.filter_map(|filter| protected.request(filter).filter(|_| selects_node(filter))).collect();
+        let complete =
+            |peer| Arc::new(with_announcements(restrict(peer, pools), &of_filters, &self.escalations));
+        (peers.into_iter().map(complete).collect(), [of_filters.as_slice(), &self.escalations].concat())
     }
 
     /// Returns the built-in set if a mitigation, a filter or the failsafe uses it. Until the source has been read, the committed contents stay: without the

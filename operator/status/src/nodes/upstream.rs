@@ -3,6 +3,7 @@
 use sluice_crds::{RouteKind, reason};
 use sluice_index::{Snapshot, UpstreamRequest};
 use sluice_plan::{Announcement, Discard};
+use sluice_policy::BgpPeer;
 use sluice_proto::v1::BgpSession;
 
 use super::bgp::BgpSessions;
@@ -58,7 +59,7 @@ impl BgpSessions<'_> {
         &'a self,
         names: &'a [String],
         kind: RouteKind,
-        snapshot: &Snapshot,
+        snapshot: &'a Snapshot,
     ) -> Result<Vec<Carrier<'a>>, Problem> {
         let carrier = |name: &'a String| {
             let peer = snapshot.bgp_peers.iter().find(|peer| peer.object.name == *name);
@@ -67,7 +68,11 @@ impl BgpSessions<'_> {
                 RouteKind::FlowSpec => peer.settings.takes_flow_rules,
                 RouteKind::Blackhole => peer.settings.takes_blackholes,
             });
-            takes.then(|| Carrier { name, sessions: peer.map(|peer| self.established(&peer.object.uid)) })
+            takes.then(|| Carrier {
+                name,
+                peer: peer.map(AsRef::as_ref),
+                sessions: peer.map(|peer| self.established(&peer.object.uid)),
+            })
         };
         let carriers: Vec<Carrier> = names.iter().filter_map(carrier).collect();
         if carriers.is_empty() {
@@ -83,6 +88,7 @@ impl BgpSessions<'_> {
 
 struct Carrier<'a> {
     name: &'a str,
+    peer: Option<&'a BgpPeer>,
     /// The established sessions. `None` if the peer does not exist.
     sessions: Option<Vec<&'a BgpSession>>,
 }
@@ -109,6 +115,14 @@ impl Carrier<'_> {
 
     fn check_sent(&self, Announcement { uid, generation, .. }: &Announcement) -> Result<(), Problem> {
         let (name, sessions) = (self.name, || self.sessions.iter().flatten());
+        let without = self.peer.filter(|peer| peer.settings.announcements.iter().all(|one| one.uid != *uid));
+        if let Some(limit) = without.and_then(|peer| peer.max_flow_routes) {
+            let message = format!(
+                "its rules would bring XdpBgpPeer {name} above {limit} FlowSpec routes, so none is announced there: announce \
+                 fewer rules, or raise the router's limit and then spec.flowSpec.maxRoutes"
+            );
+            return Err((reason::NOT_ANNOUNCED, message));
+        }
         if sessions().any(|session| session.upstream.get(uid) == Some(generation)) {
             return Ok(());
         }

@@ -96,7 +96,7 @@ fn long_lists_are_split_into_every_combination() {
     };
     let (head, tail) = ranges.split_at(3);
     let expected = [rule(head, head), rule(head, tail), rule(tail, head), rule(tail, tail)];
-    assert_eq!(split::parts(&rule(&ranges, &ranges)).unwrap(), expected);
-    assert_eq!(split::parts(&rule(&[(1, 1); 20], &[(1, 1); 20])).unwrap().len(), 16);
-    split::parts(&rule(&[(1, 1); 20], &[(1, 1); 21])).unwrap_err();
+    assert_eq!(rule(&ranges, &ranges).parts().unwrap(), expected);
+    assert_eq!(rule(&[(1, 1); 20], &[(1, 1); 20]).parts().unwrap().len(), 16);
+    assert_eq!(rule(&[(1, 1); 20], &[(1, 1); 21]).parts(), None);
 }

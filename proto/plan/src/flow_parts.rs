@@ -1,14 +1,12 @@
 //! Splits a rule with long lists of ranges into parts that together match the same packets.
 
-use sluice_plan::{FlowRanges, FlowRule};
-
-use crate::unsent::Unsent;
+use crate::{FlowRanges, FlowRule};
 
 /// FRR 8.4 ends the session if a component has more comparisons. The limit also keeps a rule below 240 bytes, from which
 /// GoBGP 3.10 cannot decode it.
 const MAX_COMPARISONS: usize = 5;
 /// Bounds the entries that one rule takes in the router's table.
-const MAX_PARTS: usize = 16;
+pub const MAX_FLOW_PARTS: usize = 16;
 const LISTS: [fn(&mut FlowRule) -> &mut FlowRanges; 7] = [
     |rule| &mut rule.protocols,
     |rule| &mut rule.destination_ports,
@@ -19,20 +17,23 @@ const LISTS: [fn(&mut FlowRule) -> &mut FlowRanges; 7] = [
     |rule| &mut rule.dscp,
 ];
 
-pub fn parts(rule: &FlowRule) -> Result<Vec<FlowRule>, Unsent> {
-    let mut parts = vec![rule.clone()];
-    for list in LISTS {
-        for mut part in std::mem::take(&mut parts) {
-            for group in groups(list(&mut part)) {
-                if parts.len() == MAX_PARTS {
-                    return Err(Unsent::TooManyParts(MAX_PARTS));
+impl FlowRule {
+    /// Returns the FlowSpec routes that a router gets for this rule, or `None` if it needs more than [`MAX_FLOW_PARTS`].
+    pub fn parts(&self) -> Option<Vec<FlowRule>> {
+        let mut parts = vec![self.clone()];
+        for list in LISTS {
+            for mut part in std::mem::take(&mut parts) {
+                for group in groups(list(&mut part)) {
+                    if parts.len() == MAX_FLOW_PARTS {
+                        return None;
+                    }
+                    *list(&mut part) = group;
+                    parts.push(part.clone());
                 }
-                *list(&mut part) = group;
-                parts.push(part.clone());
             }
         }
+        Some(parts)
     }
-    Ok(parts)
 }
 
 /// An empty list gives one empty group.
