@@ -65,7 +65,8 @@ pub struct UpstreamBlackhole {
     #[schemars(length(min = 1, max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub cidrs: Vec<Cidr>,
-    /// The route's communities, in place of the peer's. Default: "65535:666" (BLACKHOLE) and no-export.
+    /// The route's communities, in place of the peer's. Default: "65535:666" (BLACKHOLE) and no-export, which keeps the
+    /// route in the router's AS. To reach a provider beyond that, write only the provider's blackhole community.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_COMMUNITIES"), inner(length(max = 32)))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]

@@ -169,6 +169,10 @@ impl<'a> InputBuilder<'a> {
                 .flatten()
                 .find_map(|kind| self.announcers.bgp.obstacle(peers, kind, &self.fleet_plan.snapshot))
         });
+        input.upstream.confinement = active.and_then(|protection| {
+            let blackhole = protection.upstream.as_ref()?.blackhole.as_ref()?;
+            sluice_status::confinement(RouteKind::Blackhole, &blackhole.communities)
+        });
         let records = self.protection.records.iter().filter(|record| record.protection_uid == entry.uid);
         input.detail = Detail::Protection(ProtectionInfo {
             mode: active.map(|protection| protection.mode),

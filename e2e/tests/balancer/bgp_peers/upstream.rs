@@ -1,5 +1,7 @@
 //! Tests FlowSpec rules and blackhole routes. BIRD validates the rules, and nftables stands in for a router that applies them.
 
+mod provider;
+
 use std::net::UdpSocket;
 use std::thread::sleep;
 

@@ -16,6 +16,33 @@ pub struct UpstreamInfo {
     /// The peers to which a node has sent the announcement.
     pub sent_to: Vec<String>,
     pub problem: Option<Problem>,
+    /// Says that the routes cannot reach a provider beyond the peer.
+    pub confinement: Option<String>,
+}
+
+/// Returns a remark if a route of this kind has a well-known community (RFC 1997) that stops it at the router or in its AS.
+pub fn confinement(kind: RouteKind, communities: &[u32]) -> Option<String> {
+    let (_, name) = [(0xffff_ff01, "no-export"), (0xffff_ff02, "no-advertise")]
+        .into_iter()
+        .find(|(community, _)| communities.contains(community))?;
+    let (routes, field) = match kind {
+        RouteKind::Blackhole => {
+            ("blackhole routes", "spec.upstream.blackhole.communities of the XdpProtection")
+        }
+        RouteKind::FlowSpec | RouteKind::VIPs => {
+            ("FlowSpec rules", "spec.flowSpec.communities of the XdpBgpPeer")
+        }
+    };
+    Some(format!(
+        "{routes} have {name}, so the router passes them to no provider: to relieve an uplink behind it, set {field}"
+    ))
+}
+
+impl UpstreamInfo {
+    /// Returns the text that follows the rest of a true Ready condition's message.
+    pub fn remark(&self) -> String {
+        self.confinement.as_ref().map(|remark| format!("; {remark}")).unwrap_or_default()
+    }
 }
 
 impl BgpSessions<'_> {
@@ -26,8 +53,8 @@ impl BgpSessions<'_> {
             return UpstreamInfo::default();
         };
         let mut info = UpstreamInfo {
-            sent_to: Vec::new(),
             problem: obstacle.clone().map(|why| (reason::NOT_ANNOUNCED, why)),
+            ..UpstreamInfo::default()
         };
         let kind = match announcement.discard {
             Discard::Flows(_) => RouteKind::FlowSpec,
@@ -37,6 +64,8 @@ impl BgpSessions<'_> {
             Err(problem) => _ = info.problem.get_or_insert(problem),
             Ok(carriers) => {
                 for carrier in carriers {
+                    info.confinement =
+                        info.confinement.or_else(|| confinement(kind, carrier.communities(announcement)?));
                     match carrier.check(kind).and_then(|()| carrier.check_sent(announcement)) {
                         Ok(()) => info.sent_to.push(carrier.name.to_owned()),
                         Err(problem) => _ = info.problem.get_or_insert(problem),
@@ -94,6 +123,17 @@ struct Carrier<'a> {
 }
 
 impl Carrier<'_> {
+    /// Returns the standard communities with which this peer gets the announcement.
+    fn communities<'c>(&'c self, announcement: &'c Announcement) -> Option<&'c [u32]> {
+        let BgpPeer { settings, options, .. } = self.peer?;
+        Some(match (&announcement.discard, &options.flow_communities) {
+            (Discard::Blackhole { communities, .. }, _) | (Discard::Flows(_), Some((communities, _))) => {
+                communities
+            }
+            (Discard::Flows(_), None) => &settings.communities,
+        })
+    }
+
     fn check(&self, kind: RouteKind) -> Result<(), Problem> {
         let name = self.name;
         let message = match self.sessions.as_deref() {

@@ -168,8 +168,9 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         return (false, why, format!("{programmed}; {message}"));
     }
     if let Some(vip) = input.balancer().and_then(|balancer| balancer.blackholed) {
-        let message =
-            format!("routers drop all traffic to {vip} because of a flood: see kubectl sluice mitigations");
+        let message = format!(
+            "a blackhole route for {vip} is announced because of a flood: see kubectl sluice mitigations"
+        );
         return (false, reason::BLACKHOLED, message);
     }
     if state.failing.iter().any(|(_, why, _)| why == reason::SESSION_DOWN) {
@@ -196,7 +197,11 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         return (
             true,
             reason::PROGRAMMED,
-            format!("{programmed}; announced to {}", input.upstream.sent_to.join(", ")),
+            format!(
+                "{programmed}; announced to {}{}",
+                input.upstream.sent_to.join(", "),
+                input.upstream.remark()
+            ),
         );
     }
     if let Some(conflict) = input.balancer().and_then(|balancer| balancer.conflict.clone()) {
@@ -247,7 +252,7 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if let Some(conflict) = input.cni_conflict.as_ref().filter(|_| input.balancer().is_some()) {
         return (true, reason::PROGRAMMED, format!("{programmed}; {}", conflict.message()));
     }
-    (true, reason::PROGRAMMED, programmed)
+    (true, reason::PROGRAMMED, programmed + &input.upstream.remark())
 }
 
 /// Returns the readiness of an expired filter. It is Ready once no node can still be enforcing it.

@@ -39,8 +39,9 @@ pub fn mitigation_status(
 ) -> XdpMitigationStatus {
     let mut status = record_status(record);
     if let Some(upstream) = status.upstream.as_mut().filter(|_| record.phase == MitigationPhase::Announced) {
-        let UpstreamInfo { sent_to, problem } = input.upstream.clone();
-        let (is_ready, sent) = (problem.is_none(), format!("announced to {}", sent_to.join(", ")));
+        let UpstreamInfo { sent_to, problem, .. } = input.upstream.clone();
+        let (is_ready, sent) =
+            (problem.is_none(), format!("announced to {}{}", sent_to.join(", "), input.upstream.remark()));
         let (why, message) = problem.unwrap_or((reason::PROGRAMMED, sent));
         upstream.announced_to = sent_to;
         status.message = (why == reason::NOT_ANNOUNCED).then(|| message.clone());
