@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bgp bench-latency bench-protection bench-scale bench-services static image dist clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bgp bench-import bench-latency bench-protection bench-scale bench-services static image dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
@@ -161,6 +161,11 @@ bench-services: ## measure 2,000 Services against a real API server, and print J
 	./setup.sh test
 	cargo build --release
 	e2e/scripts/bench-services.py $(TARGET_DIR)/release $(SERVICES)
+
+bench-import: ## measure how the time of the MetalLB import grows with its input, and print JSON
+	./setup.sh build
+	cargo build --release
+	e2e/scripts/bench-import.py $(TARGET_DIR)/release
 
 static: ## build the operator, agent and CLI as static release programs, with their licence notices
 	./setup.sh build
