@@ -5,6 +5,7 @@ mod choice;
 mod collector;
 mod columns;
 mod delegation;
+mod ends;
 mod entry;
 mod error;
 mod header;

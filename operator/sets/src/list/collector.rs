@@ -3,6 +3,7 @@
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use sluice_address_set::{AddressSet, MAX_PREFIXES};
 
+use super::ends::{Ends, Field};
 use super::entry::Entry;
 use super::error::ListError;
 use crate::address_list::AddressList;
@@ -22,6 +23,7 @@ pub struct Collector {
     unread: Occurrences,
     mapped: Occurrences,
     too_wide: Occurrences,
+    ends: Ends,
 }
 
 /// Counts one kind of doubtful input, and describes its first occurrence.
@@ -72,6 +74,20 @@ impl Collector {
         self.unread.add(|| problem().to_string());
     }
 
+    /// Takes the fields of a record whose entries are single addresses, which may be parts of a range or a network.
+    pub fn check_ends(&mut self, fields: &[Field], line: Option<usize>) {
+        if let Some(network) = self.ends.observe(fields, line) {
+            self.widen(network);
+        }
+    }
+
+    /// Adds the whole of an entry that has been counted already.
+    fn widen(&mut self, whole: Entry) {
+        let entries = self.entries;
+        self.add(whole);
+        self.entries = entries;
+    }
+
     pub fn add_prefix(&mut self, net: IpNet) {
         self.entries += 1;
         if net.trunc() != net {
@@ -120,7 +136,9 @@ impl Collector {
         }
     }
 
-    pub fn finish(self) -> Result<AddressList, ListError> {
+    pub fn finish(mut self) -> Result<AddressList, ListError> {
+        let (ranges, of_ends) = std::mem::take(&mut self.ends).finish();
+        ranges.into_iter().for_each(|range| self.widen(Entry::Range(range)));
         if self.prefixes_of_ranges > MAX_PREFIXES_OF_RANGES {
             return Err(ListError::TooManyRanges { limit: MAX_PREFIXES_OF_RANGES });
         }
@@ -132,6 +150,7 @@ impl Collector {
             warnings: [self.skipped, self.unread, self.mapped, self.too_wide]
                 .into_iter()
                 .filter_map(Occurrences::warning)
+                .chain(of_ends)
                 .collect(),
             ..AddressList::default()
         })

@@ -59,8 +59,11 @@ impl Header {
 
     /// Whether the author may have meant the addresses in column `other`, and not or not only those in `column`.
     pub fn competes(&self, other: usize, column: usize) -> bool {
-        let role = |index: usize| self.roles.get(index).copied().unwrap_or_default();
-        self.column(other) != Column::Other || role(other).competes_with(role(column))
+        self.column(other) != Column::Other || self.role(other).competes_with(self.role(column))
+    }
+
+    pub fn role(&self, index: usize) -> Role {
+        self.roles.get(index).copied().unwrap_or_default()
     }
 
     pub fn names_addresses(&self) -> bool {
@@ -100,7 +103,7 @@ fn suggests_extent(name: &str) -> bool {
         || ["size", "mask", "length", "cidr", "prefix", "bits"].iter().any(|word| name.contains(word))
 }
 
-fn column(name: &str) -> Column {
+pub fn column(name: &str) -> Column {
     let letters = name.chars().filter(char::is_ascii_alphabetic).collect::<String>().to_ascii_lowercase();
     let mut rest = letters.as_str();
     // Longer words come first, so that "address" is not taken for "addr".

@@ -3,6 +3,7 @@
 //! The visitor never builds a tree, so memory use follows the number of entries and not the size of the document.
 
 mod record;
+mod records;
 mod visitor;
 
 use serde::de::DeserializeSeed;
@@ -11,7 +12,8 @@ use serde_json::error::Category;
 use super::error::ListError;
 use super::lines;
 use crate::address_list::AddressList;
-use visitor::{Entries, Records};
+use records::Records;
+use visitor::Entries;
 
 /// `keys` are the keys that the user has chosen, if any.
 pub fn read(text: &[u8], keys: &[String], max_invalid_lines: u32) -> Result<AddressList, ListError> {

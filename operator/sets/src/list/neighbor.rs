@@ -82,14 +82,15 @@ impl Neighbors {
     }
 }
 
-fn fits_network(address: IpAddr, number: u64) -> bool {
+/// Whether the number is a prefix length or a block size of a network that begins at the address.
+pub fn fits_network(address: IpAddr, number: u64) -> bool {
     let net = u8::try_from(number).ok().and_then(|length| IpNet::new(address, length).ok());
     let is_size = number >= 64 && number.is_power_of_two() && bits(address).is_multiple_of(number.into());
     is_size || net.is_some_and(|net| net.trunc() == net)
 }
 
 /// Accepts a netmask (255.255.255.0) or a Cisco wildcard mask (0.0.0.255). Neither can be a host's address.
-fn with_mask(address: IpAddr, mask: IpAddr) -> Option<IpNet> {
+pub fn with_mask(address: IpAddr, mask: IpAddr) -> Option<IpNet> {
     let IpAddr::V4(mask) = mask else { return None };
     // A range that ends at the last IPv4 address is not a host with a /32 netmask.
     let ends_range = mask.is_broadcast() && bits(address).trailing_zeros() >= 24;

@@ -4,6 +4,7 @@ use super::cells::{Row, Separator, closing_quote};
 use super::choice;
 use super::collector::Collector;
 use super::columns::Columns;
+use super::ends::{Field, Value};
 use super::entry::{Entry, rejection};
 use super::error::{ListError, quote};
 use super::header::{Column, Header};
@@ -118,13 +119,33 @@ impl<'a> Table<'a> {
         // Of several chosen columns, such as one for each address family, a row needs only one.
         let has_any = self.chosen.iter().any(is_filled);
         let filled = self.chosen.iter().copied().filter(is_filled);
+        let mut are_addresses = true;
         for column in filled.chain(self.column.filter(|_| !has_any)) {
-            self.collector.add_or_skip(self.columns.entry(line, row, column))?;
+            let entry = self.columns.entry(line, row, column);
+            are_addresses &= matches!(entry, Ok(Entry::Address(_)));
+            self.collector.add_or_skip(entry)?;
+        }
+        if are_addresses && row.cells.len() > 1 && row.separator != Separator::Comment {
+            let fields = self.fields(row);
+            self.collector.check_ends(&fields, Some(line.number));
         }
         if let Some(problem) = self.columns.unread.take() {
             self.collector.warn_of_unread(|| ListError::at(line.number, &line.text, problem));
         }
         Ok(())
+    }
+
+    fn fields(&self, row: &Row) -> Vec<Field> {
+        let header = self.columns.header.as_ref();
+        let field = |index: usize| {
+            Some(Field {
+                value: Value::parse(&row.cells[index])?,
+                column: header.map_or(Column::Other, |header| header.column(index)),
+                role: header.map(|header| header.role(index)).unwrap_or_default(),
+                is_read: self.column == Some(index) || self.chosen.contains(&index),
+            })
+        };
+        (0..row.cells.len()).filter_map(field).collect()
     }
 
     /// Looks for the columns of the entries. Returns false if the row is a title or a header.

@@ -1,6 +1,7 @@
 //! Tests the forms of address lists, the errors for ambiguous ones, and the signs of truncation.
 
 mod chosen;
+mod ends;
 mod partial;
 mod published;
 mod tables;

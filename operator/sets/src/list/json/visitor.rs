@@ -1,6 +1,5 @@
 //! Walks a JSON document and collects its entries. Addresses under unknown keys are set aside, so that none is ignored silently.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Deserializer;
@@ -8,76 +7,15 @@ use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visito
 use serde_json::Value;
 
 use super::record::{CONTAINER_KEYS, LIST_KEYS, Record, normalize};
-use crate::address_list::AddressList;
-use crate::list::collector::Collector;
+use super::records::{Records, Scalar};
+use crate::list::ends;
 use crate::list::entry::Entry;
-use crate::list::error::{ListError, quote};
+use crate::list::error::quote;
 use crate::list::header::is_remark;
 use crate::list::role::Role;
 
 /// Only GitHub's range file has this key. All of its other keys with addresses are names of services.
 const GITHUB_KEY: &str = "verifiablepasswordauthentication";
-const MAX_NAMED_KEYS: usize = 12;
-
-#[derive(Default)]
-pub struct Records {
-    collector: Collector,
-    /// The keys that the user has chosen, normalized, and those of them that have not appeared yet.
-    chosen: BTreeSet<String>,
-    missing: BTreeMap<String, String>,
-    /// The addresses under unknown keys.
-    others: BTreeMap<String, Vec<Entry>>,
-    is_github: bool,
-    /// Some addresses under unknown keys may be the list itself.
-    is_ambiguous: bool,
-    /// The number of entries before the last metadata line.
-    closed_after: Option<u64>,
-    /// The announced and the actual number of entries, if they differ.
-    pub miscount: Option<(u64, u64)>,
-    /// Whether the current top-level value has begun. Otherwise the end of the input is the end of the list.
-    pub has_begun: bool,
-}
-
-impl Records {
-    pub fn new(keys: &[String], max_invalid_lines: u32) -> Records {
-        let missing: BTreeMap<_, _> = keys.iter().map(|key| (normalize(key), key.clone())).collect();
-        let chosen = missing.keys().cloned().collect();
-        Records { collector: Collector::skipping(max_invalid_lines), chosen, missing, ..Records::default() }
-    }
-
-    pub fn is_closed(&self) -> bool {
-        self.closed_after == Some(self.collector.entries())
-    }
-
-    pub fn finish(mut self) -> Result<AddressList, ListError> {
-        if let Some(key) = self.missing.values().next() {
-            return Err(ListError::MissingColumn(quote(key)));
-        }
-        if self.is_github {
-            self.others.into_values().flatten().for_each(|entry| self.collector.add(entry));
-        } else if !self.others.is_empty() {
-            let keys: Vec<_> =
-                self.others.keys().take(MAX_NAMED_KEYS).map(|key| format!("\"{}\"", quote(key))).collect();
-            let problem = ListError::OtherKeys(keys.join(", "));
-            if self.is_ambiguous {
-                return Err(problem);
-            }
-            self.collector.warn_of_unread(|| problem);
-        }
-        self.collector.finish()
-    }
-
-    fn add<E: Error>(&mut self, entry: Result<Entry, String>) -> Result<(), E> {
-        self.collector.add_or_skip(entry.map_err(ListError::JsonEntry)).map_err(E::custom)
-    }
-
-    fn close<E: Error>(&mut self, announced: Option<u64>) -> Result<(), E> {
-        let found = self.collector.entries();
-        self.closed_after = Some(found);
-        self.miscount = announced.filter(|named| *named != found).map(|named| (named, found));
-        self.miscount.map_or(Ok(()), |_| Err(E::custom("wrong number of records")))
-    }
-}
 
 /// What a value is expected to hold.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -117,12 +55,19 @@ impl<'a> Entries<'a> {
 
     /// Visits an object whose keys have no meaning, unless the user has chosen them.
     fn search<'de, A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Vec<Entry>, A::Error> {
-        let mut found = Vec::new();
+        let (mut found, mut scalars) = (Vec::new(), Vec::new());
         while let Some(key) = fields.next_key::<String>()? {
-            let scope = if self.is_chosen(&normalize(&key)) { Scope::List } else { self.scope };
+            let is_read = self.is_chosen(&normalize(&key));
+            let scope = if is_read { Scope::List } else { self.scope };
             found.extend(fields.next_value_seed(self.inner(scope))?);
+            scalars.extend(self.take_scalar(&key, is_read));
         }
+        self.records.check_ends(&scalars);
         Ok(found)
+    }
+
+    fn take_scalar(&mut self, key: &str, is_read: bool) -> Option<Scalar> {
+        self.records.scalar.take().map(|value| Scalar { key: key.to_owned(), value, is_read })
     }
 
     fn is_chosen(&mut self, name: &str) -> bool {
@@ -130,7 +75,11 @@ impl<'a> Entries<'a> {
         self.records.chosen.contains(name)
     }
 
-    fn read_fields<'de, A: MapAccess<'de>>(&mut self, mut fields: A) -> Result<Record, A::Error> {
+    fn read_fields<'de, A: MapAccess<'de>>(
+        &mut self,
+        mut fields: A,
+        scalars: &mut Vec<Scalar>,
+    ) -> Result<Record, A::Error> {
         let (mut record, mut arrays) = (Record::default(), Vec::new());
         while let Some(key) = fields.next_key::<String>()? {
             let name = normalize(&key);
@@ -138,10 +87,16 @@ impl<'a> Entries<'a> {
             if self.is_chosen(&name) || LIST_KEYS.contains(&name.as_str()) && !record.has_entry() {
                 record.has_list = true;
                 fields.next_value_seed(self.inner(Scope::List))?;
+                scalars.extend(self.take_scalar(&key, true));
             } else if Record::wants(&name) {
                 match fields.next_value()? {
                     list @ Value::Array(_) if Record::is_entry_key(&name) => arrays.push((key, list)),
-                    value => record.set(&name, key, value),
+                    value => {
+                        let text = || value.as_str().and_then(|text| ends::Value::parse(text.trim()));
+                        self.records.scalar = value.as_u64().map(ends::Value::Number).or_else(text);
+                        scalars.extend(self.take_scalar(&key, false));
+                        record.set(&name, key, value);
+                    }
                 }
             } else if is_remark(&name) {
                 fields.next_value::<IgnoredAny>()?;
@@ -154,6 +109,7 @@ impl<'a> Entries<'a> {
                     Scope::Unknown
                 }))?;
                 record.has_list |= self.records.collector.entries() > before;
+                scalars.extend(self.take_scalar(&key, false));
                 record.set_aside(key, found);
             }
         }
@@ -171,6 +127,7 @@ impl<'de> DeserializeSeed<'de> for Entries<'_> {
     type Value = Vec<Entry>;
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Vec<Entry>, D::Error> {
+        self.records.scalar = None;
         input.deserialize_any(self)
     }
 }
@@ -184,6 +141,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Vec<Entry>, E> {
         let entry = || Entry::parse(text.trim());
+        self.records.scalar = ends::Value::parse(text.trim());
         match self.scope {
             Scope::List => self.records.add::<E>(entry().ok_or_else(|| format!("\"{}\"", quote(text))))?,
             Scope::Container | Scope::Unknown => return Ok(entry().into_iter().collect()),
@@ -193,6 +151,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Vec<Entry>, E> {
+        self.records.scalar = Some(ends::Value::Number(number));
         self.visit_other(number)
     }
 
@@ -214,19 +173,31 @@ impl<'de> Visitor<'de> for Entries<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Vec<Entry>, A::Error> {
         self.records.has_begun = true;
-        let (scope, mut found) = (self.scope, Vec::new());
+        let (scope, mut found, mut first_three) = (self.scope, Vec::new(), Vec::new());
+        let is_nested = std::mem::replace(&mut self.records.in_array, true);
         while let Some(more) = items.next_element_seed(self.inner(scope))? {
             found.extend(more);
+            // Two addresses in an array of arrays may be a range. Elsewhere they are one only if they look like a network.
+            let scalar = self.take_scalar("", is_nested || first_three.is_empty());
+            if first_three.len() < 3 {
+                first_three.push(scalar);
+            }
+            self.records.in_array = true;
+        }
+        self.records.in_array = false;
+        if scope == Scope::List && first_three.len() == 2 {
+            self.records.check_ends(&first_three.into_iter().flatten().collect::<Vec<_>>());
         }
         Ok(found)
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, fields: A) -> Result<Vec<Entry>, A::Error> {
-        self.records.has_begun = true;
+        (self.records.has_begun, self.records.in_array) = (true, false);
         if matches!(self.scope, Scope::Unknown | Scope::Unchosen) {
             return self.search(fields);
         }
-        let record = self.read_fields(fields)?;
+        let mut scalars = Vec::new();
+        let record = self.read_fields(fields, &mut scalars)?;
         if record.is_metadata && !record.has_entry() {
             return self.records.close(record.records).map(|()| Vec::new());
         }
@@ -240,7 +211,14 @@ impl<'de> Visitor<'de> for Entries<'_> {
         let (entries, others) = record.into_entries();
         for text in entries {
             self.inner(Scope::List).visit_str::<A::Error>(&text)?;
+            if let Some(read) = self.records.scalar.take() {
+                let is_entry = |scalar: &&mut Scalar| {
+                    scalar.value == read && Record::is_entry_key(&normalize(&scalar.key))
+                };
+                scalars.iter_mut().filter(is_entry).take(1).for_each(|scalar| scalar.is_read = true);
+            }
         }
+        self.records.check_ends(&scalars);
         for (key, found) in others {
             self.records.is_ambiguous |= role.is_some_and(|role| Role::of(&key).competes_with(role));
             self.records.others.entry(key).or_default().extend(found);

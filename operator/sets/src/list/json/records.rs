@@ -1,0 +1,93 @@
+//! The state of a JSON list while it is read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::Error;
+
+use super::record::normalize;
+use crate::address_list::AddressList;
+use crate::list::collector::Collector;
+use crate::list::ends::{Field, Value};
+use crate::list::entry::Entry;
+use crate::list::error::{ListError, quote};
+
+const MAX_NAMED_KEYS: usize = 12;
+
+#[derive(Default)]
+pub struct Records {
+    pub collector: Collector,
+    /// The keys that the user has chosen, normalized, and those of them that have not appeared yet.
+    pub chosen: BTreeSet<String>,
+    pub missing: BTreeMap<String, String>,
+    /// The addresses under unknown keys.
+    pub others: BTreeMap<String, Vec<Entry>>,
+    pub is_github: bool,
+    /// Some addresses under unknown keys may be the list itself.
+    pub is_ambiguous: bool,
+    /// The number of entries before the last metadata line.
+    closed_after: Option<u64>,
+    /// The announced and the actual number of entries, if they differ.
+    pub miscount: Option<(u64, u64)>,
+    /// Whether the current top-level value has begun. Otherwise the end of the input is the end of the list.
+    pub has_begun: bool,
+    /// The value that was visited last, if it is an address or a number.
+    pub scalar: Option<Value>,
+    /// The next value is an item of an array.
+    pub in_array: bool,
+}
+
+impl Records {
+    pub fn new(keys: &[String], max_invalid_lines: u32) -> Records {
+        let missing: BTreeMap<_, _> = keys.iter().map(|key| (normalize(key), key.clone())).collect();
+        let chosen = missing.keys().cloned().collect();
+        Records { collector: Collector::skipping(max_invalid_lines), chosen, missing, ..Records::default() }
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.closed_after == Some(self.collector.entries())
+    }
+
+    pub fn finish(mut self) -> Result<AddressList, ListError> {
+        if let Some(key) = self.missing.values().next() {
+            return Err(ListError::MissingColumn(quote(key)));
+        }
+        if self.is_github {
+            self.others.into_values().flatten().for_each(|entry| self.collector.add(entry));
+        } else if !self.others.is_empty() {
+            let keys: Vec<_> =
+                self.others.keys().take(MAX_NAMED_KEYS).map(|key| format!("\"{}\"", quote(key))).collect();
+            let problem = ListError::OtherKeys(keys.join(", "));
+            if self.is_ambiguous {
+                return Err(problem);
+            }
+            self.collector.warn_of_unread(|| problem);
+        }
+        self.collector.finish()
+    }
+
+    pub fn add<E: Error>(&mut self, entry: Result<Entry, String>) -> Result<(), E> {
+        self.collector.add_or_skip(entry.map_err(ListError::JsonEntry)).map_err(E::custom)
+    }
+
+    /// Takes the addresses and numbers of one object or array.
+    pub fn check_ends(&mut self, scalars: &[Scalar]) {
+        if scalars.len() > 1 && scalars.iter().any(|scalar| scalar.is_read) {
+            let field = |scalar: &Scalar| Field::named(&scalar.key, scalar.value, scalar.is_read);
+            self.collector.check_ends(&scalars.iter().map(field).collect::<Vec<_>>(), None);
+        }
+    }
+
+    pub fn close<E: Error>(&mut self, announced: Option<u64>) -> Result<(), E> {
+        let found = self.collector.entries();
+        self.closed_after = Some(found);
+        self.miscount = announced.filter(|named| *named != found).map(|named| (named, found));
+        self.miscount.map_or(Ok(()), |_| Err(E::custom("wrong number of records")))
+    }
+}
+
+/// An address or a number in an object or an array.
+pub struct Scalar {
+    pub key: String,
+    pub value: Value,
+    pub is_read: bool,
+}
