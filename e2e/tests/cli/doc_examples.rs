@@ -71,6 +71,7 @@ fn documented_limits_match_the_code() {
         ("Files per address set", sluice_crds::MAX_SET_FILES as u64),
         ("Feeds per address set", sluice_crds::MAX_SET_FEEDS as u64),
         ("Bytes per feed", sluice_crds::MAX_FEED_BYTES),
+        ("Unpacked bytes per list file or ConfigMap", sluice_crds::MAX_FEED_BYTES),
         ("`except` prefixes per address set", sluice_crds::MAX_SET_EXCEPT as u64),
         ("Prefixes per address set", sluice_address_set::MAX_PREFIXES as u64),
         ("Filters", sluice_compile::MAX_FILTERS as u64),

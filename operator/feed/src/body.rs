@@ -10,7 +10,7 @@ use crate::error::FetchError;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
 
-/// Whole, and unpacked if it is gzip, as the encoding of the transfer or as the file itself.
+/// Returns the whole body, unpacked if it is gzip.
 pub async fn read(mut body: Incoming, limit: u64) -> Result<Vec<u8>, FetchError> {
     if body.size_hint().lower() > limit {
         return Err(FetchError::TooLarge { limit });
@@ -23,7 +23,13 @@ pub async fn read(mut body: Incoming, limit: u64) -> Result<Vec<u8>, FetchError>
         }
         bytes.extend_from_slice(&data);
     }
-    if bytes.starts_with(GZIP) { unpack(&bytes, limit) } else { Ok(bytes) }
+    // A server may compress a gzip file again for the transfer.
+    for _ in 0..2 {
+        if bytes.starts_with(GZIP) {
+            bytes = unpack(&bytes, limit)?;
+        }
+    }
+    Ok(bytes)
 }
 
 /// What gzip holds. A few packed bytes may be gigabytes: no more of them is made than is allowed.

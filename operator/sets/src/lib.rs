@@ -11,6 +11,7 @@ mod guard;
 mod list;
 mod resolve;
 mod text;
+mod unpack;
 
 pub use address_list::{AddressList, ListState};
 pub use contents::Contents;
@@ -18,3 +19,4 @@ pub use guard::check_reading;
 pub use list::{ListError, read_columns, read_complete_list, read_download, read_list};
 pub use resolve::{Resolution, Unresolved, resolve};
 pub use text::{is_blank, to_utf8};
+pub use unpack::unpack;

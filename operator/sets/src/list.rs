@@ -16,12 +16,18 @@ mod neighbor;
 mod role;
 mod table;
 
+use sluice_crds::MAX_FEED_BYTES;
 use sluice_policy::{Feed, ListFormat};
 
 use crate::address_list::AddressList;
 use crate::text::{to_utf8, with_line_feeds};
+use crate::unpack::unpack;
 pub use error::ListError;
 use lines::Line;
+
+/// The signatures of gzip inside gzip, zip, xz, zstd, bzip2 and 7z.
+const PACKED: [&[u8]; 6] =
+    [b"\x1f\x8b", b"PK\x03\x04", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"BZh9", b"7z\xbc\xaf"];
 
 /// What the user has said about a list.
 #[derive(Clone, Copy, Default)]
@@ -36,7 +42,7 @@ struct Options<'a> {
 /// # Errors
 /// The first line that cannot be read or is ambiguous, or a sign that the end of the list is missing.
 pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, ListError> {
-    read(bytes, format, Options::default())
+    read(&unpack(bytes, MAX_FEED_BYTES)?, format, Options::default())
 }
 
 /// Like [`read_list`], but takes the addresses from these columns or JSON keys, if any are given.
@@ -44,7 +50,7 @@ pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, ListEr
 /// # Errors
 /// Those of [`read_list`], or a missing column.
 pub fn read_columns(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
-    read(bytes, ListFormat::Plain, Options { columns, ..Options::default() })
+    read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, Options { columns, ..Options::default() })
 }
 
 /// Reads a list that is known to be complete even if its last line has no line break, such as a ConfigMap value.
@@ -52,7 +58,8 @@ pub fn read_columns(bytes: &[u8], columns: &[String]) -> Result<AddressList, Lis
 /// # Errors
 /// The first line that cannot be read or is ambiguous, or a missing column.
 pub fn read_complete_list(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
-    let mut text = with_line_feeds(to_utf8(bytes)).into_owned();
+    let bytes = unpack(bytes, MAX_FEED_BYTES)?;
+    let mut text = with_line_feeds(to_utf8(&bytes)).into_owned();
     text.push(b'\n');
     read_any_form(&text, Options { columns, ..Options::default() })
 }
@@ -62,6 +69,7 @@ pub fn read_complete_list(bytes: &[u8], columns: &[String]) -> Result<AddressLis
 /// # Errors
 /// Those of [`read_columns`] and [`AddressList::check_countries`].
 pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
+    let bytes = &*unpack(bytes, feed.max_bytes).map_err(|error| error.to_string())?;
     // A download from Spamhaus must have its closing line, whichever format the feed declares.
     let format = if json::is_spamhaus(bytes) { ListFormat::SpamhausJson } else { feed.format };
     let options = Options { columns: &feed.columns, max_invalid_lines: feed.max_invalid_lines.unwrap_or(0) };
@@ -85,7 +93,7 @@ fn read_any_form(
     text: &[u8],
     Options { columns, max_invalid_lines }: Options,
 ) -> Result<AddressList, ListError> {
-    if text.starts_with(b"\x1f\x8b") || text.starts_with(b"PK\x03\x04") {
+    if PACKED.iter().any(|signature| text.starts_with(signature)) {
         return Err(ListError::Compressed);
     }
     let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();

@@ -25,8 +25,14 @@ pub enum ListError {
     NoClosingLine,
     #[error("\"{found}\" may be cut short: if the list is whole, end its last line with a line break")]
     CutShort { found: String },
-    #[error("is compressed or a spreadsheet: unpack it, or save it as CSV")]
+    #[error("is a spreadsheet, or compressed with another program than gzip: unpack it, or save it as CSV")]
     Compressed,
+    #[error("is damaged or was cut short ({0}): download it again")]
+    Damaged(String),
+    #[error("unpacks to more than {limit} bytes: split it, or use a smaller edition")]
+    TooLarge { limit: u64 },
+    #[error("is an archive without exactly one .mmdb file: unpack it, and name the file that you need")]
+    Archive,
     #[error("its ranges need more than {limit} prefixes: split the list")]
     TooManyRanges { limit: usize },
     #[error("{0} is not a prefix or an address: write \"192.0.2.0/24\" or \"192.0.2.7\"")]

@@ -2,6 +2,7 @@
 
 mod chosen;
 mod ends;
+pub mod packed;
 mod partial;
 mod published;
 mod tables;
@@ -102,7 +103,8 @@ fn error_names_the_line_and_the_cause() {
         ("192.0.2.7:8080", "has a port"),
         ("\u{1b}[31mx", r"\u{1b}[31mx"),
     ]);
-    assert!(read(b"\x1f\x8b\x08").contains("unpack it"));
+    assert!(read(b"\x1f\x8b\x08").contains("download it again"));
+    assert!(read(b"PK\x03\x04").contains("unpack it"));
     assert!(read("x".repeat(1000)).len() < 200);
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sluice_crds::{ConfigMapList, MAX_FEED_BYTES, XdpAddressSet};
 use sluice_index::{Object, Problem};
 use sluice_policy::ListRef;
-use sluice_sets::{AddressList, ListState, is_blank, read_columns};
+use sluice_sets::{AddressList, ListState, is_blank, read_columns, unpack};
 
 use super::file::{Stamp, read_bytes};
 use super::partial_writes::PartialWrites;
@@ -95,6 +95,7 @@ fn set(object: &Object) -> Option<&XdpAddressSet> {
 
 fn read_file(file: &Path, columns: &[String], was_filled: bool) -> Result<AddressList, String> {
     let bytes = read_bytes(file, MAX_FEED_BYTES).map_err(|problem| problem.message)?;
+    let bytes = unpack(&bytes, MAX_FEED_BYTES).map_err(|fault| fault.to_string())?;
     // A full disk, a crash or a failed download leaves such a file.
     if is_blank(&bytes) {
         return Err("the file is empty: for an empty list, write the line # none".to_owned());

@@ -10,9 +10,9 @@ use kube::Client;
 use kube::api::Api;
 use kube::runtime::watcher as watch_objects;
 use kube::runtime::watcher::{self, Event};
-use sluice_crds::ConfigMapList;
+use sluice_crds::{ConfigMapList, MAX_FEED_BYTES};
 use sluice_policy::ListRef;
-use sluice_sets::{AddressList, ListState, is_blank, read_complete_list};
+use sluice_sets::{AddressList, ListState, is_blank, read_complete_list, unpack};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -136,15 +136,23 @@ fn list(
         let keys: Vec<&str> = data.keys().map(String::as_str).collect();
         return Err(format!("has no key of that name: write one of {}", keys.join(", ")));
     }
+    let place =
+        |name: &str| if key.is_none() && data.len() > 1 { format!("key {name}: ") } else { String::new() };
+    // All values share the limit, because one ConfigMap can have a thousand of them.
+    let (packed, mut values, mut room) = (values, Vec::new(), MAX_FEED_BYTES);
+    for (name, bytes) in packed {
+        let bytes = unpack(bytes, room).map_err(|error| format!("{}{error}", place(name)))?;
+        room = room.saturating_sub(bytes.len() as u64);
+        values.push((name, bytes));
+    }
     // A failed download leaves such a value.
     if !values.is_empty() && values.iter().all(|(_, bytes)| is_blank(bytes)) {
         return Err(EMPTY.to_owned());
     }
-    let read = |(name, bytes): (&String, &Vec<u8>)| {
-        let place = if key.is_none() && data.len() > 1 { format!("key {name}: ") } else { String::new() };
-        read_complete_list(bytes, columns).map_err(|error| format!("{place}{error}"))
-    };
-    let lists: Vec<AddressList> = values.iter().copied().map(read).collect::<Result<_, _>>()?;
+    let lists = values.iter().map(|(name, bytes)| {
+        read_complete_list(bytes, columns).map_err(|error| format!("{}{error}", place(name)))
+    });
+    let lists: Vec<AddressList> = lists.collect::<Result<_, _>>()?;
     let is_only_a_header = || {
         values.iter().any(|(_, bytes)| has_comment(bytes))
             && !values.iter().any(|(_, bytes)| is_declared_empty(bytes))
