@@ -16,6 +16,8 @@ pub const MAX_SET_NAMES: usize = 16;
 pub const MAX_SET_EXCEPT: usize = 256;
 /// How many countries a set may choose.
 pub const MAX_SET_COUNTRIES: usize = 256;
+/// How many AS numbers a set may choose.
+pub const MAX_SET_ASNS: usize = 2048;
 /// How many columns or JSON keys a set may choose.
 pub const MAX_SET_COLUMNS: usize = 16;
 
@@ -86,12 +88,21 @@ pub struct XdpAddressSetSpec {
     #[schemars(length(max = "MAX_SET_EXCEPT"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub except: Vec<PrefixOrSet>,
-    /// Countries to take from RIR delegation files, such as NL. If set, every file, ConfigMap and feed of this set must be a
-    /// delegation file.
+    /// Countries to select, such as NL. If set, every file, ConfigMap and feed of this set must be a database: an MMDB file, a table
+    /// of networks with their countries or AS numbers, or an RIR delegation file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_COUNTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub countries: Vec<CountryCode>,
+    /// Autonomous systems to select from the databases, such as 64500 or AS64500, in addition to the countries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_SET_ASNS"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub asns: Vec<AsNumber>,
+    /// The lists are databases that only name the countries and autonomous systems of sources, in mitigations and in the CLI. They
+    /// add no addresses to the set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lookup_only: bool,
     /// The columns or JSON keys that hold the addresses, in every file, ConfigMap and feed of this set. A column is a name from
     /// the header, or a number from 1. Default: the only column with addresses, or the usual JSON keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -103,6 +114,10 @@ pub struct XdpAddressSetSpec {
 impl XdpAddressSetSpec {
     pub fn column_names(&self) -> Vec<String> {
         self.columns.iter().map(ToString::to_string).collect()
+    }
+
+    pub fn reads_databases(&self) -> bool {
+        self.lookup_only || !self.countries.is_empty() || !self.asns.is_empty()
     }
 }
 
@@ -177,6 +192,12 @@ text_type! {
             "messageExpression": "'\"' + self + '\" is not a country code: write two letters, such as NL'"
         }]
     }
+}
+
+text_type! {
+    /// The number of an autonomous system, 64500 or AS64500.
+    AsNumber, { "x-kubernetes-int-or-string": true, "maxLength": 12, "pattern": "^([Aa][Ss])?[0-9]{1,10}$" },
+    serde(deserialize_with = "crate::text::number_or_text")
 }
 
 text_type! {

@@ -16,8 +16,8 @@ pub struct Feed {
     /// The HTTP or HTTPS URL. Loopback, private, link-local and cluster addresses are blocked, also after redirects, unless the
     /// fleet's feedTargets lists them.
     pub url: FeedUrl,
-    /// Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output or an RIR delegation
-    /// file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain.
+    /// Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output, an RIR delegation
+    /// file or an MMDB file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<FeedFormat>,
     /// The time between downloads, 10s to 168h. Default: 1h.

@@ -65,6 +65,14 @@ pub fn plain_list(bytes: &[u8]) -> bool {
     sluice_sets::read_list(bytes, ListFormat::Plain).is_ok()
 }
 
+/// Reads an MMDB file or a table with countries, and selects from it.
+pub fn database(bytes: &[u8]) -> bool {
+    let selection =
+        sluice_sets::Selection { countries: vec!["NL".to_owned()], asns: vec![64500], lookup_only: false };
+    _ = sluice_sets::read_database(bytes, &["2".to_owned()]);
+    sluice_sets::read_database(bytes, &[]).is_ok_and(|list| list.select(&selection).is_ok())
+}
+
 pub fn spamhaus_list(bytes: &[u8]) -> bool {
     sluice_sets::read_list(bytes, ListFormat::SpamhausJson).is_ok()
 }

@@ -20,9 +20,9 @@ pub struct SetFiles {
 impl SetFiles {
     pub fn add(&mut self, definition: SetDefinition, lists: &BTreeMap<ListRef, ListState>) {
         let name = definition.object.name.clone();
-        for list in &definition.lists {
-            if let Some(state) = lists.get(list) {
-                self.lists.insert((name.clone(), list.clone()), state.clone());
+        for list in definition.list_keys() {
+            if let Some(state) = lists.get(&list) {
+                self.lists.insert((name.clone(), list), state.clone());
             }
         }
         self.definitions.insert(name, definition);

@@ -20,12 +20,24 @@ pub struct SetDefinition {
     /// Names of the sets whose addresses are excluded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except_sets: Vec<String>,
-    /// Country codes that select records of RIR delegation files, sorted and in upper case.
+    /// Country codes that select ranges of databases, sorted and in upper case.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub countries: Vec<String>,
+    /// AS numbers that select ranges of databases, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub asns: Vec<u32>,
+    /// The lists are databases, and add no addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lookup_only: bool,
 }
 
 impl SetDefinition {
+    /// Returns the keys under which the source and the feeds publish the contents of the lists.
+    pub fn list_keys(&self) -> impl Iterator<Item = ListRef> {
+        let are_databases = self.lookup_only || !self.countries.is_empty() || !self.asns.is_empty();
+        self.lists.iter().map(move |list| list.clone().read_as_database(are_databases))
+    }
+
     /// Returns the names of all sets that this one depends on.
     pub fn named_sets(&self) -> impl Iterator<Item = &String> {
         self.sets.iter().chain(&self.except_sets)
@@ -57,6 +69,9 @@ pub enum ListRef {
         list: Box<ListRef>,
         columns: Vec<String>,
     },
+    /// A ConfigMap or a file that is read with its countries and AS numbers. Only [`SetDefinition::list_keys`] has this variant,
+    /// so it is never stored.
+    Database(Box<ListRef>),
 }
 
 impl ListRef {
@@ -68,6 +83,12 @@ impl ListRef {
             ListRef::Feed(feed) => ListRef::Feed(Feed { columns: columns.to_vec(), ..feed }),
             list => ListRef::Columns { list: Box::new(list), columns: columns.to_vec() },
         }
+    }
+
+    /// A feed stays as it is, because it has its own copy of the set's selection.
+    #[must_use]
+    pub fn read_as_database(self, is_database: bool) -> ListRef {
+        if is_database && self.feed().is_none() { ListRef::Database(Box::new(self)) } else { self }
     }
 
     pub fn feed(&self) -> Option<&Feed> {
@@ -95,6 +116,12 @@ pub struct Feed {
     /// A copy of [`SetDefinition::countries`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub countries: Vec<String>,
+    /// A copy of [`SetDefinition::asns`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub asns: Vec<u32>,
+    /// A copy of [`SetDefinition::lookup_only`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lookup_only: bool,
     /// The columns or JSON keys that hold the addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
@@ -138,7 +165,7 @@ impl fmt::Display for ListRef {
             }
             ListRef::File(path) => f.write_str(path),
             ListRef::Feed(feed) => f.write_str(&feed.url),
-            ListRef::Columns { list, .. } => list.fmt(f),
+            ListRef::Columns { list, .. } | ListRef::Database(list) => list.fmt(f),
         }
     }
 }

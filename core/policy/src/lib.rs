@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod filter;
 pub mod limits;
 pub mod mac;
+pub mod origin;
 pub mod pattern;
 pub mod payload;
 pub mod protection;
@@ -32,6 +33,7 @@ pub use filter::{
     Malformed, Mark, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,
 };
 pub use mac::MacMatch;
+pub use origin::{Origin, parse_asn};
 pub use pattern::Patterns;
 pub use payload::{Layer, PayloadMatch};
 pub use protection::{Defence, Protection, ProtectionMode, Threshold};

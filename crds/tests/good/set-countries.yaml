@@ -6,3 +6,4 @@ spec:
   feeds: [{url: "https://rir.example/delegated-latest"}]
   countries: [NL, be]
   except: [set-minimal, 192.0.2.7]
+  asns: [64500, AS64501, 4200000000]

@@ -39,6 +39,11 @@ fn patterns_guide_shows_the_real_output() {
 }
 
 #[test]
+fn countries_guide_shows_the_real_output() {
+    assert_eq!(follow(include_str!("../../../docs/guides/countries.md")), (3, 2));
+}
+
+#[test]
 fn rollouts_guide_shows_the_real_output() {
     let (files, commands) = follow(ROLLOUTS);
     assert!(files >= 1 && commands >= 1, "{files} files, {commands} commands");
@@ -70,6 +75,10 @@ fn documented_limits_match_the_code() {
         ("ConfigMaps per address set", sluice_crds::MAX_SET_CONFIG_MAPS as u64),
         ("Files per address set", sluice_crds::MAX_SET_FILES as u64),
         ("Feeds per address set", sluice_crds::MAX_SET_FEEDS as u64),
+        ("`countries` per address set", sluice_crds::MAX_SET_COUNTRIES as u64),
+        ("`asns` per address set", sluice_crds::MAX_SET_ASNS as u64),
+        ("Ranges per database", sluice_sets::MAX_DATABASE_RANGES as u64),
+        ("Pairs of a country and an AS per database", sluice_sets::MAX_DATABASE_ORIGINS as u64),
         ("Bytes per feed", sluice_crds::MAX_FEED_BYTES),
         ("Unpacked bytes per list file or ConfigMap", sluice_crds::MAX_FEED_BYTES),
         ("`except` prefixes per address set", sluice_crds::MAX_SET_EXCEPT as u64),

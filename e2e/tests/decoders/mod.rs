@@ -4,6 +4,8 @@
 //! longer, and `make fuzz-decoders` runs coverage-guided fuzzing.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
+#[path = "../../../operator/sets/tests/databases/mmdb_file.rs"]
+mod mmdb_file;
 mod mutate;
 #[path = "../../../fuzz/src/lib.rs"]
 mod readers;

@@ -22,6 +22,7 @@ use sluice_proto::v1;
 use sluice_raft::{Command, Plan, State, fuzzing};
 use sluice_seal::PlanSignature;
 
+use super::mmdb_file::mmdb;
 use super::readers::{self, AUTHORITY, DAY, NODE, NOW, STATEMENT, TOKENS, WHO};
 
 pub struct Target {
@@ -36,7 +37,7 @@ type Read = fn(&[u8]) -> bool;
 
 pub fn targets() -> Vec<Target> {
     let plain = [plan(), sflow(), manifest(), shard(), packed_list(), calls(), replies(), snapshot()];
-    let texts = lists().into_iter().chain(files()).chain(patterns());
+    let texts = lists().into_iter().chain([database()]).chain(files()).chain(patterns());
     plain.into_iter().chain(texts).chain(messages()).chain(identities()).chain(routing()).collect()
 }
 
@@ -121,6 +122,17 @@ fn lists() -> [Target; 2] {
         target("plain_list", forms.map(Vec::from).into_iter().chain([utf16]), readers::plain_list),
         target("spamhaus_list", [json.into()], readers::spamhaus_list),
     ]
+}
+
+fn database() -> Target {
+    let record = serde_json::json!({"country": {"iso_code": "NL"}, "asn": "AS64500", "as_name": "Example"});
+    let tables = [
+        "start_ip,end_ip,country,asn,as_name\n192.0.2.1,192.0.2.9,NL,AS64500,\"a\nb\"\n::,::ff,GB,,\n",
+        "\"0\",\"255\",\"-\"\n\"256\",\"1023\",\"NL\"\n",
+        "192.0.2.0\t24\t64500_64501\n192.0.2.64\t26\t64502\n",
+    ];
+    let file = mmdb(&[("192.0.2.0/24", record.clone()), ("2001:db8::/32", record)]);
+    target("database", tables.map(Vec::from).into_iter().chain([file]), readers::database)
 }
 
 fn files() -> [Target; 3] {

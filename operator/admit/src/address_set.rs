@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use sluice_crds::{
-    ConfigMapList, CountryCode, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
-    MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT,
-    MAX_SET_FEEDS, MAX_SET_FILES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet,
-    XdpAddressSetSpec,
+    ConfigMapList, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
+    MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
+    MAX_SET_FILES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
 };
 use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry};
 
@@ -18,6 +17,7 @@ use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
 use crate::expiry::moment;
 use crate::names::{check_name, is_name, set_names};
+use crate::origins::{as_numbers, country_codes};
 
 /// # Errors
 /// Everything that is wrong with the object.
@@ -32,8 +32,18 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
     // Without `..`: a new field does not compile until it is looked at.
-    let XdpAddressSetSpec { entries, config_maps, files, feeds, sets, except, countries, columns } =
-        &found.spec;
+    let XdpAddressSetSpec {
+        entries,
+        config_maps,
+        files,
+        feeds,
+        sets,
+        except,
+        countries,
+        asns,
+        lookup_only,
+        columns,
+    } = &found.spec;
     validator.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
     validator.at_most(config_maps.len(), MAX_SET_CONFIG_MAPS, "spec.configMaps");
     validator.at_most(files.len(), MAX_SET_FILES, "spec.files");
@@ -42,7 +52,11 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     unique(files.iter().map(ListFile::as_str), "spec.files", &mut validator);
     unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
     unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
-    let countries = country_codes(countries, &mut validator);
+    let (countries, asns) = (country_codes(countries, &mut validator), as_numbers(asns, &mut validator));
+    let lookup_only = *lookup_only;
+    let message =
+        "is set together with countries or asns: remove it, because every database is used for lookups";
+    validator.require(!lookup_only || countries.is_empty() && asns.is_empty(), "spec.lookupOnly", message);
     validator.at_most(columns.len(), MAX_SET_COLUMNS, "spec.columns");
     let columns = found.spec.column_names();
     for (index, name) in columns.iter().enumerate() {
@@ -63,7 +77,12 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     }
     for (index, wanted) in feeds.iter().enumerate() {
         let feed = feed(wanted, &format!("spec.feeds[{index}]"), &mut validator);
-        lists.push(ListRef::Feed(Feed { countries: countries.clone(), ..feed }));
+        lists.push(ListRef::Feed(Feed {
+            countries: countries.clone(),
+            asns: asns.clone(),
+            lookup_only,
+            ..feed
+        }));
     }
     let (except, except_sets) = exceptions(except, &mut validator);
     let entries = entries.iter().enumerate();
@@ -75,6 +94,8 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         except,
         except_sets,
         countries,
+        asns,
+        lookup_only,
     };
     validator.finish(definition)
 }
@@ -90,18 +111,6 @@ fn exceptions(found: &[PrefixOrSet], validator: &mut Validator) -> (Vec<IpNet>, 
         }
     }
     (prefixes, sets)
-}
-
-fn country_codes(found: &[CountryCode], validator: &mut Validator) -> Vec<String> {
-    validator.at_most(found.len(), MAX_SET_COUNTRIES, "spec.countries");
-    for (index, code) in found.iter().map(CountryCode::as_str).enumerate() {
-        if code.len() != 2 || !code.bytes().all(|byte| byte.is_ascii_alphabetic()) {
-            let message = format!("\"{code}\" is not a country code: write two letters, such as NL");
-            validator.reject(format!("spec.countries[{index}]"), message);
-        }
-    }
-    let codes: BTreeSet<String> = found.iter().map(|code| code.as_str().to_ascii_uppercase()).collect();
-    codes.into_iter().collect()
 }
 
 fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut Validator) {
@@ -192,6 +201,8 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
             .and_then(|found| growth(found, &format!("{path}.maxGrowth"), validator))
             .unwrap_or_default(),
         countries: Vec::new(),
+        asns: Vec::new(),
+        lookup_only: false,
         columns: Vec::new(),
         max_invalid_lines: *max_invalid_lines,
     }

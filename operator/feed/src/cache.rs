@@ -25,6 +25,9 @@ pub struct CachedFeed {
     pub skipped: u64,
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The selected countries and AS numbers that the database lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent: Vec<String>,
     pub fetched: Option<i64>,
     pub validators: Validators,
     /// Hash of the addresses' manifest.
@@ -39,8 +42,11 @@ impl CachedFeed {
             ListFormat::SpamhausJson => "spamhaus",
         };
         let countries: String = feed.countries.iter().map(|country| format!(" {country}")).collect();
+        let asns: String = feed.asns.iter().map(|asn| format!(" AS{asn}")).collect();
+        let lookup = if feed.lookup_only { " lookup" } else { "" };
         let columns: String = feed.columns.iter().map(|column| format!(" {column:?}")).collect();
-        Hash::of(format!("{format} {}{countries}{columns}", feed.url).as_bytes()).to_hex()[..32].to_owned()
+        Hash::of(format!("{format} {}{countries}{asns}{lookup}{columns}", feed.url).as_bytes()).to_hex()[..32]
+            .to_owned()
     }
 
     /// `set` is the hash of the addresses' manifest.
@@ -50,6 +56,7 @@ impl CachedFeed {
             normalised: list.normalised,
             skipped: list.skipped,
             warnings: list.warnings.clone(),
+            absent: list.absent.clone(),
             fetched: known.state.fetched,
             validators: known.validators.clone(),
             set: set.to_hex(),
@@ -69,10 +76,11 @@ impl FromIterator<(String, FeedState)> for FeedCache {
     }
 }
 
-/// What was kept, with its addresses.
+/// Restores a feed from its stored record and its selected addresses. A database is not stored, and returns with the next download.
 pub fn read_kept(kept: CachedFeed, addresses: AddressSet) -> FeedState {
-    let CachedFeed { entries, normalised, skipped, warnings, fetched, validators, set: _ } = kept;
-    let list = AddressList { addresses, entries, normalised, skipped, warnings, ..AddressList::default() };
+    let CachedFeed { entries, normalised, skipped, warnings, absent, fetched, validators, set: _ } = kept;
+    let list =
+        AddressList { addresses, entries, normalised, skipped, warnings, absent, databases: Vec::new() };
     FeedState {
         state: ListState { good: Some(Arc::new(list)), fault: None, fetched },
         validators,

@@ -24,6 +24,7 @@ use crate::connect::{Connection, connect, tls};
 use crate::error::{FetchError, MAX_REDIRECTS};
 use crate::proxy::{Proxies, Proxy};
 use crate::retry::retry_after;
+use crate::shared::SharedDatabases;
 use crate::ssrf::Targets;
 
 /// By which a server tells whether anything changed.
@@ -43,6 +44,7 @@ pub enum Fetched {
 pub struct Fetcher {
     tls: Arc<ClientConfig>,
     proxies: Proxies,
+    pub(crate) databases: Arc<SharedDatabases>,
 }
 
 impl Default for Fetcher {
@@ -55,7 +57,7 @@ impl Default for Fetcher {
 impl Fetcher {
     /// Trusts `authorities` in addition to the usual ones.
     pub fn new(authorities: impl IntoIterator<Item = CertificateDer<'static>>, proxies: Proxies) -> Fetcher {
-        Fetcher { tls: tls(authorities), proxies }
+        Fetcher { tls: tls(authorities), proxies, databases: Arc::default() }
     }
 
     /// # Errors

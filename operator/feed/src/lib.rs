@@ -14,6 +14,7 @@ mod poller;
 mod post;
 mod proxy;
 mod retry;
+mod shared;
 mod ssrf;
 mod state;
 

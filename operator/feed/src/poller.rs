@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_policy::Feed;
-use sluice_sets::{AddressList, ListState, check_reading, read_download};
+use sluice_sets::{AddressList, ListState, Selection, check_reading, read_download};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::cache::FeedCache;
 use crate::error::FetchError;
-use crate::fetch::{Fetched, Fetcher};
+use crate::fetch::{Fetched, Fetcher, Validators};
 use crate::retry::pause;
 use crate::ssrf::Targets;
 use crate::state::{FeedState, FeedStates};
@@ -39,19 +39,23 @@ pub async fn fetch_once(
     now: i64,
 ) -> FeedState {
     let last = known.state.good.as_ref();
-    let fetched = fetcher.fetch(feed, &known.validators, targets).await;
+    // A restart keeps only the selected addresses of a database, but lookups need all of it.
+    let lacks_database =
+        !Selection::from(feed).is_empty() && last.is_some_and(|list| list.databases.is_empty());
+    let validators = if lacks_database { Validators::default() } else { known.validators.clone() };
+    let fetched = fetcher.fetch(feed, &validators, targets).await;
     let retry_after = match fetched {
         Err(FetchError::RetryAfter { delay, .. }) => Some(delay),
         _ => None,
     };
-    let reading = fetched.map_err(|error| error.to_string()).and_then(|fetched| match fetched {
-        Fetched::Unchanged => Ok(None),
-        Fetched::New { bytes, validators } => {
-            let list = read_download(&bytes, feed)?;
+    let reading = match fetched {
+        Err(error) => Err(error.to_string()),
+        Ok(Fetched::Unchanged) => Ok(None),
+        Ok(Fetched::New { bytes, validators }) => read(fetcher, feed, bytes).await.and_then(|list| {
             check_reading(&list, last.map(AsRef::as_ref), feed)?;
             Ok(Some((list, validators)))
-        }
-    });
+        }),
+    };
     let mut after = FeedState { retry_after, ..known.clone() };
     match reading {
         Ok(new) => {
@@ -65,6 +69,17 @@ pub async fn fetch_once(
         Err(fault) => after.state.fault = Some(fault),
     }
     after
+}
+
+/// Runs on another thread, because a database takes long enough to delay raft's heartbeats.
+async fn read(fetcher: &Fetcher, feed: &Feed, bytes: Vec<u8>) -> Result<AddressList, String> {
+    let (feed, shared) = (feed.clone(), fetcher.databases.clone());
+    let read = spawn_blocking(move || {
+        let mut list = read_download(&bytes, &feed)?;
+        list.databases.iter_mut().for_each(|database| shared.share(database));
+        Ok(list)
+    });
+    read.await.map_err(|error| format!("cannot be read: {error}"))?
 }
 
 /// The same list keeps its identity, so that nothing is made anew from it.
@@ -156,8 +171,8 @@ impl Follower {
 }
 
 fn same_list(one: &Feed, other: &Feed) -> bool {
-    (&one.url, one.format, &one.countries, &one.columns)
-        == (&other.url, other.format, &other.countries, &other.columns)
+    (&one.url, one.format, Selection::from(one), &one.columns)
+        == (&other.url, other.format, Selection::from(other), &other.columns)
 }
 
 /// The task of one feed.

@@ -1,9 +1,11 @@
 //! The contents of an address list.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
+
+use crate::database::{Database, SelectionTooLarge};
+use crate::selection::Selection;
 
 /// The addresses of one file, ConfigMap or download.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,8 +19,10 @@ pub struct AddressList {
     pub skipped: u64,
     /// Describes the parts of the list that have no effect.
     pub warnings: Vec<String>,
-    /// The records of an RIR delegation file, by country code. `addresses` is empty until [`Self::select`] has chosen.
-    pub by_country: BTreeMap<String, AddressList>,
+    /// Ranges with their countries and AS numbers. They are not among `addresses` until [`Self::select`] has chosen.
+    pub databases: Vec<Arc<Database>>,
+    /// The codes that [`Self::select`] did not find, such as `UK` or `AS64500`.
+    pub absent: Vec<String>,
 }
 
 /// The last good version of a list, and the error of the newest version if that is broken.
@@ -33,56 +37,34 @@ pub struct ListState {
 impl AddressList {
     /// Combines several lists, such as the values of a ConfigMap.
     pub fn union<'a>(lists: impl Iterator<Item = &'a AddressList> + Clone) -> AddressList {
-        let mut countries: BTreeMap<&String, Vec<&AddressList>> = BTreeMap::new();
-        for (country, list) in lists.clone().flat_map(|list| &list.by_country) {
-            countries.entry(country).or_default().push(list);
-        }
-        let of_country = |(country, lists): (&String, Vec<&AddressList>)| {
-            (country.clone(), AddressList::join(lists.into_iter()))
-        };
-        AddressList {
-            by_country: countries.into_iter().map(of_country).collect(),
-            ..AddressList::join(lists)
-        }
-    }
-
-    fn join<'a>(lists: impl Iterator<Item = &'a AddressList> + Clone) -> AddressList {
         AddressList {
             addresses: AddressSet::collect(lists.clone().flat_map(|list| list.addresses.iter())),
             entries: lists.clone().map(|list| list.entries).sum(),
             normalised: lists.clone().map(|list| list.normalised).sum(),
             skipped: lists.clone().map(|list| list.skipped).sum(),
-            warnings: lists.flat_map(|list| list.warnings.clone()).collect(),
-            by_country: BTreeMap::new(),
+            warnings: lists.clone().flat_map(|list| list.warnings.clone()).collect(),
+            databases: lists.flat_map(|list| list.databases.clone()).collect(),
+            absent: Vec::new(),
         }
     }
 
-    /// Checks that the list and the set's `countries` fit together.
+    /// Adds the selected ranges of the databases to the addresses.
     ///
     /// # Errors
-    /// The list would contribute addresses of countries that nobody asked for.
-    pub fn check_countries(&self, countries: &[String]) -> Result<(), String> {
-        let listed = self.by_country.len();
-        if countries.is_empty() && listed > 1 {
-            return Err(format!(
-                "is an RIR delegation file with {listed} countries: choose some with spec.countries, as [NL, BE]"
-            ));
+    /// They need more prefixes than a set can have.
+    pub fn select(mut self, selection: &Selection) -> Result<AddressList, SelectionTooLarge> {
+        for database in &self.databases {
+            let (addresses, entries) = database.select(selection)?;
+            self.addresses = self.addresses.union(&addresses);
+            self.entries += entries;
         }
-        if !countries.is_empty() && self.entries > 0 {
-            return Err(
-                "is not an RIR delegation file, so spec.countries cannot filter it: move it to another set \
-                        and name that set in spec.sets"
-                    .to_owned(),
-            );
-        }
-        Ok(())
+        self.absent = selection.absent_from(&self);
+        Ok(self)
     }
+}
 
-    /// Returns the list with the records of these countries as its addresses. No countries means all.
-    #[must_use]
-    pub fn select(&self, countries: &[String]) -> AddressList {
-        let wanted =
-            self.by_country.iter().filter(|(code, _)| countries.is_empty() || countries.contains(code));
-        AddressList::join(wanted.map(|(_, list)| list).chain([self]))
+impl From<Database> for AddressList {
+    fn from(database: Database) -> AddressList {
+        AddressList { databases: vec![Arc::new(database)], ..AddressList::default() }
     }
 }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use sluice_address_set::{AddressSet, Manifest, Shard};
 use sluice_plan::Hash;
 
-use crate::AddressList;
+use crate::{AddressList, Database, Selection, SelectionTooLarge};
 
 /// Made once and shared from then on.
 #[derive(Debug, Default)]
@@ -25,7 +25,9 @@ pub(crate) struct Parts {
     pub sets: Vec<Arc<Contents>>,
     pub except: Vec<IpNet>,
     pub except_sets: Vec<Arc<Contents>>,
-    pub countries: Vec<String>,
+    /// Those of files and ConfigMaps. A feed makes its selection when it is downloaded.
+    pub databases: Vec<Arc<Database>>,
+    pub selection: Selection,
 }
 
 impl Contents {
@@ -57,20 +59,21 @@ impl Contents {
 impl Parts {
     /// Compares lists and sets by identity, because they are rebuilt only when they change.
     pub fn same(&self, other: &Parts) -> bool {
-        let Parts { entries, lists, sets, except, except_sets, countries } = self;
-        (entries, except, countries) == (&other.entries, &other.except, &other.countries)
+        let Parts { entries, lists, sets, except, except_sets, databases, selection } = self;
+        (entries, except, selection) == (&other.entries, &other.except, &other.selection)
+            && identical(databases, &other.databases)
             && identical(lists, &other.lists)
             && identical(sets, &other.sets)
             && identical(except_sets, &other.except_sets)
     }
 
     /// Returns the addresses, and the number of entries before any are collapsed.
-    pub fn combine(&self) -> (AddressSet, u64) {
-        let select = |list: &Arc<AddressList>| match list.by_country.is_empty() {
-            true => list.clone(),
-            false => Arc::new(list.select(&self.countries)),
-        };
-        let lists: Vec<Arc<AddressList>> = self.lists.iter().map(select).collect();
+    pub fn combine(&self) -> Result<(AddressSet, u64), SelectionTooLarge> {
+        let mut lists = self.lists.clone();
+        if !self.databases.is_empty() {
+            let all = AddressList { databases: self.databases.clone(), ..AddressList::default() };
+            lists.push(Arc::new(all.select(&self.selection)?));
+        }
         let counts = lists.iter().map(|list| list.entries).chain(self.sets.iter().map(|set| set.entries));
         let entries = self.entries.len() as u64 + counts.sum::<u64>();
         let all = match (&self.entries[..], &lists[..], &self.sets[..]) {
@@ -81,7 +84,7 @@ impl Parts {
             }
         };
         let except = AddressSet::collect(self.except.iter().copied().chain(prefixes(&self.except_sets)));
-        (if except.is_empty() { all } else { all.without(&except) }, entries)
+        Ok((if except.is_empty() { all } else { all.without(&except) }, entries))
     }
 }
 

@@ -4,6 +4,7 @@ use sluice_address_set::AddressSet;
 use sluice_policy::{Feed, MaxGrowth};
 
 use crate::AddressList;
+use crate::selection::describe_absent;
 
 /// Growth is measured from at least one IPv4 /16. Otherwise a short list of hosts could never gain a network.
 const IPV4_BASELINE: f64 = (1u32 << 16) as f64;
@@ -16,8 +17,13 @@ const IPV6_BASELINE: f64 = (1u64 << 40) as f64;
 /// The guard that holds it back, and the setting that would accept it.
 pub fn check_reading(new: &AddressList, last: Option<&AddressList>, feed: &Feed) -> Result<(), String> {
     if new.entries < feed.min_entries {
+        let cause = if new.absent.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", describe_absent(&new.absent))
+        };
         return Err(format!(
-            "has {} entries, fewer than minEntries {}: if that is right, lower minEntries",
+            "has {} entries, fewer than minEntries {}{cause}: if that is right, lower minEntries",
             new.entries, feed.min_entries
         ));
     }
@@ -104,6 +110,8 @@ mod tests {
             max_shrink: 50,
             max_growth: MaxGrowth::default(),
             countries: Vec::new(),
+            asns: Vec::new(),
+            lookup_only: false,
             columns: Vec::new(),
             max_invalid_lines: None,
         }

@@ -6,17 +6,21 @@
 
 mod address_list;
 mod contents;
+mod database;
 mod fast_parse;
 mod guard;
 mod list;
 mod resolve;
+mod selection;
 mod text;
 mod unpack;
 
 pub use address_list::{AddressList, ListState};
 pub use contents::Contents;
+pub use database::{Database, MAX_DATABASE_ORIGINS, MAX_DATABASE_RANGES, SelectionTooLarge, origin_of};
 pub use guard::check_reading;
-pub use list::{ListError, read_columns, read_complete_list, read_download, read_list};
+pub use list::{ListError, read_columns, read_complete_list, read_database, read_download, read_list};
 pub use resolve::{Resolution, Unresolved, resolve};
+pub use selection::Selection;
 pub use text::{is_blank, to_utf8};
 pub use unpack::unpack;

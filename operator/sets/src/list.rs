@@ -12,7 +12,10 @@ mod header;
 mod ipset;
 mod json;
 mod lines;
+mod mmdb;
 mod neighbor;
+mod origin;
+mod origin_table;
 mod role;
 mod table;
 
@@ -20,6 +23,7 @@ use sluice_crds::MAX_FEED_BYTES;
 use sluice_policy::{Feed, ListFormat};
 
 use crate::address_list::AddressList;
+use crate::selection::Selection;
 use crate::text::{to_utf8, with_line_feeds};
 use crate::unpack::unpack;
 pub use error::ListError;
@@ -35,6 +39,8 @@ struct Options<'a> {
     /// The columns or JSON keys that hold the addresses.
     columns: &'a [String],
     max_invalid_lines: u32,
+    /// A table is read with its countries and AS numbers. Otherwise they are remarks, as in many block lists.
+    is_database: bool,
 }
 
 /// Reads a list that may have been cut short.
@@ -59,26 +65,42 @@ pub fn read_columns(bytes: &[u8], columns: &[String]) -> Result<AddressList, Lis
 /// The first line that cannot be read or is ambiguous, or a missing column.
 pub fn read_complete_list(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
     let bytes = unpack(bytes, MAX_FEED_BYTES)?;
+    if mmdb::is_database(&bytes) {
+        return read_columns(&bytes, columns);
+    }
     let mut text = with_line_feeds(to_utf8(&bytes)).into_owned();
     text.push(b'\n');
     read_any_form(&text, Options { columns, ..Options::default() })
 }
 
-/// Reads a feed's download and keeps only the feed's countries.
+/// Reads a list with its countries and AS numbers. `columns` are those that hold the addresses, if any are given.
 ///
 /// # Errors
-/// Those of [`read_columns`] and [`AddressList::check_countries`].
+/// Those of [`read_columns`], or the list has neither countries nor AS numbers.
+pub fn read_database(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
+    let options = Options { columns, max_invalid_lines: 0, is_database: true };
+    read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, options)
+}
+
+/// Reads a feed's download, and selects the feed's countries and AS numbers.
+///
+/// # Errors
+/// Those of [`read_columns`], [`Selection::check`] and [`AddressList::select`].
 pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
     let bytes = &*unpack(bytes, feed.max_bytes).map_err(|error| error.to_string())?;
     // A download from Spamhaus must have its closing line, whichever format the feed declares.
     let format = if json::is_spamhaus(bytes) { ListFormat::SpamhausJson } else { feed.format };
-    let options = Options { columns: &feed.columns, max_invalid_lines: feed.max_invalid_lines.unwrap_or(0) };
+    let (selection, max_invalid_lines) = (Selection::from(feed), feed.max_invalid_lines.unwrap_or(0));
+    let options = Options { columns: &feed.columns, max_invalid_lines, is_database: !selection.is_empty() };
     let list = read(bytes, format, options).map_err(|error| error.to_string())?;
-    list.check_countries(&feed.countries)?;
-    Ok(if list.by_country.is_empty() { list } else { list.select(&feed.countries) })
+    selection.check(&list).map_err(|error| error.to_string())?;
+    list.select(&selection).map_err(|error| error.to_string())
 }
 
 fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<AddressList, ListError> {
+    if mmdb::is_database(bytes) {
+        return if options.columns.is_empty() { mmdb::read(bytes) } else { Err(ListError::NoColumns) };
+    }
     let text = with_line_feeds(to_utf8(bytes));
     match format {
         ListFormat::Plain => read_any_form(&text, options),
@@ -91,15 +113,20 @@ fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<AddressLis
 
 fn read_any_form(
     text: &[u8],
-    Options { columns, max_invalid_lines }: Options,
+    Options { columns, max_invalid_lines, is_database }: Options,
 ) -> Result<AddressList, ListError> {
     if PACKED.iter().any(|signature| text.starts_with(signature)) {
         return Err(ListError::Compressed);
+    }
+    if is_database && mmdb::may_be_cut_short(text) {
+        return Err(ListError::Damaged("it is neither text nor a whole MMDB file".to_owned()));
     }
     let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();
     let (is_ipset, is_delegation) = (ipset::is_command(&first), delegation::is_line(&first));
     if first.starts_with(['{', '[']) {
         json::read(text, columns, max_invalid_lines)
+    } else if !is_ipset && !is_delegation && is_database {
+        origin_table::read(text, columns, max_invalid_lines)
     } else if !is_ipset && !is_delegation {
         table::read(text, columns, max_invalid_lines)
     } else if !columns.is_empty() {

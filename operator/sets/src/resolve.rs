@@ -7,8 +7,11 @@ use sluice_address_set::{AddressSet, MAX_PREFIXES};
 use sluice_crds::nearest;
 use sluice_policy::{ListRef, SetDefinition};
 
-use crate::address_list::ListState;
+use crate::address_list::{AddressList, ListState};
 use crate::contents::{Contents, Parts};
+use crate::database::SelectionTooLarge;
+use crate::list::ListError;
+use crate::selection::{Selection, describe_absent};
 
 /// What became of a set.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +55,8 @@ pub enum Unresolved {
     UnreadList { list: String, why: String },
     #[error("has {found} prefixes after merging, but the limit is {MAX_PREFIXES}: split it")]
     TooLarge { found: usize },
+    #[error(transparent)]
+    Selection(#[from] SelectionTooLarge),
 }
 
 fn near(name: Option<&str>) -> String {
@@ -113,7 +118,7 @@ impl Work<'_> {
         let mut parts = Parts {
             entries: live.map(|entry| entry.prefix).collect(),
             except: definition.except.clone(),
-            countries: definition.countries.clone(),
+            selection: Selection::from(definition),
             ..Parts::default()
         };
         let gathered = self.gather(name, definition, &mut parts, &mut made);
@@ -137,8 +142,9 @@ impl Work<'_> {
         if let Some(cycle) = self.cycle(name) {
             return Err(Unresolved::Cycle(cycle));
         }
-        for wanted in &definition.lists {
-            let state = (self.list)(definition, wanted).unwrap_or_default();
+        let mut absent = parts.selection.absent_from(&AddressList::default());
+        for wanted in definition.list_keys() {
+            let state = (self.list)(definition, &wanted).unwrap_or_default();
             if let (Some(fault), Some(_)) = (&state.fault, &state.good) {
                 made.faults.push(format!("{wanted}: {fault}"));
             }
@@ -147,13 +153,28 @@ impl Work<'_> {
                 why: state.fault.clone().unwrap_or_else(|| "has not been read yet".to_owned()),
             };
             let list = state.good.clone().ok_or_else(unread)?;
-            // A feed is filtered when it is downloaded, so that its guards see only the chosen countries.
-            if !matches!(wanted, ListRef::Feed(_)) {
-                let mismatch = |why| Unresolved::UnreadList { list: wanted.to_string(), why };
-                list.check_countries(&definition.countries).map_err(mismatch)?;
-            }
+            // A feed is filtered when it is downloaded, so that its guards see only the selected addresses.
+            let lacks = if wanted.feed().is_some() {
+                list.absent.clone()
+            } else {
+                let mismatch = |why: ListError| Unresolved::UnreadList {
+                    list: wanted.to_string(),
+                    why: why.to_string(),
+                };
+                parts.selection.check(&list).map_err(mismatch)?;
+                parts.databases.extend(list.databases.iter().cloned());
+                parts.selection.absent_from(&list)
+            };
+            absent.retain(|code| lacks.contains(code));
             made.warnings.extend(list.warnings.iter().map(|warning| format!("{wanted}: {warning}")));
             parts.lists.push(list);
+        }
+        if !absent.is_empty() {
+            let fix = match definition.lists.is_empty() {
+                true => "Sluice has no data of its own, so add a database to files, configMaps or feeds",
+                false => "correct spec.countries or spec.asns, or add a database that has them",
+            };
+            made.warnings.push(format!("{}: {fix}", describe_absent(&absent)));
         }
         let contents =
             |names: &[String]| names.iter().map(|name| self.contents(name)).collect::<Result<_, _>>();
@@ -201,7 +222,7 @@ fn remake(old: &Resolution, parts: Parts) -> Result<(Arc<Contents>, Parts), Unre
     {
         return Ok((contents.clone(), parts));
     }
-    let (addresses, entries) = parts.combine();
+    let (addresses, entries) = parts.combine()?;
     if addresses.len() > MAX_PREFIXES {
         return Err(Unresolved::TooLarge { found: addresses.len() });
     }

@@ -33,10 +33,7 @@ fn resolved(
     now: i64,
 ) -> All {
     let definitions = sets.iter().copied().collect();
-    let list = |_: &SetDefinition, wanted: &ListRef| match wanted {
-        ListRef::File(name) => files.get(name.as_str()).cloned(),
-        _ => None,
-    };
+    let list = |_: &SetDefinition, wanted: &ListRef| files.get(wanted.to_string().as_str()).cloned();
     resolve(&definitions, &list, before, now)
 }
 

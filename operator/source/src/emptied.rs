@@ -11,7 +11,7 @@ pub fn says_none(bytes: &[u8]) -> bool {
 }
 
 pub fn has_entries(list: &AddressList) -> bool {
-    list.entries > 0 || !list.by_country.is_empty()
+    list.entries > 0 || list.databases.iter().any(|database| !database.is_empty())
 }
 
 pub fn has_comment(list: &[u8]) -> bool {

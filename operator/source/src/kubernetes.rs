@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 pub use self::client::{short_watches, watching_client};
 use self::config_maps::ConfigMaps;
 use crate::debounce::debounce;
+use crate::reading::Reading;
 use reflector::{Listed, reflect, reflect_anew};
 pub use reflector::{events, never};
 
@@ -255,17 +256,15 @@ fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, L
         | Object::BgpPeer(_)
         | Object::AddressPool(_) => None,
     });
-    let (mut wanted, mut files) = (BTreeSet::<(ConfigMapList, Vec<String>)>::new(), BTreeMap::new());
+    let (mut wanted, mut files) = (BTreeSet::<(ConfigMapList, Reading)>::new(), BTreeMap::new());
     for set in sets {
-        let columns = set.column_names();
-        wanted.extend(set.config_maps.iter().map(|list| (list.clone(), columns.clone())));
+        let reading = Reading::of(set);
+        wanted.extend(set.config_maps.iter().map(|list| (list.clone(), reading.clone())));
         let fault =
             "files are not available in a cluster: put the list into a ConfigMap and add it to configMaps";
         let state = ListState { fault: Some(fault.to_owned()), ..ListState::default() };
         files.extend(
-            set.files
-                .iter()
-                .map(|file| (ListRef::File(file.to_string()).with_columns(&columns), state.clone())),
+            set.files.iter().map(|file| (reading.key(ListRef::File(file.to_string())), state.clone())),
         );
     }
     let mut lists = config_maps.states(&wanted);

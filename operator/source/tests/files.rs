@@ -78,6 +78,19 @@ fn usual_spellings_yield_the_same_policy() {
 }
 
 #[test]
+fn set_takes_as_numbers_with_and_without_their_prefix() {
+    let set = |spec: &str| {
+        format!(
+            "apiVersion: sluice.dev/v1alpha1\nkind: XdpAddressSet\nmetadata: {{name: s}}\nspec: {{{spec}}}\n"
+        )
+    };
+    let [Policy::Set(read)] = &policies(&set("asns: [AS64501, 64500, as64500, 4200000000]"))[..] else {
+        panic!("one set")
+    };
+    assert_eq!(read.asns, [64500, 64501, 4_200_000_000]);
+}
+
+#[test]
 fn set_takes_countries_and_excepts_other_sets() {
     let text = "apiVersion: sluice.dev/v1alpha1\nkind: XdpAddressSet\nmetadata: {name: s}\n\
                 spec: {countries: [NO, nl], except: [office, 192.0.2.7]}\n";

@@ -256,7 +256,7 @@ fn unresolved_reason(unresolved: &Unresolved) -> &'static str {
         Unresolved::UnknownSet(..) | Unresolved::WithoutContents(_) => reason::UNKNOWN_SET,
         Unresolved::Cycle(_) => reason::SET_CYCLE,
         Unresolved::UnreadList { .. } => reason::UNREAD_LIST,
-        Unresolved::TooLarge { .. } => reason::INVALID,
+        Unresolved::TooLarge { .. } | Unresolved::Selection(_) => reason::INVALID,
     }
 }
 

@@ -187,6 +187,8 @@ mod tests {
             url: "https://feeds.example/drop.txt".to_owned(),
             format: ListFormat::Plain,
             countries: Vec::new(),
+            asns: Vec::new(),
+            lookup_only: false,
             columns: Vec::new(),
             max_invalid_lines: None,
             interval: Duration::from_secs(60),

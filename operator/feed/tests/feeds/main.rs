@@ -26,6 +26,8 @@ fn feed(server: &Server, path: &str) -> Feed {
         url: format!("http://{}{path}", server.address),
         format: ListFormat::Plain,
         countries: Vec::new(),
+        asns: Vec::new(),
+        lookup_only: false,
         columns: Vec::new(),
         max_invalid_lines: None,
         interval: Duration::from_millis(50),
@@ -377,4 +379,35 @@ async fn the_next_attempt_waits_for_retry_after() {
     assert_eq!(accepted.retry_after, None);
     let times = times.lock().expect("not poisoned");
     assert!(times[1] - times[0] >= Duration::from_secs(1), "{times:?}");
+}
+
+#[tokio::test]
+async fn feeds_select_from_one_shared_database_and_fetch_it_again_after_a_restart() {
+    let server = Server::http(|head| match head.to_lowercase().contains("if-none-match") {
+        true => status("304 Not Modified", &[]),
+        false => ok("192.0.2.0/24,64500,NL\n198.51.100.0/24,64501,GB\n", &["etag: \"1\""]),
+    })
+    .await;
+    let (fetcher, targets, nothing) = (direct(), only(server.address), FeedState::default());
+    let base = Feed { min_entries: 1, ..feed(&server, "/") };
+    let by_country = Feed { countries: vec!["NL".to_owned(), "UK".to_owned()], ..base.clone() };
+    let by_system = Feed { asns: vec![64501], ..base.clone() };
+    let first = fetch_once(&fetcher, &by_country, &nothing, &targets, 0).await;
+    let second = fetch_once(&fetcher, &by_system, &nothing, &targets, 0).await;
+    let [one, other] = [&first, &second].map(|known| known.state.good.clone().expect("a list"));
+    assert_eq!(
+        [one.addresses.v4()[0].to_string(), other.addresses.v4()[0].to_string()],
+        ["192.0.2.0/24", "198.51.100.0/24"]
+    );
+    assert_eq!((one.entries, &one.absent[..]), (1, &["UK".to_owned()][..]));
+    assert!(std::sync::Arc::ptr_eq(&one.databases[0], &other.databases[0]));
+    assert_ne!(sluice_feed::CachedFeed::key(&by_system), sluice_feed::CachedFeed::key(&base));
+
+    let stored = sluice_feed::CachedFeed::of(&first, &one, sluice_plan::Hash::of(b""));
+    let restored = sluice_feed::read_kept(stored, one.addresses.clone());
+    assert_eq!(restored.state.good.as_ref().expect("a list").absent, ["UK"]);
+    assert_eq!(fetch_once(&fetcher, &by_country, &restored, &targets, 0).await.state.good, Some(one));
+
+    let misspelt = Feed { countries: vec!["UK".to_owned()], ..base };
+    assert!(fault(&fetched(&server, &misspelt, &nothing).await).contains("no address belongs to UK"));
 }

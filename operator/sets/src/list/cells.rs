@@ -46,7 +46,19 @@ impl<'a> Row<'a> {
         row.or_words()
     }
 
+    /// Splits a row of a database, where a cell such as `#REF!` is a value and not a comment.
+    pub fn of_database(line: &'a str, delimiter: Option<char>) -> Row<'a> {
+        match delimiter.filter(|delimiter| line.contains(*delimiter)) {
+            Some(delimiter) => Row::with_comments(line, delimiter, false),
+            None => Row::split(line, None),
+        }
+    }
+
     fn delimited(line: &'a str, delimiter: char) -> Row<'a> {
+        Row::with_comments(line, delimiter, true)
+    }
+
+    fn with_comments(line: &'a str, delimiter: char, at_cell_start: bool) -> Row<'a> {
         let mut row = Row { cells: Vec::new(), separator: Separator::Delimiter(delimiter), continues: false };
         let mut rest = line;
         while row.cells.len() < MAX_CELLS {
@@ -60,7 +72,7 @@ impl<'a> Row<'a> {
             row.continues = matches!(quoted, Some((_, None)));
             // A `#` inside a later cell, as in a URL, is text.
             let ends_cell = |(at, char): &(usize, char)| {
-                let starts_word = || *at == 0 || rest[..*at].ends_with(is_space);
+                let starts_word = || *at == 0 && at_cell_start || rest[..*at].ends_with(is_space);
                 *at >= searched_from
                     && (*char == delimiter || *char == '#' && (row.cells.is_empty() || starts_word()))
             };

@@ -1,14 +1,15 @@
 //! Reads the delegation files of the regional internet registries, whose records are
 //! `registry|country|type|start|value|date|status`.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use super::collector::Collector;
+use sluice_policy::Origin;
+
 use super::entry::{Entry, Range};
 use super::error::ListError;
 use super::lines::{self, Line};
 use crate::address_list::AddressList;
+use crate::database::Builder;
 
 const REGISTRIES: [&str; 7] = ["afrinic", "apnic", "arin", "iana", "lacnic", "ripencc", "nro"];
 
@@ -18,7 +19,7 @@ pub fn is_line(line: &str) -> bool {
 }
 
 pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
-    let mut countries: BTreeMap<String, Collector> = BTreeMap::new();
+    let mut database = Builder::default();
     let (mut announced, mut found) = (None, 0);
     for Line { number, text, .. } in lines::with_content(text) {
         let fields: Vec<&str> = text.splitn(8, '|').collect();
@@ -38,7 +39,9 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
             [_, country, family, start, value, _, "allocated" | "assigned", ..] if is_country(country) => {
                 found += 1;
                 let entry = entry(family, start, value).ok_or_else(invalid)?;
-                countries.entry(country.to_owned()).or_default().add(entry);
+                let country = Some(country.to_owned()).filter(|code| !code.is_empty());
+                let origin = database.index(Origin { country, ..Origin::default() })?;
+                database.add(entry.ends(), origin)?;
             }
             _ => return Err(invalid()),
         }
@@ -46,8 +49,7 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
     if let Some((line, named)) = announced.filter(|(_, named)| found < *named) {
         return Err(ListError::NotWhole { line, named, found });
     }
-    let by_country = countries.into_iter().map(|(country, collector)| Ok((country, collector.finish()?)));
-    Ok(AddressList { by_country: by_country.collect::<Result<_, ListError>>()?, ..AddressList::default() })
+    Ok(database.finish().into())
 }
 
 fn is_country(code: &str) -> bool {

@@ -66,13 +66,17 @@ impl Entry {
         net.map(Entry::Prefix)
     }
 
-    pub fn overlaps(self, other: Entry) -> bool {
-        let ends = |entry| match entry {
+    /// Returns the first and the last address.
+    pub fn ends(self) -> (IpAddr, IpAddr) {
+        match self {
             Entry::Address(address) => (address, address),
             Entry::Prefix(net) => (net.network(), net.broadcast()),
             Entry::Range(Range(first, last)) => (first, last),
-        };
-        let ((first, last), (other_first, other_last)) = (ends(self), ends(other));
+        }
+    }
+
+    pub fn overlaps(self, other: Entry) -> bool {
+        let ((first, last), (other_first, other_last)) = (self.ends(), other.ends());
         first <= other_last && other_first <= last
     }
 

@@ -49,6 +49,22 @@ pub enum ListError {
         "has a fixed format, so spec.columns does not apply: move it to another set and name that set in spec.sets"
     )]
     NoColumns,
+    #[error(
+        "is not an MMDB file, a delegation file or a table with country codes or AS numbers: move it to another set and \
+         name that set in spec.sets"
+    )]
+    NoOrigins,
+    #[error("has GeoNames ids instead of country codes: use the MMDB edition of this database")]
+    GeonameIds,
+    #[error("has no {0}, so spec.{1} selects nothing from it: use a database that has them")]
+    WrongDatabase(&'static str, &'static str),
+    #[error(
+        "is a database of several countries or networks: choose some with spec.countries, as [NL, BE], or with \
+         spec.asns, or set spec.lookupOnly"
+    )]
+    NothingSelected,
+    #[error("has more than {0} {1}: use a smaller edition of the database")]
+    LargeDatabase(usize, &'static str),
 }
 
 impl ListError {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::text::is_space;
 
-const MAX_LEADING_TABS: usize = 256;
+const MAX_EMPTY_CELLS: usize = 256;
 
 /// A line without surrounding white space.
 pub struct Line<'a> {
@@ -14,6 +14,8 @@ pub struct Line<'a> {
     pub text: Cow<'a, str>,
     /// In a tab-separated table, the number of empty cells before `text`.
     pub leading_tabs: usize,
+    /// The same after `text`.
+    pub trailing_tabs: usize,
 }
 
 impl<'a> Line<'a> {
@@ -22,8 +24,10 @@ impl<'a> Line<'a> {
             Cow::Borrowed(text) => Cow::Borrowed(text.trim_matches(is_space)),
             Cow::Owned(text) => Cow::Owned(text.trim_matches(is_space).to_owned()),
         };
-        let leading_tabs = bytes.iter().take(MAX_LEADING_TABS).take_while(|byte| **byte == b'\t').count();
-        Line { number, text, leading_tabs }
+        let leading_tabs = bytes.iter().take(MAX_EMPTY_CELLS).take_while(|byte| **byte == b'\t').count();
+        let trailing_tabs =
+            bytes.iter().rev().take(MAX_EMPTY_CELLS).take_while(|byte| **byte == b'\t').count();
+        Line { number, text, leading_tabs, trailing_tabs }
     }
 
     pub fn has_content(&self) -> bool {

@@ -13,7 +13,7 @@ use super::error::ListError;
 
 pub const SEVERAL_ADDRESSES: &str = "has more than one address: choose a column with spec.columns, or write one \
     entry on each line, a range as 192.0.2.1-192.0.2.9, or a header with the columns start and end";
-const MAYBE_LENGTH: &str = "has a number after the address that may be a prefix length or a size: write \
+pub const MAYBE_LENGTH: &str = "has a number after the address that may be a prefix length or a size: write \
     192.0.2.0/24, or add a header with the columns network and length, or ip and count";
 
 #[derive(Default)]

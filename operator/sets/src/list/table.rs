@@ -13,8 +13,8 @@ use crate::address_list::AddressList;
 use crate::fast_parse::plain_v4;
 
 /// The most lines of titles and column names before the first entry.
-const MAX_PREAMBLE: usize = 6;
-const OPEN_QUOTE: &str = "has an open quote: close it";
+pub const MAX_PREAMBLE: usize = 6;
+pub const OPEN_QUOTE: &str = "has an open quote: close it";
 
 /// `names` are the columns that the user has chosen, if any.
 pub fn read(text: &[u8], names: &[String], max_invalid_lines: u32) -> Result<AddressList, ListError> {
@@ -199,7 +199,7 @@ impl<'a> Table<'a> {
     }
 }
 
-fn is_semicolon_row(line: &Line) -> bool {
+pub fn is_semicolon_row(line: &Line) -> bool {
     line.text.starts_with(';') && !line.text.starts_with("; ")
 }
 
@@ -216,12 +216,12 @@ fn entry_column(row: &Row, header: Option<&Header>) -> Option<usize> {
     entries.min_by_key(rank).filter(|column| *column == 0 || is_table && !follows_broken_entry)
 }
 
-fn looks_like_entry(cell: &str) -> bool {
+pub fn looks_like_entry(cell: &str) -> bool {
     cell.matches('.').count() >= 3 && cell.starts_with(char::is_numeric)
 }
 
 /// Rejects a last line without a line break if another digit would change its prefix: `/2` may be the start of `/24`.
-fn check_last_line(text: &[u8]) -> Result<(), ListError> {
+pub fn check_last_line(text: &[u8]) -> Result<(), ListError> {
     let last = String::from_utf8_lossy(text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default());
     let cell = last.rsplit([' ', '\t', ',', ';', '|']).next().unwrap_or_default();
     let is_comment = last.contains('#') || last.contains("; ") || last.starts_with(';');

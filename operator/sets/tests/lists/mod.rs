@@ -10,7 +10,7 @@ mod tables;
 use sluice_policy::ListFormat;
 use sluice_sets::{AddressList, is_blank, read_complete_list, read_list};
 
-fn shown(list: &AddressList) -> String {
+pub fn shown(list: &AddressList) -> String {
     list.addresses.iter().map(|net| net.to_string()).collect::<Vec<_>>().join(" ")
 }
 

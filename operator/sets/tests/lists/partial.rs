@@ -18,6 +18,8 @@ fn download(text: &str, max_invalid_lines: u32) -> Result<AddressList, String> {
         max_shrink: 0,
         max_growth: MaxGrowth::Unlimited,
         countries: Vec::new(),
+        asns: Vec::new(),
+        lookup_only: false,
         columns: Vec::new(),
         max_invalid_lines: Some(max_invalid_lines),
     };

@@ -1,7 +1,7 @@
 //! JSON lists, `ipset save` and RIR delegation files.
 
 use sluice_policy::ListFormat;
-use sluice_sets::read_list;
+use sluice_sets::{Selection, read_list};
 
 use super::{assert_read, assert_rejected, shown};
 
@@ -106,10 +106,11 @@ fn delegation_file_is_filtered_by_country() {
                 ripencc|BE|ipv4|192.0.2.0|256|20100101|assigned\nripencc||ipv4|198.51.100.0|256||available\n\
                 ripencc|NL|ipv6|2001:db8::|32|20100101|allocated\n";
     let list = read_list(text.as_bytes(), ListFormat::Plain).expect("a list");
-    assert_eq!(shown(&list.select(&["NL".to_owned()])), "10.0.0.0/23 10.0.2.0/24 2001:db8::/32");
-    assert!(list.check_countries(&[]).expect_err("no choice").contains("spec.countries"));
+    let dutch = Selection { countries: vec!["NL".to_owned()], ..Selection::default() };
+    assert_eq!(shown(&list.clone().select(&dutch).expect("few")), "10.0.0.0/23 10.0.2.0/24 2001:db8::/32");
+    assert!(Selection::default().check(&list).expect_err("no choice").to_string().contains("spec.countries"));
     let cut = &text[..text.rfind("ripencc").expect("a last line")];
     assert_rejected(&[(cut, "declares 5 records, but the list has 4")]);
     let plain = read_list(b"192.0.2.7\n", ListFormat::Plain).expect("a list");
-    assert!(plain.check_countries(&["NL".to_owned()]).is_err());
+    assert!(dutch.check(&plain).is_err());
 }

@@ -7,16 +7,17 @@ use std::sync::Arc;
 use sluice_crds::{ConfigMapList, MAX_FEED_BYTES, XdpAddressSet};
 use sluice_index::{Object, Problem};
 use sluice_policy::ListRef;
-use sluice_sets::{AddressList, ListState, is_blank, read_columns, unpack};
+use sluice_sets::{AddressList, ListState, is_blank, read_columns, read_database, unpack};
 
 use super::file::{Stamp, read_bytes};
 use super::partial_writes::PartialWrites;
 use crate::emptied::{has_comment, has_entries, is_declared_empty};
+use crate::reading::Reading;
 
-/// The last version of each list, by file name and chosen columns.
+/// The last version of each list, by file name and settings.
 #[derive(Debug, Default)]
 pub struct Lists {
-    files: BTreeMap<(String, Vec<String>), (Option<Stamp>, ListState)>,
+    files: BTreeMap<(String, Reading), (Option<Stamp>, ListState)>,
     /// The files whose last valid version had entries.
     pub(super) filled: BTreeSet<String>,
     /// These are read once they are whole.
@@ -32,17 +33,17 @@ impl Lists {
     ) -> BTreeMap<ListRef, ListState> {
         let sets: Vec<&XdpAddressSet> = objects.filter_map(set).collect();
         let of_set = |set: &&XdpAddressSet| -> Vec<_> {
-            set.spec.files.iter().map(|file| (file.to_string(), set.spec.column_names())).collect()
+            set.spec.files.iter().map(|file| (file.to_string(), Reading::of(&set.spec))).collect()
         };
         let wanted: BTreeSet<_> = sets.iter().flat_map(of_set).collect();
         self.files.retain(|key, _| wanted.contains(key));
         self.filled.retain(|file| folder.join(file).exists() || wanted.iter().any(|(name, _)| name == file));
         let mut states = BTreeMap::new();
-        for (file, columns) in wanted {
-            let (stamp, state) = self.files.entry((file.clone(), columns.clone())).or_default();
+        for (file, reading) in wanted {
+            let (stamp, state) = self.files.entry((file.clone(), reading.clone())).or_default();
             let path = folder.join(&file);
             let was_filled = self.filled.contains(&file);
-            match self.unfinished.read_changed(&path, stamp, || read_file(&path, &columns, was_filled)) {
+            match self.unfinished.read_changed(&path, stamp, || read_file(&path, &reading, was_filled)) {
                 Some(Ok(list)) => {
                     if has_entries(&list) {
                         self.filled.insert(file.clone());
@@ -54,16 +55,13 @@ impl Lists {
                 Some(Err(fault)) => state.fault = Some(fault),
                 None => {}
             }
-            states.insert(ListRef::File(file).with_columns(&columns), state.clone());
+            states.insert(reading.key(ListRef::File(file)), state.clone());
         }
         for set in sets {
             for ConfigMapList { namespace, name, key } in set.spec.config_maps.iter().cloned() {
                 let fault = "ConfigMaps are not available in directory mode: save the list to a file and add it to files";
                 let state = ListState { fault: Some(fault.to_owned()), ..ListState::default() };
-                states.insert(
-                    ListRef::ConfigMap { namespace, name, key }.with_columns(&set.spec.column_names()),
-                    state,
-                );
+                states.insert(Reading::of(&set.spec).key(ListRef::ConfigMap { namespace, name, key }), state);
             }
         }
         states
@@ -93,14 +91,15 @@ fn set(object: &Object) -> Option<&XdpAddressSet> {
     }
 }
 
-fn read_file(file: &Path, columns: &[String], was_filled: bool) -> Result<AddressList, String> {
+fn read_file(file: &Path, reading: &Reading, was_filled: bool) -> Result<AddressList, String> {
     let bytes = read_bytes(file, MAX_FEED_BYTES).map_err(|problem| problem.message)?;
     let bytes = unpack(&bytes, MAX_FEED_BYTES).map_err(|fault| fault.to_string())?;
     // A full disk, a crash or a failed download leaves such a file.
     if is_blank(&bytes) {
         return Err("the file is empty: for an empty list, write the line # none".to_owned());
     }
-    let list = read_columns(&bytes, columns).map_err(|fault| fault.to_string())?;
+    let read = if reading.is_database { read_database } else { read_columns };
+    let list = read(&bytes, &reading.columns).map_err(|fault| fault.to_string())?;
     // `[]` may be the result of a failed download. Any comment is enough for a list that has no entries to lose.
     let is_intended = || is_declared_empty(&bytes) || !was_filled && has_comment(&bytes);
     if !has_entries(&list) && !is_intended() {
@@ -129,7 +128,7 @@ mod tests {
             [("[]", false), (r#"{"prefixes":[]}"#, false), (",,\n", false), ("# none\n", true)]
         {
             fs::write(&file, text).expect("written");
-            assert_eq!(read_file(&file, &[], false).is_ok(), is_read, "{text}");
+            assert_eq!(read_file(&file, &Reading::default(), false).is_ok(), is_read, "{text}");
         }
     }
 

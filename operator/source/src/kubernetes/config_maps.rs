@@ -12,18 +12,19 @@ use kube::runtime::watcher as watch_objects;
 use kube::runtime::watcher::{self, Event};
 use sluice_crds::{ConfigMapList, MAX_FEED_BYTES};
 use sluice_policy::ListRef;
-use sluice_sets::{AddressList, ListState, is_blank, read_complete_list, unpack};
+use sluice_sets::{AddressList, ListState, is_blank, read_complete_list, read_database, unpack};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::reflector::events;
 use super::short_watches;
 use crate::emptied::{has_comment, has_entries, is_declared_empty};
+use crate::reading::Reading;
 
 /// Namespace and name.
 type Name = (String, String);
-/// A list, and the columns that its set has chosen.
-type Wanted = (ConfigMapList, Vec<String>);
+/// A list, and the settings of its set.
+type Wanted = (ConfigMapList, Reading);
 
 pub struct ConfigMaps {
     client: Client,
@@ -86,9 +87,9 @@ impl ConfigMaps {
                 *before = found;
             }
         }
-        let state = |((list, columns), (_, state)): (&Wanted, &(Found, ListState))| {
+        let state = |((list, reading), (_, state)): (&Wanted, &(Found, ListState))| {
             let ConfigMapList { namespace, name, key } = list.clone();
-            (ListRef::ConfigMap { namespace, name, key }.with_columns(columns), state.clone())
+            (reading.key(ListRef::ConfigMap { namespace, name, key }), state.clone())
         };
         self.lists.iter().map(state).collect()
     }
@@ -108,9 +109,9 @@ impl Found {
 const EMPTY: &str = "the list is empty: if that is intended, write the line # none";
 
 /// A fault keeps the last good list.
-fn read(found: &Found, (wanted, columns): &Wanted, state: &mut ListState) {
+fn read(found: &Found, (wanted, reading): &Wanted, state: &mut ListState) {
     let was_filled = state.good.as_deref().is_some_and(has_entries);
-    match list(found, wanted.key.as_deref(), columns, was_filled) {
+    match list(found, wanted.key.as_deref(), reading, was_filled) {
         Ok(list) => *state = ListState { good: Some(Arc::new(list)), ..ListState::default() },
         Err(fault) => state.fault = Some(fault),
     }
@@ -120,7 +121,7 @@ fn read(found: &Found, (wanted, columns): &Wanted, state: &mut ListState) {
 fn list(
     found: &Found,
     key: Option<&str>,
-    columns: &[String],
+    reading: &Reading,
     was_filled: bool,
 ) -> Result<AddressList, String> {
     let data = match found {
@@ -149,8 +150,9 @@ fn list(
     if !values.is_empty() && values.iter().all(|(_, bytes)| is_blank(bytes)) {
         return Err(EMPTY.to_owned());
     }
+    let read = if reading.is_database { read_database } else { read_complete_list };
     let lists = values.iter().map(|(name, bytes)| {
-        read_complete_list(bytes, columns).map_err(|error| format!("{}{error}", place(name)))
+        read(bytes, &reading.columns).map_err(|error| format!("{}{error}", place(name)))
     });
     let lists: Vec<AddressList> = lists.collect::<Result<_, _>>()?;
     let is_only_a_header = || {
@@ -231,7 +233,10 @@ mod tests {
 
     fn wanted(key: Option<&str>) -> Wanted {
         let key = key.map(str::to_owned);
-        (ConfigMapList { namespace: "security".to_owned(), name: "lists".to_owned(), key }, Vec::new())
+        (
+            ConfigMapList { namespace: "security".to_owned(), name: "lists".to_owned(), key },
+            Reading::default(),
+        )
     }
 
     fn found(entries: &[(&str, &str)]) -> Found {

@@ -4,8 +4,9 @@ use std::net::IpAddr;
 
 use sluice_crds::Kind;
 use sluice_index::{Object, ObjectKey};
-use sluice_policy::{ListRef, SetDefinition};
+use sluice_policy::SetDefinition;
 use sluice_proto::v1::AddressListing;
+use sluice_sets::Selection;
 
 use crate::fleet_status::address_facts::AddressFacts;
 
@@ -48,19 +49,18 @@ fn entries(
 }
 
 fn lists(facts: &AddressFacts, set: &SetDefinition, address: IpAddr) -> impl Iterator<Item = AddressListing> {
-    set.lists.iter().filter_map(move |name: &ListRef| {
-        let list = facts.lists.get(name)?;
-        let is_chosen = |code: &String| set.countries.is_empty() || set.countries.contains(code);
-        let countries = list.by_country.iter().filter(|(code, _)| is_chosen(code));
-        let mut parts = countries.map(|(code, list)| (code.as_str(), list)).chain([("", list.as_ref())]);
-        let (country, prefix) =
-            parts.find_map(|(code, list)| Some((code, list.addresses.overlap(address.into())?)))?;
+    let selection = Selection::from(set);
+    set.list_keys().filter_map(move |name| {
+        let list = facts.lists.get(&name)?;
+        let selected = list.databases.iter().find_map(|database| database.listing(address, &selection));
+        let (prefix, comment) =
+            selected.or_else(|| Some((list.addresses.overlap(address.into())?, String::new())))?;
         Some(AddressListing {
             set: set.object.name.clone(),
             list: name.to_string(),
             prefix: prefix.to_string(),
             expires: 0,
-            comment: country.to_owned(),
+            comment,
         })
     })
 }

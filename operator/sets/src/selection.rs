@@ -1,0 +1,107 @@
+//! The countries and AS numbers that a set selects from its databases.
+
+use sluice_policy::{Feed, Origin, SetDefinition};
+
+use crate::address_list::AddressList;
+use crate::list::ListError;
+
+/// A warning names at most this many codes.
+const MAX_NAMED: usize = 12;
+
+/// Both lists are sorted. An empty selection takes everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    pub countries: Vec<String>,
+    pub asns: Vec<u32>,
+    /// Selects nothing.
+    pub lookup_only: bool,
+}
+
+impl From<&SetDefinition> for Selection {
+    fn from(set: &SetDefinition) -> Selection {
+        Selection { countries: set.countries.clone(), asns: set.asns.clone(), lookup_only: set.lookup_only }
+    }
+}
+
+impl From<&Feed> for Selection {
+    fn from(feed: &Feed) -> Selection {
+        Selection {
+            countries: feed.countries.clone(),
+            asns: feed.asns.clone(),
+            lookup_only: feed.lookup_only,
+        }
+    }
+}
+
+impl Selection {
+    pub fn is_empty(&self) -> bool {
+        self.countries.is_empty() && self.asns.is_empty() && !self.lookup_only
+    }
+
+    pub(crate) fn includes(&self, origin: &Origin) -> bool {
+        let has_country =
+            origin.country.as_ref().is_some_and(|code| self.countries.binary_search(code).is_ok());
+        self.is_empty() || has_country || self.has_asn(origin)
+    }
+
+    fn has_asn(&self, origin: &Origin) -> bool {
+        origin.asn.is_some_and(|asn| self.asns.binary_search(&asn).is_ok())
+    }
+
+    /// Returns the code that selects an included origin.
+    pub(crate) fn reason(&self, origin: &Origin) -> String {
+        match origin.asn {
+            Some(asn) if self.has_asn(origin) => format!("AS{asn}"),
+            _ => origin.country.clone().unwrap_or_default(),
+        }
+    }
+
+    /// # Errors
+    /// The list would add addresses that the set has not selected, or cannot have any that it has.
+    pub fn check(&self, list: &AddressList) -> Result<(), ListError> {
+        if !self.is_empty() && list.entries > 0 {
+            return Err(ListError::NoOrigins);
+        }
+        for database in list.databases.iter().filter(|database| !database.is_empty() && !self.lookup_only) {
+            let (countries, asns) = (database.countries.len(), database.asns.len());
+            match (self.countries.is_empty(), self.asns.is_empty()) {
+                (false, true) if countries == 0 => {
+                    return Err(ListError::WrongDatabase("country codes", "countries"));
+                }
+                (true, false) if asns == 0 => return Err(ListError::WrongDatabase("AS numbers", "asns")),
+                _ => {}
+            }
+        }
+        if !self.is_empty() {
+            return Ok(());
+        }
+        let mut countries = list.databases.iter().flat_map(|database| &database.countries);
+        let mut asns = list.databases.iter().flat_map(|database| &database.asns);
+        let (country, asn) = (countries.next(), asns.next());
+        match countries.any(|other| Some(other) != country) || asns.any(|other| Some(other) != asn) {
+            true => Err(ListError::NothingSelected),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the selected codes, such as `NL` and `AS64500`, that none of the list's databases has.
+    pub(crate) fn absent_from(&self, list: &AddressList) -> Vec<String> {
+        let databases = || list.databases.iter();
+        let countries =
+            self.countries.iter().filter(|code| !databases().any(|one| one.countries.contains(*code)));
+        let asns = self.asns.iter().filter(|asn| !databases().any(|one| one.asns.contains(*asn)));
+        countries.cloned().chain(asns.map(|asn| format!("AS{asn}"))).collect()
+    }
+}
+
+/// Describes selected codes that no list has.
+pub(crate) fn describe_absent(codes: &[String]) -> String {
+    let named = |code: &String| match code.as_str() {
+        "UK" => "UK (the United Kingdom is GB)".to_owned(),
+        "EL" => "EL (Greece is GR)".to_owned(),
+        _ => code.clone(),
+    };
+    let mut names: Vec<String> = codes.iter().take(MAX_NAMED).map(named).collect();
+    names.extend((codes.len() > MAX_NAMED).then(|| format!("{} more", codes.len() - MAX_NAMED)));
+    format!("no address belongs to {}", names.join(", "))
+}
