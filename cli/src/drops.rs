@@ -2,6 +2,7 @@
 
 mod coverage;
 mod file;
+mod flow;
 mod line;
 pub mod packet;
 

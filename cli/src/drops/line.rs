@@ -5,6 +5,7 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use sluice_proto::v1::{Drop, DropSample};
 
+use super::flow::Flow;
 use super::packet::summary;
 
 /// Formats the local time and the packet like tcpdump, followed by the policy and rule that dropped the packet.
@@ -18,11 +19,16 @@ pub fn text(node: &str, drop: &Drop, sample: &DropSample) -> String {
 pub fn structured(node: &str, drop: &Drop, sample: &DropSample) -> Value {
     let Drop { kind, namespace, policy, sample: _ } = drop;
     let DropSample { policy_uid: _, name, stage, interface, at: _, length, packet, weight } = sample;
+    let flow = Flow::of(packet);
+    let port = |end: usize| flow.and_then(|flow| flow.ports).map(|ports| ports[end]);
+    let weight = (*weight > 0).then_some(weight);
     json!({
         "time": time(sample).to_string(), "node": node, "interface": interface,
         "verdict": "Drop", "kind": kind, "namespace": namespace, "policy": policy, "rule": name, "stage": stage,
         "summary": summary(packet, *length), "length": length, "packet": hex::encode(packet),
-        "weight": (*weight > 0).then_some(weight),
+        "sourceAddress": flow.map(|flow| flow.source), "destinationAddress": flow.map(|flow| flow.destination),
+        "protocol": flow.map(|flow| flow.protocol), "sourcePort": port(0), "destinationPort": port(1),
+        "weight": weight, "samplingRate": weight,
     })
 }
 
@@ -36,4 +42,51 @@ pub fn policy(drop: &Drop) -> String {
 
 fn time(sample: &DropSample) -> Timestamp {
     Timestamp::from_nanosecond(sample.at.into()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::packet::frame;
+
+    fn fields(packet: Vec<u8>, weight: u32) -> Value {
+        let line =
+            structured("edge-1", &Drop::default(), &DropSample { packet, weight, ..DropSample::default() });
+        let names = [
+            "sourceAddress",
+            "destinationAddress",
+            "protocol",
+            "sourcePort",
+            "destinationPort",
+            "samplingRate",
+        ];
+        names.iter().map(|name| line.get(*name).unwrap().clone()).collect()
+    }
+
+    #[test]
+    fn json_has_the_addresses_ports_and_sampling_rate() {
+        let (v4, v6) = ("ip src=192.0.2.1 dst=192.0.2.2", "ip6 src=2001:db8::1 dst=2001:db8::2");
+        for (description, expected) in [
+            (format!("{v4} / tcp sport=4000 dport=23"), json!(["192.0.2.1", "192.0.2.2", 6, 4000, 23, 8])),
+            (
+                format!("eth / vlan id=7 / {v6} / udp sport=1 dport=54"),
+                json!(["2001:db8::1", "2001:db8::2", 17, 1, 54, 8]),
+            ),
+            (
+                format!("{v6} / frag more=1 / udp sport=1 dport=54"),
+                json!(["2001:db8::1", "2001:db8::2", 17, 1, 54, 8]),
+            ),
+            (format!("{v4} / gre"), json!(["192.0.2.1", "192.0.2.2", 47, null, null, 8])),
+            ("arp".to_owned(), json!([null, null, null, null, null, 8])),
+        ] {
+            assert_eq!(fields(frame(&description).unwrap(), 8), expected, "{description}");
+        }
+    }
+
+    #[test]
+    fn a_later_fragment_has_no_ports_and_an_old_agent_no_rate() {
+        let mut packet = frame("ip src=192.0.2.1 dst=192.0.2.2 / udp").unwrap();
+        packet[20..22].copy_from_slice(&[0, 1]);
+        assert_eq!(fields(packet, 0), json!(["192.0.2.1", "192.0.2.2", 17, null, null, null]));
+    }
 }
