@@ -148,7 +148,7 @@ impl Watch<'_> {
         }
         let is_wanted = |drop: &&Drop| args.selects_policy(&drop.kind, &drop.namespace, &drop.policy);
         for drop in batch.drops.iter().filter(is_wanted) {
-            self.show(&batch.node, drop)?;
+            self.show(batch, drop)?;
             self.seen += 1;
             if self.args.count.is_some_and(|count| self.seen >= count.get()) {
                 return Ok(true);
@@ -167,12 +167,13 @@ impl Watch<'_> {
         Ok(false)
     }
 
-    fn show(&mut self, node: &str, drop: &Drop) -> anyhow::Result<()> {
+    fn show(&mut self, batch: &DropBatch, drop: &Drop) -> anyhow::Result<()> {
+        let node = &batch.node;
         let sample = drop.sample.as_ref().context("the operator sent a drop without its packet")?;
         match self.args.output {
             _ if self.is_piped => {}
             DropsOutput::Text => print_line(line::text(node, drop, sample))?,
-            DropsOutput::Json => print_json_line(&line::structured(node, drop, sample))?,
+            DropsOutput::Json => print_json_line(&line::structured(batch, drop, sample))?,
         }
         match &mut self.file {
             Some(file) => file.write(node, drop, sample),

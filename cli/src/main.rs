@@ -19,6 +19,7 @@ mod live;
 mod log_level;
 mod mitigations;
 mod nodes;
+mod origin;
 mod output;
 mod packet;
 mod pattern;

@@ -3,10 +3,11 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
-use sluice_proto::v1::{Drop, DropSample};
+use sluice_proto::v1::{Drop, DropBatch, DropSample};
 
 use super::flow::Flow;
 use super::packet::summary;
+use crate::origin;
 
 /// Formats the local time and the packet like tcpdump, followed by the policy and rule that dropped the packet.
 pub fn text(node: &str, drop: &Drop, sample: &DropSample) -> String {
@@ -16,19 +17,21 @@ pub fn text(node: &str, drop: &Drop, sample: &DropSample) -> String {
     format!("{time} {node} {interface} {packet}, length {length} -- {}: {name} ({stage})", policy(drop))
 }
 
-pub fn structured(node: &str, drop: &Drop, sample: &DropSample) -> Value {
+pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value {
     let Drop { kind, namespace, policy, sample: _ } = drop;
     let DropSample { policy_uid: _, name, stage, interface, at: _, length, packet, weight } = sample;
     let flow = Flow::of(packet);
     let port = |end: usize| flow.and_then(|flow| flow.ports).map(|ports| ports[end]);
+    let source = flow.map(|flow| flow.source.to_string()).unwrap_or_default();
+    let origin = batch.origins.iter().find(|origin| origin.address == source).map(origin::from_answer);
     let weight = (*weight > 0).then_some(weight);
     json!({
-        "time": time(sample).to_string(), "node": node, "interface": interface,
+        "time": time(sample).to_string(), "node": batch.node, "interface": interface,
         "verdict": "Drop", "kind": kind, "namespace": namespace, "policy": policy, "rule": name, "stage": stage,
         "summary": summary(packet, *length), "length": length, "packet": hex::encode(packet),
         "sourceAddress": flow.map(|flow| flow.source), "destinationAddress": flow.map(|flow| flow.destination),
         "protocol": flow.map(|flow| flow.protocol), "sourcePort": port(0), "destinationPort": port(1),
-        "weight": weight, "samplingRate": weight,
+        "weight": weight, "samplingRate": weight, "origin": origin,
     })
 }
 
@@ -50,8 +53,11 @@ mod tests {
     use crate::packet::frame;
 
     fn fields(packet: Vec<u8>, weight: u32) -> Value {
-        let line =
-            structured("edge-1", &Drop::default(), &DropSample { packet, weight, ..DropSample::default() });
+        let line = structured(
+            &DropBatch::default(),
+            &Drop::default(),
+            &DropSample { packet, weight, ..DropSample::default() },
+        );
         let names = [
             "sourceAddress",
             "destinationAddress",

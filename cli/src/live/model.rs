@@ -7,6 +7,7 @@ pub mod fixtures;
 mod fleet_traffic;
 mod interval;
 mod nodes;
+mod origins;
 mod policies;
 mod rates;
 mod sources;
@@ -22,6 +23,7 @@ use sluice_proto::v1::{
 
 use super::view::{Cause, Notice, OperatorState, Part, Point, RuleSample, Traffic, View};
 use all_traffic::TrafficSamples;
+use origins::Origins;
 use rates::{CounterKey, Rates};
 use sources::Samples;
 
@@ -62,6 +64,7 @@ pub struct Model {
     rates: Rates,
     samples: Samples,
     traffic_samples: TrafficSamples,
+    origins: Origins,
     history: VecDeque<Point>,
 }
 
@@ -90,6 +93,7 @@ impl Model {
         self.accept(Part::Sources, answers.drops);
         self.samples.expire(now_ms);
         self.traffic_samples.expire(now_ms);
+        self.origins.expire(now_ms);
         self.rates.estimate_bits(&self.traffic_samples.mean_lengths());
         self.record(Point { time_ms: now_ms, traffic: counters.and_then(|_| self.rates.fleet_traffic()) });
     }
@@ -116,6 +120,7 @@ impl Model {
     }
 
     pub fn add_drops(&mut self, now_ms: i64, mut batch: DropBatch) {
+        self.origins.add(now_ms, &batch.origins);
         if let Some(traffic) = batch.traffic.take() {
             self.traffic_samples.add(now_ms, &batch.node, traffic);
         }
@@ -125,7 +130,7 @@ impl Model {
     pub fn view(&self) -> View {
         let totals = self.rates.by_counter();
         let (attacks, unreadable) = attacks::list(&self.mitigations.mitigations, &totals);
-        View {
+        self.origins.fill(View {
             time_ms: self.now_ms,
             operator: self.operator.clone(),
             notices: self
@@ -146,7 +151,7 @@ impl Model {
             problems: self.policies.problems.clone(),
             balancers: policies::balancers(&self.policies.policies, &totals),
             nodes: nodes::list(&self.nodes.nodes, &self.rates, self.operator.answered_ms),
-        }
+        })
     }
 
     fn latest_packets(&self, counter: &CounterKey) -> Vec<RuleSample> {

@@ -4,6 +4,7 @@
 
 use serde::Serialize;
 use sluice_crds::{MitigationPhase, MitigationRule, TrafficRate};
+use sluice_policy::Origin;
 
 use crate::mitigations::state::Dropping;
 
@@ -156,6 +157,9 @@ pub struct Sources {
 #[serde(rename_all = "camelCase")]
 pub struct Source {
     pub source: String,
+    /// Absent if no database of an address set knows the source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
     pub samples: usize,
     /// Absent if there are too few samples.
     pub estimated_pps: Option<f64>,
@@ -179,6 +183,9 @@ pub struct AllTraffic {
 #[serde(rename_all = "camelCase")]
 pub struct Talker {
     pub name: String,
+    /// Only for sources.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
     pub samples: usize,
     /// Both estimates are absent if there are too few samples.
     pub estimated_pps: Option<f64>,

@@ -15,6 +15,7 @@ use sluice_proto::v1::{
 
 use crate::args::Output;
 use crate::connect::{Operator, answer};
+use crate::origin;
 use crate::output::{Tone, print_line, print_structured, style, time_span};
 
 /// The text names this many of the rules that match every address. Mitigations do not count.
@@ -114,6 +115,9 @@ impl Verdict {
 
 fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Vec<String> {
     let (mut lines, mut general) = (Vec::new(), 0);
+    lines.extend(
+        report.origin.as_ref().map(|found| format!("  it belongs to {}", origin::from_answer(found))),
+    );
     for rule in &report.rules {
         let is_general =
             !rule.by_address && !rule.conditions.is_empty() && rule.kind != Kind::XdpMitigation.name();
@@ -208,6 +212,7 @@ fn structured(address: IpAddr, verdict: Verdict, report: &AddressReport) -> Valu
     let listing = |one: &AddressListing| json!({"set": one.set, "list": text(&one.list), "prefix": one.prefix, "comment": text(&one.comment), "expiresAt": time(one.expires)});
     json!({
         "address": address, "verdict": verdict, "failsafePorts": report.open_ports,
+        "origin": report.origin.as_ref().map(origin::from_answer),
         "rules": report.rules.iter().map(rule).collect::<Vec<_>>(),
         "listings": report.listings.iter().map(listing).collect::<Vec<_>>(),
     })
@@ -261,6 +266,17 @@ mod tests {
                 "  1 more rules match some packets of every address: add -o wide"
             ]
         );
+    }
+
+    #[test]
+    fn a_known_origin_is_named() {
+        let (country, as_name) = ("NL".to_owned(), "Example".to_owned());
+        let origin =
+            Some(sluice_proto::v1::AddressOrigin { country, asn: 64500, as_name, ..Default::default() });
+        let report = AddressReport { origin, ..AddressReport::default() };
+        assert_eq!(lines(&report, 0, Timestamp::UNIX_EPOCH), ["  it belongs to NL, AS64500 Example"]);
+        let value = structured([192, 0, 2, 7].into(), Verdict::NotBlocked, &report);
+        assert_eq!(value["origin"], json!({"country": "NL", "asn": 64500, "asName": "Example"}));
     }
 
     #[test]

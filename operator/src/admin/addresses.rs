@@ -1,6 +1,7 @@
 //! Looks addresses up for the admin API: whether they are the fleet's own, and which sets and rules apply to them.
 
 mod listings;
+pub mod origins;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ pub fn look_up(
                 .map(|entry| format!("{} {}", if entry.protocol == 6 { "TCP" } else { "UDP" }, entry.port))
                 .collect(),
             listings: listings::of(facts, address),
+            origin: origins::of(facts, address),
             rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).collect(),
         })
     };

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Status};
 
 use self::headers::headers;
+use crate::admin::addresses::origins;
 use crate::admin::auth::Principal;
 use crate::admin::visibility::Visibility;
 use crate::fleet_status::{FleetStatus, wait_for_leadership};
@@ -154,13 +155,15 @@ fn visible(
         };
         TrafficBatch { samples: batch.samples.iter().map(shown).collect(), covered_ms: batch.covered_ms }
     });
-    DropBatch {
+    let batch = DropBatch {
+        origins: Vec::new(),
         traffic,
         node: found.node.clone(),
         drops: chosen.collect(),
         lost: found.batch.lost + missed,
         suppressed: if access.sees_nodes { found.batch.suppressed } else { 0 },
-    }
+    };
+    DropBatch { origins: origins::of_sources(&fleet_status.addresses, &batch), ..batch }
 }
 
 /// Traffic samples show the packets of all tenants, so they need permission to list nodes.

@@ -2,14 +2,15 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Policy, Snapshot};
 use sluice_plan::Fleet;
-use sluice_policy::{AttachMode, Filter, Hook, ListRef, SetDefinition};
-use sluice_sets::{AddressList, Contents};
+use sluice_policy::{AttachMode, Filter, Hook, ListRef, Origin, SetDefinition};
+use sluice_sets::{AddressList, Contents, Database, origin_of};
 
 /// Shares all large parts with the index.
 #[derive(Debug, Default)]
@@ -22,6 +23,8 @@ pub struct AddressFacts {
     pub contents: BTreeMap<String, Arc<Contents>>,
     pub definitions: BTreeMap<String, SetDefinition>,
     pub lists: BTreeMap<ListRef, Arc<AddressList>>,
+    /// Those of all sets, in the order of their precedence in lookups.
+    pub databases: Vec<Arc<Database>>,
     /// Has the comments of the sets' entries.
     pub desired: Arc<Desired>,
     /// The nodes, the pod ranges and the control endpoints.
@@ -43,15 +46,40 @@ impl AddressFacts {
         });
         let feeds = index.feed_states().iter().map(|(feed, state)| (ListRef::Feed(feed.clone()), state));
         let lists = index.desired().lists.iter().map(|(list, state)| (list.clone(), state)).chain(feeds);
+        let definitions: BTreeMap<_, _> = definitions.collect();
+        let lists = lists.filter_map(|(list, state)| Some((list, state.good.clone()?))).collect();
         AddressFacts {
+            databases: databases(&definitions, &lists),
             now: snapshot.now,
             fleet: snapshot.fleet.clone(),
             filters,
             contents: snapshot.sets.clone(),
-            definitions: definitions.collect(),
-            lists: lists.filter_map(|(list, state)| Some((list, state.good.clone()?))).collect(),
+            definitions,
+            lists,
             desired: index.desired().clone(),
             cluster: index.cluster_addresses(),
         }
     }
+
+    pub fn origin(&self, address: IpAddr) -> Origin {
+        origin_of(address, self.databases.iter().map(|database| &**database))
+    }
+}
+
+/// Sets that exist only for lookups come first.
+fn databases(
+    definitions: &BTreeMap<String, SetDefinition>,
+    lists: &BTreeMap<ListRef, Arc<AddressList>>,
+) -> Vec<Arc<Database>> {
+    let mut sets: Vec<&SetDefinition> = definitions.values().collect();
+    sets.sort_by_key(|set| !set.lookup_only);
+    let mut distinct: Vec<Arc<Database>> = Vec::new();
+    for list in sets.into_iter().flat_map(SetDefinition::list_keys).filter_map(|key| lists.get(&key)) {
+        for database in &list.databases {
+            if !distinct.iter().any(|known| Arc::ptr_eq(known, database)) {
+                distinct.push(database.clone());
+            }
+        }
+    }
+    distinct
 }

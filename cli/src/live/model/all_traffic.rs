@@ -195,6 +195,7 @@ where
     });
     let largest = groups.iter().take(MAX_SOURCES).map(|(key, group)| Talker {
         name: key.to_string(),
+        origin: None,
         samples: group.samples,
         estimated_pps: is_estimated(group).then_some(group.pps),
         estimated_bps: is_estimated(group).then_some(group.bps),

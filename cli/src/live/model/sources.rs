@@ -126,6 +126,7 @@ where
     });
     let largest = groups.iter().take(MAX_SOURCES).map(|(key, group)| Source {
         source: key.to_string(),
+        origin: None,
         samples: group.samples,
         estimated_pps: estimate(group),
         policy: group.latest.counter.policy.clone(),
@@ -135,7 +136,7 @@ where
     (groups.len(), largest.collect())
 }
 
-fn network(address: IpAddr) -> IpNet {
+pub fn network(address: IpAddr) -> IpNet {
     let length = if address.is_ipv4() { 24 } else { 48 };
     IpNet::new(address, length).map_or(address.into(), |network| network.trunc())
 }

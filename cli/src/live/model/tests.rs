@@ -242,3 +242,19 @@ fn the_history_covers_fifteen_minutes() {
     (0..30).for_each(|minute| model.update(minute * 60_000, steady(minute * 60_000)));
     assert_eq!(model.view().history.len(), 16);
 }
+
+#[test]
+fn sources_and_their_networks_have_the_origins_that_came_with_their_samples() {
+    let mut model = Model::default();
+    let mut batch = samples("flood", ["198.51.100.1", "203.0.113.1"].map(str::to_owned));
+    let (address, country) = ("198.51.100.1".to_owned(), "NL".to_owned());
+    batch.origins =
+        vec![sluice_proto::v1::AddressOrigin { address, country, asn: 64500, as_name: String::new() }];
+    model.add_drops(0, batch);
+    let sources = model.view().sources;
+    for list in [sources.addresses, sources.networks] {
+        let origins: Vec<_> =
+            list.iter().map(|source| source.origin.as_ref().map(ToString::to_string)).collect();
+        assert_eq!(origins, [Some("NL, AS64500".to_owned()), None]);
+    }
+}

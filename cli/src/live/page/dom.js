@@ -63,6 +63,11 @@ export function short(value) {
   return size ? (value / size).toFixed(1) + unit : value.toFixed(value > 0 && value < 1 ? 1 : 0);
 }
 
+// Formats the country and the autonomous system of an address as "NL, AS64500 Example".
+export function originText({ country, asn, asName }) {
+  return [country, asn && `AS${asn} ${asName ?? ""}`.trim()].filter(Boolean).join(", ");
+}
+
 export function percent(share, digits = 0) {
   return `${(share * 100).toFixed(digits)}%`;
 }

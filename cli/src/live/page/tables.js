@@ -1,6 +1,6 @@
 // The tables of rules, sources, all traffic, policies, backends, nodes and ended attacks.
 
-import { clipped, clock, duration, el, meter, percent, pill, short, sum } from "./dom.js";
+import { clipped, clock, duration, el, meter, originText, percent, pill, short, sum } from "./dom.js";
 import { noticeFor } from "./summary.js";
 
 const MAX_ROWS = 200;
@@ -60,10 +60,14 @@ export function rules(view, filter) {
   ]);
 }
 
+function origin(item) {
+  return item.origin != null && clipped(originText(item.origin));
+}
+
 export function sources(view, filter, grouping) {
   const items = view.sources[grouping];
   return table(items, filter, emptyText(view, "sources", "No dropped IP packet was sampled in the last 10 seconds."), [
-    ["Source and latest packet", (source) => [el("code", source.source), clipped(source.packet)], "stretch"],
+    ["Source and latest packet", (source) => [el("code", source.source), origin(source), clipped(source.packet)], "stretch"],
     ["Rule", (source) => source.rule],
     ["≈ Packets/s", (source) => rateWithMeter(source.estimatedPps, items[0].estimatedPps, "bad"), "number"],
     ["Samples", (source) => source.samples, "number"],
@@ -73,7 +77,7 @@ export function sources(view, filter, grouping) {
 export function talkers(view, filter, list) {
   const empty = emptyText(view, "nodes", emptyText(view, "sources", "No packet was sampled in the last 10 seconds."));
   return table(view.allTraffic[list], filter, empty, [
-    [list === "ports" ? "Port" : "Address", (talker) => el("code", talker.name), "stretch"],
+    [list === "ports" ? "Port" : "Address", (talker) => [el("code", talker.name), origin(talker)], "stretch"],
     ["≈ Packets/s", (talker) => short(talker.estimatedPps), "number"],
     ["≈ Bit/s", (talker) => short(talker.estimatedBps), "number"],
     ["Dropped", (talker) => percent(talker.droppedShare), "number"],

@@ -1,6 +1,7 @@
 //! The tables of `top`. Each function returns a heading and its rows, or nothing if there are no rows.
 
 use sluice_crds::MitigationPhase;
+use sluice_policy::Origin;
 
 use super::text::{Line, Span, columns};
 use crate::live::view::{AllTraffic, Attack, Balancer, Nic, Node, Policy, View};
@@ -27,6 +28,11 @@ pub fn number(value: impl Into<Option<f64>>) -> String {
 
 fn rate(value: impl Into<Option<f64>>) -> Span {
     Span::new(number(value))
+}
+
+/// Returns the cell of the column ORIGIN, which a table has only if one of its rows has an origin.
+fn origin_cell(origin: Option<&Origin>, has_column: bool) -> Option<Span> {
+    has_column.then(|| Span::new(origin.map(ToString::to_string).unwrap_or_default()))
 }
 
 /// Each attack is followed by its patterns, its message and the command that approves it.
@@ -94,30 +100,43 @@ pub fn rules(view: &View, detail: Detail) -> Vec<Line> {
 }
 
 pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
-    let heads =
-        [Text("DROPPED SOURCE"), Number("~PPS"), Number("SAMPLES"), Text("RULE"), Text("LATEST PACKET")];
+    let has_origins = view.sources.addresses.iter().any(|source| source.origin.is_some());
+    let mut heads = vec![Text("DROPPED SOURCE"), Number("~PPS"), Number("SAMPLES")];
+    heads.extend(has_origins.then_some(Text("ORIGIN")));
+    heads.extend([Text("RULE"), Text("LATEST PACKET")]);
     let rows = view.sources.addresses.iter().map(|source| {
-        vec![
+        let mut cells = vec![
             Span::new(&source.source),
             rate(source.estimated_pps),
             Span::new(source.samples.to_string()),
-            Span::new(&source.rule),
-            Span::new(&source.packet),
-        ]
+        ];
+        cells.extend(origin_cell(source.origin.as_ref(), has_origins));
+        cells.extend([Span::new(&source.rule), Span::new(&source.packet)]);
+        cells
     });
     // A cut address would be useless.
     table(&heads, rows, Detail { max_cell: detail.max_cell.max(39), ..detail })
 }
 
 pub fn all_traffic(view: &View, detail: Detail) -> Vec<Line> {
-    let heads = [Text("ALL TRAFFIC"), Text("TOP"), Number("~PPS"), Number("~BIT/S"), Number("DROPPED")];
+    let mut heads =
+        vec![Text("ALL TRAFFIC"), Text("TOP"), Number("~PPS"), Number("~BIT/S"), Number("DROPPED")];
     let AllTraffic { sources, targets, ports, .. } = &view.all_traffic;
     let shown = if detail.everything { 15 } else { 3 };
+    let has_origins = sources.iter().take(shown).any(|talker| talker.origin.is_some());
+    heads.extend(has_origins.then_some(Text("ORIGIN")));
     let rows = [("sources", sources), ("targets", targets), ("ports", ports)].into_iter().flat_map(
         |(name, talkers)| {
             let rows = talkers.iter().take(shown).map(|talker| {
                 let dropped = Span::new(format!("{:.0}%", talker.dropped_share * 100.0));
-                vec![Span::new(&talker.name), rate(talker.estimated_pps), rate(talker.estimated_bps), dropped]
+                let mut cells = vec![
+                    Span::new(&talker.name),
+                    rate(talker.estimated_pps),
+                    rate(talker.estimated_bps),
+                    dropped,
+                ];
+                cells.extend(origin_cell(talker.origin.as_ref(), has_origins));
+                cells
             });
             if talkers.is_empty() { Vec::new() } else { grouped(vec![Span::new(name)], rows.collect()) }
         },

@@ -6,7 +6,9 @@ use sluice_source::directory::Directory;
 use super::*;
 use crate::fleet_status::address_facts::AddressFacts;
 
-const OBJECTS: [(&str, &str, &str); 5] = [
+const OBJECTS: [(&str, &str, &str); 7] = [
+    ("XdpAddressSet", "geo", "files: [countries.csv], countries: [NL]"),
+    ("XdpAddressSet", "names", "files: [systems.csv], lookupOnly: true"),
     ("XdpAddressSet", "outer", "sets: [inner], except: [192.0.2.8]"),
     (
         "XdpAddressSet",
@@ -38,6 +40,8 @@ fn status() -> FleetStatus {
         write(&format!("{name}.yaml"), &format!("{{{head}, spec: {{{interfaces}{spec}}}}}"));
     }
     write("list.txt", "192.0.2.0/28\n");
+    write("countries.csv", "198.18.0.0,198.18.2.255,NL\n198.18.4.0,198.18.4.255,GB\n");
+    write("systems.csv", "198.18.0.0/16,64500,Example\n");
     write("fleet.yaml", "{adminNetworks: [203.0.113.0/24], clusterNetworks: [10.244.0.0/16]}");
     let mut index = Index::default();
     index.set_time(jiff::Timestamp::now().as_millisecond());
@@ -78,6 +82,42 @@ fn a_listing_names_its_entry_or_list() {
             ("inner", "", "192.0.2.7/32", "scans", 4_070_908_800_000),
             ("inner", "list.txt", "192.0.2.0/28", "", 0)
         ]
+    );
+}
+
+#[test]
+fn databases_name_the_origin_of_an_address_whether_or_not_a_set_selects_it() {
+    let facts = status().addresses;
+    for (address, origin, listed) in [
+        ("198.18.2.7", "NL, AS64500 Example", "geo 198.18.2.0/24 NL"),
+        ("198.18.4.7", "GB, AS64500 Example", ""),
+        ("192.0.2.99", "", ""),
+    ] {
+        let address = address.parse().unwrap();
+        let words =
+            |one: &sluice_proto::v1::AddressListing| format!("{} {} {}", one.set, one.prefix, one.comment);
+        assert_eq!(facts.origin(address).to_string(), origin);
+        assert_eq!(origins::of(&facts, address).is_some(), !origin.is_empty());
+        assert_eq!(listings::of(&facts, address).iter().map(words).collect::<String>(), listed);
+    }
+}
+
+#[test]
+fn a_batch_of_drops_gets_the_origin_of_each_source_once() {
+    use sluice_proto::v1::{Drop, DropBatch, DropSample};
+
+    let ethernet = [&[0; 12][..], &[8, 0]].concat();
+    let gre = [0x45, 0, 0, 20, 0, 0, 0, 0, 64, 47, 0, 0, 198, 18, 4, 7, 192, 0, 2, 1];
+    let sample =
+        DropSample { packet: [&ethernet[..], &gre[..]].concat(), length: 34, ..DropSample::default() };
+    let batch = DropBatch {
+        drops: vec![Drop { sample: Some(sample), ..Drop::default() }; 2],
+        ..DropBatch::default()
+    };
+    let found = origins::of_sources(&status().addresses, &batch);
+    assert_eq!(
+        found.iter().map(|one| (&*one.address, &*one.country, one.asn)).collect::<Vec<_>>(),
+        [("198.18.4.7", "GB", 64500)]
     );
 }
 

@@ -1,0 +1,46 @@
+//! Remembers the countries and autonomous systems that the operator has sent with recent samples.
+
+use std::collections::HashMap;
+
+use sluice_policy::Origin;
+use sluice_proto::v1::AddressOrigin;
+
+use super::sources::{WINDOW_MS, network};
+use crate::live::view::View;
+use crate::origin;
+
+/// Limits the memory in a flood from random addresses.
+const MAX_ORIGINS: usize = 200_000;
+
+/// By address and by network, as the view writes them. Each has the time when it was last received.
+#[derive(Default)]
+pub struct Origins(HashMap<String, (Origin, i64)>);
+
+impl Origins {
+    pub fn add(&mut self, now_ms: i64, origins: &[AddressOrigin]) {
+        for found in origins {
+            let Ok(address) = found.address.parse() else { continue };
+            for key in [found.address.clone(), network(address).to_string()] {
+                if self.0.len() < MAX_ORIGINS || self.0.contains_key(&key) {
+                    self.0.insert(key, (origin::from_answer(found), now_ms));
+                }
+            }
+        }
+    }
+
+    pub fn expire(&mut self, now_ms: i64) {
+        self.0.retain(|_, (_, received_ms)| (now_ms - WINDOW_MS..=now_ms).contains(received_ms));
+    }
+
+    /// A network gets the origin of its latest sample.
+    pub fn fill(&self, mut view: View) -> View {
+        let origin = |key: &String| self.0.get(key).map(|(origin, _)| origin.clone());
+        for source in view.sources.addresses.iter_mut().chain(&mut view.sources.networks) {
+            source.origin = origin(&source.source);
+        }
+        for talker in &mut view.all_traffic.sources {
+            talker.origin = origin(&talker.name);
+        }
+        view
+    }
+}
