@@ -99,8 +99,8 @@ pub use matching::{
     TcpFlagsMatch,
 };
 pub use mitigation::{
-    APPROVAL_ANNOTATION, FieldShare, MitigationPhase, MitigationRule, NO_TCPDUMP_EXPRESSION, NodeReactions,
-    TrafficRate, XdpMitigation, XdpMitigationSpec, XdpMitigationStatus,
+    APPROVAL_ANNOTATION, FieldShare, FloodSources, MitigationPhase, MitigationRule, NO_TCPDUMP_EXPRESSION,
+    NodeReactions, SourceShare, TrafficRate, XdpMitigation, XdpMitigationSpec, XdpMitigationStatus,
 };
 pub use network::{DscpRange, EcnRange, LengthRange, TtlRange};
 pub use node::{

@@ -1,5 +1,7 @@
 //! The XdpMitigation kind.
 
+mod sources;
+
 use std::fmt;
 
 use kube::{CustomResource, KubeSchema};
@@ -8,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::condition::conditions_schema;
 use crate::{Condition, DroppedSummary, Match, NodeSummary, UpstreamStatus};
+pub use sources::{FloodSources, SourceShare};
 
 /// Stands in the status for an expression that does not exist. tcpdump rejects this text, whereas an empty one selects every packet.
 pub const NO_TCPDUMP_EXPRESSION: &str = "none, because tcpdump cannot express this match";
@@ -86,6 +89,9 @@ pub struct XdpMitigationStatus {
     pub peak: TrafficRate,
     /// The target's rate before the flood.
     pub usual: TrafficRate,
+    /// Who sends the flood.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sources: Option<FloodSources>,
     /// The patterns of the flood.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]

@@ -3,7 +3,7 @@
 //! Rates are per second. Times are Unix milliseconds. `None` means unknown, which differs from zero.
 
 use serde::Serialize;
-use sluice_crds::{MitigationPhase, MitigationRule, TrafficRate};
+use sluice_crds::{FloodSources, MitigationPhase, MitigationRule, TrafficRate};
 use sluice_policy::Origin;
 
 use crate::mitigations::state::Dropping;
@@ -117,6 +117,8 @@ pub struct Attack {
     /// Packets that the patterns drop, or only count if the phase is not `Enforced`.
     pub matched_pps: Option<f64>,
     pub patterns: Vec<MitigationRule>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sources: Option<FloodSources>,
 }
 
 /// One counter, summed over all nodes.

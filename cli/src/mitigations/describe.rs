@@ -2,6 +2,7 @@
 
 use sluice_crds::{
     Connection, Match, MitigationPhase, MitigationRule, NodeReactions, TrafficRate, XdpMitigationStatus,
+    printable,
 };
 
 use crate::output::{Head, print_line, short, wide_table};
@@ -45,8 +46,13 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
     ];
     let routes =
         upstream.iter().flat_map(|upstream| &upstream.routes).map(|route| ("Route", Some(route.clone())));
-    for (label, value) in
-        lines.into_iter().chain(routes).filter_map(|(label, value)| Some((format!("{label}:"), value?)))
+    let sources = status.sources.iter().flat_map(|sources| sources.lines(usize::MAX));
+    let sources = sources.map(|(label, text)| (label, Some(printable(&text).into_owned())));
+    for (label, value) in lines
+        .into_iter()
+        .chain(routes)
+        .chain(sources)
+        .filter_map(|(label, value)| Some((format!("{label}:"), value?)))
     {
         print_line(format_args!("{label:12}{value}"))?;
     }

@@ -67,7 +67,9 @@ fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
     assert_eq!(flooding.share_dropped_during(SECOND / 2), 0.0);
     let described = cli(&site, &format!("mitigations describe {name}")).unwrap();
     println!("{described}");
-    for expected in ["It matches 0 of", "source port", "123", &format!("mitigations approve {name}")] {
+    for expected in
+        ["It matches 0 of", "source port", "123", "Prefixes:", &format!("mitigations approve {name}")]
+    {
         assert!(described.contains(expected), "{expected}: {described}");
     }
 
@@ -114,6 +116,8 @@ fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
         ["started", "changed", "ended"]
     );
     assert_eq!(events[2]["name"], name);
+    let sources = &events[0]["status"]["sources"];
+    assert!(sources["prefixes"][0]["prefix"].is_string() && sources["forged"].is_null(), "{sources}");
     assert!(site.fleet.metric("sluice_webhook_messages_total{result=\"failed\"}").unwrap() >= 3);
     let log = site.fleet.operator.as_ref().unwrap().log();
     assert!(log.contains("webhooks[2] was not notified") && !log.contains("secret"), "{log}");

@@ -25,7 +25,7 @@ const MAX_ANALYSES: usize = 4;
 pub enum MonitorEvent {
     Found {
         protection_uid: String,
-        finding: Finding,
+        finding: Box<Finding>,
     },
     /// Comes regularly while there is a protection.
     Report(Report),
@@ -83,7 +83,9 @@ fn analyse_suspects(monitor: &mut Monitor, analyses: &mut JoinSet<Option<Monitor
     let room = MAX_ANALYSES.saturating_sub(analyses.len());
     for (protection_uid, suspect) in monitor.tick(now).into_iter().take(room) {
         analyses.spawn_blocking(|| {
-            suspect.analyse().map(|finding| MonitorEvent::Found { protection_uid, finding })
+            suspect
+                .analyse()
+                .map(|finding| MonitorEvent::Found { protection_uid, finding: Box::new(finding) })
         });
     }
 }

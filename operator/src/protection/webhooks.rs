@@ -20,6 +20,8 @@ const QUEUE: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pauses before the second and third attempts.
 const RETRIES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
+/// The number of prefixes, countries and autonomous systems that a chat message names.
+const SOURCES_IN_CHAT: usize = 3;
 
 type Message = (Arc<Mitigation>, Arc<Targets>);
 
@@ -122,8 +124,10 @@ fn body(format: WebhookFormat, record: &Mitigation) -> Value {
             json!({"event": event, "name": record.name, "text": record.summary(), "status": record_status(record)})
         }
         WebhookFormat::Slack => {
+            let mut text = format!("Sluice, protection {}: {}", record.protection, record.summary());
+            let sources = record_status(record).sources.map(|sources| sources.lines(SOURCES_IN_CHAT));
+            text.extend(sources.into_iter().flatten().map(|(label, line)| format!("\n{label}: {line}")));
             // Slack reads these three characters as markup.
-            let text = format!("Sluice, protection {}: {}", record.protection, record.summary());
             json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
         }
     }

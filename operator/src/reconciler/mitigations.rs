@@ -98,9 +98,10 @@ impl Mitigations {
         let protections: Vec<&Protection> = index.protections().collect();
         let find = |uid: &str| protections.iter().find(|protection| protection.object.uid == uid);
         match event {
-            MonitorEvent::Found { protection_uid, finding } => {
+            MonitorEvent::Found { protection_uid, mut finding } => {
+                finding.sources.locate(|address| status.addresses.origin(address));
                 if let Some(protection) = find(&protection_uid) {
-                    self.ledger.add(protection, finding, now());
+                    self.ledger.add(protection, *finding, now());
                 }
             }
             MonitorEvent::Report(report) => {

@@ -2,10 +2,10 @@
 
 use sluice_admit::export_mined_match;
 use sluice_crds::{
-    DroppedSummary, FieldShare, MitigationPhase as ApiPhase, MitigationRule, NodeReactions, TrafficRate,
-    UpstreamStatus, XdpMitigationStatus,
+    DroppedSummary, FieldShare, FloodSources, MitigationPhase as ApiPhase, MitigationRule, NodeReactions,
+    SourceShare, TrafficRate, UpstreamStatus, XdpMitigationStatus,
 };
-use sluice_flood::detect::Rate;
+use sluice_flood::detect::{Group, Rate, Sources};
 use sluice_flood::mine::{Evidence, FieldEvidence, ReactionCounts};
 use sluice_flood::mitigation::{Escalation, Mitigation, MitigationPhase, Route};
 
@@ -28,6 +28,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         ended_at: record.ended.map(rfc3339),
         peak: rounded(record.peak),
         usual: rounded(record.usual),
+        sources: (!record.sources.is_empty()).then(|| sources(&record.sources)),
         rules: rules(record),
         dropped: (record.dropped > 0).then_some(dropped),
         upstream: record.escalation.as_ref().map(|escalation| upstream_status(record, escalation)),
@@ -46,6 +47,27 @@ fn upstream_status(record: &Mitigation, escalation: &Escalation) -> UpstreamStat
         },
         announced_to: Vec::new(),
         until: (record.phase == MitigationPhase::Announced).then(|| rfc3339(record.deadline)),
+    }
+}
+
+fn sources(sources: &Sources) -> FloodSources {
+    let entry = |Group { samples, origin }: &Group| SourceShare {
+        prefix: None,
+        country: origin.country.clone(),
+        asn: origin.asn.map(u64::from),
+        as_name: origin.as_name.clone(),
+        share: share(*samples as f64 / sources.samples as f64),
+    };
+    let prefixes = sources.prefixes.iter();
+    FloodSources {
+        samples: sources.samples,
+        addresses: sources.addresses,
+        forged: sources.forged.clone(),
+        prefixes: prefixes
+            .map(|(prefix, group)| SourceShare { prefix: Some(prefix.to_string()), ..entry(group) })
+            .collect(),
+        countries: sources.countries.iter().map(entry).collect(),
+        systems: sources.systems.iter().map(entry).collect(),
     }
 }
 

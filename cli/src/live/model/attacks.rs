@@ -51,6 +51,7 @@ fn attack(object: XdpMitigation, counters: &Counters) -> Attack {
         nodes: status.nodes.map(|nodes| nodes.summary),
         matched_pps,
         patterns: status.rules,
+        sources: status.sources,
     }
 }
 

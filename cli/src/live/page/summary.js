@@ -1,6 +1,6 @@
 // The top of the page: banners, headline numbers and active attacks.
 
-import { clock, duration, el, percent, pill, short, sum } from "./dom.js";
+import { clock, duration, el, originText, percent, pill, short, sum } from "./dom.js";
 
 const PART_NAMES = { policies: "Policies", nodes: "Nodes", counters: "Counters", attacks: "Attacks", sources: "Sources" };
 const CAUSES = { failed: "out of date", late: "incomplete" };
@@ -88,9 +88,17 @@ export function attackCard(attack, nowMs) {
       fact("Nodes", attack.nodes ?? "–"),
       fact("Active for", attack.startedMs == null ? "–" : duration(nowMs - attack.startedMs))),
     attack.message != null && el("p.message", attack.message),
+    attack.sources != null && sources(attack.sources),
     attack.patterns.map(pattern),
     el("p.command", el("span.muted", command === "approve" ? "To drop it: " : "Details: "),
       el("code", `kubectl sluice mitigations ${command} ${attack.name}`)));
+}
+
+function sources({ samples, addresses, forged, prefixes = [], countries = [], systems = [] }) {
+  const entry = (item) => el("span.field", [item.prefix, originText(item)].filter(Boolean).join(" "), " ", el("span.muted", percent(item.share, 1)));
+  return el("div.pattern",
+    el("p.muted", `Sources: ${addresses} in ${samples} samples.`, forged != null && ` They look forged: ${forged}.`),
+    forged == null && [prefixes, countries, systems].map((list) => list.length > 0 && el("div.fields", list.map(entry))));
 }
 
 function pattern({ attackShare, baselineMatches, baselineSamples, fields = [], tcpdump }) {

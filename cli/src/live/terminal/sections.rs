@@ -35,7 +35,7 @@ fn origin_cell(origin: Option<&Origin>, has_column: bool) -> Option<Span> {
     has_column.then(|| Span::new(origin.map(ToString::to_string).unwrap_or_default()))
 }
 
-/// Each attack is followed by its patterns, its message and the command that approves it.
+/// Each attack is followed by its patterns, its sources, its message and the command that approves it.
 pub fn attacks(view: &View, detail: Detail) -> Vec<Line> {
     let shown: Vec<_> =
         view.attacks.iter().filter(|attack| detail.everything || attack.ended_ms.is_none()).collect();
@@ -74,7 +74,15 @@ fn attack_notes(attack: &Attack) -> Vec<Span> {
         .then(|| format!("To drop it: kubectl sluice mitigations approve {}", attack.name));
     let warnings =
         attack.message.iter().chain(&approval).map(|text| Span::toned(format!("  {text}"), Tone::Doubtful));
-    patterns.chain(warnings).collect()
+    // The largest prefix of forged addresses says nothing about the attacker.
+    let sources = attack.sources.iter().map(|sources| {
+        let lines = sources.lines(usize::from(sources.forged.is_none()));
+        Span::new(format!(
+            "  from {}",
+            lines.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("; ")
+        ))
+    });
+    patterns.chain(sources).chain(warnings).collect()
 }
 
 pub fn rules(view: &View, detail: Detail) -> Vec<Line> {

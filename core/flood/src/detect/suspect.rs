@@ -13,6 +13,7 @@ use crate::detect::baseline::Snapshot;
 use crate::detect::known::{CONFIRMING, FAILSAFE_SHARE};
 use crate::detect::rate::Rate;
 use crate::detect::sample::Witness;
+use crate::detect::sources::Sources;
 use crate::detect::summary::summary;
 use crate::mine::{Analysis, Options, Packet, Pattern, Reaction, Situation, defend};
 
@@ -85,6 +86,7 @@ pub struct Finding {
     pub evidence: Vec<CapturedPacket>,
     /// Set if no second witness confirms the flood.
     pub sole_witness: Option<Witness>,
+    pub sources: Sources,
 }
 
 impl Suspect {
@@ -121,7 +123,17 @@ impl Suspect {
         let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));
         let (evidence, sole_witness) =
             (spread.map(|sample| sample.captured.clone()).collect(), self.sole_witness(&flood));
-        Some(Finding { target, patterns, remainder, rate, usual: self.usual, evidence, sole_witness })
+        let sources = Sources::of(&flood.iter().map(|sample| &sample.packet).collect::<Vec<_>>(), &patterns);
+        Some(Finding {
+            target,
+            patterns,
+            remainder,
+            rate,
+            usual: self.usual,
+            evidence,
+            sole_witness,
+            sources,
+        })
     }
 
     /// Removes the samples of senders that used the same one-way service before. Returns `None` if they were the anomaly.

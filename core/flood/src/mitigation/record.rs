@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::{FlowRule, Hash};
 use sluice_policy::Protection;
 
-use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, Witness};
+use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, Sources, Witness};
 use crate::mine::Pattern;
 
 /// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
@@ -62,6 +62,9 @@ pub struct Mitigation {
     /// Why the flood has no escalation although it has exceeded a threshold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_announced: Option<String>,
+    /// Empty in the records of releases before 0.5.0.
+    #[serde(default, skip_serializing_if = "Sources::is_empty")]
+    pub sources: Sources,
 }
 
 /// Records, metrics and the admin API contain the names of the variants.
@@ -112,7 +115,7 @@ impl Route {
 impl Mitigation {
     /// The ledger sets the phase and the deadline.
     pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
-        let Finding { target, patterns, remainder, rate, usual, evidence, sole_witness } = finding;
+        let Finding { target, patterns, remainder, rate, usual, evidence, sole_witness, sources } = finding;
         let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).map(|witness| match witness {
             Witness::Node(name) => name.to_string(),
             Witness::Switches => String::new(),
@@ -145,6 +148,7 @@ impl Mitigation {
             escalation: None,
             unsafe_upstream: BTreeMap::new(),
             not_announced: None,
+            sources,
         }
     }
 
@@ -167,6 +171,7 @@ impl Mitigation {
             usual,
             evidence,
             sole_witness: None,
+            sources: self.sources.clone(),
         };
         let escalation = Some(Escalation { parent: self.name.clone(), route, hold_ms });
         Mitigation {

@@ -6,4 +6,5 @@ mod floods;
 mod flow_spec;
 mod reactions;
 mod senders;
+mod sources;
 mod world;

@@ -38,6 +38,7 @@ fn finding(flood: Flood) -> Finding {
         usual: Rate::default(),
         evidence,
         sole_witness: None,
+        sources: Default::default(),
     }
 }
 
