@@ -1,6 +1,6 @@
 //! Tests whether a packet belongs to an established connection. A local socket must be connected to the
 //! packet's source or, for an ICMP error, to the destination of the quoted packet. Listening and unconnected
-//! sockets do not count.
+//! sockets do not count. `flow_table/reply.rs` finds the replies that have no such socket.
 
 pub mod icmp_error;
 
@@ -32,6 +32,10 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     // A test run would see the sockets of its caller instead of the node's.
     if !enabled(Feature::Established) || packet.staged != 0 || packet.malformed != 0 {
         return 0;
+    }
+    // The flow table has already answered.
+    if packet.connection & ESTABLISHED != 0 {
+        return 1;
     }
     let connection = if packet.icmp & SPECIAL == 0 {
         icmp_error::connection(Frame::new(context), packet)

@@ -1,7 +1,9 @@
 //! Finds flows in the flow table. `ebpf/abi/src/flow.rs` describes the table, and `flow_table/record.rs` fills it.
 
+mod lookup;
 #[cfg(feature = "tc")]
 mod record;
+pub mod reply;
 #[cfg(not(feature = "tc"))]
 pub mod unknown;
 #[cfg(not(feature = "tc"))]

@@ -23,7 +23,7 @@ pub const UNSIGNALLED: u32 = 1;
 
 /// The bits of [`Packet::connection`].
 pub mod connection {
-    /// A local socket is connected to the sender.
+    /// A local socket is connected to the sender, or the packet answers a recorded flow.
     pub const ESTABLISHED: u32 = 1;
     /// The load balancer stage may send the packet to another node, so this node cannot know its flow.
     #[cfg(not(feature = "tc"))]

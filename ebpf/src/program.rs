@@ -15,6 +15,7 @@ use crate::count::count_stat;
 use crate::established::look_up_connection;
 use crate::extended::look_up;
 use crate::failsafe::{failsafe, may_be_failsafe};
+use crate::flow_table::reply::note_reply;
 use crate::frame::Context;
 use crate::packet::{EVASIVE, Packet};
 use crate::parse::{parse, plain};
@@ -147,6 +148,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             look_up_sets(packet);
         }
         if enabled(Feature::Established) {
+            note_reply(context, packet);
             look_up_connection(context, packet);
         }
         #[cfg(not(feature = "tc"))]

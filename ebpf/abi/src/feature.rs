@@ -57,8 +57,8 @@ features! {
     Steering: Plan 1 << 47, Handled, [RedirectTargets, RedirectSockets];
     /// Some entry matches on address sets.
     Sets: Plan 1 << SOURCE_SETS | 1 << DESTINATION_SETS, Handled, [Sets, SetFronts];
-    /// Some entry matches the connections of local sockets.
-    Established: Plan 1 << ESTABLISHED, Handled, [];
+    /// Some entry matches the connections of local sockets and the replies to recorded flows.
+    Established: Plan 1 << ESTABLISHED, Handled, [Flows];
 
     Failsafe: Node 1 << 0, Handled, [NodeAddresses, Peers, PeerPorts, FailsafeBuckets];
     /// The program has a balancer image: it balances, or its node is a backend.

@@ -21,6 +21,9 @@ pub type FlowBucket = [u64; FLOW_WAYS];
 /// The table counts time in units of 2^30 ns, which this module calls seconds.
 pub const FLOW_TIME_SHIFT: u32 = 30;
 
+/// The lowest port to which Cilium masquerades by default. For `allowEstablished`, the entry of a remote end opens no UDP port below it.
+pub const FIRST_TRANSLATED_PORT: u16 = 32_768;
+
 /// Packets per second that each mitigation lets through on a node, so that the node's reaction to them can be seen.
 pub const TRICKLE_PER_SECOND: u64 = 50;
 /// One token bucket for each filter of a node.

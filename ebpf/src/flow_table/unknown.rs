@@ -4,7 +4,8 @@ use sluice_abi::defence_result::{KNOWN, UNDECIDED};
 use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED};
 use sluice_abi::{Feature, FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
-use super::wanted::{covers, has_flow, has_remote_end, is_wanted, live_peer};
+use super::lookup::{has_flow, has_remote_end, live_peer};
+use super::wanted::{covers, is_wanted};
 use super::{Flow, now};
 use crate::constants::enabled;
 use crate::hash::mix;

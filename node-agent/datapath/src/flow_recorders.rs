@@ -86,7 +86,8 @@ impl FlowRecorders {
             if let Err(error) = self.attach(*ifindex, seed, !audited.is_empty(), filter_of(*ifindex)) {
                 let detail = format!(
                     "interface {name}: cannot record outgoing flows ({error}), so this node's samples can only cause rules for \
-                     reflection vectors and abnormal packets, rules do not spare its own flows, and `connection` matches nothing"
+                     reflection vectors and abnormal packets, rules do not spare its own flows, `connection` matches nothing, and \
+                     allowEstablished passes only the replies to connected sockets of the node"
                 );
                 self.failures.push(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail });
             }

@@ -4,11 +4,14 @@
 //! capability to read another program's code, so every such program counts. The node then identifies flows by their remote end, and
 //! audits that this end stays as it was recorded.
 
+use sluice_abi::FIRST_TRANSLATED_PORT;
 use sluice_abi::entry_flags::{CONNECTION, NEEDS_FLOW};
 use sluice_plan::{FilterPart, NodePlan, PolicyRef};
 
 use super::Datapath;
-use super::flow_recording::{answering_interfaces, egress_filter, parts_with_flags};
+use super::flow_recording::{
+    answering_interfaces, egress_filter, matches_connection, parts_with, reads_flows,
+};
 use crate::egress_hook::has_other_program;
 use crate::error::{Problem, reason};
 use crate::load::entries;
@@ -33,7 +36,7 @@ impl Datapath {
     /// Inspects the interfaces by which the node would answer under this plan.
     pub(super) fn evidence(&self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Evidence {
         let protections = plan.filters.parts.iter().filter(|part| part.is_sampled());
-        let parts: Vec<&FilterPart> = protections.chain(parts_with_flags(plan, CONNECTION)).collect();
+        let parts: Vec<&FilterPart> = protections.chain(parts_with(plan, reads_flows)).collect();
         let is_selected = |interface: &LocalInterface| {
             parts.iter().any(|part| selects(&part.interfaces, interface))
                 || (!plan.balancers.parts.is_empty() && (interface.default_route || interface.has_subnet))
@@ -49,7 +52,7 @@ impl Datapath {
             let (name, cause) = (&later.interface, self.recorders.audit_failure(later.ifindex)?);
             let detail = format!(
                 "interface {name}: cannot verify the recorded flows ({cause}), so this node skips mitigation rules that depend on \
-                 flows, and a filter's `connection` may be wrong; `bpftool net show dev {name}` lists the programs"
+                 flows, a filter's `connection` may be wrong, and allowEstablished may miss replies; `bpftool net show dev {name}` lists the programs"
             );
             Some(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail })
         });
@@ -93,24 +96,34 @@ impl Evidence {
         if self.gaps.is_empty() && self.later_programs.is_empty() {
             return;
         }
-        let with_connection = parts_with_flags(plan, CONNECTION);
+        let [reading, with_connection] = [reads_flows, matches_connection].map(|test| parts_with(plan, test));
         for outcome in policies {
-            outcome.notes.extend(self.warnings(&outcome.policy, &with_connection));
+            outcome.notes.extend(self.warnings(&outcome.policy, &reading, &with_connection));
         }
     }
 
-    fn warnings(&self, policy: &PolicyRef, with_connection: &[&FilterPart]) -> Vec<Problem> {
-        let part = with_connection.iter().find(|part| part.policy.uid == policy.uid);
+    fn warnings(
+        &self,
+        policy: &PolicyRef,
+        reading: &[&FilterPart],
+        with_connection: &[&FilterPart],
+    ) -> Vec<Problem> {
+        let part = reading.iter().find(|part| part.policy.uid == policy.uid);
         if part.is_none() && !policy.is_protection() {
             return Vec::new();
         }
+        let (field, ports) = if with_connection.iter().any(|part| part.policy.uid == policy.uid) {
+            ("`connection`", "every UDP port".to_owned())
+        } else {
+            ("allowEstablished", format!("the UDP ports from {FIRST_TRANSLATED_PORT} on"))
+        };
         // Only a firewall promises to tell the flows of one remote end apart.
         let later = self.later_programs.first().filter(|_| part.is_some_and(|part| !part.spares_flows));
         let coarse = later.map(|LaterProgram { interface, .. }| Problem {
             reason: reason::COARSE_FLOW_MATCHING.into(),
             detail: format!(
-                "interface {interface}: another eBPF program at tc egress may translate ports, so `connection` ignores the local \
-                 port; a remote address and port that the node has sent to can reach every UDP port, but cannot open a TCP connection"
+                "interface {interface}: another eBPF program at tc egress may translate ports, so {field} ignores the local \
+                 port; a remote address and port that the node has sent to can reach {ports}, but cannot open a TCP connection"
             ),
         });
         self.gaps.iter().cloned().chain(coarse).collect()

@@ -1,11 +1,11 @@
-//! Keeps the flow recorder attached to the interfaces on which a protected node sends replies.
+//! Keeps the flow recorder attached to the interfaces by which the node sends, while a protection or a filter needs its flows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use sluice_abi::{Reaction, SampledFlow, entry_flags};
+use sluice_abi::{ESTABLISHED_ENTRY, Entry, Reaction, SampledFlow, entry_flags};
 use sluice_plan::{FilterPart, Hook, NodePlan};
 
 use super::drift::is_there;
@@ -47,15 +47,9 @@ impl Datapath {
         Ok(())
     }
 
-    fn parts_matching_connections(&self) -> Vec<&FilterPart> {
-        self.current
-            .iter()
-            .flat_map(|current| parts_with_flags(&current.plan, entry_flags::CONNECTION))
-            .collect()
-    }
-
     fn interfaces_matching_connections(&self) -> Vec<u32> {
-        let parts = self.parts_matching_connections();
+        let parts: Vec<_> =
+            self.current.iter().flat_map(|current| parts_with(&current.plan, reads_flows)).collect();
         let is_selected =
             |interface: &&LocalInterface| parts.iter().any(|part| selects(&part.interfaces, interface));
         self.interfaces.iter().filter(is_selected).map(|interface| interface.ifindex).collect()
@@ -89,10 +83,19 @@ pub(super) fn answering_interfaces(
     interfaces.iter().filter(is_wanted).collect()
 }
 
-/// Returns the filters that have an entry with any of these flags.
-pub(super) fn parts_with_flags(plan: &NodePlan, flags: u8) -> Vec<&FilterPart> {
+/// Whether the entry matches on `connection` or stands for `allowEstablished`.
+pub(super) fn reads_flows(entry: &Entry) -> bool {
+    matches_connection(entry) || entry.rule == ESTABLISHED_ENTRY
+}
+
+pub(super) fn matches_connection(entry: &Entry) -> bool {
+    entry.flags & entry_flags::CONNECTION != 0
+}
+
+/// Returns the filters that have such an entry.
+pub(super) fn parts_with(plan: &NodePlan, is_wanted: fn(&Entry) -> bool) -> Vec<&FilterPart> {
     let positions: BTreeSet<usize> =
-        entries(plan).filter(|entry| entry.flags & flags != 0).map(|entry| entry.filter.into()).collect();
+        entries(plan).filter(is_wanted).map(|entry| entry.filter.into()).collect();
     positions.into_iter().filter_map(|position| plan.filters.parts.get(position)).collect()
 }
 

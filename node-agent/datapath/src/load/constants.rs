@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_getres};
 use sluice_abi::{
-    Config, Dimension, Entry, EntryAction, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS, MAX_STRAIGHT, Row,
-    SharedMap, Straight, TREES, WORDS, dimension, entry_flags, family, features, tests,
+    Config, Dimension, ESTABLISHED_ENTRY, Entry, EntryAction, Feature, MAX_BITS, MAX_SETS, MAX_SLOTS,
+    MAX_STRAIGHT, Row, SharedMap, Straight, TREES, WORDS, dimension, entry_flags, family, features, tests,
 };
 use sluice_plan::{FilterPart, FilterTables, Hash, Hook, NodePlan};
 
@@ -96,6 +96,8 @@ fn plan_features(tables: &FilterTables, spec: &LoadSpec, bits: usize, straight: 
 fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
     let has_flow_table = spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled);
     let has_connections = has_xdp_entry(plan, spec, |entry| entry.flags & entry_flags::CONNECTION != 0);
+    let has_replies =
+        spec.hook != Hook::TcEgress && entries(plan).any(|entry| entry.rule == ESTABLISHED_ENTRY);
     let is_on = |feature: &&Feature| match feature {
         Feature::Failsafe | Feature::DropStream => true,
         Feature::Balancer => image(spec).is_some(),
@@ -105,7 +107,7 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::Sampling => spec.samples,
         Feature::FlowTable => has_flow_table,
         Feature::Connections => has_connections,
-        Feature::RemoteEnds => spec.has_later_program && (has_flow_table || has_connections),
+        Feature::RemoteEnds => spec.has_later_program && (has_flow_table || has_connections || has_replies),
         Feature::Deliveries => spec.has_later_program && image(spec).is_some(),
         Feature::Challenge => has_xdp_entry(plan, spec, |entry| entry.action == EntryAction::Challenge as u8),
         // The plan decides on these.

@@ -80,8 +80,9 @@ fn shared(
     config: &Config,
     btf: BorrowedFd<'_>,
 ) -> Result<MapData, LoadError> {
-    // Only XDP programs have the stages whose maps are pinned on demand.
-    let is_used = spec.hook == Hook::Xdp && config.enabled().any(|feature| feature.maps().contains(&map));
+    // Of the maps that are pinned on demand, a tc program has code only for the flow table.
+    let has_code = spec.hook == Hook::Xdp || map == SharedMap::Flows;
+    let is_used = has_code && config.enabled().any(|feature| feature.maps().contains(&map));
     if map.pinning() == Pinning::OnDemand && !is_used {
         // Relocation needs a descriptor, although specialisation then removes every use of it.
         let placeholder = aya_obj::Map::new_from_params(BPF_MAP_TYPE_ARRAY as u32, 4, 4, 1, 0);

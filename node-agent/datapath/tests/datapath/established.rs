@@ -1,6 +1,8 @@
 //! Tests `allowEstablished` with real sockets on both sides of the interface.
 
+mod nftables;
 pub mod peer;
+mod replies;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -10,7 +12,7 @@ use sluice_datapath::Datapath;
 use sluice_policy::{Action, Filter, Hook, Match, PortRange, Rule, TcpFlags};
 
 use crate::plans::{compile, filter, rule};
-use crate::world::{self, eventually};
+use crate::world::{self, World, eventually};
 use peer::{ACK, ENDS, Link, MARKER, Peer, SYN, end, error, host, tcp, udp};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,11 +72,21 @@ impl Connection {
     }
 }
 
+/// Returns a data plane that cannot attach the flow recorder to `eth0`.
+fn without_recorder(world: &World) -> Datapath {
+    world::command("tc", &["qdisc", "add", "dev", "eth0", "ingress"]);
+    world.open().recording_without_tcx()
+}
+
 #[test]
 fn only_segments_of_an_open_connection_pass() {
-    world::run(|world| {
+    [true, false].into_iter().for_each(check_segments);
+}
+
+fn check_segments(has_recorder: bool) {
+    world::run(move |world| {
         let (eth, peer) = host(world);
-        let mut datapath = world.open();
+        let mut datapath = if has_recorder { world.open() } else { without_recorder(world) };
         datapath.apply(&compile(&[closed(Hook::Xdp)]), &eth).unwrap();
         let link = Link::of(&peer);
         for (local, remote) in ENDS {
@@ -96,7 +108,9 @@ fn only_segments_of_an_open_connection_pass() {
             drop(served);
             assert_eq!(client.read(&mut [0; 1]).unwrap(), 0);
             drop(client);
-            eventually("the connection's end", || !link.passes(&tcp(there, here, ACK)));
+            // The flow table keeps a closed connection for two minutes, as conntrack does.
+            eventually("the connection's end", || link.passes(&tcp(there, here, ACK)) == has_recorder);
+            assert!(!link.passes(&tcp(there, here, SYN)));
         }
     });
 }

@@ -20,13 +20,13 @@ pub const ENDS: [(&str, &str); 2] = [("198.51.100.1", "198.51.100.2"), ("2001:db
 pub const MARKER: u16 = 65_000;
 const ETHERNET: usize = 14;
 
-/// A network namespace that holds the other end of `eth0`. It is destroyed when its thread exits.
+/// A network namespace that holds the other end of a veth. It is destroyed when its thread exits.
 pub struct Peer {
     jobs: Sender<Box<dyn FnOnce() + Send>>,
 }
 
 impl Peer {
-    fn new() -> Peer {
+    pub fn holding(interface: &str) -> Peer {
         let (jobs, todo) = channel::<Box<dyn FnOnce() + Send>>();
         let (ready, id) = channel();
         std::thread::spawn(move || {
@@ -35,7 +35,7 @@ impl Peer {
             todo.into_iter().for_each(|job| job());
         });
         let id = id.recv().unwrap().to_string();
-        ip(&["link", "set", "xeth0", "netns", &id]);
+        ip(&["link", "set", interface, "netns", &id]);
         Peer { jobs }
     }
 
@@ -51,14 +51,14 @@ impl Peer {
 /// Interface and peer, with the addresses of `ENDS`.
 pub fn host(world: &World) -> ([LocalInterface; 1], Peer) {
     let eth = world.veth("eth0");
-    let peer = Peer::new();
+    let peer = Peer::holding("xeth0");
     ip(&["link", "set", "eth0", "address", "02:00:00:00:00:01"]);
     set_up("eth0", ENDS.map(|(node, _)| node));
     peer.there(|| set_up("xeth0", ENDS.map(|(_, peer)| peer)));
     ([eth], peer)
 }
 
-fn set_up(name: &str, [v4, v6]: [&str; 2]) {
+pub fn set_up(name: &str, [v4, v6]: [&str; 2]) {
     std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "0").unwrap();
     ip(&["link", "set", name, "up"]);
     ip(&["addr", "add", &format!("{v4}/24"), "dev", name]);
@@ -94,7 +94,7 @@ pub fn end(address: &str, port: u16) -> SocketAddr {
     SocketAddr::new(address.parse().unwrap(), port)
 }
 
-fn between(from: SocketAddr, to: SocketAddr) -> PacketBuilderStep<IpHeaders> {
+pub fn between(from: SocketAddr, to: SocketAddr) -> PacketBuilderStep<IpHeaders> {
     let ethernet = PacketBuilder::ethernet2([2, 0, 0, 0, 0, 2], [2, 0, 0, 0, 0, 1]);
     match (from.ip(), to.ip()) {
         (IpAddr::V4(from), IpAddr::V4(to)) => ethernet.ipv4(from.octets(), to.octets(), 64),

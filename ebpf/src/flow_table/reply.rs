@@ -1,0 +1,74 @@
+//! Finds the replies that `allowEstablished` passes without a connected socket: those to pods, containers and unconnected UDP sockets.
+//!
+//! A packet needs an entry to pass, so an empty or full table cannot open the filter.
+
+use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, SYN, TCP_FLAGS_SHIFT};
+use sluice_abi::{FIRST_TRANSLATED_PORT, Feature, kind};
+
+use super::lookup::{has_flow, has_remote_end, live_peer};
+use super::{Flow, now};
+use crate::constants::enabled;
+use crate::established::icmp_error;
+use crate::frame::{Context, Frame};
+use crate::packet::connection::ESTABLISHED;
+use crate::packet::{Packet, SPECIAL, protocol};
+
+/// Sets [`ESTABLISHED`] if the packet answers a recorded flow. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn note_reply(context: *mut Context, packet: *mut Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    // A test run must not depend on the node's flows.
+    if !enabled(Feature::Established) || packet.staged != 0 || packet.malformed != 0 {
+        return 0;
+    }
+    let Some(Flow { remote: [high, low], ports, protocol }) = answered_flow(context, packet) else {
+        return 0;
+    };
+    let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
+    if has_sent_on(ports, high, low, protocol & 0xff | later) != 0 {
+        packet.connection |= ESTABLISHED;
+    }
+    1
+}
+
+/// Returns the flow that the packet would answer, or `None` if the packet cannot be an answer.
+#[inline(always)]
+fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
+    if packet.family == kind::FAMILY_NONE {
+        return None;
+    }
+    // Of ICMP, only echo replies and errors are answers.
+    if packet.icmp & SPECIAL == 0 && !matches!(packet.icmp >> 8, 0 | 0x181) {
+        let quoted = icmp_error::connection(Frame::new(context), packet)?;
+        let ports = [quoted.remote_port, quoted.local_port];
+        return Some(Flow::of_parsed(packet.family, quoted.remote, quoted.protocol, ports));
+    }
+    if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later() {
+        let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
+        let flags = packet.tcp_flags << TCP_FLAGS_SHIFT & (SYN | ACK);
+        if !has_ports || packet.protocol == protocol::TCP && flags == SYN {
+            return None;
+        }
+    }
+    Some(Flow::incoming(packet))
+}
+
+/// Returns 1 if the node has sent on the flow. The arguments are those of `is_wanted_flow`, which is too generous for a firewall: it
+/// lets a UDP peer reach the local port that has the number of the peer's own port, and the peer chooses that number.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn has_sent_on(ports: u32, high: u64, low: u64, request: u32) -> u32 {
+    let [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
+    // With these flags a SYN-ACK of the node does not count, so the rules decide the whole handshake of an incoming connection.
+    let (now, request) = (now(), request | SYN | ACK);
+    if has_flow(flow, request, now) {
+        return 1;
+    }
+    if request & LATER_FRAGMENT != 0 {
+        return live_peer(peer, request, now).is_some() as u32;
+    }
+    let may_be_translated = request & 0xff != protocol::UDP || ports as u16 >= FIRST_TRANSLATED_PORT;
+    (may_be_translated && has_remote_end(peer, ports, request, now)) as u32
+}
