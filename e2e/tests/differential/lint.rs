@@ -158,6 +158,7 @@ fn own_traffic() -> Vec<(&'static str, Vec<Vec<u8>>)> {
     };
     vec![
         ("TCP connections", both(6, tcp(443, 40_000, 0x12))),
+        ("masqueraded pods", both(6, tcp(443, 62_000, 0x12))),
         ("DNS", both(17, udp(53, 40_000))),
         ("NTP", both(17, udp(123, 123))),
         ("fragmentation needed", vec![Ipv4::default().frame(1, &[3, 4, 0, 0, 0, 0, 5, 0])]),

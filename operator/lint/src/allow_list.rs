@@ -1,4 +1,4 @@
-//! A filter that drops by default lives by what its rules pass: what a node needs for itself is easily forgotten.
+//! Warns about a default-drop filter that passes too little for the node and its pods to work.
 
 use sluice_policy::{Action, Filter, IcmpFamily, Mode, Rule};
 
@@ -8,6 +8,8 @@ use crate::warning::{Reason, Warning};
 
 /// From which Linux takes source ports unless told otherwise (net.ipv4.ip_local_port_range).
 const EPHEMERAL: (u16, u16) = (32_768, 60_999);
+/// Masquerading picks any port from 1024 on, so rules for the node's own ports miss these.
+const ABOVE_EPHEMERAL: (u16, u16) = (61_000, 65_535);
 
 /// `before` are the filters that run earlier and may pass the traffic.
 pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
@@ -16,8 +18,8 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     }
     let dropped = missing(filter, before, |_| true).map(|classes| {
         format!(
-            "defaultAction is Drop, and no rule passes {classes}: add rules that do, or remove the filter from interfaces \
-             that the node itself uses"
+            "defaultAction is Drop, and no rule passes {classes}: add rules that do, set allowEstablished: true, or remove the \
+             filter from interfaces that the node itself uses"
         )
     });
     let unknown = || {
@@ -70,7 +72,7 @@ fn passed(filter: &Filter, actions: &[Action], counts: fn(&Rule) -> bool) -> Vec
     passed
 }
 
-/// What a node cannot do without. Path MTU discovery matters in a family of which something passes.
+/// Returns the traffic that a node needs. Path MTU discovery counts only in an IP family of which some traffic passes.
 fn needed(passed: &[MatchSpace]) -> Vec<TrafficClass> {
     let has = |case: Case| {
         let index = CASES.iter().position(|one| *one == case);
@@ -81,6 +83,10 @@ fn needed(passed: &[MatchSpace]) -> Vec<TrafficClass> {
         TrafficClass::new(
             format!("replies to the node's own TCP connections (ACK, to ports {first}-{last})"),
             acknowledged(ports(TCP, None, Some(EPHEMERAL))),
+        ),
+        TrafficClass::new(
+            "replies to masqueraded pods and containers (ACK, to any port from 1024 on)",
+            acknowledged(ports(TCP, None, Some(ABOVE_EPHEMERAL))),
         ),
         TrafficClass::new("DNS replies (UDP from port 53)", ports(UDP, Some(53), None)),
         TrafficClass::new("NTP replies (UDP from port 123)", ports(UDP, Some(123), None)),

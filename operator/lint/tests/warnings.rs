@@ -210,6 +210,9 @@ fn an_allow_list_without_the_nodes_own_traffic_says_what_is_missing() {
 - {{name: pmtu, action: Pass, match: {{icmp: [{{type: 3}}, {{family: IPv6, type: 2}}]}}}}"
     );
     assert_eq!(missing(drop, &own, &[]), None);
+    let only_the_nodes_ports = own.replace("tcpFlags:", "destinationPorts: [\"32768-60999\"], tcpFlags:");
+    let message = missing(drop, &only_the_nodes_ports, &[]).unwrap();
+    assert!(message.contains("masqueraded pods") && !message.contains("TCP connections"), "{message}");
     assert_eq!(missing("defaultAction: Next", web, &[]), None);
     assert_eq!(missing("defaultAction: Drop\n  mode: Audit", web, &[]), None, "drops nothing");
     let v4 = "\n- {name: v4, action: Pass, match: {sources: {cidrs: [10.0.0.0/8]}, protocols: [TCP]}}";
