@@ -117,7 +117,7 @@ fn start_workload(cluster: &Cluster) -> Netns {
 }
 
 /// Finds a process of the pod by the uid in its cgroup.
-fn pod_network(cluster: &Cluster, name: &str) -> Netns {
+pub fn pod_network(cluster: &Cluster, name: &str) -> Netns {
     let pod = cluster.object("pod", name).unwrap();
     let uid = pod["metadata"]["uid"].as_str().unwrap();
     let mut processes = fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());

@@ -1,5 +1,6 @@
 //! Tests filters, Services and protection on other CNIs than the reference plugin. `make test-cni` runs these tests.
 
+mod allow_list;
 mod protection;
 
 use std::net::SocketAddr;
