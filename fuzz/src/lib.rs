@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use prost::Message;
-use sluice_address_set::{AddressSet, Manifest};
+use sluice_address_set::{AddressSet, Manifest, Timetable};
 pub use sluice_bgp::fuzzing::{bfd_packets, bgp_stream};
 use sluice_pattern::{MAX_MATCHES, classic, dns, p0f};
 use sluice_pki::{CertificateAuthority, NodeName, Peer, Tokens};
@@ -54,6 +54,9 @@ pub fn shard(bytes: &[u8]) -> bool {
     let Some((&[a, b, c, d, e, f, g, h], shard)) = bytes.split_first_chunk() else { return false };
     let (v4, v6) = (u32::from_le_bytes([a, b, c, d]), u32::from_le_bytes([e, f, g, h]));
     let manifest = Manifest { shards: vec![Hash::of(shard)], v4, v6 };
+    if let Ok(timetable) = Timetable::from_shards(&manifest.shards, |_| Some(shard)) {
+        timetable.expired(v4.into());
+    }
     let manifest = Manifest::decode(&manifest.encode());
     manifest.is_ok_and(|manifest| AddressSet::from_shards(&manifest, |_| Some(shard)).is_ok())
 }

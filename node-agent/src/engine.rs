@@ -74,6 +74,7 @@ pub struct Engine {
     confirm_timer: confirm_timeout::ConfirmTimer,
     /// A turn that failed is not tried again before.
     expiry_retry_at: Instant,
+    entry_expiry: expiry::EntryExpiry,
     /// What is heard before that says nothing of the plan in force.
     settled: Instant,
     /// The disk still has a plan that was taken back, and its trial, which must not go without it.
@@ -120,6 +121,7 @@ impl Engine {
             confirmation,
             confirm_timer: confirm_timeout::ConfirmTimer::default(),
             expiry_retry_at: Instant::now(),
+            entry_expiry: expiry::EntryExpiry::default(),
             settled: Instant::now(),
             store_is_stale: false,
             operators,

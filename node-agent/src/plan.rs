@@ -4,6 +4,7 @@ pub mod commit_confirm;
 pub mod persisted;
 pub mod schedule;
 pub mod sets;
+pub mod timetables;
 use sluice_plan::Epoch;
 use sluice_seal::PlanSignature;
 

@@ -31,10 +31,12 @@ mod version_skew_tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use sluice_address_set::{Manifest, Shard};
 use sluice_crds::{Kind, reason};
 use sluice_index::{Class, Rejection, Snapshot};
 use sluice_plan::{Hash, NodeSampling, Sections};
 use sluice_policy::{Balancer, Filter, ObjectRef};
+use sluice_proto::timetable_of;
 use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, set_name, shard_key};
 use sluice_sets::Contents;
 
@@ -83,7 +85,8 @@ impl FleetPlan {
         let hashes = committed.classes.iter().map(|(key, plan)| (key.clone(), plan.hash)).collect();
         let class_sets =
             committed.classes.iter().map(|(key, plan)| (key.clone(), plan.sets.clone())).collect();
-        let set_hashes = committed.sets.iter().map(|(name, set)| (name.clone(), set.hash)).collect();
+        let sets = committed.sets.iter().filter(|(key, _)| !key.ends_with(sluice_proto::TIMETABLE));
+        let set_hashes = sets.map(|(name, set)| (name.clone(), set.hash)).collect();
         FleetPlan {
             snapshot,
             rejections: refusals,
@@ -127,16 +130,24 @@ impl FleetPlan {
             None => committed.sets.get(name).map(|set| (name.clone(), set.bytes.clone())),
         };
         let earlier = self.earlier_sets.values().flat_map(|earlier| earlier.contents.values().cloned());
+        let timetables =
+            self.timetables().map(|(name, (manifest, _))| (timetable_of(name), manifest.encode().into()));
         (
             self.classes.iter().map(plan).collect(),
-            self.used_sets().filter_map(manifest).chain(earlier).collect(),
+            self.used_sets().filter_map(manifest).chain(earlier).chain(timetables).collect(),
         )
     }
 
-    /// Shards of the sets in use that are not agreed on yet, in parts that are agreed on one after the other.
+    /// Returns the uncommitted shards of the sets in use and of their timetables, in batches for one command each.
     pub fn shards(&self, committed: &State) -> Vec<BTreeMap<String, Bytes>> {
         let used = self.used_sets().filter_map(|name| self.snapshot.sets.get(name));
-        missing_shards(used.map(AsRef::as_ref), committed)
+        let timetables = self.timetables().flat_map(|(_, (_, shards))| shards);
+        batches(used.flat_map(|contents| &contents.shards().1).chain(timetables), committed)
+    }
+
+    /// No plan names a timetable, so replicas and agents of older releases never handle one.
+    fn timetables(&self) -> impl Iterator<Item = (&String, &(Manifest, Vec<Shard>))> {
+        self.used_sets().filter_map(|name| Some((name, self.snapshot.timetables.get(name)?.as_ref())))
     }
 
     /// Returns the names of the sets in use. It includes those that no node has room for, because the status must survive a restart.
@@ -228,13 +239,17 @@ fn set_hashes(fleet_plan: &FleetPlan, committed: &State) -> BTreeMap<String, Has
 /// As much as one command may well carry.
 const PART_BYTES: usize = Command::MAX_BYTES / 4;
 
-/// Shards that are not agreed on yet.
+/// Returns the uncommitted shards of these sets, in batches for one command each.
 pub fn missing_shards<'a>(
     sets: impl Iterator<Item = &'a Contents>,
     committed: &State,
 ) -> Vec<BTreeMap<String, Bytes>> {
+    batches(sets.flat_map(|contents| &contents.shards().1), committed)
+}
+
+fn batches<'a>(shards: impl Iterator<Item = &'a Shard>, committed: &State) -> Vec<BTreeMap<String, Bytes>> {
     let (mut parts, mut part, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-    for shard in sets.flat_map(|contents| &contents.shards().1) {
+    for shard in shards {
         if committed.shard(shard.hash).is_some() {
             continue;
         }

@@ -29,6 +29,13 @@ pub fn set_key(name: &str) -> String {
     format!("{SET}{name}")
 }
 
+/// The suffix that turns the name or key of an address set into that of its timetable. No set's name contains `#`.
+pub const TIMETABLE: &str = "#timetable";
+
+pub fn timetable_of(set: &str) -> String {
+    format!("{set}{TIMETABLE}")
+}
+
 /// What the key of a successor begins with; the moment at which it takes the plan's place follows, in Unix milliseconds.
 pub const SUCCESSOR: &str = "successor/";
 /// Successors of a plan that an operator makes, and that an agent keeps.

@@ -71,6 +71,7 @@ fn hello() -> Hello {
             sampling: false,
             capture: false,
             without_kubernetes: false,
+            timetables: false,
             entries: 10_240,
             set_prefixes: 1 << 22,
             successors: 0,

@@ -28,6 +28,7 @@ pub const CAPABILITIES: Capabilities = Capabilities {
     sampling: true,
     capture: true,
     without_kubernetes: false,
+    timetables: false,
 };
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {

@@ -1,7 +1,8 @@
-//! Switches to the next precompiled plan when a filter expires.
+//! Switches to the next precompiled plan when a filter expires, and removes the expired entries of address sets.
 //!
-//! The switch follows this node's clock and needs no connection to the operator.
+//! Both follow this node's clock and need no connection to the operator.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,20 +10,50 @@ use tokio::time::Instant;
 use super::{Engine, FACTS_EVERY};
 use crate::engine::apply::DesiredPlan;
 use crate::plan::schedule::now;
+use crate::plan::sets::Manifests;
+use crate::plan::timetables;
 
-/// A clock that is set meanwhile is asked again within this.
+/// The agent notices within this time that the clock has been set.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The time at which the next entry of these sets expires, in Unix milliseconds.
+#[derive(Default)]
+pub(super) struct EntryExpiry {
+    manifests: Arc<Manifests>,
+    at: Option<i64>,
+}
+
 impl Engine {
-    /// When it is time for the next successor, or to ask the clock again.
-    pub(super) fn next_expiry(&self) -> Option<Instant> {
-        let left = self.applied.schedule.next_switch()?.saturating_sub(now()).max(0);
+    /// Returns when a filter or an entry expires, or when to read the clock again.
+    pub(super) fn next_expiry(&mut self) -> Option<Instant> {
+        if !Arc::ptr_eq(&self.entry_expiry.manifests, &self.applied.manifests) {
+            self.find_entry_expiry(i64::MIN);
+        }
+        let next = self.applied.schedule.next_switch().into_iter().chain(self.entry_expiry.at).min()?;
+        let left = next.saturating_sub(now()).max(0);
         let left = Duration::from_millis(left.unsigned_abs()).min(CLOCK_CHECK_INTERVAL);
         Some((Instant::now() + left).max(self.expiry_retry_at))
     }
 
-    /// Puts the successor in force whose moment has come.
     pub(super) async fn on_expiry(&mut self) -> anyhow::Result<()> {
+        self.switch_plan().await?;
+        let now = now();
+        if self.entry_expiry.at.is_some_and(|at| at <= now) {
+            // Applying the plan again rebuilds its sets. A failure leaves the plan degraded, and is retried as such.
+            self.verify().await?;
+            self.find_entry_expiry(now);
+        }
+        Ok(())
+    }
+
+    fn find_entry_expiry(&mut self, after: i64) {
+        let manifests = self.applied.manifests.clone();
+        self.entry_expiry =
+            EntryExpiry { at: timetables::next_expiry(&self.store, &manifests, after), manifests };
+    }
+
+    /// Activates the successor whose time has come, if there is one.
+    async fn switch_plan(&mut self) -> anyhow::Result<()> {
         let schedule = self.applied.schedule.clone().at(now());
         let Some(provenance) = self.applied.provenance.clone() else { return Ok(()) };
         let (turns, hash) = (schedule.switches(), schedule.current().hash);

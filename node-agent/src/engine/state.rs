@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sluice_client::AppliedVersion;
 use sluice_datapath::{Applied, Problem, reason};
 use sluice_plan::{Epoch, Hash, NodePlan};
-use sluice_proto::{PLAN, set_key, v1};
+use sluice_proto::{PLAN, set_key, timetable_of, v1};
 
 use super::initial_state::RestoredPlan;
 use crate::plan::Provenance;
@@ -122,6 +122,7 @@ impl AppliedState {
             resources.insert(PLAN.to_owned(), hash);
             resources.extend(self.schedule.successors().skip(step));
             resources.extend(applied.sets.iter().map(|(name, set)| (set_key(name), set.hash)));
+            resources.extend(self.timetables(applied.sets.keys()));
         }
         let epoch = self.epoch();
         let Provenance { cluster, signature, .. } = self.provenance.clone().unwrap_or_default();
@@ -143,12 +144,23 @@ impl AppliedState {
             let HashedPlan { hash, plan } = named;
             let named = plan.sets.iter().filter_map(|name| Some((name, self.manifests.get(name)?)));
             let sets = named.map(|(name, bytes)| (set_key(name), Hash::of(bytes)));
-            [(PLAN.to_owned(), *hash)].into_iter().chain(next).chain(sets).collect()
+            [(PLAN.to_owned(), *hash)]
+                .into_iter()
+                .chain(next)
+                .chain(sets)
+                .chain(self.timetables(&plan.sets))
+                .collect()
         };
         self.schedule.steps().map(step).collect()
     }
 
-    /// With the successors that are kept.
+    /// Returns the resource key and the hash of each timetable of these sets.
+    fn timetables<'a>(&self, sets: impl IntoIterator<Item = &'a String>) -> Vec<(String, Hash)> {
+        let found = sets.into_iter().filter_map(|set| self.manifests.get_key_value(&timetable_of(set)));
+        found.map(|(name, bytes)| (set_key(name), Hash::of(bytes))).collect()
+    }
+
+    /// Also lists the stored successors and timetables.
     pub fn verdicts(&self) -> v1::Verdicts {
         let mut verdicts = self.of_plan();
         for plan in verdicts.resources.iter_mut().filter(|resource| resource.key == PLAN) {
@@ -156,6 +168,8 @@ impl AppliedState {
         }
         if !verdicts.resources.is_empty() {
             verdicts.resources.extend(self.schedule.successors().map(apply_results::persisted));
+            let timetables = self.timetables(self.applied().iter().flat_map(|applied| applied.sets.keys()));
+            verdicts.resources.extend(timetables.into_iter().map(apply_results::persisted));
         }
         verdicts
     }

@@ -28,6 +28,7 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         successors: MAX_SUCCESSORS as u32,
         sampling: true,
         capture: true,
+        timetables: true,
         without_kubernetes: !KUBERNETES_DIRECTORIES
             .iter()
             .any(|path| Path::new(path).try_exists().unwrap_or(true)),

@@ -7,11 +7,13 @@ use sluice_address_set::{AddressSet, Manifest};
 use sluice_client::Update;
 use sluice_datapath::{Datapath, KernelSet, KernelSets, Problem};
 use sluice_plan::{Hash, NodePlan};
-use sluice_proto::SET;
+use sluice_proto::{SET, TIMETABLE};
 
+use crate::plan::schedule::now;
+use crate::plan::timetables;
 use crate::store::Store;
 
-/// Encoded manifest of each address set, by name.
+/// Encoded manifest of each address set and each timetable, by name.
 pub type Manifests = BTreeMap<String, Vec<u8>>;
 
 /// Those that are wanted after an update, which names what changed.
@@ -25,9 +27,10 @@ pub fn after(update: &Update, before: &Manifests) -> Manifests {
     manifests
 }
 
-/// Those that a plan names: an update to a node that holds nothing does not say what is no longer wanted.
+/// Keeps the sets that the plan names, and their timetables. An update to a node that reported no resources lists no removals.
 pub fn of_plan(mut manifests: Manifests, plan: &NodePlan) -> Manifests {
-    manifests.retain(|name, _| plan.sets.contains(name));
+    manifests
+        .retain(|name, _| plan.sets.iter().any(|set| set == name.strip_suffix(TIMETABLE).unwrap_or(name)));
     manifests
 }
 
@@ -57,8 +60,8 @@ pub fn check_capacity(plan: &NodePlan, manifests: &Manifests, limit: u64) -> Res
     Err(Problem::new(sluice_datapath::reason::TOO_MANY_PREFIXES, detail))
 }
 
-/// Makes those sets of the plan that are not in the kernel yet, or with other contents, and offers them to the data plane.
-/// `before` are the manifests of the sets in force.
+/// Builds the plan's sets that are new, have changed or have expired entries, and offers them to the data plane. `before` are the
+/// manifests of the active sets.
 pub fn offer(
     datapath: &mut Datapath,
     store: &Store,
@@ -68,18 +71,19 @@ pub fn offer(
 ) -> Result<(), Problem> {
     let mut offered = KernelSets::new();
     for name in &plan.sets {
-        // The data plane says what it misses.
+        // The data plane reports a missing set.
         let Some(bytes) = manifests.get(name) else { continue };
         let hash = Hash::of(bytes);
-        if datapath.sets().get(name).is_some_and(|set| set.hash() == hash) {
+        let expired = timetables::expired(store, manifests, name, now());
+        if datapath.sets().get(name).is_some_and(|set| set.hash() == hash && *set.expired() == expired) {
             continue;
         }
         let former = datapath.sets().get(name).zip(before.get(name));
-        let former = former.filter(|(set, bytes)| set.hash() == Hash::of(bytes));
+        let former = former.filter(|(set, bytes)| set.hash() == Hash::of(bytes) && set.expired().is_empty());
         let _making = tracing::info_span!("make-set", name).entered();
         let contents = read(store, bytes, former.map(|(set, bytes)| (set.contents(), bytes)))
             .map_err(|detail| Problem::new("InvalidSet", format!("address set {name}: {detail}")))?;
-        let set = KernelSet::make(hash, contents).map_err(|error| Problem::from(&error))?;
+        let set = KernelSet::make_without(hash, contents, expired).map_err(|error| Problem::from(&error))?;
         offered.insert(name.clone(), Arc::new(set));
     }
     datapath.offer_sets(offered);

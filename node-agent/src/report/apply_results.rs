@@ -43,7 +43,7 @@ pub fn sets(applied: &Applied) -> impl Iterator<Item = v1::ResourceVerdict> {
     })
 }
 
-/// A successor of the plan is on disk.
+/// Returns the result for a successor or a timetable that is on disk.
 pub fn persisted((key, hash): (String, Hash)) -> v1::ResourceVerdict {
     let stage = VerdictStage::Accepted.into();
     v1::ResourceVerdict { key, hash: hash.0.to_vec(), stage, ..v1::ResourceVerdict::default() }

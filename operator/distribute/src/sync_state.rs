@@ -8,7 +8,7 @@ use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{
     AskHave, Have, Hello, Resource, ResourceVerdict, Shards, Update, VerdictStage, Verdicts, Want,
 };
-use sluice_proto::{PLAN, SET, moment_of, set_key, successor_key};
+use sluice_proto::{PLAN, SET, TIMETABLE, moment_of, set_key, successor_key, timetable_of};
 use sluice_raft::{Bytes, Plan, SetManifest, State, Step};
 use sluice_seal::{SignedPayload, Signer};
 
@@ -31,6 +31,8 @@ pub struct SyncState {
     keeps: usize,
     /// Whether the agent accepts address set deltas.
     takes_changes: bool,
+    /// Whether the agent accepts the timetables of address sets.
+    takes_timetables: bool,
     now: i64,
     /// The hash of the signer's certificate that the agent has.
     knows: Option<Hash>,
@@ -81,6 +83,7 @@ impl SyncState {
             schemas: hello.plan_schemas.clone(),
             keeps: hello.capabilities.as_ref().map_or(0, |takes| takes.successors as usize),
             takes_changes: hello.set_changes,
+            takes_timetables: hello.capabilities.as_ref().is_some_and(|takes| takes.timetables),
             now: 0,
             knows: Hash::from_slice(&hello.signer),
             last_sent: None,
@@ -125,11 +128,20 @@ impl SyncState {
     fn enforces(&self, state: &State, plan: &Plan) -> bool {
         let has = |key: &str, hash| self.held.get(key) == Some(hash);
         let (plan, next) = self.succession(state, plan);
-        let sets = || state.sets_of(plan);
-        self.held.len() == 1 + next.len() + sets().count()
+        let sets = self.sets(state, plan);
+        self.held.len() == 1 + next.len() + sets.len()
             && has(PLAN, &plan.hash)
             && next.iter().all(|(at, next)| has(&successor_key(*at), &next.hash))
-            && sets().all(|(name, set)| has(&set_key(name), &set.hash))
+            && sets.iter().all(|(key, set)| has(key, &set.hash))
+    }
+
+    /// Returns the resource keys and manifests of the plan's sets, and of their timetables if the agent accepts those.
+    fn sets<'a>(&self, state: &'a State, plan: &'a Plan) -> Vec<(String, &'a SetManifest)> {
+        let timetables = plan.sets.iter().filter(|_| self.takes_timetables).filter_map(|set| {
+            let (name, manifest) = state.sets.get_key_value(&timetable_of(set))?;
+            Some((name.as_str(), manifest))
+        });
+        state.sets_of(plan).chain(timetables).map(|(name, set)| (set_key(name), set)).collect()
     }
 
     /// Returns the plan that the node must enforce now, and the successors that it can store.
@@ -218,13 +230,13 @@ impl SyncState {
         let of_plan =
             |key: String, plan: &Plan| Wanted { key, hash: plan.hash, bytes: plan.bytes.clone(), schema };
         let next = next.into_iter().map(|(at, next)| of_plan(successor_key(at), next));
-        let of_set = |(name, set): (&str, &SetManifest)| Wanted {
-            key: set_key(name),
+        let of_set = |(key, set): (String, &SetManifest)| Wanted {
+            key,
             hash: set.hash,
             bytes: set.bytes.clone(),
             schema: 0,
         };
-        let sets = state.sets_of(plan).map(of_set);
+        let sets = self.sets(state, plan).into_iter().map(of_set);
         [of_plan(PLAN.to_owned(), plan)].into_iter().chain(next).chain(sets).collect()
     }
 
@@ -337,8 +349,8 @@ fn has_turned(verdicts: &Verdicts) -> bool {
 fn is_final(verdict: &ResourceVerdict) -> bool {
     match verdict.stage() {
         VerdictStage::Programmed | VerdictStage::Rejected | VerdictStage::RolledBack => true,
-        // A successor is final once it is stored, because it is only loaded at its activation time.
-        VerdictStage::Accepted => moment_of(&verdict.key).is_some(),
+        // A successor or a timetable is final once it is stored, because it takes effect only later.
+        VerdictStage::Accepted => moment_of(&verdict.key).is_some() || verdict.key.ends_with(TIMETABLE),
         VerdictStage::Unspecified => false,
     }
 }

@@ -50,6 +50,8 @@ pub struct Snapshot {
     pub rolling: BTreeMap<String, BTreeMap<String, Assigned>>,
     /// Contents of address sets, by name.
     pub sets: BTreeMap<String, Arc<Contents>>,
+    /// The timetables of the sets in use that have timed entries, by name.
+    pub timetables: BTreeMap<String, crate::timetables::EncodedTimetable>,
     /// For each load balancer, the version that was granted its VIPs, even if it selects no node.
     pub balancers: Vec<Arc<Balancer>>,
     /// The last valid version of each BGP peer, even if it selects no node.

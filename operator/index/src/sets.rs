@@ -10,6 +10,7 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, Policy};
+use crate::timetables::Timetables;
 
 /// The latest result of each feed.
 pub type Feeds = BTreeMap<Feed, ListState>;
@@ -18,6 +19,7 @@ pub type Feeds = BTreeMap<Feed, ListState>;
 #[derive(Debug, Default)]
 pub(crate) struct Sets {
     pub resolved: BTreeMap<String, Resolution>,
+    pub timetables: Timetables,
     pub feeds: Arc<Feeds>,
     /// The built-in set as it was committed before a restart.
     pub restored_cluster: Option<AddressSet>,
@@ -51,7 +53,9 @@ impl Sets {
             ListRef::Feed(feed) => self.feeds.get(feed).cloned(),
             other => lists.get(other).cloned(),
         };
-        let mut resolved = resolve(&definitions(entry, false).collect(), &list, &self.resolved, self.now);
+        let existing = definitions(entry, false).collect();
+        let mut resolved = resolve(&existing, &list, &self.resolved, self.now);
+        self.timetables.update(&in_use(entry), &existing, &list, (&resolved, self.now));
         // Deleted sets remain while filters use them. Their external lists are no longer updated, but their entries still expire.
         let gone = resolve(&definitions(entry, true).collect(), &|_, _| None, &self.resolved, self.now);
         resolved.extend(gone.into_iter().filter(|(_, found)| found.unresolved.is_none()));

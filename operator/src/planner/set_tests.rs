@@ -177,3 +177,25 @@ fn entries_of_a_set_without_its_object_end_where_they_can() {
         assert_eq!((in_plan(&agree(&mut index), "bad").1.len(), index.next_expiry()), (left, None));
     }
 }
+
+#[test]
+fn a_timetable_has_the_timed_entries_of_included_sets_without_the_lasting_addresses() {
+    let mut index = index();
+    index.set_time(0);
+    let timed = json!({"entries": [{"cidr": "192.0.2.0/24", "expiresAt": "1970-01-01T00:00:05Z"}]});
+    let outer = json!({"sets": ["timed", "lasting"]});
+    let objects =
+        [filter(&["bad"]), set("bad", outer), set("timed", timed), set("lasting", of(&["192.0.2.0/25"]))];
+    let planned = save(&mut index, objects);
+    let (classes, sets) = planned.fleet(&State::default());
+    assert!(classes.values().all(|class| class.sets == ["bad"]), "no plan names a timetable");
+    assert_eq!(sets.keys().collect::<Vec<_>>(), ["bad", "bad#timetable"]);
+    let shards: BTreeMap<_, _> = planned.shards(&State::default()).into_iter().flatten().collect();
+    let hashes = Manifest::decode(&sets["bad#timetable"]).expect("a manifest").shards;
+    let timetable = sluice_address_set::Timetable::from_shards(&hashes, |hash| shards.get(&shard_key(hash)));
+    let expired = timetable.expect("all shards").expired(5_000);
+    assert_eq!(expired.iter().map(|net| net.to_string()).collect::<Vec<_>>(), ["192.0.2.128/25"]);
+
+    index.set_time(5_000);
+    assert_eq!(agree(&mut index).fleet(&State::default()).1.len(), 1);
+}

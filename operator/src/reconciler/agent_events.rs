@@ -216,6 +216,7 @@ fn capabilities(hello: &Hello) -> Capabilities {
         sampling: _,
         capture: _,
         without_kubernetes: _,
+        timetables: _,
     }) = hello.capabilities
     else {
         return Capabilities { schema, sections, ..Capabilities::default() };

@@ -19,6 +19,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     sampling: true,
     capture: true,
     without_kubernetes: false,
+    timetables: false,
     kernel: String::new(),
     tcx: true,
     entries: 10_240,

@@ -12,10 +12,12 @@ mod net;
 mod reshard;
 mod set;
 mod shards;
+mod timetable;
 
 pub use error::CorruptShard;
 pub use set::AddressSet;
 pub use shards::{Manifest, Shard};
+pub use timetable::Timetable;
 
 /// Maximum number of prefixes in a set, after collapsing.
 pub const MAX_PREFIXES: usize = 2_000_000;

@@ -140,7 +140,7 @@ pub fn is_one(place: u64, depth: u32) -> bool {
     place >> (u64::BITS - 1 - depth) & 1 != 0
 }
 
-fn write(net: IpNet, bytes: &mut Vec<u8>) {
+pub fn write(net: IpNet, bytes: &mut Vec<u8>) {
     let used = usize::from(net.prefix_len().div_ceil(8));
     match net {
         IpNet::V4(net) => {

@@ -2,3 +2,4 @@
 
 mod set;
 mod shards;
+mod timetable;

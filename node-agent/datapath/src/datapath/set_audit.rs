@@ -50,7 +50,7 @@ impl Datapath {
         if set.is_intact()? {
             return Ok(());
         }
-        let rebuilt = KernelSet::make(set.hash(), set.contents().clone())?;
+        let rebuilt = KernelSet::make_without(set.hash(), set.contents().clone(), set.expired().clone())?;
         self.altered.insert(name.clone());
         self.sets.insert(name, Arc::new(rebuilt));
         Ok(())

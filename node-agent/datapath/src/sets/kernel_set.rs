@@ -25,6 +25,8 @@ pub struct SetOutcome {
 pub struct KernelSet {
     hash: Hash,
     contents: AddressSet,
+    /// The addresses that the node has removed from the hashed contents, because their entries have expired.
+    expired: AddressSet,
     /// IPv4, IPv6 and the front of IPv4.
     pub(super) maps: [Option<Blocks>; 3],
 }
@@ -37,7 +39,17 @@ impl KernelSet {
             made.context(|| format!("creating a set of {} prefixes in the kernel", contents.len()))
         };
         let [v4, v6, front] = layouts(&contents).map(make);
-        Ok(KernelSet { hash, maps: [v4?, v6?, front?], contents })
+        Ok(KernelSet { hash, maps: [v4?, v6?, front?], contents, expired: AddressSet::default() })
+    }
+
+    /// Like [`KernelSet::make`], without the expired addresses.
+    pub fn make_without(hash: Hash, contents: AddressSet, expired: AddressSet) -> Result<KernelSet> {
+        let left = if expired.is_empty() { contents } else { contents.without(&expired) };
+        Ok(KernelSet { expired, ..KernelSet::make(hash, left)? })
+    }
+
+    pub fn expired(&self) -> &AddressSet {
+        &self.expired
     }
 
     pub fn hash(&self) -> Hash {
@@ -87,7 +99,7 @@ impl KernelSet {
             layout.map(|layout| Blocks::make_open(&layout, shape)).transpose()
         };
         let [v4, v6, front] = layouts(&contents).map(make);
-        Ok(KernelSet { hash, contents, maps: [v4?, v6?, front?] })
+        Ok(KernelSet { hash, contents, expired: AddressSet::default(), maps: [v4?, v6?, front?] })
     }
 
     /// Empties the first block.

@@ -77,6 +77,7 @@ impl Index {
             fleet: self.state.fleet.clone(),
             cni: self.desired.cni.clone(),
             sets: sets.chain(self.cluster_set(nodes)).collect(),
+            timetables: self.sets.timetables.encoded(),
             rejected,
             pools,
             upstream,

@@ -96,3 +96,18 @@ fn no_result_is_awaited_for_sets_of_an_expired_plan() {
     sync.hear(&says(1, "one", &NEXT));
     assert!(!sync.waits_for_answer());
 }
+
+#[test]
+fn only_an_agent_that_takes_timetables_gets_them() {
+    let mut state = State::clone(&with_sets(1, "p", &[("a", "a1")], &[]));
+    Arc::make_mut(&mut state.sets).insert("a#timetable".into(), SetManifest::new(Bytes::from_static(b"t1")));
+    let state = Arc::new(state);
+    assert_eq!(all(keeps(4, &[]).next(&state, signer())), "1 plan=p set/a=a1");
+
+    let mut sync = SyncState { takes_timetables: true, ..keeps(4, &[]) };
+    assert_eq!(all(sync.next(&state, signer())), "1 plan=p set/a=a1 set/a#timetable=t1");
+    let mut verdicts = holds(1, &[(PLAN, "p"), ("set/a", "a1"), ("set/a#timetable", "t1")]);
+    verdicts.resources[2].stage = VerdictStage::Accepted.into();
+    sync.hear(&verdicts);
+    assert!(!sync.waits_for_answer());
+}

@@ -1,0 +1,46 @@
+//! Reads the timetables of address sets, which let timed entries expire without the operator.
+
+use sluice_address_set::{AddressSet, Manifest, Timetable};
+use sluice_proto::{TIMETABLE, timetable_of};
+
+use crate::plan::sets::Manifests;
+use crate::store::Store;
+
+/// The node ends an entry this many milliseconds late. A running operator has sent new contents by then, so the set is rebuilt
+/// only once.
+const DELAY: i64 = 1_000;
+
+/// Returns the addresses that have left the set at `now`, in Unix milliseconds.
+pub fn expired(store: &Store, manifests: &Manifests, set: &str, now: i64) -> AddressSet {
+    let now = now.saturating_sub(DELAY);
+    let Some(manifest) = manifests.get(&timetable_of(set)) else { return AddressSet::default() };
+    // Usually nothing has expired, and the first shard shows that.
+    let first = timetables(store, manifest).next().and_then(|first| first.next_expiry(i64::MIN));
+    let whole =
+        first.filter(|at| *at <= now).and_then(|_| read(store, &Manifest::decode(manifest).ok()?.shards));
+    whole.map(|timetable| timetable.expired(now)).unwrap_or_default()
+}
+
+/// Returns the first time later than `after` at which [`expired`] may change for any set.
+pub fn next_expiry(store: &Store, manifests: &Manifests, after: i64) -> Option<i64> {
+    let after = after.saturating_sub(DELAY);
+    let all = manifests.iter().filter(|(name, _)| name.ends_with(TIMETABLE));
+    let next =
+        all.filter_map(|(_, manifest)| timetables(store, manifest).find_map(|part| part.next_expiry(after)));
+    next.min().map(|at| at.saturating_add(DELAY))
+}
+
+/// Yields each shard as a timetable of its own.
+fn timetables(store: &Store, manifest: &[u8]) -> impl Iterator<Item = Timetable> {
+    let hashes = Manifest::decode(manifest).map(|manifest| manifest.shards).unwrap_or_default();
+    hashes.into_iter().map_while(move |hash| read(store, &[hash]))
+}
+
+/// A damaged timetable must not keep the set from being loaded.
+fn read(store: &Store, hashes: &[sluice_plan::Hash]) -> Option<Timetable> {
+    let read = Timetable::from_shards(hashes, |hash| store.shards(&[hash]).ok()?.pop()?);
+    read.inspect_err(
+        |error| tracing::warn!(%error, "cannot read a timetable, so only the operator ends its entries"),
+    )
+    .ok()
+}

@@ -1,0 +1,113 @@
+//! The expiry times of a set's prefixes, with which a node ends timed entries without the operator.
+//!
+//! A timetable travels like a set, as a [`Manifest`] and shards. Each record of a shard is a time in Unix milliseconds, as eight
+//! big-endian bytes, and a prefix. The records are in the order of their times.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use sluice_plan::Hash;
+
+use crate::shards::{read_next, write};
+use crate::{AddressSet, CorruptShard, Manifest, SHARD_PREFIXES, Shard};
+
+/// A shard ends after one record in 2^9, on average.
+const BOUNDARY_BITS: u32 = 9;
+
+/// An address leaves the set when all records that contain it have expired.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Timetable(Vec<(i64, IpNet)>);
+
+impl Timetable {
+    /// `lasting` has the addresses that stay in the set regardless of the `timed` entries.
+    pub fn new(timed: &[(i64, IpNet)], lasting: &AddressSet) -> Timetable {
+        let mut records = Vec::with_capacity(timed.len());
+        for &(at, prefix) in timed {
+            if lasting.overlap(prefix).is_none() {
+                records.push((at, prefix));
+            } else {
+                records
+                    .extend(AddressSet::collect([prefix]).without(lasting).iter().map(|piece| (at, piece)));
+            }
+        }
+        records.sort_unstable();
+        records.dedup();
+        Timetable(records)
+    }
+
+    /// Reads these shards of a timetable. `shard` returns the bytes of each.
+    ///
+    /// # Errors
+    /// A shard is missing, altered or invalid.
+    pub fn from_shards<B: AsRef<[u8]>>(
+        hashes: &[Hash],
+        mut shard: impl FnMut(Hash) -> Option<B>,
+    ) -> Result<Timetable, CorruptShard> {
+        let mut records = Vec::new();
+        for &hash in hashes {
+            let bytes = shard(hash).ok_or(CorruptShard::Missing(hash))?;
+            let is_intact = Hash::of(bytes.as_ref()) == hash;
+            read(bytes.as_ref(), &mut records).filter(|()| is_intact).ok_or(CorruptShard::Shard(hash))?;
+        }
+        if records.is_sorted() { Ok(Timetable(records)) } else { Err(CorruptShard::NotCanonical) }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the first expiry time that is later than `after`.
+    pub fn next_expiry(&self, after: i64) -> Option<i64> {
+        self.split(after).1.first().map(|(at, _)| *at)
+    }
+
+    /// Returns the addresses that have left the set at `now`.
+    pub fn expired(&self, now: i64) -> AddressSet {
+        let addresses =
+            |records: &[(i64, IpNet)]| AddressSet::collect(records.iter().map(|(_, prefix)| *prefix));
+        let (over, ahead) = self.split(now);
+        addresses(over).without(&addresses(ahead))
+    }
+
+    /// Splits the timetable into shards. Their boundaries depend on the prefixes, so a new or expired record changes one shard.
+    ///
+    /// The manifest counts no prefixes, because a timetable takes no room in the kernel.
+    pub fn shards(&self) -> (Manifest, Vec<Shard>) {
+        let runs = self.0.split_inclusive(|(_, prefix)| ends_shard(*prefix));
+        let shards: Vec<Shard> = runs.flat_map(|run| run.chunks(SHARD_PREFIXES)).map(encode).collect();
+        (Manifest { shards: shards.iter().map(|shard| shard.hash).collect(), v4: 0, v6: 0 }, shards)
+    }
+
+    fn split(&self, now: i64) -> (&[Record], &[Record]) {
+        self.0.split_at(self.0.partition_point(|(at, _)| *at <= now))
+    }
+}
+
+type Record = (i64, IpNet);
+
+/// Uses Fibonacci hashing. Chosen addresses can only change the size of shards.
+fn ends_shard(prefix: IpNet) -> bool {
+    let word = match prefix.network() {
+        IpAddr::V4(address) => u64::from(address.to_bits()),
+        IpAddr::V6(address) => (address.to_bits() >> 64) as u64 ^ address.to_bits() as u64,
+    };
+    word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - BOUNDARY_BITS) == 0
+}
+
+fn encode(records: &[Record]) -> Shard {
+    let mut bytes = Vec::with_capacity(records.len() * 13);
+    for (at, prefix) in records {
+        bytes.extend(at.to_be_bytes());
+        write(*prefix, &mut bytes);
+    }
+    Shard { hash: Hash::of(&bytes), bytes: bytes.into() }
+}
+
+fn read(mut bytes: &[u8], records: &mut Vec<Record>) -> Option<()> {
+    while !bytes.is_empty() {
+        let at;
+        (at, bytes) = bytes.split_first_chunk()?;
+        records.push((i64::from_be_bytes(*at), read_next(&mut bytes)?));
+    }
+    Some(())
+}
