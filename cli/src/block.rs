@@ -1,16 +1,19 @@
-//! `kubectl sluice block`, `unblock` and `blocked`. They edit the entries of an ordinary XdpAddressSet, with the user's own rights.
+//! `kubectl sluice block`, `unblock` and `blocked`. They edit the entries of ordinary XdpAddressSets, with the user's own rights.
 
 mod cluster;
 mod deleted;
 mod directory;
 mod entries;
 mod input;
+mod list;
 mod objects;
 mod own;
+mod parts;
 mod progress;
 mod store;
 mod unblock;
 
+use std::collections::HashSet;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
@@ -24,7 +27,7 @@ use crate::args::{Block, BlockChange, Blocked, Connection, Output};
 use crate::connect::{Operator, connect};
 use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
 use crate::why::address::Verdict;
-use entries::{Ban, Edit};
+use entries::Ban;
 use objects::NAME;
 use progress::{Enforcement, is_listed, look_up};
 use store::Store;
@@ -48,10 +51,7 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         .time
         .map(|time| Timestamp::from_second((Timestamp::now() + time).as_second() + 1))
         .transpose()?;
-    let edit = |bans: &[Option<Ban>]| {
-        Edit::block(bans, addresses, expires, args.reason.as_deref(), Timestamp::now())
-    };
-    let outcome = store.edit(&edit).await?;
+    let outcome = list::block(&store, addresses, expires, args.reason.as_deref()).await?;
     let replaced = outcome.replaced(Timestamp::now());
     // This comes first, because the edit is saved even if a later step fails.
     for ban in replaced.iter().filter(|_| !is_structured(change.output)) {
@@ -65,7 +65,7 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         && let Some(link) = directory.swappable_link()
     {
         eprintln!(
-            "warning: {} is a symbolic link, and swapping it lifts all blocks: keep {NAME}.yaml and {NAME}-filter.yaml \
+            "warning: {} is a symbolic link, and swapping it lifts all blocks: keep the files {NAME}* \
              elsewhere, and link to them from each new directory",
             link.display()
         );
@@ -75,7 +75,8 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         wait(operator, change, addresses, |prefix, report| is_listed(prefix, report) || has_expired())
             .await?;
 
-    let changed: Vec<_> = outcome.after.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
+    let chosen: HashSet<&IpNet> = addresses.iter().collect();
+    let changed: Vec<_> = outcome.after.iter().filter(|ban| chosen.contains(&ban.prefix)).collect();
     let on_nodes = enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words);
     if is_structured(change.output) {
         let nodes = enforcement.as_ref().map(Enforcement::structured);
@@ -133,7 +134,7 @@ async fn look_up_patiently(
 pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<ExitCode> {
     let (store, now) = (Store::open(connection, &args.place).await?, Timestamp::now());
     let mut bans: Vec<Ban> =
-        store.read().await?.into_iter().flatten().filter(|ban| !ban.has_expired(now)).collect();
+        list::read(&store).await?.into_iter().filter(|ban| !ban.has_expired(now)).collect();
     bans.sort_by_key(|ban| ban.prefix);
     if !bans.is_empty() && !store.has_filter().await? {
         eprintln!(

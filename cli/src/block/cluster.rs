@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tower::timeout::error::Elapsed;
 
 use super::entries::{Ban, Edit, Editor, Outcome};
-use super::objects::NAME;
+use super::objects::{self, NAME};
 
 const CONFLICT: u16 = 409;
 /// The status of a failed `test` operation, but also of an invalid object.
@@ -40,16 +40,38 @@ impl ClusterStore {
         ClusterStore { sets: Api::all(client.clone()), filters: Api::all(client.clone()), client }
     }
 
-    pub async fn read(&self) -> anyhow::Result<Option<XdpAddressSet>> {
-        self.sets.get_opt(NAME).await.with_context(|| format!("cannot read XdpAddressSet {NAME}"))
+    pub async fn read(&self, name: &str) -> anyhow::Result<Option<XdpAddressSet>> {
+        self.sets.get_opt(name).await.with_context(|| format!("cannot read XdpAddressSet {name}"))
     }
 
-    pub async fn edit(&self, editor: Editor<'_>) -> anyhow::Result<Outcome> {
+    pub async fn include(&self, name: &str, others: &[String]) -> anyhow::Result<()> {
+        let found = self.read(name).await?;
+        let exists = found.is_some();
+        let mut set = found.unwrap_or_else(|| XdpAddressSet::new(name, Default::default()));
+        let is_changed = objects::include(&mut set, others);
+        let saved = if !exists {
+            self.sets.create(&PostParams::default(), &set).await
+        } else if is_changed {
+            let patch = Patch::Merge(json!({"spec": {"sets": set.spec.sets}}));
+            self.sets.patch(name, &PatchParams::default(), &patch).await
+        } else {
+            return Ok(());
+        };
+        match saved {
+            // Another caller has just created the set.
+            Err(Error::Api(status)) if status.code == CONFLICT && !exists => {
+                Box::pin(self.include(name, others)).await
+            }
+            saved => saved.map(drop).with_context(|| format!("cannot change XdpAddressSet {name}")),
+        }
+    }
+
+    pub async fn edit(&self, name: &str, editor: Editor<'_>) -> anyhow::Result<Outcome> {
         let (deadline, mut pause) = (Instant::now() + RETRY_FOR, Duration::from_millis(50));
         // A write that timed out may still have removed its entries.
         let (mut rejected_version, mut in_doubt) = (None, Vec::<Ban>::new());
         loop {
-            let set = match self.read().await {
+            let set = match self.read(name).await {
                 Err(error)
                     if rejected_version.is_some()
                         && error.downcast_ref().is_some_and(is_timeout)
@@ -61,7 +83,7 @@ impl ClusterStore {
             };
             let bans: Vec<_> = set.iter().flat_map(|set| &set.spec.entries).map(Ban::parse).collect();
             let edit = editor(&bans)?;
-            let saved = self.save(set.as_ref(), &edit).await;
+            let saved = self.save(name, set.as_ref(), &edit).await;
             let mut outcome = edit.outcome(bans);
             let Err(error) = saved else {
                 in_doubt.retain(|ban| !outcome.after.contains(ban) && !outcome.removed.contains(ban));
@@ -82,7 +104,7 @@ impl ClusterStore {
                 _ => false,
             };
             if !may_succeed || Instant::now() > deadline {
-                return Err(error).with_context(|| format!("cannot change XdpAddressSet {NAME}"));
+                return Err(error).with_context(|| format!("cannot change XdpAddressSet {name}"));
             }
             rejected_version = version;
             sleep(pause.mul_f64(rand::random())).await;
@@ -90,18 +112,18 @@ impl ClusterStore {
         }
     }
 
-    async fn save(&self, set: Option<&XdpAddressSet>, edit: &Edit) -> Result<(), Error> {
+    async fn save(&self, name: &str, set: Option<&XdpAddressSet>, edit: &Edit) -> Result<(), Error> {
         if edit.is_empty() {
             return Ok(());
         }
         let Some(set) = set else {
-            let mut new = XdpAddressSet::new(NAME, Default::default());
+            let mut new = XdpAddressSet::new(name, Default::default());
             edit.apply(&mut new.spec.entries);
             return self.sets.create(&PostParams::default(), &new).await.map(drop);
         };
         // kube's own JSON patches need another dependency. A merge patch sends any body unchanged.
         let body = Patch::Merge(operations(set, edit));
-        let request = Request::new(self.sets.resource_url()).patch(NAME, &PatchParams::default(), &body);
+        let request = Request::new(self.sets.resource_url()).patch(name, &PatchParams::default(), &body);
         let mut request = request.map_err(Error::BuildRequest)?;
         let json_patch = "application/json-patch+json".parse().expect("a valid header value");
         request.headers_mut().insert("content-type", json_patch);

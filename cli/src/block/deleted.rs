@@ -56,7 +56,7 @@ mod tests {
         std::fs::write(place.path().join("sluice-blocked-filter.yaml"), "").unwrap();
         assert!(is_orphaned(&store, ready(false)).await.unwrap());
         directory()
-            .edit(&|bans| Edit::block(bans, &["192.0.2.7/32".parse()?], None, None, Timestamp::now()))
+            .edit(NAME, &|bans| Edit::block(bans, &["192.0.2.7/32".parse()?], None, None, Timestamp::now()))
             .unwrap();
         assert!(!is_orphaned(&store, ready(true)).await.unwrap());
     }

@@ -1,4 +1,6 @@
 //! Stores the block list in the policy directory. Callers take turns through a lock on the directory.
+//!
+//! The main set is YAML. Its parts are JSON, which is much faster to read.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -14,7 +16,8 @@ use sluice_index::Object;
 use sluice_source::directory::{Document, POLICY_DIRECTORY_FILE, parse_documents, read_limited};
 
 use super::entries::{Ban, Editor, Outcome};
-use super::objects::NAME;
+use super::objects::{self, NAME};
+use super::parts;
 use crate::args::Connection;
 use crate::connect::{data_directory, is_default_data};
 
@@ -65,48 +68,69 @@ impl DirectoryStore {
         DirectoryStore::at(path.into())
     }
 
-    pub fn read(&self) -> anyhow::Result<Option<XdpAddressSet>> {
-        let path = self.set_file();
+    pub fn read(&self, name: &str) -> anyhow::Result<Option<XdpAddressSet>> {
+        let path = self.set_file(name);
         let file = match File::open(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => opened.with_context(|| path.display().to_string())?,
         };
         let text = read_limited(file).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+        // A part that somebody has edited takes the strict parser below.
+        if let Ok(set) = serde_json::from_str::<XdpAddressSet>(&text)
+            && set.metadata.name.as_deref() == Some(name)
+            && json_text(&set)? == text
+        {
+            return Ok(Some(set));
+        }
         let documents = parse_documents(&path, &text).map_err(|problems| {
             anyhow!("{}", problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
         })?;
         match <[Document; 1]>::try_from(documents) {
-            Ok([Document { key, object: Object::Set(set), .. }]) if key.name == NAME => Ok(Some(set)),
+            Ok([Document { key, object: Object::Set(set), .. }]) if key.name == name => Ok(Some(set)),
             _ => bail!(
-                "{} must hold only the XdpAddressSet {NAME}: correct or remove the file",
+                "{} must hold only the XdpAddressSet {name}: correct or remove the file",
                 path.display()
             ),
         }
     }
 
-    pub fn edit(&self, editor: Editor) -> anyhow::Result<Outcome> {
+    pub fn edit(&self, name: &str, editor: Editor) -> anyhow::Result<Outcome> {
         let _lock = self.lock()?;
-        let mut set = self.read()?.unwrap_or_else(|| XdpAddressSet::new(NAME, Default::default()));
+        let mut set = self.read(name)?.unwrap_or_else(|| XdpAddressSet::new(name, Default::default()));
         let bans: Vec<_> = set.spec.entries.iter().map(Ban::parse).collect();
         let edit = editor(&bans)?;
         if !edit.is_empty() {
             edit.apply(&mut set.spec.entries);
-            // The operator would keep the previous version of an invalid set.
-            if let Err(errors) = sluice_admit::admit_address_set(&set) {
-                let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
-                bail!("{}: {}", self.set_file().display(), errors.join("; "));
-            }
-            write(&self.set_file(), SET_HEAD, &set)?;
+            self.save(name, &set)?;
         }
         Ok(edit.outcome(bans))
     }
 
-    /// Returns a symbolic link on the way to the directory, unless the block list is itself a link to another place.
+    pub fn include(&self, name: &str, others: &[String]) -> anyhow::Result<()> {
+        let _lock = self.lock()?;
+        let found = self.read(name)?;
+        let is_new = found.is_none();
+        let mut set = found.unwrap_or_else(|| XdpAddressSet::new(name, Default::default()));
+        if objects::include(&mut set, others) || is_new { self.save(name, &set) } else { Ok(()) }
+    }
+
+    fn save(&self, name: &str, set: &XdpAddressSet) -> anyhow::Result<()> {
+        let path = self.set_file(name);
+        // The operator would keep the previous version of an invalid set.
+        if let Err(errors) = sluice_admit::admit_address_set(set) {
+            let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+            bail!("{}: {}", path.display(), errors.join("; "));
+        }
+        write(&path, &if name == NAME { yaml_text(SET_HEAD, set)? } else { json_text(set)? })
+    }
+
+    /// Returns a symbolic link on the way to the directory, unless all files of the block list are links to another place.
     pub fn swappable_link(&self) -> Option<PathBuf> {
         // A trailing slash would hide the last link.
         let path: PathBuf = self.path.components().collect();
         let link = path.ancestors().find(|part| part.is_symlink())?;
-        (!self.set_file().is_symlink()).then(|| link.to_owned())
+        let parts = parts::all().into_iter().map(|name| self.set_file(&name)).filter(|file| file.exists());
+        (!parts.chain([self.set_file(NAME)]).all(|file| file.is_symlink())).then(|| link.to_owned())
     }
 
     pub fn has_filter(&self) -> bool {
@@ -115,11 +139,11 @@ impl DirectoryStore {
 
     pub fn create_filter(&self, filter: &Value) -> anyhow::Result<()> {
         let _lock = self.lock()?;
-        if self.has_filter() { Ok(()) } else { write(&self.filter_file(), FILTER_HEAD, filter) }
+        if self.has_filter() { Ok(()) } else { write(&self.filter_file(), &yaml_text(FILTER_HEAD, filter)?) }
     }
 
-    fn set_file(&self) -> PathBuf {
-        self.path.join(format!("{NAME}.yaml"))
+    fn set_file(&self, name: &str) -> PathBuf {
+        self.path.join(format!("{name}.{}", if name == NAME { "yaml" } else { "json" }))
     }
 
     fn filter_file(&self) -> PathBuf {
@@ -146,10 +170,17 @@ impl DirectoryStore {
     }
 }
 
+fn yaml_text(head: &str, object: &impl Serialize) -> anyhow::Result<String> {
+    Ok(format!("{head}\n{}", serde_saphyr::to_string(object)?))
+}
+
+fn json_text(set: &XdpAddressSet) -> anyhow::Result<String> {
+    Ok(serde_json::to_string_pretty(set)? + "\n")
+}
+
 /// Writes through a symbolic link, so that the file can live outside a directory that deployments replace.
-fn write(path: &Path, head: &str, object: &impl Serialize) -> anyhow::Result<()> {
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let text = format!("{head}\n{}", serde_saphyr::to_string(object)?);
     let written = sluice_atomic_file::write_durably(&path, text.as_bytes(), MODE);
     #[cfg(unix)]
     let written = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(MODE)));
@@ -164,7 +195,7 @@ mod tests {
     use super::*;
 
     fn block(store: &DirectoryStore, prefix: &str, reason: &str) -> anyhow::Result<Outcome> {
-        store.edit(&|bans| Edit::block(bans, &[prefix.parse()?], None, Some(reason), Timestamp::now()))
+        store.edit(NAME, &|bans| Edit::block(bans, &[prefix.parse()?], None, Some(reason), Timestamp::now()))
     }
 
     #[test]
@@ -176,7 +207,7 @@ mod tests {
                 threads.spawn(move || block(store, &format!("192.0.2.{host}/32"), "a").unwrap());
             }
         });
-        assert_eq!(store.read().unwrap().unwrap().spec.entries.len(), 40);
+        assert_eq!(store.read(NAME).unwrap().unwrap().spec.entries.len(), 40);
     }
 
     #[test]
@@ -202,7 +233,7 @@ mod tests {
         for reason in reasons {
             block(&store, "::/8", reason).unwrap();
         }
-        let entries = store.read().unwrap().unwrap().spec.entries;
+        let entries = store.read(NAME).unwrap().unwrap().spec.entries;
         assert_eq!(
             entries.iter().map(|entry| entry.comment.as_deref().unwrap()).collect::<Vec<_>>(),
             reasons
@@ -214,9 +245,9 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let store = DirectoryStore::at(place.path().to_owned()).unwrap();
         for text in ["", "kind: [", "# none\n"] {
-            fs::write(store.set_file(), text).unwrap();
+            fs::write(store.set_file(NAME), text).unwrap();
             assert!(block(&store, "192.0.2.7/32", "a").is_err(), "{text}");
-            assert_eq!(fs::read_to_string(store.set_file()).unwrap(), text);
+            assert_eq!(fs::read_to_string(store.set_file(NAME)).unwrap(), text);
         }
     }
 

@@ -1,4 +1,6 @@
-//! Works out how the entries of the block list change. It does no I/O.
+//! Works out how the entries of one set of the block list change. It does no I/O.
+
+use std::collections::{HashMap, HashSet};
 
 use anyhow::ensure;
 use ipnet::IpNet;
@@ -6,7 +8,7 @@ use jiff::Timestamp;
 use sluice_crds::{MAX_SET_ENTRIES, SetEntry};
 
 /// One entry of the block list.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ban {
     pub prefix: IpNet,
     pub expires: Option<Timestamp>,
@@ -40,6 +42,21 @@ impl Ban {
     }
 }
 
+/// The error of an edit for which a set has no room.
+#[derive(Debug)]
+pub struct Full;
+
+impl std::fmt::Display for Full {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(
+            "the block list is full, so not every address was saved: unblock some, or put long lists into an \
+             XdpAddressSet with files, configMaps or feeds",
+        )
+    }
+}
+
+impl std::error::Error for Full {}
+
 /// Computes an edit from the current entries. A store calls it again if they have changed meanwhile.
 pub type Editor<'a> = &'a dyn Fn(&[Option<Ban>]) -> anyhow::Result<Edit>;
 
@@ -51,6 +68,7 @@ pub struct Edit {
 }
 
 /// The entries that an edit has removed, and all valid entries after it.
+#[derive(Default)]
 pub struct Outcome {
     pub removed: Vec<Ban>,
     pub after: Vec<Ban>,
@@ -59,7 +77,15 @@ pub struct Outcome {
 impl Outcome {
     /// Returns the active blocks that an edit has removed and not added again unchanged.
     pub fn replaced(&self, now: Timestamp) -> Vec<&Ban> {
-        self.removed.iter().filter(|ban| !ban.has_expired(now) && !self.after.contains(ban)).collect()
+        let mut gone: HashSet<&Ban> = self.removed.iter().filter(|ban| !ban.has_expired(now)).collect();
+        self.after.iter().for_each(|ban| _ = gone.remove(ban));
+        self.removed.iter().filter(|ban| gone.contains(ban)).collect()
+    }
+
+    pub fn merge(mut self, other: Outcome) -> Outcome {
+        self.removed.extend(other.removed);
+        self.after.extend(other.after);
+        self
     }
 }
 
@@ -74,24 +100,21 @@ impl Edit {
         now: Timestamp,
     ) -> anyhow::Result<Edit> {
         let mut edit = Edit::unblock(bans, addresses, reason, now)?;
-        for &prefix in addresses {
-            let earlier = || {
-                bans.iter()
-                    .flatten()
-                    .find(|ban| ban.prefix == prefix && !ban.has_expired(now))?
-                    .reason
-                    .clone()
-            };
-            if !edit.add.iter().any(|ban| ban.prefix == prefix) {
-                edit.add.push(Ban { prefix, expires, reason: reason.map(str::to_owned).or_else(earlier) });
-            }
-        }
-        ensure!(
-            bans.len() - edit.remove.len() + edit.add.len() <= MAX_SET_ENTRIES,
-            "the block list would exceed {MAX_SET_ENTRIES} entries: unblock some, or put long lists into an \
-             XdpAddressSet with files, configMaps or feeds"
-        );
+        let mut seen = HashSet::new();
+        let new = addresses.iter().filter(|prefix| seen.insert(**prefix));
+        edit.add = new.map(|&prefix| Ban { prefix, expires, reason: reason.map(str::to_owned) }).collect();
+        edit.inherit_reasons(bans, now);
+        ensure!(bans.len() - edit.remove.len() + edit.add.len() <= MAX_SET_ENTRIES, Full);
         Ok(edit)
+    }
+
+    /// Gives each new block without a reason that of its address's first active block in `bans`.
+    pub fn inherit_reasons(&mut self, bans: &[Option<Ban>], now: Timestamp) {
+        let active = bans.iter().flatten().filter(|ban| !ban.has_expired(now));
+        let first: HashMap<IpNet, &Ban> = active.rev().map(|ban| (ban.prefix, ban)).collect();
+        for ban in self.add.iter_mut().filter(|ban| ban.reason.is_none()) {
+            ban.reason = first.get(&ban.prefix).and_then(|earlier| earlier.reason.clone());
+        }
     }
 
     /// Also removes all expired entries.
@@ -101,6 +124,7 @@ impl Edit {
         reason: Option<&str>,
         now: Timestamp,
     ) -> anyhow::Result<Edit> {
+        let addresses: HashSet<&IpNet> = addresses.iter().collect();
         Ok(Edit::remove_where(bans, |prefix| addresses.contains(prefix), reason, now))
     }
 
@@ -128,7 +152,8 @@ impl Edit {
     }
 
     pub fn apply(&self, entries: &mut Vec<SetEntry>) {
-        self.remove.iter().rev().for_each(|index| _ = entries.remove(*index));
+        let mut indexes = 0..;
+        entries.retain(|_| indexes.next().is_some_and(|index| self.remove.binary_search(&index).is_err()));
         entries.extend(self.add.iter().map(Ban::entry));
     }
 
@@ -189,10 +214,10 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_takes_no_new_address() {
+    fn a_full_set_takes_no_new_address() {
         let bans = vec![Some(ban(7, None, "a")); MAX_SET_ENTRIES];
         let error = Edit::block(&bans, &[ban(9, None, "").prefix], None, None, NOW).unwrap_err();
-        assert!(error.to_string().contains("would exceed 5000 entries"));
+        assert!(error.is::<Full>(), "{error}");
     }
 
     #[test]

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use ipnet::IpNet;
-use sluice_crds::{MAX_SET_ENTRIES, printable};
+use sluice_crds::printable;
 use sluice_source::directory::read_limited;
 
+use super::parts::MAX_BLOCKS;
 use crate::args::parse_block_address;
 
 /// Returns each address once, in the order of its first appearance.
@@ -26,8 +27,8 @@ pub fn addresses(named: &[IpNet], files: &[PathBuf]) -> anyhow::Result<Vec<IpNet
     if !files.is_empty() {
         ensure!(!all.is_empty(), "the input has no address, so nothing was changed");
         ensure!(
-            all.len() <= MAX_SET_ENTRIES,
-            "the input has {} addresses, but the block list holds {MAX_SET_ENTRIES}: put long lists into an \
+            all.len() <= MAX_BLOCKS,
+            "the input has {} addresses, but the block list holds {MAX_BLOCKS}: put long lists into an \
              XdpAddressSet with files, configMaps or feeds",
             all.len()
         );
@@ -78,11 +79,13 @@ mod tests {
 
     #[test]
     fn an_invalid_empty_or_overlong_list_is_refused() {
-        let long: String = (0..=MAX_SET_ENTRIES).map(|host| format!("2001:db8::{host:x}\n")).collect();
+        let long: String = (0..=MAX_BLOCKS)
+            .map(|host| format!("2001:db8::{:x}:{:x}\n", host >> 16, host & 0xffff))
+            .collect();
         for (text, words) in [
             ("192.0.2.7\n192.0.2.8 192.0.2.9\n", "list.txt: line 2: "),
             ("# none\n", "has no address"),
-            (long.as_str(), "has 5001 addresses"),
+            (long.as_str(), "has 100001 addresses"),
         ] {
             let error = with_file(&[], text).unwrap_err();
             assert!(error.contains(words), "{error}");

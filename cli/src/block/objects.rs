@@ -3,13 +3,24 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use sluice_crds::{API_VERSION, Kind};
+use sluice_crds::{API_VERSION, Kind, XdpAddressSet};
 use sluice_proto::v1::{ListRequest, Nic};
 
 use crate::connect::Operator;
 
 /// The name of both the set and the filter.
 pub const NAME: &str = "sluice-blocked";
+
+/// Adds `others` to the sets that `set` includes. Returns false if it has them all.
+pub fn include(set: &mut XdpAddressSet, others: &[String]) -> bool {
+    let before = set.spec.sets.len();
+    for other in others {
+        if !set.spec.sets.iter().any(|known| known.as_str() == other) {
+            set.spec.sets.push(other.as_str().into());
+        }
+    }
+    set.spec.sets.len() > before
+}
 
 /// Returns a filter that runs before all others, on the uplinks of every node.
 pub async fn filter(operator: Option<&mut Operator>) -> Value {

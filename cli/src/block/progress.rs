@@ -9,6 +9,7 @@ use sluice_proto::v1::{AddressReport, ListRequest, LookUpAddressesRequest, Polic
 use tokio::time::{Instant, sleep};
 
 use super::objects::NAME;
+use super::parts;
 use crate::connect::{Operator, answer};
 
 /// The pause between queries grows up to this, so that many callers at once do not slow the operator down.
@@ -47,7 +48,10 @@ pub async fn look_up(operator: &mut Operator, addresses: &[IpNet]) -> anyhow::Re
 
 /// Whether the committed block list has an entry for exactly this prefix.
 pub fn is_listed(prefix: &IpNet, report: &AddressReport) -> bool {
-    report.listings.iter().any(|listing| listing.set == NAME && listing.prefix == prefix.to_string())
+    report
+        .listings
+        .iter()
+        .any(|listing| parts::is_of_list(&listing.set) && listing.prefix == prefix.to_string())
 }
 
 /// Waits until `is_done` holds for every address, and each node has confirmed that or is known to have failed.
@@ -61,11 +65,12 @@ pub async fn wait(
     is_done: impl Fn(&IpNet, &AddressReport) -> bool,
 ) -> anyhow::Result<Enforcement> {
     let (deadline, mut pause) = (Instant::now() + timeout, Duration::from_millis(15));
+    let mut pending = addresses;
     let policies = loop {
         sleep(pause).await;
         pause = MAX_PAUSE.min(pause.mul_f64(1.4));
         let is_late = Instant::now() > deadline;
-        match committed(operator, addresses, &is_done).await {
+        match committed(operator, &mut pending, &is_done).await {
             Ok(Some(policies)) if is_late || policies.iter().all(has_settled) => break policies,
             Ok(_) if is_late => {
                 bail!("the change is saved, but the operator has not applied it: see `kubectl sluice status`")
@@ -88,15 +93,20 @@ pub async fn wait(
     Ok(Enforcement { programmed: slowest.programmed, desired: slowest.desired, reports })
 }
 
-/// Returns the statuses of the set and the filter once the operator has committed the change.
+/// Returns the statuses of the set and the filter once the operator has committed the change. Removes the committed addresses from
+/// the front of `pending`, so that polling costs one request however many addresses there are.
 async fn committed(
     operator: &mut Operator,
-    addresses: &[IpNet],
+    pending: &mut &[IpNet],
     is_done: impl Fn(&IpNet, &AddressReport) -> bool,
 ) -> anyhow::Result<Option<Vec<PolicyStatus>>> {
-    let reports = look_up(operator, addresses).await?;
-    if !addresses.iter().zip(&reports).all(|(prefix, report)| is_done(prefix, report)) {
-        return Ok(None);
+    while !pending.is_empty() {
+        let (next, rest) = pending.split_at(pending.len().min(ADDRESSES_PER_REQUEST));
+        let reports = look_up(operator, next).await?;
+        if !next.iter().zip(&reports).all(|(prefix, report)| is_done(prefix, report)) {
+            return Ok(None);
+        }
+        *pending = rest;
     }
     let policies = answer(operator.list_policies(ListRequest { name: NAME.to_owned() }).await)?.policies;
     Ok(Some(policies).filter(|policies| policies.len() >= 2))

@@ -1,10 +1,12 @@
 //! Chooses where the block list is stored: in the cluster, or in the policy directory.
 
 use serde_json::Value;
+use sluice_crds::XdpAddressSet;
 
 use super::cluster::ClusterStore;
 use super::directory::DirectoryStore;
-use super::entries::{Ban, Editor, Outcome};
+use super::entries::{Editor, Outcome};
+use super::objects::NAME;
 use crate::args::{BlockPlace, Connection};
 use crate::connect::{cluster_client, is_cluster};
 
@@ -24,27 +26,31 @@ impl Store {
         })
     }
 
-    pub async fn read(&self) -> anyhow::Result<Vec<Option<Ban>>> {
-        let set = match self {
-            Store::Cluster(store) => store.read().await?,
-            Store::Directory(store) => store.read()?,
-        };
-        Ok(set.iter().flat_map(|set| &set.spec.entries).map(Ban::parse).collect())
+    pub async fn read(&self, set: &str) -> anyhow::Result<Option<XdpAddressSet>> {
+        match self {
+            Store::Cluster(store) => store.read(set).await,
+            Store::Directory(store) => store.read(set),
+        }
     }
 
-    /// Applies an edit atomically, so that concurrent callers lose none of each other's changes.
-    pub async fn edit(&self, editor: Editor<'_>) -> anyhow::Result<Outcome> {
+    /// Applies an edit to one set atomically, so that concurrent callers lose none of each other's changes.
+    pub async fn edit(&self, set: &str, editor: Editor<'_>) -> anyhow::Result<Outcome> {
         match self {
-            Store::Cluster(store) => store.edit(editor).await,
-            Store::Directory(store) => store.edit(editor),
+            Store::Cluster(store) => store.edit(set, editor).await,
+            Store::Directory(store) => store.edit(set, editor),
+        }
+    }
+
+    /// Creates the set if it is missing, and adds `others` to the sets that it includes.
+    pub async fn include(&self, set: &str, others: &[String]) -> anyhow::Result<()> {
+        match self {
+            Store::Cluster(store) => store.include(set, others).await,
+            Store::Directory(store) => store.include(set, others),
         }
     }
 
     pub async fn has_set(&self) -> anyhow::Result<bool> {
-        Ok(match self {
-            Store::Cluster(store) => store.read().await?.is_some(),
-            Store::Directory(store) => store.read()?.is_some(),
-        })
+        Ok(self.read(NAME).await?.is_some())
     }
 
     pub async fn has_filter(&self) -> anyhow::Result<bool> {

@@ -1,17 +1,18 @@
 //! `kubectl sluice unblock`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::process::ExitCode;
 
 use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::json;
+use sluice_address_set::AddressSet;
 use sluice_proto::v1::AddressReport;
 
 use super::entries::{Ban, Edit, Outcome};
 use super::progress::{Enforcement, is_listed};
 use super::store::Store;
-use super::{deleted, input, is_structured, reason_words, structured, wait};
+use super::{deleted, input, is_structured, list, reason_words, structured, wait};
 use crate::args::{Connection, Unblock};
 use crate::connect::connect;
 use crate::output::{print_line, print_structured};
@@ -28,32 +29,33 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
             Edit::unblock(bans, &named, reason, now)
         }
     };
-    let Outcome { removed, after } = store.edit(&edit).await?;
+    let Outcome { removed, after } = list::edit_all(&store, &edit).await?;
     let addresses = if args.all { active_prefixes(&removed, now) } else { named };
-    let removed: Vec<_> = removed.iter().filter(|ban| addresses.contains(&ban.prefix)).collect();
+    let chosen: HashSet<&IpNet> = addresses.iter().collect();
+    let removed: Vec<_> = removed.iter().filter(|ban| chosen.contains(&ban.prefix)).collect();
+    let freed: HashSet<IpNet> = removed.iter().map(|ban| ban.prefix).collect();
+    let remaining = Remaining::of(&after, &addresses);
     let is_deleted = removed.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
-    let remains = |prefix: &IpNet| after.iter().any(|ban| ban.prefix == *prefix);
-    let is_done = |prefix: &IpNet, report: &AddressReport| !is_listed(prefix, report) || remains(prefix);
+    let is_done = |prefix: &IpNet, report: &AddressReport| {
+        !is_listed(prefix, report) || remaining.exact.contains_key(prefix)
+    };
     let enforcement = if removed.is_empty() {
         None
     } else {
         wait(connect(connection).await, change, &addresses, is_done).await?
     };
 
-    let overlaps = |ban: &&Ban, prefix: &IpNet| ban.prefix.contains(prefix) || prefix.contains(&ban.prefix);
-    let remaining: Vec<_> =
-        after.iter().filter(|ban| addresses.iter().any(|prefix| overlaps(ban, prefix))).collect();
     let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
     for (index, prefix) in addresses.iter().enumerate().filter(|_| !is_structured(change.output)) {
-        let state = if let Some(ban) = remaining.iter().find(|ban| overlaps(ban, prefix)) {
-            let unmatched = args.reason.as_ref().filter(|_| !removed.iter().any(|ban| ban.prefix == *prefix));
+        let state = if let Some(ban) = remaining.overlap(prefix) {
+            let unmatched = args.reason.as_ref().filter(|_| !freed.contains(prefix));
             let unmatched = unmatched
                 .map(|reason| format!("has no block with the reason \"{reason}\", and "))
                 .unwrap_or_default();
             format!("{unmatched}is still affected by the block of {}{}", ban.prefix, reason_words(ban))
         } else if is_deleted {
             "may still be blocked".to_owned()
-        } else if !removed.iter().any(|ban| ban.prefix == *prefix) {
+        } else if !freed.contains(prefix) {
             "was not in the block list".to_owned()
         } else if reports.get(index).is_some_and(|report| Verdict::of(report) != Verdict::NotBlocked) {
             format!("is removed, but another rule applies to it: see `kubectl sluice why {}`", prefix.addr())
@@ -69,15 +71,40 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
         print_line("No blocks to remove.")?;
     }
     // With a reason, the caller only asked to remove its own block.
-    let is_complete = !is_deleted && (remaining.is_empty() || args.reason.is_some());
+    let is_complete = !is_deleted && (remaining.bans.is_empty() || args.reason.is_some());
     if is_structured(change.output) {
         let nodes = enforcement.as_ref().map(Enforcement::structured);
         print_structured(
-            &json!({"unblocked": structured(removed), "remaining": structured(remaining), "nodes": nodes}),
+            &json!({"unblocked": structured(removed), "remaining": structured(remaining.bans), "nodes": nodes}),
             change.output,
         )?;
     }
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The blocks that still affect some of the unblocked addresses.
+struct Remaining<'a> {
+    bans: Vec<&'a Ban>,
+    /// The first block of each prefix.
+    exact: HashMap<IpNet, &'a Ban>,
+    covered: AddressSet,
+}
+
+impl<'a> Remaining<'a> {
+    fn of(after: &'a [Ban], addresses: &[IpNet]) -> Remaining<'a> {
+        let unblocked = AddressSet::collect(addresses.iter().copied());
+        let bans: Vec<_> = after.iter().filter(|ban| unblocked.overlap(ban.prefix).is_some()).collect();
+        let exact = bans.iter().rev().map(|ban| (ban.prefix, *ban)).collect();
+        Remaining { covered: bans.iter().map(|ban| ban.prefix).collect(), exact, bans }
+    }
+
+    /// Returns a block of this prefix, or else of a wider or a narrower one.
+    fn overlap(&self, prefix: &IpNet) -> Option<&'a Ban> {
+        self.covered.overlap(*prefix)?;
+        let wider =
+            std::iter::successors(Some(*prefix), IpNet::supernet).find_map(|net| self.exact.get(&net));
+        wider.or_else(|| self.bans.iter().find(|ban| prefix.contains(&ban.prefix))).copied()
+    }
 }
 
 /// Returns the sorted addresses of the blocks that have not expired, each once.

@@ -49,3 +49,22 @@ fn addresses_come_from_a_file_or_standard_input() {
     assert!(output.status.success(), "{output:?}");
     assert_eq!((scene.blocked().len(), scene.connects(WEB)), (0, true));
 }
+
+#[test]
+fn the_list_holds_a_hundred_thousand_timed_blocks_and_takes_one_more() {
+    let scene = Scene::start("slbf");
+    let list = scene.directory.path().join("list.txt");
+    let host = |number: u32| format!("{}\n", std::net::Ipv4Addr::from(0x6440_0000 + 2 * number));
+    fs::write(&list, (0..100_000).map(host).collect::<String>()).unwrap();
+    scene.run(&format!("block -f {} --for 1h --reason jail --timeout 3m", list.display())).succeeds();
+    assert!(scene.connects(WEB));
+    scene.run(&format!("block {CLIENT} --reason manual")).succeeds();
+    assert_eq!((scene.blocked().len(), scene.connects(WEB)), (100_001, false));
+    assert!(scene.run(&format!("why {CLIENT}")).succeeds().contains("/32 (manual)"));
+    scene.run("unblock 100.64.0.0/24").fails(1, &[]);
+
+    scene.run("unblock --all --reason jail --timeout 3m").succeeds();
+    assert_eq!((scene.blocked().len(), scene.connects(WEB)), (1, false));
+    scene.run(&format!("unblock {CLIENT}")).succeeds();
+    assert!(scene.connects(WEB));
+}
