@@ -7,6 +7,7 @@ mod entries;
 mod input;
 mod list;
 mod objects;
+mod offline;
 mod own;
 mod parts;
 mod progress;
@@ -15,8 +16,9 @@ mod unblock;
 
 use std::collections::HashSet;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{anyhow, ensure};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -39,12 +41,14 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     let store = Store::open(connection, &change.place).await?;
     let mut operator = connect(connection).await;
     if !args.force {
-        let unchecked =
-            "cannot check for the cluster's own addresses, so nothing was blocked; --force skips the check";
-        let (reached, reports) =
-            look_up_patiently(connection, operator, addresses).await.context(unchecked)?;
+        let reports;
+        (operator, reports) = match look_up_patiently(connection, operator, addresses).await {
+            Ok((reached, reports)) => (Ok(reached), reports),
+            Err(error) => {
+                (Err(anyhow!("it is unreachable")), offline::reports(&store, addresses, error).await?)
+            }
+        };
         own::refuse_own(addresses, &reports, matches!(store, Store::Directory(_)))?;
-        operator = Ok(reached);
     }
     // Rounding up to a whole second never shortens the block.
     let expires = args
@@ -109,13 +113,15 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
 }
 
 /// Connects again after a failure. When hundreds of callers start at once, the operator closes the connections whose handshakes
-/// are too slow.
+/// are too slow. A call ends well within the 60 s after which fail2ban kills it.
 async fn look_up_patiently(
     connection: &Connection,
     first: anyhow::Result<Operator>,
     addresses: &[IpNet],
 ) -> anyhow::Result<(Operator, Vec<AddressReport>)> {
     const RETRIES: usize = 4;
+    const RETRY_FOR: Duration = Duration::from_secs(30);
+    let started = Instant::now();
     let ask = async |operator: anyhow::Result<Operator>| {
         let mut operator = operator?;
         let reports = look_up(&mut operator, addresses).await?;
@@ -123,7 +129,7 @@ async fn look_up_patiently(
     };
     let mut result = ask(first).await;
     for _ in 0..RETRIES {
-        if result.is_ok() {
+        if result.is_ok() || started.elapsed() > RETRY_FOR {
             break;
         }
         result = ask(connect(connection).await).await;

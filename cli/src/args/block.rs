@@ -37,7 +37,7 @@ pub struct Block {
     /// A note on the block. An address can have one block for each reason; without a reason, all its blocks are replaced
     #[arg(long, value_parser = reason)]
     pub reason: Option<String>,
-    /// Block even the cluster's own addresses, or while the operator cannot check them
+    /// Block even the cluster's own addresses, or a whole network while the operator cannot check it
     #[arg(long)]
     pub force: bool,
 }

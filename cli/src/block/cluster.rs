@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use kube::core::Request;
 use kube::{Client, Error};
 use serde_json::{Value, json};
@@ -128,6 +129,15 @@ impl ClusterStore {
         let json_patch = "application/json-patch+json".parse().expect("a valid header value");
         request.headers_mut().insert("content-type", json_patch);
         self.client.request::<Value>(request).await.map(drop)
+    }
+
+    /// Returns none if the user may not list them.
+    pub async fn nodes(&self) -> Vec<Node> {
+        Api::all(self.client.clone())
+            .list(&ListParams::default())
+            .await
+            .map(|list| list.items)
+            .unwrap_or_default()
     }
 
     pub async fn has_filter(&self) -> anyhow::Result<bool> {

@@ -13,7 +13,10 @@ use serde::Serialize;
 use serde_json::Value;
 use sluice_crds::XdpAddressSet;
 use sluice_index::Object;
-use sluice_source::directory::{Document, POLICY_DIRECTORY_FILE, parse_documents, read_limited};
+use sluice_plan::Fleet;
+use sluice_source::directory::{
+    Document, FLEET_FILE, POLICY_DIRECTORY_FILE, parse_documents, parse_fleet, read_limited,
+};
 
 use super::entries::{Ban, Editor, Outcome};
 use super::objects::{self, NAME};
@@ -131,6 +134,12 @@ impl DirectoryStore {
         let link = path.ancestors().find(|part| part.is_symlink())?;
         let parts = parts::all().into_iter().map(|name| self.set_file(&name)).filter(|file| file.exists());
         (!parts.chain([self.set_file(NAME)]).all(|file| file.is_symlink())).then(|| link.to_owned())
+    }
+
+    /// Returns the directory's fleet configuration, if it has a valid one.
+    pub fn fleet(&self) -> Option<Fleet> {
+        let path = self.path.join(FLEET_FILE);
+        parse_fleet(&path, &read_limited(File::open(&path).ok()?).ok()?).ok()
     }
 
     pub fn has_filter(&self) -> bool {

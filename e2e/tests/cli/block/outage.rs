@@ -19,3 +19,22 @@ fn a_timed_block_ends_without_the_operator_and_a_lasting_one_does_not() {
     std::thread::sleep(std::time::Duration::from_secs(5));
     assert!(!scene.connects(WEB));
 }
+
+#[test]
+fn a_ban_that_arrives_while_the_operator_is_down_takes_effect_afterwards() {
+    let mut scene = Scene::start("slbd");
+    scene.fleet.write_policy("fleet.yaml", "adminNetworks: [203.0.113.0/24]").unwrap();
+    scene.fleet.operator.take().unwrap().kill().unwrap();
+    scene.run("block 203.0.113.9").fails(1, &["203.0.113.0/24 of adminNetworks"]);
+    scene.run("block 127.0.0.1").fails(1, &["loopback"]);
+    scene.run("block 10.0.0.0/8").fails(1, &["nothing was blocked", "--force"]);
+    assert!(scene.blocked().is_empty());
+
+    scene.run("block 192.0.2.7 --reason jail --timeout 0s").succeeds();
+    assert!(scene.connects(WEB));
+    let said = scene.run(&format!("block {CLIENT} --reason jail --timeout 0s --for 3600s"));
+    assert!(said.err.contains("the operator is unreachable"), "{said:?}");
+    assert!(said.succeeds().contains("saved; not confirmed"));
+    scene.fleet.start_operator().unwrap();
+    scene.wait_until(WEB, false);
+}
