@@ -29,6 +29,7 @@ use crate::args::{Block, BlockChange, Blocked, Connection, Output};
 use crate::connect::{Operator, connect};
 use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
 use crate::why::address::Verdict;
+use crate::why::uncovered;
 use entries::Ban;
 use objects::NAME;
 use progress::{Enforcement, is_listed, look_up};
@@ -97,6 +98,12 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         }
     }
     let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
+    if let Some(words) = reports.iter().find_map(uncovered::words) {
+        eprintln!(
+            "warning: {}: add those with Ethernet to spec.interfaces of the XdpFilter {NAME}",
+            printable(&words)
+        );
+    }
     if let Some(note) = ssh_note(reports) {
         eprintln!("note: {note}");
     }

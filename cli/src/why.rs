@@ -1,6 +1,7 @@
 //! `kubectl sluice why`.
 
 pub mod address;
+pub mod uncovered;
 
 use std::process::ExitCode;
 

@@ -150,6 +150,7 @@ fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Ve
     {
         lines.push(format!("  no rule applies because of {}", listing_words(listing, now)));
     }
+    lines.extend(super::uncovered::words(report).map(|words| format!("  {words}")));
     if !report.open_ports.is_empty() && Verdict::of(report) != Verdict::NotBlocked {
         lines.push(format!(
             "  the failsafe still passes {} to the nodes' own addresses",
@@ -213,6 +214,7 @@ fn structured(address: IpAddr, verdict: Verdict, report: &AddressReport) -> Valu
     json!({
         "address": address, "verdict": verdict, "failsafePorts": report.open_ports,
         "origin": report.origin.as_ref().map(origin::from_answer),
+        "uncoveredInterfaces": super::uncovered::interfaces(report),
         "rules": report.rules.iter().map(rule).collect::<Vec<_>>(),
         "listings": report.listings.iter().map(listing).collect::<Vec<_>>(),
     })

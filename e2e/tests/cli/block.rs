@@ -2,6 +2,7 @@
 
 mod bulk;
 mod fail2ban;
+mod interfaces;
 mod outage;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -29,6 +29,13 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
     facts.nics.iter().map(describe).collect()
 }
 
+/// Whether packets of other machines can arrive for this node on the interface.
+pub fn is_outward(nic: &Nic, facts: &Facts) -> bool {
+    let is_internal =
+        nic.index == 1 || nic.driver.as_deref() == Some("dummy") || is_local_switch(nic, &facts.nics);
+    nic.default_route || with_subnet(facts).contains(&nic.index) && !is_internal
+}
+
 /// Returns the interfaces that have a global address with a subnet.
 pub fn with_subnet(facts: &Facts) -> BTreeSet<u32> {
     facts.addresses.iter().filter(|own| own.global && !own.is_single()).map(|own| own.index).collect()
@@ -55,7 +62,7 @@ pub fn held_backends(facts: &Facts, plan: &NodePlan) -> Vec<NodeAddr> {
 }
 
 /// Returns the interface on which the frames of a VLAN device arrive, or `index` for any other interface.
-fn below_vlans(facts: &Facts, index: u32) -> u32 {
+pub fn below_vlans(facts: &Facts, index: u32) -> u32 {
     let chain = std::iter::successors(Some(index), |index| facts.nic(*index)?.vlan_parent);
     chain.take(MAX_NESTING).last().unwrap_or(index)
 }

@@ -1,5 +1,6 @@
 //! Looks addresses up for the admin API: whether they are the fleet's own, and which sets and rules apply to them.
 
+mod coverage;
 mod listings;
 pub mod origins;
 mod rules;
@@ -44,7 +45,9 @@ pub fn look_up(
             rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).collect(),
         })
     };
-    request.prefixes.iter().map(report).collect()
+    let mut reports = request.prefixes.iter().map(report).collect::<Result<Vec<_>, Status>>()?;
+    coverage::add(status, &mut reports);
+    Ok(reports)
 }
 
 /// Returns `None` if the caller may not see the rule, or its policy selects no node.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use sluice_netdev::{Facts, Nic, Ring, Sriov, VirtualFunction};
 use sluice_proto::v1;
 
+use crate::host::interfaces::{below_vlans, is_outward};
+
 /// Interfaces with details on one node.
 const MAX_DETAILED: usize = 32;
 /// Virtual functions listed on one node.
@@ -38,6 +40,7 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
     let details = &nic.details;
     let ring = |Ring { size, max }| (max > 0).then_some(v1::NicRing { size, max });
     let controller = nic.controller.and_then(|index| facts.nic(index));
+    let vlan_parent = nic.vlan_parent.and_then(|index| facts.nic(below_vlans(facts, index)));
     let offloads = details.offloads.iter().map(|offload| v1::NicOffload {
         name: offload.name.into(),
         active: offload.active,
@@ -63,6 +66,8 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
         errors: errors.collect(),
         carrier_losses: details.carrier_losses.clone(),
         sriov: None,
+        outward: is_outward(nic, facts),
+        vlan_parent: vlan_parent.map(|parent| parent.name.clone()).unwrap_or_default(),
         physical_function: details.physical_function.clone().unwrap_or_default(),
     }
 }

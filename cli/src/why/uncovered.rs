@@ -1,0 +1,44 @@
+//! Names the outward interfaces through which a blocked address still gets in.
+
+use sluice_proto::v1::{AddressReport, AddressRule};
+
+/// Returns the interfaces that none of the rules covers which drop all packets of the address.
+pub fn interfaces(report: &AddressReport) -> Vec<&str> {
+    let drops_all = |rule: &&AddressRule| {
+        rule.action == "Drop"
+            && rule.conditions.is_empty()
+            && !rule.audited
+            && !rule.egress
+            && rule.programmed > 0
+    };
+    let mut rules = report.rules.iter().filter(drops_all);
+    let names = rules.next().into_iter().flat_map(|first| &first.uncovered_interfaces);
+    names
+        .filter(|name| rules.clone().all(|rule| rule.uncovered_interfaces.contains(name)))
+        .map(String::as_str)
+        .collect()
+}
+
+pub fn words(report: &AddressReport) -> Option<String> {
+    let names = interfaces(report);
+    (!names.is_empty())
+        .then(|| format!("the block does not cover the outward interfaces {}", names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interface_is_open_only_if_no_rule_covers_it() {
+        let rule = |names: &[&str]| AddressRule {
+            action: "Drop".into(),
+            programmed: 1,
+            uncovered_interfaces: names.iter().map(ToString::to_string).collect(),
+            ..AddressRule::default()
+        };
+        let rules =
+            vec![rule(&["eth1", "wg0"]), AddressRule { audited: true, ..rule(&[]) }, rule(&["eth0", "wg0"])];
+        assert_eq!(interfaces(&AddressReport { rules, ..AddressReport::default() }), ["wg0"]);
+    }
+}
