@@ -17,6 +17,7 @@ use super::fleet::{Cli, PATIENCE, send};
 use super::run::{CliOutput, cli};
 use super::wireshark;
 
+const RUNBOOK: &str = include_str!("../../../docs/operations/under-attack.md");
 const EDGE: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata: {name: edge}
@@ -67,6 +68,7 @@ fn packets_of_several_nodes_are_captured_with_their_verdicts() {
     });
 
     a_file_has_node_verdict_rule_and_backend(&fleet, directory.path());
+    the_runbooks_command_sees_packets_for_a_vip(&fleet, directory.path());
     standard_output_feeds_tcpdump(&fleet, directory.path());
     the_rate_holds_and_the_capture_ends_with_its_client(&fleet);
 
@@ -99,6 +101,27 @@ fn finish(mut capture: Process) -> String {
     capture.log()
 }
 
+fn send_to_vip(fleet: &Fleet) {
+    let to = mac(&fleet.edges[0].netns, "eth0").unwrap();
+    let frame = simple::udp([2, 0, 0, 0, 0, 9], to, [198, 51, 100, 7], [203, 0, 113, 10], 4000, 53);
+    let sender = Sender::start(&fleet.hub, "to-edge-1", 1000, 1, move |_, buffer| {
+        buffer[..frame.len()].copy_from_slice(&frame);
+        frame.len()
+    });
+    sender.finish().unwrap();
+}
+
+fn the_runbooks_command_sees_packets_for_a_vip(fleet: &Fleet, directory: &Path) {
+    let line = RUNBOOK.lines().find_map(|line| line.strip_prefix("kubectl sluice capture ")).unwrap();
+    // The first packet ends the capture, however slow the machine is.
+    let line = line
+        .replace("--for 10s", "-c 1")
+        .replace("flood.pcapng", &directory.join("flood.pcapng").display().to_string());
+    let capture = start(fleet, "runbook", &line, &["edge-1: capturing on eth0"]);
+    send_to_vip(fleet);
+    assert!(finish(capture).contains("1 packet"));
+}
+
 fn a_file_has_node_verdict_rule_and_backend(fleet: &Fleet, directory: &Path) {
     let file = directory.join("fleet.pcapng");
     let started =
@@ -108,13 +131,7 @@ fn a_file_has_node_verdict_rule_and_backend(fleet: &Fleet, directory: &Path) {
     send(fleet, 0, 5353, 1);
     send(fleet, 1, 5353, 1);
     send(fleet, 1, 5354, 1);
-    let to = mac(&fleet.edges[0].netns, "eth0").unwrap();
-    let frame = simple::udp([2, 0, 0, 0, 0, 9], to, [198, 51, 100, 7], [203, 0, 113, 10], 4000, 53);
-    let sender = Sender::start(&fleet.hub, "to-edge-1", 1000, 1, move |_, buffer| {
-        buffer[..frame.len()].copy_from_slice(&frame);
-        frame.len()
-    });
-    sender.finish().unwrap();
+    send_to_vip(fleet);
     assert!(finish(capture).contains("4 packets captured, 0 lost, 0 over the rate"));
 
     let shown = wireshark::packets(&file, "").into_iter();
