@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bgp bench-import bench-latency bench-protection bench-scale bench-services static image dist clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-import bench-latency bench-protection bench-scale bench-services static image dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
@@ -131,6 +131,10 @@ soak: build ## run the longest tests (docs/development/soak-tests.md)
 	SLUICE_AUTHORITY=1 $(MAKE) test-upgrade
 	$(MAKE) fuzz PACKETS=1000000
 
+bench-bans: ## measure blocking 10,000 addresses, and one more on a full list, and update the docs (BANS=--json)
+	cargo build --release
+	cargo run -q --release --bin bench-bans -- $(or $(BANS),--write docs/guides/blocking-addresses.md)
+
 bench-bgp: ## measure announcing 2,000 VIPs to BIRD, and update the docs (BGP=--json)
 	./setup.sh bench
 	cargo build --release
@@ -141,7 +145,7 @@ bench-protection: ## measure how soon floods are dropped, and the detector, and 
 	cargo build --release
 	ulimit -n 20000 && cargo run -q --release --bin bench-protection -- $(or $(PROTECTION),--write docs/performance)
 
-bench: $(if $(BENCH),,bench-bgp bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
+bench: $(if $(BENCH),,bench-bans bench-bgp bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
 	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former

@@ -5,6 +5,7 @@
 
 use std::io;
 
+pub mod bans;
 pub mod bgp;
 pub mod cases;
 pub mod detector;
