@@ -286,7 +286,7 @@ spec:
                         type: array
                         x-kubernetes-list-type: atomic
                       communities:
-                        description: "The route's communities, in place of the peer's. Default: \"65535:666\" (BLACKHOLE) and no-export."
+                        description: "The route's communities, in place of the peer's. Default: \"65535:666\" (BLACKHOLE) and no-export, which keeps the route in the router's AS. To reach a provider beyond that, write only the provider's blackhole community."
                         items:
                           maxLength: 32
                           type: string

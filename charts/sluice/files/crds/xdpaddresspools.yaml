@@ -122,6 +122,18 @@ spec:
                   rule: >-
                     (has(self.names) && self.names.size() > 0) || (has(self.patterns) &&
                     self.patterns.size() > 0) || self.defaultRoute
+              layer2:
+                description: "Whether nodes answer ARP and NDP for the pool's addresses. Default: for those in a subnet of the interfaces."
+                nullable: true
+                properties:
+                  enabled:
+                    description: >-
+                      If true, nodes also answer for addresses outside the interfaces' subnets. If
+                      false, they never answer.
+                    type: boolean
+                required:
+                - enabled
+                type: object
               namespaceSelectors:
                 description: >-
                   Namespaces that match one of these label selectors may use the pool, as may
@@ -292,6 +304,12 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              withoutEndpoints:
+                description: "The handling of a Service without serving pods. Refuse keeps announcing its address and refuses connections. Withdraw stops announcing it, so that another site can take over. Default: Refuse."
+                enum:
+                - Refuse
+                - Withdraw
+                type: string
             required:
             - addresses
             type: object

@@ -59,6 +59,17 @@ spec:
               An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for
               filter rules to match. Changing it does not recompile or reload any filter.
             properties:
+              asns:
+                description: >-
+                  Autonomous systems to select from the databases, such as 64500 or AS64500, in
+                  addition to the countries.
+                items:
+                  maxLength: 12
+                  pattern: ^([Aa][Ss])?[0-9]{1,10}$
+                  x-kubernetes-int-or-string: true
+                maxItems: 2048
+                type: array
+                x-kubernetes-list-type: atomic
               columns:
                 description: "The columns or JSON keys that hold the addresses, in every file, ConfigMap and feed of this set. A column is a name from the header, or a number from 1. Default: the only column with addresses, or the usual JSON keys."
                 items:
@@ -103,9 +114,7 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               countries:
-                description: >-
-                  Countries to take from RIR delegation files, such as NL. If set, every file,
-                  ConfigMap and feed of this set must be a delegation file.
+                description: "Countries to select, such as NL. If set, every file, ConfigMap and feed of this set must be a database: an MMDB file, a table of networks with their countries or AS numbers, or an RIR delegation file."
                 items:
                   maxLength: 32
                   type: string
@@ -168,7 +177,7 @@ spec:
                     a guard, the last valid version stays active.
                   properties:
                     format:
-                      description: "Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output or an RIR delegation file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain."
+                      description: "Plain: addresses, prefixes or ranges, one on each line or in CSV, JSON, ipset save output, an RIR delegation file or an MMDB file. SpamhausJson: JSON lines that must end with the metadata line of Spamhaus's DROP lists. Default: Plain."
                       enum:
                       - Plain
                       - SpamhausJson
@@ -261,6 +270,11 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: set
+              lookupOnly:
+                description: >-
+                  The lists are databases that only name the countries and autonomous systems of
+                  sources, in mitigations and in the CLI. They add no addresses to the set.
+                type: boolean
               sets:
                 description: Other sets to include.
                 items:

@@ -48,7 +48,7 @@ spec:
               they can serve.
             properties:
               address:
-                description: The router's address.
+                description: The router's address. An IPv4 address may be link-local.
                 maxLength: 39
                 type: string
                 x-kubernetes-validations:
@@ -56,8 +56,8 @@ spec:
                   rule: isIP(self)
                 - messageExpression: "'\"%s\" is not in canonical form: write %s'.format([self, string(ip(self))])"
                   rule: "!isIP(self) || ip.isCanonical(self)"
-                - messageExpression: "'\"' + self + '\" is a loopback, link-local, multicast or unspecified address: write a unicast address'"
-                  rule: "!isIP(self) || ip(self).isGlobalUnicast()"
+                - messageExpression: "'\"' + self + '\" is a loopback, IPv6 link-local, multicast or unspecified address: write a unicast address'"
+                  rule: "!isIP(self) || ip(self).isGlobalUnicast() || self.startsWith('169.254.')"
               announce:
                 description: "The kinds of routes that the router may get. FlowSpec and Blackhole also need the upstream field of an XdpProtection or XdpFilter. Default: VIPs."
                 items:
@@ -121,6 +121,27 @@ spec:
                 maxItems: 32
                 type: array
                 x-kubernetes-list-type: atomic
+              flowSpec:
+                description: Settings for the FlowSpec rules that the router gets.
+                nullable: true
+                properties:
+                  communities:
+                    description: "The rules' communities. Write an empty list to let the rules pass a border that the VIPs must not. Default: spec.communities."
+                    items:
+                      maxLength: 32
+                      type: string
+                    maxItems: 32
+                    nullable: true
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  maxRoutes:
+                    description: "The most FlowSpec routes of all filters and mitigations together. Write the router's limit, beyond which it would end the session and lose the VIPs. Default: no limit."
+                    format: int64
+                    maximum: 4294967295.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                type: object
               gracefulRestart:
                 description: >-
                   Makes the router keep a node's routes while its agent restarts. It is on by
@@ -238,6 +259,16 @@ spec:
                 minimum: 1.0
                 nullable: true
                 type: integer
+              sourceAddress:
+                description: "The address from which a node connects, which is also its next hop. A prefix makes each node use its own address in it. Default: the source address of the node's route to the router."
+                maxLength: 43
+                nullable: true
+                type: string
+                x-kubernetes-validations:
+                - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
+                  rule: isCIDR(self) || isIP(self)
+                - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
+                  rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
             required:
             - address
             - asn

@@ -56,7 +56,7 @@ spec:
                 type: boolean
               allowEstablished:
                 default: false
-                description: "Passes replies to the node's own connections before any rule, and counts them as `_established`. A reply is a TCP segment (except an initial SYN) or UDP datagram for a connected socket in the interface's network namespace, or an ICMP error about a packet from such a socket. It does not cover listening or unconnected sockets, later fragments, other protocols, pod, forwarded or NAT connections, or sockets bound to another interface. Not allowed with hook TcEgress. Default: false."
+                description: "Passes replies before any rule, and counts them as `_established`. A reply belongs to a flow on which the node, a pod or a container has sent, or is an ICMP error about such a flow. An initial SYN is never a reply. Not allowed with hook TcEgress. Default: false."
                 type: boolean
               attach:
                 default:

@@ -918,6 +918,131 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              sources:
+                description: Who sends the flood.
+                nullable: true
+                properties:
+                  addresses:
+                    description: The number of different source addresses in them.
+                    minimum: 0.0
+                    type: integer
+                  countries:
+                    description: The countries with most samples, if an address set has a database.
+                    items:
+                      description: A prefix, a country or an autonomous system.
+                      properties:
+                        asName:
+                          description: The name of the autonomous system.
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                        asn:
+                          description: The number of the autonomous system.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        country:
+                          description: The two-letter country code.
+                          maxLength: 2
+                          nullable: true
+                          type: string
+                        prefix:
+                          description: The network of the addresses.
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                        share:
+                          description: The share of the samples, between 0 and 1.
+                          type: number
+                      required:
+                      - share
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  forged:
+                    description: >-
+                      Why the addresses look forged. The prefixes, countries and systems are then not
+                      the attacker's, and blocking them would not help.
+                    maxLength: 256
+                    nullable: true
+                    type: string
+                  prefixes:
+                    description: The IPv4 /24 and IPv6 /48 networks with most samples.
+                    items:
+                      description: A prefix, a country or an autonomous system.
+                      properties:
+                        asName:
+                          description: The name of the autonomous system.
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                        asn:
+                          description: The number of the autonomous system.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        country:
+                          description: The two-letter country code.
+                          maxLength: 2
+                          nullable: true
+                          type: string
+                        prefix:
+                          description: The network of the addresses.
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                        share:
+                          description: The share of the samples, between 0 and 1.
+                          type: number
+                      required:
+                      - share
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  samples:
+                    description: The number of samples.
+                    minimum: 0.0
+                    type: integer
+                  systems:
+                    description: The autonomous systems with most samples, if an address set has a database.
+                    items:
+                      description: A prefix, a country or an autonomous system.
+                      properties:
+                        asName:
+                          description: The name of the autonomous system.
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                        asn:
+                          description: The number of the autonomous system.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        country:
+                          description: The two-letter country code.
+                          maxLength: 2
+                          nullable: true
+                          type: string
+                        prefix:
+                          description: The network of the addresses.
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                        share:
+                          description: The share of the samples, between 0 and 1.
+                          type: number
+                      required:
+                      - share
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                required:
+                - addresses
+                - samples
+                type: object
               startedAt:
                 description: When the flood was detected (RFC 3339).
                 maxLength: 64
