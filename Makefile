@@ -2,7 +2,7 @@
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
 .PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-import bench-latency bench-protection bench-scale bench-services static image dist clean
-.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni
+.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni test-chaos
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
@@ -85,7 +85,12 @@ test-cni: build-tests ## filters, Services and protection on real Cilium and on 
 	./setup.sh cni
 	cargo nextest run --workspace --profile cni $(TESTS)
 
-test-conformance: build ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
+test-chaos: build-tests ## random histories of overlapping events under traffic (SEEDS=1-30 EVENTS=15 CNI=cilium ONLY=2,5 SHRINK=0)
+	$(if $(filter cilium,$(CNI)),./setup.sh cni,e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former)
+	$(if $(filter cilium,$(CNI)),,$(WITH_FORMER)) $(foreach name,SEEDS EVENTS CNI ONLY SHRINK,SLUICE_CHAOS_$(name)=$($(name))) \
+	  cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
+
+test-conformance: build-tests ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
 	./setup.sh conformance $(if $(findstring cilium,$(CONFORMANCE)),cni)
 	e2e/cluster/conformance/run.py $(TARGET_DIR)/debug --focus '$(TESTS)' $(CONFORMANCE)
 

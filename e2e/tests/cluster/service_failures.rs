@@ -2,7 +2,10 @@
 //! while nodes, kube-proxy or the operator fail.
 
 mod bgp;
+mod chaos;
 mod cni;
+mod floods;
+mod router;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;

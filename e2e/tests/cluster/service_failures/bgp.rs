@@ -1,7 +1,5 @@
 //! Tests Services behind a router. BIRD runs on the client, so the client's own routing table spreads its connections.
 
-use sluice_e2e::harness::process::Process;
-
 use super::*;
 use crate::cluster::address;
 
@@ -17,21 +15,10 @@ const OBJECTS: &str = "
 #[test]
 fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
     let (lan, directory) = (Lan::start("slr", true), tempfile::tempdir().unwrap());
-    let (router, file) = (lan.cluster.netns("client"), directory.path().join("bird.conf"));
-    let session = |node| {
-        let neighbour = address(node);
-        format!(
-            "protocol bgp {{ local as 64512; neighbor {neighbour} as 64513; passive; bfd on; ipv4 {{ import all; export none; }}; }}"
-        )
-    };
-    let common = "protocol device {} protocol bfd {} protocol kernel { merge paths; ipv4 { export all; }; }";
-    std::fs::write(&file, common.to_owned() + &NODES.map(session).concat()).unwrap();
+    let router = lan.cluster.netns("client");
     // A router forwards, and so ignores the ICMP redirects that a node sends before kube-proxy has its rules.
     router.sysctl("net.ipv4.ip_forward", "1").unwrap();
-    router.sysctl("net.ipv4.fib_multipath_hash_policy", "1").unwrap();
-    let mut bird = router.command("bird");
-    bird.arg("-d").arg("-c").arg(&file).arg("-s").arg(file.with_extension("ctl"));
-    let _bird = Process::start("bird", directory.path(), bird).unwrap();
+    let _bird = router::start(&router, directory.path());
     OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
 
     let kept = lan.operator_node();

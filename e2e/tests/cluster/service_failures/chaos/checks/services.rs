@@ -1,0 +1,141 @@
+//! Checks that a VIP does as well as the node port of a healthy node, and that Ready tells the truth.
+
+use super::super::history::Node;
+use super::super::journal::{Attempt, Entries, Interruption, Span, State, Target};
+use super::super::traffic::CONNECT_TIMEOUT;
+use super::{CHANGE_TIME, Fault, FaultKind};
+
+/// The time in which a VIP and its slots leave a silent node.
+const FAILOVER_TIME: f64 = 2.0;
+/// TCP's backoff turns the failover time into this stall.
+const MAX_STALL: f64 = 4.0;
+/// The time that a node waits for its Service proxy to restart.
+const PROXY_RESTART_TIME: f64 = 10.0;
+/// A failure of the node ports this close to one of the VIP has the same cause.
+const NEAR: f64 = 2.0;
+/// A VIP that answers nothing for this long must not be Ready.
+const MAX_DOWN_WHILE_READY: f64 = 10.0;
+
+pub fn faults(journal: &Entries) -> Vec<Fault> {
+    let name =
+        |target: usize| format!("{}:{}", journal.targets[target].service, journal.targets[target].vip.port());
+    let mut faults = Vec::new();
+    for attempt in journal.attempts.iter().filter(|attempt| attempt.node.is_none()) {
+        if let Some(error) = attempt.error.as_ref().filter(|_| !may_fail(journal, attempt)) {
+            faults.push(Fault::at(
+                attempt.at,
+                FaultKind::NewConnectionFailed,
+                format!("{}: {error}", name(attempt.target)),
+            ));
+        }
+    }
+    for one in
+        journal.interruptions.iter().filter(|one| one.node.is_none() && !may_be_interrupted(journal, one))
+    {
+        let kind = if one.error.is_some() { FaultKind::ConnectionLost } else { FaultKind::ConnectionStalled };
+        let outcome = one.error.clone().unwrap_or_else(|| format!("{:.0} s", one.until - one.from));
+        let path = format!("opened at {:.1} through {:?} to {}", one.opened, one.carrier, one.pod);
+        faults.push(Fault::at(one.from, kind, format!("{}: {outcome}, {path}", name(one.target))));
+    }
+    for target in 0..journal.targets.len() {
+        faults.extend(
+            ready_while_down(journal, target)
+                .map(|at| Fault::at(at, FaultKind::ReadyWhileDown, name(target))),
+        );
+    }
+    faults
+}
+
+/// A port must work once its Service is Ready, or once the operator has had time to serve it.
+fn must_work(journal: &Entries, target: &Target, at: f64) -> bool {
+    let start = target.ready.min(journal.after_outages(target.from, 2.0 * CHANGE_TIME, |_| false));
+    start <= at && at + CONNECT_TIMEOUT < target.until
+}
+
+fn may_fail(journal: &Entries, &Attempt { at, target, .. }: &Attempt) -> bool {
+    let is_failing_over = |span: &Span| {
+        let end = match span.state {
+            State::Partitioned(_) | State::Off(_) | State::Replaced(_) => span.from + FAILOVER_TIME,
+            State::PodNetworkBroken(_) => journal.operator_reacts(span.from).min(span.until),
+            State::ProxyStopped(_) => {
+                (span.from + PROXY_RESTART_TIME + CHANGE_TIME).min(span.until + CHANGE_TIME)
+            }
+            _ => return false,
+        };
+        (span.from - CONNECT_TIMEOUT..end).contains(&at)
+    };
+    !must_work(journal, &journal.targets[target], at)
+        || journal.spans.iter().any(is_failing_over)
+        || node_ports_fail(journal, target, at)
+}
+
+/// With the policy Local, only nodes with a pod answer on the node port, so one such node is enough.
+fn node_ports_fail(journal: &Entries, target: usize, at: f64) -> bool {
+    let is_healthy = |node: Node| {
+        let impairs = |state: State| state.failed_node() == Some(node) || state == State::ProxyStopped(node);
+        !journal.spans.iter().any(|span| {
+            impairs(span.state) && span.touches(at - NEAR, at + NEAR + CONNECT_TIMEOUT, CHANGE_TIME)
+        })
+    };
+    let near = journal.attempts.iter().filter(|one| one.target == target && (one.at - at).abs() < NEAR);
+    let controls: Vec<_> = near.filter(|one| one.node.is_some_and(is_healthy)).collect();
+    let always_works = |node| controls.iter().all(|one| one.node != node || one.error.is_none());
+    if journal.targets[target].is_local {
+        !controls.iter().any(|one| always_works(one.node))
+    } else {
+        controls.is_empty() || controls.iter().any(|one| one.error.is_some())
+    }
+}
+
+fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
+    let (target, pod) = (&journal.targets[one.target], &journal.pods[&one.pod]);
+    // The watch may report a deletion late.
+    if pod.deleted < one.until + CHANGE_TIME || target.until < one.until {
+        return true;
+    }
+    let excuses = |span: &Span| {
+        let Some(node) = span.state.failed_node().filter(|_| span.touches(one.opened, one.until, 0.0)) else {
+            return false;
+        };
+        let is_on_path =
+            pod.node == node || (one.carrier == Some(node) && !was_avoidable(journal, one, node));
+        let loses_state = matches!(span.state, State::Off(_) | State::Replaced(_));
+        is_on_path && (loses_state || (one.error.is_none() && span.touches(one.from, one.until, MAX_STALL)))
+    };
+    let fails_alike = |control: &Interruption| {
+        let is_same_path = control.pod == one.pod && control.node == one.carrier.or(control.node);
+        let overlaps = control.from < one.until + NEAR && one.from < control.until + NEAR;
+        control.node.is_some() && is_same_path && overlaps && control.error.is_some() && one.error.is_some()
+    };
+    (one.error.is_none() && one.until - one.from <= MAX_STALL)
+        || journal.spans.iter().any(excuses)
+        || journal.interruptions.iter().any(fails_alike)
+}
+
+/// A Service with the policy Cluster must not send new connections through a cordoned node.
+fn was_avoidable(journal: &Entries, one: &Interruption, node: Node) -> bool {
+    let was_cordoned = |span: &Span| {
+        span.state == State::Cordoned(node)
+            && (journal.operator_reacts(span.from)..span.until).contains(&one.opened)
+    };
+    journal.targets[one.target].service != "own" && journal.spans.iter().any(was_cordoned)
+}
+
+/// Returns the first time at which a VIP has been down for long, although the operator works and its Service is Ready.
+fn ready_while_down(journal: &Entries, target: usize) -> Option<f64> {
+    let mut attempts: Vec<_> =
+        journal.attempts.iter().filter(|one| one.target == target && one.node.is_none()).collect();
+    attempts.sort_by(|one, other| one.at.total_cmp(&other.at));
+    let readiness = &journal.readiness[&journal.targets[target].service];
+    let is_ready =
+        |at: f64| readiness.iter().rfind(|(since, _)| *since <= at).is_some_and(|(_, is_ready)| *is_ready);
+    attempts.chunk_by(|one, next| one.error.is_some() == next.error.is_some()).find_map(|run| {
+        // Kubernetes needs longer than Sluice to notice that the pods of a failed node are gone.
+        let failed = journal.spans.iter().filter(|span| {
+            span.state.failed_node().is_some() && span.touches(run[0].at, run[0].at + NEAR, 0.0)
+        });
+        let from = failed.map(|span| span.until.min(span.from + 20.0)).fold(run[0].at, f64::max);
+        let due = journal.after_outages(from, MAX_DOWN_WHILE_READY, |_| false);
+        run.iter().find(|one| one.error.is_some() && one.at > due && is_ready(one.at)).map(|one| one.at)
+    })
+}
