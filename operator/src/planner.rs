@@ -19,6 +19,7 @@ mod limit_tests;
 #[cfg(test)]
 mod mitigation_tests;
 mod mitigations;
+mod rejected_edits;
 mod reserved_hook;
 mod rings;
 #[cfg(test)]

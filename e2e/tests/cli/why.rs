@@ -75,12 +75,14 @@ fn why_reports_each_reason_that_a_policy_is_not_enforced() {
 
     let watched = watched(&fleet);
     fleet.write_policy("one.yaml", &filter("one", "a", "nothere0", "")).unwrap();
-    has(&wait_for_reason(&fleet, "edge-1", "one", "InterfaceMissing"), "agent", "nothere0");
     let seen = |reason: &str| {
         let line = watched.lines.recv_timeout(PATIENCE).unwrap_or_else(|error| panic!("{reason}: {error}"));
         line["policies"][0]["reason"] == reason
     };
     while !seen("Rejected") {}
+    let kept = wait_for_reason(&fleet, "edge-1", "one", "InterfaceMissing");
+    has(&kept, "operator", "nothere0");
+    has(&kept, "operator", "the node keeps generation 1");
     let bad = filter("one", "a", "eth0", "").replace("[UDP]", "[UPD]");
     fleet.write_policy("one.yaml", &bad).unwrap();
     let refused = wait_for_reason(&fleet, "edge-1", "one", "Invalid");

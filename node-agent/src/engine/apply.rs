@@ -18,6 +18,7 @@ use crate::balancer::next_hops;
 use crate::host::interfaces;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
+use crate::plan::lost_interfaces;
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets::{self, Manifests};
 use crate::steering::Node;
@@ -122,6 +123,11 @@ impl Engine {
             return Ok(());
         }
         let HashedPlan { hash, plan } = wanted.schedule.current();
+        let interfaces = interfaces::interfaces(&self.facts, plan);
+        if let Some(problem) = lost_interfaces::check(&self.applied.plan, plan, &interfaces) {
+            self.reject(provenance.epoch, *hash, &wanted.manifests, problem);
+            return Ok(());
+        }
         let confirmation = self.confirmation_for(*hash, plan);
         self.apply(provenance, wanted, confirmation).await
     }

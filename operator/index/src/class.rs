@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sluice_admit::ClaimError;
 use sluice_plan::{Fleet, Hash};
-use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter};
+use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef};
 use sluice_sets::Contents;
 
 use crate::cni::CniSettings;
@@ -91,6 +91,10 @@ impl Snapshot {
         key.and_then(|key| self.service_facts.get(&key)).copied().unwrap_or_default()
     }
 
+    pub fn class_of(&self, node: &str) -> Option<&Class> {
+        self.classes.get(self.node_class.get(node)?)
+    }
+
     /// Returns the nodes that have a filter for which `is_wanted` holds.
     pub fn nodes_with(&self, is_wanted: impl Fn(&Filter) -> bool) -> impl Iterator<Item = &String> {
         let classes =
@@ -99,13 +103,31 @@ impl Snapshot {
     }
 }
 
-/// A filter whose newest version a node's kernel has rejected.
+/// A version of a policy that a node has rejected.
 #[derive(Clone, Debug)]
 pub struct RejectedEdit {
-    /// The version that the node still enforces.
-    pub running: Arc<Filter>,
+    pub rejected: ObjectRef,
+    pub running: Running,
     pub reason: &'static str,
     pub message: String,
+}
+
+/// What a node gets in place of a version that it has rejected.
+#[derive(Clone, Debug)]
+pub enum Running {
+    /// The version that it still enforces.
+    Filter(Arc<Filter>),
+    /// The rejected version on the interfaces of the running generation. A load balancer's rings are the same on all nodes.
+    Interfaces { generation: i64, names: Vec<String> },
+}
+
+impl Running {
+    pub fn generation(&self) -> i64 {
+        match self {
+            Running::Filter(filter) => filter.object.generation,
+            Running::Interfaces { generation, .. } => *generation,
+        }
+    }
 }
 
 /// A conflict with other objects that keeps a valid version from becoming active.
@@ -139,6 +161,16 @@ pub struct Class {
     /// Whether the nodes are backends of any of `balancers`.
     pub has_backends: bool,
     pub nodes: BTreeSet<String>,
+}
+
+impl Class {
+    /// Returns its filters and load balancers.
+    pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
+        self.filters
+            .iter()
+            .map(|filter| &filter.object)
+            .chain(self.balancers.iter().map(|chosen| &chosen.balancer.object))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

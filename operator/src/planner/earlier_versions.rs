@@ -1,15 +1,15 @@
 //! Keeps the earlier version of a filter on nodes that cannot load its newest one, and updates all their other policies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_crds::Kind;
-use sluice_index::{Capabilities, Class, RejectedEdit};
+use sluice_index::{Capabilities, Class};
 use sluice_plan::{NodePlan, Schema};
 use sluice_policy::Filter;
 use sluice_raft::Plan;
 
-use super::capabilities::{DegradedPlan, MissingCapability};
+use super::capabilities::MissingCapability;
 use super::classes::Planner;
 
 /// A class with those changes that its nodes can load.
@@ -22,39 +22,6 @@ pub(super) struct Mixed {
 }
 
 impl Planner<'_> {
-    /// Splits the class by the edits that its nodes' kernels have rejected. Each part keeps the running versions of those filters.
-    pub(super) fn plan_without_rejected_edits(&mut self, key: &str, class: &Class) {
-        let snapshot = self.snapshot;
-        let edits_of = |node: &String| snapshot.rejected_edits.get(node).into_iter().flatten();
-        let mut parts = BTreeMap::<String, BTreeSet<String>>::new();
-        for node in &class.nodes {
-            let kept = edits_of(node)
-                .map(|edit| format!("-{}-{}", edit.running.object.uid, edit.running.object.generation));
-            parts.entry(format!("{key}{}", kept.collect::<String>())).or_default().insert(node.clone());
-        }
-        for (key, nodes) in parts {
-            let version = |newest: &Arc<Filter>| {
-                let mut running = nodes.iter().take(1).flat_map(edits_of).map(|edit| &edit.running);
-                running.find(|one| one.object.uid == newest.object.uid).unwrap_or(newest).clone()
-            };
-            let filters =
-                class.filters.iter().map(version).filter(|one| !one.has_ended(snapshot.now)).collect();
-            self.plan_by_capabilities(&key, &Class { filters, nodes, ..class.clone() });
-        }
-        for node in &class.nodes {
-            edits_of(node).for_each(|edit| self.report_rejected_edit(node, edit));
-        }
-    }
-
-    fn report_rejected_edit(&mut self, node: &str, RejectedEdit { running, reason, message }: &RejectedEdit) {
-        let uid = running.object.uid.clone();
-        self.fleet_plan.kept_filters.insert((uid.clone(), running.object.generation), running.clone());
-        let whole = DegradedPlan { missing: Arc::default(), keeps_previous: false, updates_balancers: true };
-        let degraded = self.fleet_plan.degraded.entry(node.to_owned()).or_insert(whole);
-        let missing = MissingCapability { uid, reason, message: message.clone() };
-        degraded.missing = degraded.missing.iter().cloned().chain([missing]).collect();
-    }
-
     /// Starts from the filters of the nodes' committed plan, and adds each change that fits. Returns `None` if those filters are
     /// unknown or no longer fit.
     pub(super) fn mix_versions(

@@ -166,8 +166,8 @@ impl Reconciler {
                 node.is_some_and(|node| self.rejected_edits.note(&name, node, &self.fleet_plan))
             }
             AgentEventKind::Report(report) => {
-                let judges_anew = self.registry.report(&name, &report, now);
                 let moved = report.facts.as_ref().is_some_and(|facts| self.take_facts(&name, facts));
+                let judges_anew = self.registry.report(&name, &report, now);
                 // The whole fleet's votes are not counted for each of thousands that come back and think as before.
                 moved || (judges_anew && self.backend_states(&self.fleet_plan.snapshot) != self.backends)
             }
@@ -181,10 +181,16 @@ impl Reconciler {
         BackendStates { unhealthy: votes.unhealthy, services }
     }
 
+    /// Compares the facts with the node's previous ones. Returns true if the plans may have to change.
     fn take_facts(&mut self, name: &str, facts: &NodeFacts) -> bool {
         let Some(known) = self.index.state().nodes.get(name) else { return false };
         let node = Node { addresses: addresses(facts), ..known.clone() };
-        self.index.set_node(name, node)
+        let nics = |facts: &NodeFacts| {
+            Vec::from_iter(facts.nics.iter().map(|nic| (nic.name.clone(), nic.default_route)))
+        };
+        let has_other_nics =
+            self.registry.nodes().get(name).is_some_and(|node| nics(&node.facts) != nics(facts));
+        self.index.set_node(name, node) | (has_other_nics && self.rejected_edits.forget(name))
     }
 }
 

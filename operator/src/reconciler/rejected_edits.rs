@@ -1,4 +1,4 @@
-//! Tracks the filter edits that a node's kernel has rejected, so that the planner can leave that node on its running version.
+//! Tracks the edits that a node has rejected, so that the planner can leave that node on its running version.
 //!
 //! Only the leader's memory holds them. A new leader offers the edit again, and the node rejects it again.
 
@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_crds::Kind;
-use sluice_index::{RejectedEdit, Snapshot};
-use sluice_policy::Filter;
+use sluice_index::{RejectedEdit, Running, Snapshot};
+use sluice_policy::{Filter, ObjectRef};
 use sluice_status::{NodeRegistry, NodeState};
 
 use crate::planner::FleetPlan;
 
-/// The reasons with which an agent names the filter that its kernel rejects.
-const REASONS: [&str; 2] = ["VerifierRefused", "ProgramTooLarge"];
+const INTERFACE_MISSING: &str = "InterfaceMissing";
+/// The reasons with which an agent names the policy that it rejects. The others come from its kernel.
+const REASONS: [&str; 3] = [INTERFACE_MISSING, "VerifierRefused", "ProgramTooLarge"];
 
 #[derive(Default)]
 pub struct RejectedEdits {
@@ -29,37 +30,55 @@ impl RejectedEdits {
     pub fn note(&mut self, name: &str, node: &NodeState, plans: &FleetPlan) -> bool {
         let Some(edit) = self.cause(name, node, plans) else { return false };
         let edits = self.by_node.entry(name.to_owned()).or_default();
-        let is_new = edits.iter().all(|known| known.running.object.uid != edit.running.object.uid);
+        let is_new = edits.iter().all(|known| known.rejected.uid != edit.rejected.uid);
         edits.extend(is_new.then_some(edit));
         is_new
     }
 
-    /// A filter with a rollout is left to its gates.
+    /// A filter with a rollout that the kernel rejects is left to its gates.
     fn cause(&self, name: &str, node: &NodeState, plans: &FleetPlan) -> Option<RejectedEdit> {
         let (_, reason, detail) =
             node.rejected.as_ref().filter(|(hash, ..)| Some(*hash) == plans.hash_of(name))?;
         let reason = REASONS.into_iter().find(|known| known == reason)?;
-        let (filter, _) = detail.strip_prefix("XdpFilter/")?.split_once(':')?;
-        let newest = written(&plans.snapshot.filters)
-            .find(|one| one.object.name == filter && one.rollout.is_none())?;
-        let uid = &newest.object.uid;
-        let running = self.versions.get(&(uid.clone(), node.policies.get(uid)?.generation))?.clone();
+        let (class, (named, _)) = (plans.snapshot.class_of(name)?, detail.split_once(": ")?);
+        let rejected = class.objects().find(|object| path(object) == named)?.clone();
+        let result =
+            node.policies.get(&rejected.uid).filter(|result| result.generation != rejected.generation)?;
+        let generation = result.generation;
+        let version = self.versions.get(&(rejected.uid.clone(), generation)).cloned().map(Running::Filter);
+        let running = if reason == INTERFACE_MISSING {
+            let names = result.interfaces.iter().map(|interface| interface.name.clone()).collect();
+            version.unwrap_or(Running::Interfaces { generation, names })
+        } else {
+            version
+                .filter(|_| class.filters.iter().any(|one| one.object == rejected && one.rollout.is_none()))?
+        };
         let cause = detail.trim_end_matches("; the node keeps its previous plan");
-        let message = format!("{cause}; the node keeps generation {}", running.object.generation);
-        (running.object != newest.object).then_some(RejectedEdit { running, reason, message })
+        let kept = if matches!(running, Running::Filter(_)) { "" } else { "the interfaces of " };
+        let message = format!("{cause}; the node keeps {kept}generation {generation}");
+        Some(RejectedEdit { rejected, running, reason, message })
     }
 
-    /// Lets a reconnected agent try again, because it may have another kernel or release. Returns true if the plans must change.
+    /// Lets a node try again, because it may have another kernel, release or interface. Returns true if the plans must change.
     pub fn forget(&mut self, node: &str) -> bool {
         self.by_node.remove(node).is_some()
     }
 
-    /// Adds the rejections to a snapshot. Any change of the filters clears them, because it may have made room.
+    /// Adds the rejections to a snapshot. Any change of the filters clears those of the kernel, because it may have made room.
     pub fn add_to(&mut self, snapshot: &mut Snapshot, registry: &NodeRegistry) {
         let version = |filter: &Arc<Filter>| (filter.object.uid.clone(), filter.object.generation);
         let planned: Vec<_> = written(&snapshot.filters).map(version).collect();
-        if planned != self.planned {
-            self.by_node.clear();
+        let have_filters_changed = planned != self.planned;
+        self.by_node.retain(|node, edits| {
+            let is_assigned = |object: &ObjectRef| {
+                snapshot.class_of(node).is_some_and(|class| class.objects().any(|one| one == object))
+            };
+            edits.retain(|edit| {
+                is_assigned(&edit.rejected) && (edit.reason == INTERFACE_MISSING || !have_filters_changed)
+            });
+            !edits.is_empty()
+        });
+        if have_filters_changed {
             self.versions.retain(|key @ (uid, generation), _| {
                 let mut results = registry.nodes().values().filter_map(|node| node.policies.get(uid));
                 self.planned.contains(key) || results.any(|result| result.generation == *generation)
@@ -74,4 +93,9 @@ impl RejectedEdits {
 
 fn written(filters: &[Arc<Filter>]) -> impl Iterator<Item = &Arc<Filter>> {
     filters.iter().filter(|filter| filter.object.kind == Kind::XdpFilter.name())
+}
+
+/// Formats an object as an agent names it.
+fn path(ObjectRef { kind, namespace, name, .. }: &ObjectRef) -> String {
+    if namespace.is_empty() { format!("{kind}/{name}") } else { format!("{kind}/{namespace}/{name}") }
 }

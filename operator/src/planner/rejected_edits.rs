@@ -1,0 +1,83 @@
+//! Leaves each node on the running version of the policies whose edits it has rejected.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use sluice_crds::Kind;
+use sluice_index::{Class, RejectedEdit, Running};
+use sluice_policy::Interfaces;
+
+use super::capabilities::{DegradedPlan, MissingCapability};
+use super::classes::Planner;
+
+impl Planner<'_> {
+    /// Splits the class by the edits that its nodes have rejected, and plans each part.
+    pub(super) fn plan_without_rejected_edits(&mut self, key: &str, class: &Class) {
+        let snapshot = self.snapshot;
+        let edits_of = |node: &String| snapshot.rejected_edits.get(node).into_iter().flatten();
+        let mut parts = BTreeMap::<String, BTreeSet<String>>::new();
+        for node in &class.nodes {
+            parts
+                .entry(format!("{key}{}", edits_of(node).map(key_suffix).collect::<String>()))
+                .or_default()
+                .insert(node.clone());
+        }
+        for (key, nodes) in parts {
+            let mut part = Class { nodes: nodes.clone(), ..class.clone() };
+            nodes.iter().take(1).flat_map(edits_of).for_each(|edit| undo(edit, &mut part));
+            part.filters.retain(|filter| !filter.has_ended(snapshot.now));
+            self.plan_by_capabilities(&key, &part);
+        }
+        for node in &class.nodes {
+            edits_of(node).for_each(|edit| self.report_rejected_edit(node, edit));
+        }
+    }
+
+    fn report_rejected_edit(
+        &mut self,
+        node: &str,
+        RejectedEdit { rejected, running, reason, message }: &RejectedEdit,
+    ) {
+        let uid = rejected.uid.clone();
+        if let Running::Filter(filter) = running {
+            self.fleet_plan.kept_filters.insert((uid.clone(), filter.object.generation), filter.clone());
+        }
+        let whole = DegradedPlan { missing: Arc::default(), keeps_previous: false, updates_balancers: true };
+        let degraded = self.fleet_plan.degraded.entry(node.to_owned()).or_insert(whole);
+        let missing = MissingCapability { uid, reason, message: message.clone() };
+        degraded.missing = degraded.missing.iter().cloned().chain([missing]).collect();
+    }
+}
+
+fn key_suffix(edit: &RejectedEdit) -> String {
+    let names =
+        if let Running::Interfaces { names, .. } = &edit.running { names.join("+") } else { String::new() };
+    format!("-{}-{}{names}", edit.rejected.uid, edit.running.generation())
+}
+
+fn undo(edit: &RejectedEdit, class: &mut Class) {
+    let position = class.filters.iter().position(|filter| filter.object == edit.rejected);
+    let (generation, interfaces) = match &edit.running {
+        Running::Filter(running) => {
+            return position.into_iter().for_each(|at| class.filters[at] = running.clone());
+        }
+        Running::Interfaces { generation, names } => {
+            (*generation, Interfaces { names: names.clone(), ..Interfaces::default() })
+        }
+    };
+    if let Some(filter) = position.map(|at| Arc::make_mut(&mut class.filters[at])) {
+        filter.object.generation = generation;
+        let mistyped = std::mem::replace(&mut filter.interfaces, interfaces.clone());
+        // A protection's mitigations run on its interfaces.
+        let mitigations =
+            class.filters.iter_mut().filter(|one| one.object.kind == Kind::XdpMitigation.name());
+        mitigations
+            .filter(|one| one.interfaces == mistyped)
+            .for_each(|one| Arc::make_mut(one).interfaces = interfaces.clone());
+    } else if let Some(chosen) =
+        class.balancers.iter_mut().find(|chosen| chosen.balancer.object == edit.rejected)
+    {
+        let balancer = Arc::make_mut(&mut chosen.balancer);
+        (balancer.object.generation, balancer.interfaces) = (generation, interfaces);
+    }
+}
