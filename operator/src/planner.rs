@@ -6,6 +6,7 @@ mod capabilities;
 #[cfg(test)]
 mod capability_tests;
 mod classes;
+mod conflicts;
 #[cfg(test)]
 mod drain_tests;
 mod earlier_sets;
@@ -75,7 +76,7 @@ pub struct FleetPlan {
     pub kept_filters: BTreeMap<(String, i64), Arc<Filter>>,
     /// By node, the earlier contents of the sets that have outgrown it.
     pub earlier_sets: BTreeMap<String, EarlierSets>,
-    /// Mitigations that a class has no room for, and policies whose hook the CNI needs: (reason, message) by class and uid.
+    /// What a class leaves out for lack of room, or because of the CNI or an older object: (reason, message) by class and uid.
     pub unfit: BTreeMap<(String, String), (String, String)>,
 }
 

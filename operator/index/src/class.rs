@@ -67,6 +67,8 @@ pub struct Snapshot {
     /// The reason why an object's newest version is not active, by uid. An earlier version may be in `balancers` or `filters`.
     /// Otherwise the whole object is omitted, because a partly configured service is worse for clients than none.
     pub rejected: BTreeMap<String, Rejection>,
+    /// By uid, the order in which the operator first saw the objects that users wrote.
+    pub arrivals: BTreeMap<String, i64>,
     /// Objects whose stored version this release cannot read, by uid. Nodes that enforce one must keep it.
     pub unreadable: BTreeMap<String, ObjectKey>,
     /// Addresses of the nodes that each balancer (by uid) selects.

@@ -72,6 +72,7 @@ impl Index {
         let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, peers, &self.held_backends, nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
+        let written = self.state.entries.values().filter(|entry| !entry.generated);
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
             fleet: self.state.fleet.clone(),
@@ -79,6 +80,7 @@ impl Index {
             sets: sets.chain(self.cluster_set(nodes)).collect(),
             timetables: self.sets.timetables.encoded(),
             rejected,
+            arrivals: written.map(|entry| (entry.uid.clone(), entry.first_seen)).collect(),
             pools,
             upstream,
             taken: taken.into_keys().chain(self.listed_addresses().copied()).collect(),

@@ -1,0 +1,106 @@
+//! Leaves out the objects of a class that cannot run beside an older one.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use sluice_crds::reason;
+use sluice_index::Class;
+use sluice_policy::{AttachMode, BgpPeer, Filter, Hook, Interfaces, ObjectRef};
+
+use super::classes::Planner;
+
+/// A reason and a message.
+type Conflict = Option<(&'static str, String)>;
+
+impl Planner<'_> {
+    pub(super) fn without_conflicts<'c>(&mut self, key: &str, class: &'c Class) -> Cow<'c, Class> {
+        let forces_mode = |filter: &&Arc<Filter>| {
+            filter.hook == Hook::Xdp && [AttachMode::Native, AttachMode::Generic].contains(&filter.attach)
+        };
+        let mut losers = self.losers(class.bgp_peers.iter(), |peer| &peer.object, same_router);
+        losers.extend(self.losers(
+            class.filters.iter().filter(forces_mode),
+            |filter| &filter.object,
+            other_mode,
+        ));
+        if losers.is_empty() {
+            return Cow::Borrowed(class);
+        }
+        let mut class = class.clone();
+        for (uid, (reason, message)) in losers {
+            class.bgp_peers.retain(|peer| peer.object.uid != uid);
+            class.filters.retain(|filter| filter.object.uid != uid);
+            self.fleet_plan.unfit.insert((key.to_owned(), uid), (reason.to_owned(), message));
+        }
+        Cow::Owned(class)
+    }
+
+    /// Admits the objects from the oldest on, and returns the uid of each one that conflicts with an admitted one.
+    fn losers<'o, T: 'o>(
+        &self,
+        objects: impl Iterator<Item = &'o Arc<T>>,
+        object: fn(&T) -> &ObjectRef,
+        conflict: fn(&T, &T) -> Conflict,
+    ) -> Vec<(String, (&'static str, String))> {
+        let mut objects: Vec<&T> = objects.map(AsRef::as_ref).collect();
+        objects.sort_by_key(|one| {
+            (self.snapshot.arrivals.get(&object(one).uid).copied().unwrap_or(i64::MAX), &object(one).name)
+        });
+        let (mut admitted, mut losers) = (Vec::new(), Vec::new());
+        for newer in objects {
+            match admitted.iter().find_map(|older| conflict(*older, newer)) {
+                Some(why) => losers.push((object(newer).uid.clone(), why)),
+                None => admitted.push(newer),
+            }
+        }
+        losers
+    }
+}
+
+fn same_router(older: &BgpPeer, newer: &BgpPeer) -> Conflict {
+    let message = format!(
+        "spec.address: XdpBgpPeer {} has the same address on this node: delete one, or select other nodes",
+        older.object.name
+    );
+    (older.settings.address == newer.settings.address).then_some((reason::SESSION_DOWN, message))
+}
+
+/// Only a node can tell whether a name and a pattern or the default route are one interface. Its agent reports those conflicts.
+fn other_mode(older: &Filter, newer: &Filter) -> Conflict {
+    let (Interfaces { names, patterns, default_route }, other) = (&older.interfaces, &newer.interfaces);
+    let name = names.iter().find(|name| other.names.contains(name));
+    let pattern = patterns.iter().find(|pattern| other.patterns.contains(pattern));
+    let by_route = (*default_route && other.default_route).then_some("with the default route");
+    let shared =
+        name.or(pattern).map(String::as_str).or(by_route).filter(|_| older.attach != newer.attach)?;
+    let [native, generic] = if older.attach == AttachMode::Native { [older, newer] } else { [newer, older] };
+    let message = format!(
+        "interface {shared} is selected with attach.mode Native by {} and with Generic by {}: the older one stays, so change this one",
+        native.object.name, generic.object.name
+    );
+    Some(("AttachModeConflict", message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use sluice_index::Capabilities;
+
+    use super::super::capability_tests::{Operator, filter};
+
+    #[test]
+    fn a_newer_filter_with_another_attach_mode_has_no_effect() {
+        let with_mode = |name, mode| {
+            let mut object = filter(name, "Xdp", 1);
+            object["spec"]["attach"] = json!({"mode": mode});
+            object
+        };
+        let mut operator = Operator::with(&[("a", Capabilities::default())]);
+        operator.save(&[with_mode("working", "Native")]);
+        operator.save(&[with_mode("another", "Generic"), with_mode("working", "Native")]);
+        assert_eq!(operator.has("a").unwrap(), ["working 1"]);
+        assert_eq!(operator.planned.unfit.len(), 1);
+        operator.save(&[with_mode("another", "Generic")]);
+        assert_eq!(operator.has("a").unwrap(), ["another 1"]);
+    }
+}
