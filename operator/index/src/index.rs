@@ -1,6 +1,7 @@
 //! The `Index` type, which tracks objects, nodes and address sets as the desired state and the fleet change.
 
 mod protections;
+mod renames;
 mod rollouts;
 mod snapshot;
 
@@ -119,6 +120,7 @@ impl Index {
             }
         }
         if desired.shows_deletions() {
+            self.follow_renames(&desired);
             self.remove_absent(&desired);
         }
         let sets_changed = self.sets.update(&self.state.entries, &desired.lists);

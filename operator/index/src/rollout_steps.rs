@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sluice_policy::{Filter, ObjectRef, Rollout, Share};
+use sluice_policy::{Filter, Gates, ObjectRef, Rollout, Share};
 
 use crate::entry::IndexEntry;
 use crate::node::KnownNode;
@@ -19,18 +19,23 @@ impl RolloutState {
     /// the new rollout reaches them.
     pub(crate) fn in_place_of(other: &IndexEntry, uid: &str) -> Option<RolloutState> {
         let former = other.settled()?;
+        Some(RolloutState::starting_from(former, uid, former.rollout.as_ref().or(other.leaves_by())?.clone()))
+    }
+
+    /// Returns a state in which all nodes have another object's filter as the previous version of the object `uid`.
+    fn starting_from(former: &Filter, uid: &str, rollout: Rollout) -> RolloutState {
         // The old generation is meaningless, because the new object starts counting again.
         let object = ObjectRef { uid: uid.to_owned(), generation: NO_GENERATION, ..former.object.clone() };
-        Some(RolloutState {
+        RolloutState {
             target: Some(NO_GENERATION),
             progress: Progress {
                 phase: Phase::RolledBack(None),
                 reach: WaveCutoff::default(),
                 ..Progress::done()
             },
-            rollout: former.rollout.as_ref().or(other.leaves_by())?.clone(),
+            rollout,
             previous: Some(Box::new(Filter { object, ..former.clone() })),
-        })
+        }
     }
 
     /// Summarizes the rollout for the status.
@@ -78,6 +83,23 @@ impl IndexEntry {
             }
             _ => self.active_filter(),
         }
+    }
+
+    /// Makes a renamed filter the previous version of this new one. A rollout that has begun keeps its progress.
+    pub(crate) fn roll_out_from(&mut self, old: &Filter) {
+        let at_once = || Rollout {
+            canary: None,
+            steps: Vec::new(),
+            gates: Gates::default(),
+            max_unreachable: Share::Percent(1),
+            auto_rollback: false,
+            confirm_timeout: None,
+        };
+        let start = RolloutState::starting_from(old, &self.uid, old.rollout.clone().unwrap_or_else(at_once));
+        self.rollout = Some(match self.rollout.take() {
+            Some(begun) => RolloutState { previous: start.previous, ..begun },
+            None => start,
+        });
     }
 
     /// Returns the version that an abort restores.

@@ -237,6 +237,29 @@ fn deletion_is_staged_even_if_the_previous_version_had_no_rollout() {
 }
 
 #[test]
+fn every_node_has_a_renamed_filter_in_every_wave() {
+    let old = || {
+        let mut old = filter(1, 1);
+        (old["metadata"]["name"], old["metadata"]["uid"]) = (json!("old"), json!("uid-of-old"));
+        old
+    };
+    for (port, creates_first) in [(1, false), (1, true), (2, false), (2, true)] {
+        let mut world = World::new();
+        world.save([old()]);
+        world.index.assume_rolled_out();
+        if creates_first {
+            world.save([old(), filter(port, 1)]);
+        }
+        world.save([filter(port, 1)]);
+        for _ in 0..3 {
+            assert_eq!(world.counts().values().sum::<usize>(), 7, "{port} {creates_first}");
+            world.all_have_it();
+        }
+        assert_eq!(world.counts(), [(1, 7)].into());
+    }
+}
+
+#[test]
 fn confirmed_deletion_skips_the_waves() {
     let mut world = World::new();
     world.save([filter(1, 1)]);
