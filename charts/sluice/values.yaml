@@ -60,6 +60,8 @@ fleet:
   # adminNetworks: [203.0.113.0/24]
   # Keep the other failsafe ports, such as etcd and the kubelet, open only for the cluster and adminNetworks.
   # restrictFailsafePorts: true
+  # A mass deletion is held until you confirm it, here or with `kubectl sluice confirm-deletion`.
+  # deletionGuard: {enabled: true, confirmed: [XdpFilter/old]}
   # Virtual IPs for Services and XdpLoadBalancers. Without a pool, none of them gets an address.
   # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (without namespaces: all namespaces)
   addressPools: []

@@ -277,7 +277,9 @@ impl Reconciler {
         let forgot = self.forget_deleted_nodes();
         let before = versions(&self.index);
         let decided = self.mitigations.apply_approvals(&desired.approvals);
-        let changed = deletions::logged(&mut self.index, |index| index.update(desired)) || forgot || decided;
+        let expired = self.index.set_time(now());
+        let changed =
+            deletions::logged(&mut self.index, |index| index.update(desired)) || forgot || decided || expired;
         if is_first {
             self.note_all_overdue();
         }

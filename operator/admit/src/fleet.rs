@@ -1,5 +1,6 @@
 //! The fleet configuration: a mistake here would shut nodes off or leave balancers without addresses.
 
+use sluice_crds::Kind;
 use sluice_plan::{AddressPool, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
@@ -30,6 +31,16 @@ pub fn admit_fleet(mut found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     }
     for (index, target) in found.feed_targets.iter().enumerate() {
         check_feed_target(target, &format!("feedTargets[{index}]"), &mut validator);
+    }
+    for (index, object) in found.deletion_guard.confirmed.iter().enumerate() {
+        let parts: Vec<_> = object.split('/').collect();
+        let fits =
+            |kind: &Kind| kind.name() == parts[0] && parts.len() == 2 + usize::from(kind.is_namespaced());
+        validator.require(
+            Kind::ALL.iter().any(fits),
+            &format!("deletionGuard.confirmed[{index}]"),
+            &format!("{object:?} names no object: write XdpFilter/NAME, or XdpLoadBalancer/NAMESPACE/NAME"),
+        );
     }
     fleet_sampling::check(&found, &mut validator);
     // The users of these fields, including release 0.2.0 after a rollback, expect a length.

@@ -1,5 +1,6 @@
 //! The `Index` type, which tracks objects, nodes and address sets as the desired state and the fleet change.
 
+mod deletions;
 mod protections;
 mod renames;
 mod rollouts;
@@ -24,6 +25,7 @@ use crate::service::ServiceFacts;
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
 use crate::upstream::UpstreamRequest;
+use deletions::Burst;
 
 #[derive(Debug, Default)]
 pub struct Index {
@@ -40,6 +42,7 @@ pub struct Index {
     confined_mitigations: BTreeMap<String, String>,
     /// By balancer uid, the backends that the committed rings and drains hold.
     held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
+    burst: Burst,
 }
 
 impl Index {
@@ -64,11 +67,6 @@ impl Index {
     /// Returns the object as the source has it.
     pub fn object(&self, key: &ObjectKey) -> Option<&Object> {
         self.desired.objects.get(key).map(Arc::as_ref)
-    }
-
-    /// Whether the object is part of an unconfirmed mass deletion. It stays active until a user confirms the deletion.
-    pub fn has_vanished(&self, key: &ObjectKey) -> bool {
-        self.desired.synced && self.state.mass_deletion.is_some() && !self.desired.names(key)
     }
 
     /// Returns the labels against which selectors are matched, even if the node has never had an agent.
@@ -170,19 +168,6 @@ impl Index {
         changed
     }
 
-    /// Confirms a mass deletion, and immediately completes all deletions that are rolling out. Returns true if anything changed.
-    pub fn confirm_mass_deletion(&mut self) -> bool {
-        // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
-        let confirmed = self.desired.shows_deletions() && self.state.mass_deletion.take().is_some();
-        if confirmed {
-            self.let_go(&self.desired.clone());
-            self.state.update_pools(&self.desired);
-        }
-        let before = self.state.entries.len();
-        self.state.retain(|_, entry| !entry.deleted || !entry.leaves_in_waves());
-        confirmed || self.state.entries.len() < before
-    }
-
     /// Stores the results of the feeds. Returns true if any set changed.
     pub fn set_feeds(&mut self, feeds: Arc<Feeds>) -> bool {
         self.sets.feeds = feeds;
@@ -194,12 +179,12 @@ impl Index {
         let is_due = |at: Option<i64>| at.is_some_and(|at| at <= now);
         let (sets, filters) = (is_due(self.sets.next_expiry()), is_due(self.next_end()));
         self.sets.now = now;
-        (sets && self.resolve()) || filters
+        self.burst.end_if_due(now) | (sets && self.resolve()) | filters
     }
 
-    /// Returns the next expiry time of any filter or set entry.
+    /// Returns the next time at which a filter or a set entry expires, or a deleted set is removed.
     pub fn next_expiry(&self) -> Option<i64> {
-        [self.sets.next_expiry(), self.next_end()].into_iter().flatten().min()
+        [self.sets.next_expiry(), self.next_end(), self.burst.frees_sets_at()].into_iter().flatten().min()
     }
 
     /// Returns the next expiry time of any filter version that may be active.
@@ -292,10 +277,7 @@ impl Index {
                 entry.set_active_filter(filter);
             }
         }
-        let used = sets::in_use(&self.state.entries);
-        self.state.retain(|key, entry| {
-            !entry.deleted || !key.kind.is_referenced_by_filters() || used.contains(&key.name)
-        });
+        self.remove_unused_sets();
         self.resolve();
     }
 
@@ -313,37 +295,5 @@ impl Index {
             };
             Some(KnownNode { name, node, labels, is_cordoned })
         })
-    }
-
-    /// Removes objects that the source no longer has. If more than half of at least four objects, or of the policies among them,
-    /// disappear at once, they stay until a user confirms it, so that an empty source does not leave every node unfiltered.
-    /// Generated balancers follow their Services and do not count.
-    fn remove_absent(&mut self, desired: &Desired) {
-        self.state.retain(|key, entry| !entry.generated || desired.names(key));
-        let objects = || self.state.entries.iter().filter(|(_, entry)| !entry.generated);
-        let policies = || objects().filter(|(key, _)| key.kind.guards_mass_deletion());
-        let has_gone = |(key, entry): &(&ObjectKey, &IndexEntry)| !entry.deleted && !desired.names(key);
-        let most = |gone: usize, all: usize| all >= 4 && gone * 2 > all;
-        let gone = objects().filter(has_gone).count();
-        let many =
-            most(gone, objects().count()) || most(policies().filter(has_gone).count(), policies().count());
-        let waiting = self.state.mass_deletion.is_some() && gone > 0;
-        self.state.mass_deletion = (many || waiting).then_some(gone);
-        if self.state.mass_deletion.is_none() {
-            self.let_go(desired);
-        }
-    }
-
-    /// Removes deleted objects. A deleted set remains while a filter uses it, because its removal would change the filter's
-    /// behavior. A filter with a rollout remains until the last wave.
-    fn let_go(&mut self, desired: &Desired) {
-        self.state.retain(|key, entry| {
-            desired.names(key) || key.kind.is_referenced_by_filters() || entry.leaves_in_waves()
-        });
-        let used = sets::in_use(&self.state.entries);
-        self.state.retain(|key, entry| {
-            entry.deleted = !desired.names(key);
-            !entry.deleted || !key.kind.is_referenced_by_filters() || used.contains(&key.name)
-        });
     }
 }

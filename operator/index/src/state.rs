@@ -4,7 +4,7 @@
 
 mod decode;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,9 @@ pub struct IndexState {
     pub(crate) kept_filters: Vec<Filter>,
     /// The number of objects in an unconfirmed mass deletion. They stay active until a user confirms it.
     pub mass_deletion: Option<usize>,
+    /// Those objects. Release 0.4.0 and earlier store only their number, and hold every absent object.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub held_deletions: BTreeSet<ObjectKey>,
     /// The last generations of objects that were deleted from a directory, oldest first. A recreated object has the same uid and
     /// continues from that generation, so a node that still enforces the old object does not count as programmed.
     #[serde(skip)]

@@ -177,6 +177,57 @@ fn mass_deletion_waits_for_confirmation() {
     assert!(!index.confirm_mass_deletion(), "nothing waits any more");
 }
 
+/// Returns an index that has held the deletion of `b`, `c`, `d` and `e` at time 0. The Pass filter `f` was deleted just before them.
+fn after_a_prune() -> Index {
+    let mut index = Index::default();
+    let mut pass = filter("f", "192.0.2.0/24");
+    pass["spec"]["rules"][0]["action"] = json!("Pass");
+    let filters = |names: &str| Vec::from_iter(names.split(' ').map(|name| filter(name, "192.0.2.0/24")));
+    index.update(desired(filters("a b c d e g h").into_iter().chain([pass])));
+    index.update(desired(filters("a b c d e g h")));
+    index.update(desired(filters("a g h")));
+    index
+}
+
+#[test]
+fn a_held_prune_keeps_the_pass_filters_and_the_objects_that_were_deleted_with_it() {
+    let mut index = after_a_prune();
+    index.update(desired(["a", "g"].map(|name| filter(name, "192.0.2.0/24"))));
+    assert_eq!(names(&index), ["a", "b", "c", "d", "e", "f", "g", "h"]);
+}
+
+#[test]
+fn a_later_deletion_is_not_held_even_after_a_restart() {
+    let mut later = after_a_prune();
+    later.set_time(2_000);
+    for mut index in [later, Index::restore(IndexState::decode(&after_a_prune().state().encode()).0)] {
+        index.update(desired(["a", "g"].map(|name| filter(name, "192.0.2.0/24"))));
+        assert_eq!(names(&index), ["a", "b", "c", "d", "e", "f", "g"]);
+    }
+}
+
+#[test]
+fn a_mass_deletion_that_an_earlier_release_stored_stays_held() {
+    let mut stored = after_a_prune().state().clone();
+    stored.held_deletions.clear();
+    let mut index = Index::restore(stored);
+    index.update(desired(["a", "g", "h", "i", "j", "k", "l"].map(|name| filter(name, "192.0.2.0/24"))));
+    assert_eq!(index.state().mass_deletion, Some(5));
+}
+
+#[test]
+fn the_fleet_configuration_confirms_deletions() {
+    for (guard, held) in [(json!({"confirmed": ["XdpFilter/b"]}), Some(4)), (json!({"enabled": false}), None)]
+    {
+        let (mut index, left) =
+            (after_a_prune(), desired(["a", "g", "h"].map(|name| filter(name, "192.0.2.0/24"))));
+        let fleet = serde_json::from_value(json!({"deletionGuard": guard})).ok();
+        index.update(Arc::new(Desired { fleet, ..Desired::clone(&left) }));
+        assert_eq!(index.state().mass_deletion, held);
+        assert!(!names(&index).contains(&"b"));
+    }
+}
+
 #[test]
 fn mass_deletion_cannot_be_confirmed_before_the_source_is_fully_read() {
     let mut index = Index::default();
@@ -296,7 +347,7 @@ fn policies_list_the_selected_nodes_whose_agent_never_connected() {
     assert_eq!((of("edge"), of("all")), (vec!["lonely"], vec!["elsewhere", "lonely"]));
 }
 
-fn desired<const N: usize>(filters: [Value; N]) -> Arc<Desired> {
+fn desired(filters: impl IntoIterator<Item = Value>) -> Arc<Desired> {
     let object = |value: Value| {
         let filter: sluice_crds::XdpFilter = serde_json::from_value(value).expect("an XdpFilter");
         let name = filter.metadata.name.clone().expect("a name");

@@ -107,7 +107,7 @@ impl<'a> InputBuilder<'a> {
         if let Some(gone) = self.index.state().mass_deletion.filter(|_| self.index.has_vanished(key)) {
             let message = format!(
                 "{gone} objects disappeared from the source at once; all stay enforced until you run `kubectl \
-                     sluice confirm-deletion`"
+                     sluice confirm-deletion` or list them in the fleet's deletionGuard.confirmed"
             );
             input.rejection.get_or_insert((reason::MASS_DELETION.to_owned(), message));
         }

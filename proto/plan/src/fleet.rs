@@ -33,6 +33,23 @@ pub struct Fleet {
     pub sflow: Sflow,
     #[serde(skip_serializing_if = "is_default")]
     pub notifications: Notifications,
+    #[serde(skip_serializing_if = "is_default")]
+    pub deletion_guard: DeletionGuard,
+}
+
+/// The guard that holds a mass deletion until a user confirms it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DeletionGuard {
+    pub enabled: bool,
+    /// Objects whose deletion is never held, as `KIND/NAME` or `KIND/NAMESPACE/NAME`.
+    pub confirmed: Vec<String>,
+}
+
+impl Default for DeletionGuard {
+    fn default() -> DeletionGuard {
+        DeletionGuard { enabled: true, confirmed: Vec::new() }
+    }
 }
 
 /// Default settings are not stored, because release 0.2.0 rejects unknown fields.

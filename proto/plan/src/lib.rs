@@ -36,7 +36,7 @@ pub use exception::Exception;
 pub use filters::{
     AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND, PolicyRef,
 };
-pub use fleet::{AddressPool, ControlEndpoint, Failsafe, FailsafeEntry, FeedTarget, Fleet};
+pub use fleet::{AddressPool, ControlEndpoint, DeletionGuard, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 pub use flow_parts::MAX_FLOW_PARTS;
 pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 pub use programs::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};

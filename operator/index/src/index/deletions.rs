@@ -1,0 +1,146 @@
+//! Removes the objects that the source no longer has, and holds a mass deletion until a user confirms it.
+//!
+//! The guard keeps an empty source from leaving every node unfiltered.
+
+use std::collections::BTreeSet;
+
+use sluice_plan::DeletionGuard;
+use sluice_policy::{Action, Filter};
+
+use super::Index;
+use crate::desired::{Desired, ObjectKey};
+use crate::entry::IndexEntry;
+use crate::sets;
+
+/// Deletions that follow each other within this many milliseconds belong together. A prune deletes one object after another.
+const BURST_GAP: i64 = 2_000;
+
+/// The deletions of the last moments.
+#[derive(Debug, Default)]
+pub(super) struct Burst {
+    /// In Unix milliseconds.
+    ends_at: i64,
+    is_held: bool,
+    /// They return if the guard holds the rest, whose Drop rules would otherwise take their traffic.
+    pass_filters: Vec<(ObjectKey, IndexEntry)>,
+}
+
+impl Burst {
+    fn sets(&self) -> impl Iterator<Item = &String> {
+        self.pass_filters.iter().flat_map(|(_, entry)| entry.filters()).flat_map(Filter::sets)
+    }
+
+    pub(super) fn frees_sets_at(&self) -> Option<i64> {
+        self.sets().next().map(|_| self.ends_at)
+    }
+
+    /// Returns true if that frees any set.
+    pub(super) fn end_if_due(&mut self, now: i64) -> bool {
+        now >= self.ends_at && std::mem::take(self).frees_sets_at().is_some()
+    }
+}
+
+impl Index {
+    /// Whether the object is part of an unconfirmed mass deletion. It stays active until a user confirms the deletion.
+    pub fn has_vanished(&self, key: &ObjectKey) -> bool {
+        self.state.held_deletions.contains(key) && self.desired.synced && !self.desired.names(key)
+    }
+
+    /// Confirms a mass deletion, and immediately completes all deletions that are rolling out. Returns true if anything changed.
+    pub fn confirm_mass_deletion(&mut self) -> bool {
+        // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
+        let confirmed = self.desired.shows_deletions() && self.state.mass_deletion.take().is_some();
+        if confirmed {
+            self.state.held_deletions.clear();
+            self.burst = Burst::default();
+            self.remove_unheld(&self.desired.clone());
+            self.state.update_pools(&self.desired);
+        }
+        let before = self.state.entries.len();
+        self.state.retain(|_, entry| !entry.deleted || !entry.leaves_in_waves());
+        confirmed || self.state.entries.len() < before
+    }
+
+    /// Generated balancers follow their Services, and the guard ignores them.
+    pub(super) fn remove_absent(&mut self, desired: &Desired) {
+        self.state.retain(|key, entry| !entry.generated || desired.names(key));
+        let guard = &desired.fleet.as_ref().unwrap_or(&self.state.fleet).deletion_guard.clone();
+        let absent = self.state.entries.iter().filter(|(key, entry)| !entry.deleted && !desired.names(key));
+        let absent: BTreeSet<ObjectKey> =
+            absent.map(|(key, _)| key.clone()).filter(|key| covers(guard, key)).collect();
+        let mut held = match (self.state.mass_deletion, std::mem::take(&mut self.state.held_deletions)) {
+            (None, _) => BTreeSet::new(),
+            (Some(_), held) if held.is_empty() => absent.clone(),
+            (Some(_), held) => held,
+        };
+        held.retain(|key| {
+            self.state.entries.contains_key(key) && !desired.objects.contains_key(key) && covers(guard, key)
+        });
+        let new = &absent - &held;
+        if !new.is_empty() {
+            self.burst.is_held = (self.burst.is_held && !held.is_empty()) || self.is_most(&new, &held);
+            self.burst.ends_at = self.sets.now + BURST_GAP;
+            if self.burst.is_held {
+                held.extend(new.into_iter().chain(self.restore_pass_filters(desired)));
+            } else {
+                let entries = new.into_iter().filter_map(|key| Some((self.state.entries.get(&key)?, key)));
+                let passing = entries.filter(|(entry, _)| entry.filters().any(passes));
+                self.burst.pass_filters.extend(passing.map(|(entry, key)| (key, entry.clone())));
+            }
+        }
+        self.state.mass_deletion = (!held.is_empty()).then_some(held.len());
+        self.state.held_deletions = held;
+        self.remove_unheld(desired);
+    }
+
+    /// Whether these are more than half of at least four objects, or of the policies among them.
+    fn is_most(&self, absent: &BTreeSet<ObjectKey>, held: &BTreeSet<ObjectKey>) -> bool {
+        let written =
+            self.state.entries.iter().filter(|(key, entry)| !entry.generated && !held.contains(key));
+        let objects: Vec<_> = written.map(|(key, _)| key).collect();
+        let policies: Vec<_> =
+            objects.iter().copied().filter(|key| key.kind.guards_mass_deletion()).collect();
+        [objects, policies].iter().any(|all| {
+            all.len() >= 4 && all.iter().filter(|key| absent.contains(key)).count() * 2 > all.len()
+        })
+    }
+
+    fn restore_pass_filters(&mut self, desired: &Desired) -> Vec<ObjectKey> {
+        let mut restored = Vec::new();
+        for (key, entry) in
+            std::mem::take(&mut self.burst.pass_filters).into_iter().filter(|(key, _)| !desired.names(key))
+        {
+            self.state.take_deleted(&key);
+            self.state.entries.insert(key.clone(), entry);
+            restored.push(key);
+        }
+        restored
+    }
+
+    /// A deleted filter with a rollout remains until the last wave.
+    fn remove_unheld(&mut self, desired: &Desired) {
+        let held = self.state.held_deletions.clone();
+        self.state.retain(|key, entry| {
+            entry.deleted = !desired.names(key) && !held.contains(key);
+            !entry.deleted || key.kind.is_referenced_by_filters() || entry.leaves_in_waves()
+        });
+        self.remove_unused_sets();
+    }
+
+    /// A deleted set remains while a filter uses it, because its removal would change what the filter does.
+    pub(super) fn remove_unused_sets(&mut self) {
+        let mut used = sets::in_use(&self.state.entries);
+        used.extend(self.burst.sets().cloned());
+        self.state.retain(|key, entry| {
+            !entry.deleted || !key.kind.is_referenced_by_filters() || used.contains(&key.name)
+        });
+    }
+}
+
+fn covers(guard: &DeletionGuard, key: &ObjectKey) -> bool {
+    guard.enabled && !guard.confirmed.contains(&key.to_string())
+}
+
+fn passes(filter: &Filter) -> bool {
+    filter.allow_established || filter.rules.iter().any(|rule| rule.action == Action::Pass)
+}
