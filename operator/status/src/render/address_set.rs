@@ -62,7 +62,7 @@ impl Conditions<'_> {
             self.set(condition_type::ACCEPTED, false, why, message.clone());
             self.set(condition_type::PROGRAMMED, false, why, held.clone());
             self.set(condition_type::READY, false, why, message);
-            self.set(condition_type::STALLED, true, why, held);
+            self.set_rejected(why, held);
             return self.finish();
         }
         let faults = info.error();

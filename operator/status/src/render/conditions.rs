@@ -10,6 +10,16 @@ use crate::progress::NodeCounts;
 
 /// The maximum number of rules that a condition's message lists.
 const NAMED_RULES: usize = 10;
+/// These rejections end when another object of the same commit arrives or is read.
+const WAITING: [&str; 5] = [
+    reason::UNKNOWN_SET,
+    reason::UNREAD_LIST,
+    reason::SERVICE_NOT_FOUND,
+    reason::SERVICE_MISMATCH,
+    reason::ADDRESS_NOT_GRANTED,
+];
+/// A generation waits this long before it is Stalled, which Flux takes for a failure.
+const MAX_WAIT: jiff::SignedDuration = jiff::SignedDuration::from_secs(60);
 
 /// Builds the conditions of one object. `previous` supplies the transition times of unchanged conditions.
 pub struct Conditions<'a> {
@@ -30,6 +40,22 @@ impl<'a> Conditions<'a> {
 
     pub fn set_unknown(&mut self, kind: &str, reason: &str, message: String) {
         self.push(kind, "Unknown", reason, message);
+    }
+
+    /// Sets Stalled, or Reconciling while the generation may still be waiting for another object.
+    pub(crate) fn set_rejected(&mut self, why: &str, message: String) {
+        let kinds = [condition_type::RECONCILING, condition_type::STALLED];
+        let current = self.previous.iter().filter(|old| old.observed_generation == Some(self.generation));
+        let before = current
+            .filter(|old| WAITING.contains(&old.reason.as_str()))
+            .find(|old| kinds.contains(&old.type_.as_str()));
+        let since = before.map_or(self.now, |old| old.last_transition_time.0);
+        let was_stalled = before.is_some_and(|old| old.type_ == condition_type::STALLED);
+        if !WAITING.contains(&why) || was_stalled || self.now.duration_since(since) >= MAX_WAIT {
+            return self.set(condition_type::STALLED, true, why, message);
+        }
+        self.set(condition_type::RECONCILING, true, why, message);
+        self.made.iter_mut().rev().take(1).for_each(|made| made.last_transition_time = Time(since));
     }
 
     fn push(&mut self, kind: &str, status: &str, reason: &str, message: String) {
@@ -70,7 +96,7 @@ impl<'a> Conditions<'a> {
             self.set(condition_type::ACCEPTED, false, why, message.clone());
             self.set(condition_type::PROGRAMMED, false, why, held.clone());
             self.set(condition_type::READY, false, why, message);
-            self.set(condition_type::STALLED, true, why, held);
+            self.set_rejected(why, held);
             return self.finish();
         }
         let (accepted, message) = acceptance(input);
@@ -375,6 +401,27 @@ mod tests {
             said(reason::INVALID, compiled).ends_with("nodes keep their current configuration"),
             "too much for some"
         );
+    }
+
+    #[test]
+    fn a_generation_waits_a_minute_for_its_set_before_it_is_stalled() {
+        let mut conditions = Vec::new();
+        for (second, generation, expected) in [
+            (0, 1, "Reconciling"),
+            (59, 1, "Reconciling"),
+            (60, 1, "Stalled"),
+            (61, 1, "Stalled"),
+            (62, 2, "Reconciling"),
+        ] {
+            let input = StatusInput {
+                rejection: Some((reason::UNKNOWN_SET.to_owned(), String::new())),
+                ..StatusInput::default()
+            };
+            let now = jiff::Timestamp::from_second(second).expect("a time");
+            conditions =
+                Conditions::new(&conditions, generation, now).of_policy(&input, &NodeCounts::default());
+            assert_eq!(conditions[3].type_, expected, "{second}");
+        }
     }
 
     #[test]
