@@ -166,7 +166,9 @@ spec:
   {{- with .Values.operator.persistence }}
   {{- if .enabled }}
   volumeClaimTemplates:
-  - metadata: {name: data}
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata: {name: data}
     spec:
       accessModes: [ReadWriteOnce]
       {{- if eq .storageClass "-" }}
