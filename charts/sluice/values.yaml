@@ -30,6 +30,8 @@ ca:
   # Secret with the CA certificate (ca.crt) and its key (ca.key). Empty: the first install generates a CA, and upgrades keep it.
   # Set it if the chart is rendered without cluster access (helm template, Argo CD), or every render generates a new CA.
   existingSecret: ""
+  # existingSecret has the keys tls.crt and tls.key, as cert-manager and `kubectl create secret tls` write them.
+  certManager: false
   # The ca.crt of existingSecret, as PEM. Needed only without cluster access; otherwise Helm reads it from the Secret.
   certificate: ""
 

@@ -43,7 +43,10 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- if not (hasKey . "sluiceAuthority") }}
 {{- $name := include "sluice.caSecret" . }}
 {{- $data := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
-{{- $crt := get $data "ca.crt" | b64dec }}
+{{- if and .Values.ca.certManager (not .Values.ca.existingSecret) }}
+{{- fail "ca.certManager: needs ca.existingSecret, the secretName of the Certificate" }}
+{{- end }}
+{{- $crt := get $data (ternary "tls.crt" "ca.crt" (.Values.ca.certManager | default false)) | b64dec }}
 {{- $key := get $data "ca.key" | b64dec }}
 {{- if .Values.ca.existingSecret }}
 {{- $crt = .Values.ca.certificate | default $crt }}

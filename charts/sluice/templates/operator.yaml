@@ -145,7 +145,11 @@ spec:
         {{- end }}
       volumes:
       - name: ca
-        secret: {secretName: {{ include "sluice.caSecret" . }}}
+        secret:
+          secretName: {{ include "sluice.caSecret" . }}
+          {{- if .Values.ca.certManager }}
+          items: [{key: tls.crt, path: ca.crt}, {key: tls.key, path: ca.key}]
+          {{- end }}
       - name: fleet
         configMap: {name: {{ include "sluice.fullname" $ }}-fleet}
       - name: addresses
