@@ -196,7 +196,7 @@ agent:
   extraVolumes: []
   extraVolumeMounts: []
   resources:
-    requests: {cpu: 50m, memory: 64Mi}
+    requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 512Mi}
   podAnnotations: {}
   podLabels: {}

@@ -24,8 +24,13 @@ fn render_with_file(file: &str, content: &str) -> Vec<Value> {
 /// `helm upgrade --reuse-values` replaces the new chart's defaults with those of the installed chart.
 #[test]
 fn values_of_the_previous_release_render_the_same_pods() {
-    let with_values_of =
-        |chart: &str| render_with_file("values.yaml", &helm(&["show", "values", chart]).unwrap());
+    let with_values_of = |chart: &str| {
+        // Release 0.5.0 raised the default of the agent's memory request.
+        let values = helm(&["show", "values", chart])
+            .unwrap()
+            .replace("cpu: 50m, memory: 64Mi", "cpu: 50m, memory: 128Mi");
+        render_with_file("values.yaml", &values)
+    };
     let new = with_values_of(&chart());
     for release in RELEASES {
         assert_same_pods(&with_values_of(&fixture(release, "chart.tgz")), &new, release);
