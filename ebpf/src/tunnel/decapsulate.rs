@@ -84,6 +84,8 @@ fn destination(frame: Frame, inner: usize) -> Option<(bool, [u64; 2])> {
 }
 
 /// Returns whether the sender may use this tunnel, or `None` if the tunnel is not for this node and one of its VIPs.
+///
+/// A ping may carry any VIP. All Services share it, and this node may lack the newest one.
 #[inline(always)]
 fn is_trusted(packet: &Packet, vip: [u64; 2], signal: u32) -> Option<bool> {
     let image = Image::current()?;
@@ -93,7 +95,7 @@ fn is_trusted(packet: &Packet, vip: [u64; 2], signal: u32) -> Option<bool> {
         (role::SERVED, role::BALANCER)
     };
     let is_ours = !packet.poses_as_v4(packet.destination)
-        && image.vip(vip)?.roles & of_vip != 0
+        && (signal == signal::PING || image.vip(vip)?.roles & of_vip != 0)
         && image.peer(packet.destination) & role::OWN != 0;
     is_ours.then(|| !packet.poses_as_v4(packet.source) && image.peer(packet.source) & of_sender != 0)
 }
