@@ -1,7 +1,8 @@
 //! A program at tc egress that lowers the MSS in a VIP's SYN-ACKs, which leave a backend without passing a balancer.
 //!
 //! It also drops a packet to such a VIP that the node routes back out of the receiving interface. That happens while kube-proxy has no
-//! rule for the VIP, and the packet would circle until its TTL ends.
+//! rule for the VIP, and the packet would circle until its TTL ends. It drops the kernel's ICMP redirect for that packet too,
+//! which would send a client on the LAN to the node's gateway for minutes.
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
@@ -16,6 +17,7 @@ const CONTINUE: i32 = -1;
 /// `TCX_DROP` and `TC_ACT_SHOT`.
 const DROP: i32 = 2;
 const NETWORK: usize = 14;
+const REDIRECT: u8 = 5;
 const SYN_ACK: u8 = 0x12;
 const TCP_HEADER: usize = 20;
 const TCP_CHECKSUM: usize = 16;
@@ -27,7 +29,7 @@ const MAX_OPTIONS: usize = 8;
 #[classifier]
 #[inline(always)]
 pub fn sluice_clamp(context: TcContext) -> i32 {
-    if is_routed_back(&context).is_some() {
+    if is_routed_back(&context).is_some() || is_redirect(&context).is_some() {
         return DROP;
     }
     _ = clamp(&context);
@@ -45,6 +47,19 @@ fn is_routed_back(context: &TcContext) -> Option<()> {
         ether_type::IPV6 => context.load(NETWORK + 24).ok()?,
         _ => return None,
     };
+    VIP_MSS.get_ptr(&destination).map(drop)
+}
+
+/// An IPv6 redirect needs a client that uses the node as its router, so only IPv4 matters.
+#[inline(always)]
+fn is_redirect(context: &TcContext) -> Option<()> {
+    // SAFETY: the bounds are checked. The redirect quotes the packet's header, whose destination ends at byte 62.
+    let start = (context.data() + 62 <= context.data_end())
+        .then(|| unsafe { &*(context.data() as *const [u8; 62]) })?;
+    let is_ipv4 = u16::from_be_bytes([start[12], start[13]]) as u32 == ether_type::IPV4 && start[14] == 0x45;
+    (is_ipv4 && start[23] as u32 == protocol::ICMP && start[34] == REDIRECT).then_some(())?;
+    let destination =
+        mapped(u32::from_be_bytes([start[58], start[59], start[60], start[61]])).map(u64::to_be);
     VIP_MSS.get_ptr(&destination).map(drop)
 }
 

@@ -16,8 +16,6 @@ const OBJECTS: &str = "
 fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
     let (lan, directory) = (Lan::start("slr", true), tempfile::tempdir().unwrap());
     let router = lan.cluster.netns("client");
-    // A router forwards, and so ignores the ICMP redirects that a node sends before kube-proxy has its rules.
-    router.sysctl("net.ipv4.ip_forward", "1").unwrap();
     let _bird = router::start(&router, directory.path());
     OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
 
