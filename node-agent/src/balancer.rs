@@ -9,6 +9,7 @@ mod advertise;
 mod assessment;
 pub mod backend_setup;
 mod bgp;
+mod connection_records;
 mod empty_services;
 mod fragments;
 mod health_checks;
@@ -16,7 +17,6 @@ mod last_failure;
 pub mod next_hops;
 mod node_view;
 mod service_states;
-mod stale_records;
 mod tasks;
 
 pub use node_view::NodeView;

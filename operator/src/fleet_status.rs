@@ -6,6 +6,7 @@ mod balancer_info;
 mod counter_names;
 pub mod counters;
 pub mod diagnose;
+mod eligibility;
 pub mod expected;
 mod object_input;
 mod pool_info;
@@ -30,10 +31,11 @@ use tokio::time::timeout;
 use crate::change_trace::{ChangeTrace, outcome};
 use crate::clock::Timestamps;
 use crate::fleet_status::address_facts::AddressFacts;
-use crate::fleet_status::backend_health::{HealthVotes, Unhealthy};
+use crate::fleet_status::backend_health::HealthVotes;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::object_input::InputBuilder;
-use crate::planner::FleetPlan;
+use crate::fleet_status::service_reports::ServiceReports;
+use crate::planner::{BackendStates, FleetPlan};
 use crate::protection::counters::ProtectionCounters;
 use counter_names::CounterName;
 
@@ -77,8 +79,8 @@ pub struct FleetStatus {
     /// Nodes that enforce what this store never agreed on, with their epochs.
     pub ahead: BTreeMap<String, Epoch>,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
-    /// By what nodes say now: the plans may have to follow.
-    pub unhealthy: Unhealthy,
+    /// The plans must change if they were made from other states.
+    pub backends: BackendStates,
     /// Whose outcome is shown here, until it is written down.
     pub changes: Vec<Arc<ChangeTrace>>,
     /// The last valid version of each protection, by uid.
@@ -136,7 +138,8 @@ pub fn build(
     let now = at.monotonic;
     let votes = HealthVotes::count(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
     let announcers = Announcers::of(registry, now);
-    let inputs = InputBuilder::new(index, fleet_plan, expected, &votes, registry, &announcers, protection);
+    let services = ServiceReports::of(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
+    let inputs = InputBuilder::new(index, fleet_plan, expected, &votes, &services, &announcers, protection);
     let others_turn = index.others_turn(seen, now);
     let (mut objects, mut counter_names) = (BTreeMap::new(), BTreeMap::new());
     for (key, entry) in &index.state().entries {
@@ -186,7 +189,7 @@ pub fn build(
         notes: expected.notes.clone(),
         ahead: ahead.clone(),
         counter_names,
-        unhealthy: votes.unhealthy,
+        backends: BackendStates { services: services.backends(&votes.unhealthy), unhealthy: votes.unhealthy },
         changes: Vec::new(),
         protections: index.protections().map(|one| (one.object.uid.clone(), one.clone())).collect(),
         protection_counters: protection.counters.clone(),

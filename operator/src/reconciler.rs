@@ -393,8 +393,8 @@ impl Reconciler {
         // Before a plan, selectors may be held against labels that nobody said yet.
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);
         shown.changes = self.changes.settled(&shown.objects);
-        // Who fell silent for good has no say any more.
-        let others_are_ill = self.has_planned && shown.unhealthy != self.backends.unhealthy;
+        // Confirmations and deadlines change the backends too.
+        let have_backends_changed = self.has_planned && shown.backends != self.backends;
         self.fleet_status.send_replace(Arc::new(shown));
         let mut moved = false;
         if self.has_planned {
@@ -409,7 +409,7 @@ impl Reconciler {
             self.registry.next_deadline(now).into_iter().chain(wave).chain(all_back).chain(overdue).min();
         self.published_at = Instant::now();
         self.publish_took = self.published_at - begun;
-        moved || others_are_ill
+        moved || have_backends_changed
     }
 }
 

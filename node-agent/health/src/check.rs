@@ -27,6 +27,8 @@ pub struct Check {
     pub rise: u32,
     /// Consecutive failures that make a backend unhealthy.
     pub fall: u32,
+    /// Once the backend's health is known, this replaces both `interval` and `timeout`.
+    pub pace: Option<Duration>,
 }
 
 /// The way that a check takes to its backend.

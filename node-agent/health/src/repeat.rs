@@ -25,7 +25,7 @@ pub(crate) async fn repeat(
     let mut ports = Ports::starting_at(rand::random());
     sleep(delay).await;
     loop {
-        let check = settings.borrow_and_update().clone();
+        let check = state.paced(&settings.borrow_and_update());
         let started = Instant::now();
         let Some(result) = prober.probe(&check, &mut ports).await else {
             report(None);
@@ -37,7 +37,7 @@ pub(crate) async fn repeat(
         state.record(&check, started, result);
         report(state.health());
         loop {
-            let next = started + state.pause(settings.borrow_and_update().interval);
+            let next = started + state.pause(state.paced(&settings.borrow_and_update()).interval);
             match timeout_at(next, settings.changed()).await {
                 Ok(Ok(())) if state.health().is_some() => {}
                 Ok(Err(_)) => return,
@@ -57,6 +57,15 @@ struct State {
 }
 
 impl State {
+    fn paced(&self, check: &Check) -> Check {
+        let pace = check.pace.filter(|_| self.health().is_some());
+        Check {
+            interval: pace.unwrap_or(check.interval),
+            timeout: pace.unwrap_or(check.timeout),
+            ..check.clone()
+        }
+    }
+
     /// The quick retries of a new backend count as at most one failure per interval.
     fn record(&mut self, check: &Check, started: Instant, result: Result<(), String>) {
         let is_retry =
@@ -98,6 +107,7 @@ mod tests {
         timeout: INTERVAL,
         rise: 2,
         fall: 3,
+        pace: None,
     };
 
     #[test]
@@ -114,6 +124,17 @@ mod tests {
         }
         assert!((2 * INTERVAL..2 * (INTERVAL + LAST_RETRY)).contains(&elapsed), "{elapsed:?}");
         assert_eq!((state.health(), state.pause(INTERVAL)), (Some((false, "refused")), INTERVAL));
+    }
+
+    #[test]
+    fn the_pace_applies_only_once_the_health_is_known() {
+        let (mut state, check) = (State::default(), Check { pace: Some(LAST_RETRY), ..CHECK });
+        for (result, expected) in
+            [(Err(String::new()), INTERVAL), (Ok(()), LAST_RETRY), (Err(String::new()), LAST_RETRY)]
+        {
+            state.record(&check, Instant::now(), result);
+            assert_eq!((state.paced(&check).interval, state.paced(&check).timeout), (expected, expected));
+        }
     }
 
     #[test]

@@ -6,14 +6,17 @@ use std::time::{Duration, Instant};
 
 use sluice_datapath::{Detour, Detours};
 use sluice_health::{CheckId, Checks, Health, Route};
-use sluice_plan::{BalancerPart, NodePlan};
+use sluice_plan::{BalancerPart, NodePlan, Probe};
 
 use super::health_checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
 use super::health_checks::routes::check_id;
 use super::next_hops::Paths;
 
-/// A node leaves a failed backend to the operator for this long, because the operator moves its slots on all nodes alike.
+/// A node leaves a backend that fails an application's check to the operator for this long, because the operator moves its slots on
+/// all nodes alike. It avoids a silent one at once.
 const GRACE: Duration = Duration::from_secs(5);
+/// A silent backend keeps its connections for this long. After a partition of 30 s, TCP retransmits within about as long again.
+const SILENCE_LIMIT: Duration = Duration::from_secs(45);
 /// After a detour, the standby keeps its connections for this long.
 const RETURN_TIME: Duration = Duration::from_hours(1);
 /// A kube-proxy whose port has been closed for this long counts as removed. A restart takes less time.
@@ -33,6 +36,8 @@ pub struct BalancerState {
     pub own_backend: Option<IpAddr>,
     /// The backends of a Service whose detour is over. The operator lets their standbys drain.
     pub recovered: Vec<IpAddr>,
+    /// The backends of a Service that have stopped answering pings, and still keep their connections.
+    pub silent: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,10 +85,16 @@ pub struct Assessor {
 /// A backend that fails or has recently failed.
 #[derive(Clone, Copy)]
 struct Trouble {
-    /// The start of the failure, or the end of the detour.
+    /// The start of the failure during the grace period, and then the start or the end of the detour.
     since: Instant,
     /// `None` during the grace period.
     detour: Option<Detour>,
+}
+
+impl Trouble {
+    fn may_return(&self, now: Instant) -> bool {
+        self.detour.is_some_and(|detour| detour.has_connections) && now < self.since + SILENCE_LIMIT
+    }
 }
 
 type Results<'a> = BTreeMap<CheckId, &'a Health>;
@@ -144,9 +155,6 @@ impl Assessor {
                 let id = check_id(part, backend);
                 let Some(check) = checks.get(&id).filter(|_| part.balances) else { continue };
                 let result = results.get(&id);
-                findings
-                    .votes
-                    .extend(result.map(|health| Health { policy: uid.clone(), ..Health::clone(health) }));
                 let is_closed = if own.contains(&backend) {
                     matches!(state.proxy, Proxy::Closed(_))
                 } else {
@@ -161,13 +169,25 @@ impl Assessor {
                 let will_be_checked = check.route != Route::Unknown || !paths.contains_key(&backend);
                 state.backends.extend(will_be_checked.then_some((backend, current)));
                 let has_connections = !part.settings.is_service || self.passed.contains(&id);
+                let is_silent = current == BackendState::Dead && part.settings.probe == Probe::Tunnel;
                 let key = (uid.clone(), backend);
-                let trouble = follow(self.troubles.get(&key).copied(), current, has_connections, now);
+                let grace = if is_silent || !has_connections { Duration::ZERO } else { GRACE };
+                let trouble = follow(self.troubles.get(&key).copied(), current, has_connections, grace, now);
+                let may_return = is_silent && trouble.is_some_and(|trouble| trouble.may_return(now));
+                state.silent.extend(may_return.then_some(backend));
+                // A vote against the backend ends its connections.
+                findings.votes.extend(result.map(|health| Health {
+                    policy: uid.clone(),
+                    healthy: health.healthy || may_return,
+                    ..Health::clone(health)
+                }));
                 // Once the operator has taken the backend's slots, only draining slots can still lead to it.
-                let matters =
-                    |trouble: &Trouble| has_slots || trouble.detour.is_some_and(|one| !one.has_connections);
+                let matters = |trouble: &Trouble| {
+                    has_slots || is_silent || trouble.detour.is_some_and(|one| !one.has_connections)
+                };
                 if let Some(trouble) = trouble.filter(matters) {
                     detours.backends.extend(trouble.detour.map(|detour| (backend, detour)));
+                    detours.silent.extend(is_silent.then_some(backend));
                     troubles.insert(key, trouble);
                 }
             }
@@ -230,11 +250,12 @@ fn backends(part: &BalancerPart) -> BTreeMap<IpAddr, bool> {
     backends
 }
 
-/// Returns a backend's next trouble. A backend that never had connections needs no grace period.
+/// Returns a backend's next trouble.
 fn follow(
     before: Option<Trouble>,
     state: BackendState,
     has_connections: bool,
+    grace: Duration,
     now: Instant,
 ) -> Option<Trouble> {
     let detour = before.and_then(|trouble| trouble.detour);
@@ -248,7 +269,8 @@ fn follow(
         }
         (_, Some(detour)) if !detour.is_over => before,
         (_, detour) => {
-            let is_due = detour.is_some() || !has_connections || now >= since + GRACE;
+            let is_due = detour.is_some() || now >= since + grace;
+            let since = if is_due { now } else { since };
             Some(Trouble { since, detour: is_due.then_some(Detour { is_over: false, has_connections }) })
         }
     }
@@ -263,7 +285,8 @@ mod tests {
         let (mut trouble, start) = (None, Instant::now());
         let step = |(number, state): (u32, char)| {
             let state = if state == '+' { BackendState::Open } else { BackendState::Dead };
-            trouble = follow(trouble, state, has_connections, start + Duration::from_secs(4) * number);
+            let grace = if has_connections { GRACE } else { Duration::ZERO };
+            trouble = follow(trouble, state, has_connections, grace, start + Duration::from_secs(4) * number);
             trouble
                 .and_then(|trouble| trouble.detour)
                 .map_or('-', |detour| if detour.is_over { 'o' } else { 'D' })
@@ -280,6 +303,41 @@ mod tests {
         {
             assessor.forget_removed_proxy(is_closed, start + Duration::from_secs(second));
             assert_eq!(assessor.passed.contains(&healthz_id()), is_known, "{second}");
+        }
+    }
+
+    #[test]
+    fn a_silent_backend_is_avoided_at_once_and_voted_out_late() {
+        use crate::balancer::health_checks::routes;
+        use crate::balancer::node_view::fixtures::{BACKEND, ip, view};
+        let plan = view(|part| {
+            (part.settings.is_service, part.settings.probe) = (true, Probe::Tunnel);
+            part.check = Some(sluice_plan::HealthCheck {
+                port: 0,
+                interval_ms: 2000,
+                timeout_ms: 1000,
+                rise: 2,
+                fall: 3,
+            });
+        })
+        .plan;
+        let (mut assessor, start, paths) = (Assessor::default(), Instant::now(), Paths::default());
+        let checks = routes::checks(&plan, &paths, &BTreeSet::new());
+        for (second, healthy, is_avoided, vote) in [
+            (0, true, false, true),
+            (1, false, true, true),
+            (45, false, true, true),
+            (46, false, true, false),
+        ] {
+            let found =
+                [Health { policy: "IPIP".to_owned(), address: ip(BACKEND), healthy, detail: String::new() }];
+            let findings =
+                assessor.assess(&plan, &checks, &paths, &found, &[], start + Duration::from_secs(second));
+            assert_eq!(
+                (!findings.detours.is_empty(), findings.votes[0].healthy),
+                (is_avoided, vote),
+                "{second}"
+            );
         }
     }
 

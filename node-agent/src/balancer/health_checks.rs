@@ -103,7 +103,12 @@ impl Checker {
         findings: Findings,
         installed: &mut BTreeMap<String, Detours>,
     ) -> anyhow::Result<()> {
-        let Findings { assessment, votes, detours } = findings;
+        let Findings { assessment, votes, mut detours } = findings;
+        if detours.values().any(|detours| !detours.silent.is_empty()) {
+            // The nodes of a cluster have the same CNI.
+            let lacks_conntrack = self.kernel.call(|datapath| datapath.active_slots().is_some()).await?;
+            detours.values_mut().for_each(|detours| detours.lacks_conntrack = lacks_conntrack);
+        }
         if detours != *installed {
             let wanted = detours.clone();
             match self.kernel.call(move |datapath| datapath.set_detours(wanted)).await? {

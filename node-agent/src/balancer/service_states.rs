@@ -68,6 +68,7 @@ fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceS
         proxy_is_absent: matches!(state.proxy, Proxy::Absent(_)),
         idle_slots: idle.get(uid).map(|slots| slots.0.clone()).unwrap_or_default(),
         is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
+        silent_backends: state.silent.iter().map(IpAddr::to_string).collect(),
         recovered_backends: state.recovered.iter().map(IpAddr::to_string).collect(),
     });
     reports
@@ -76,6 +77,7 @@ fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceS
                 || !report.proxy_failure.is_empty()
                 || !report.idle_slots.is_empty()
                 || !report.recovered_backends.is_empty()
+                || !report.silent_backends.is_empty()
         })
         .collect()
 }
@@ -87,7 +89,7 @@ fn scan(
     active: Option<&ActiveSlots>,
 ) -> anyhow::Result<BTreeMap<String, SlotSet>> {
     let mut draining = DrainingSlots::of(plan, states);
-    if draining.ports.is_empty() {
+    if draining.is_empty() {
         return Ok(BTreeMap::new());
     }
     let tracked = sluice_datapath::tracked_connections(|connection| draining.note(&connection));
@@ -113,7 +115,7 @@ pub fn flow_of(&TrackedConnection { client, server, protocol }: &TrackedConnecti
 
 /// The slots that drain from this node.
 #[derive(Default)]
-struct DrainingSlots<'a> {
+pub struct DrainingSlots<'a> {
     /// By VIP, protocol and first port.
     ports: BTreeMap<(IpAddr, u8, u16), Port<'a>>,
     /// The balancer uid and the slot of each connection in one of them.
@@ -129,7 +131,7 @@ struct Port<'a> {
 }
 
 impl<'a> DrainingSlots<'a> {
-    fn of(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
+    pub fn of(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
         let rings = sluice_datapath::vips(plan).unwrap_or_default();
         let sizes: BTreeMap<u32, u32> =
             rings.into_iter().map(|(_, vip)| (vip.balancer, vip.mask + 1)).collect();
@@ -157,15 +159,22 @@ impl<'a> DrainingSlots<'a> {
         self.ports.entry((vip.address, vip.protocol, vip.port)).or_insert(port).slots.extend(slots);
     }
 
-    fn note(&mut self, connection: &TrackedConnection) {
+    pub fn is_empty(&self) -> bool {
+        self.ports.is_empty()
+    }
+
+    /// Returns the balancer uid and the slot of a connection in one of these slots.
+    pub fn slot_of(&self, connection: &TrackedConnection) -> Option<(&'a str, u32)> {
         let flow @ Flow { destination: vip, destination_port, protocol, .. } = flow_of(connection);
         let before = self.ports.range((vip, protocol, 0)..=(vip, protocol, destination_port)).next_back();
-        let Some((_, port)) = before.filter(|(_, port)| destination_port <= port.last) else { return };
+        let (_, port) = before.filter(|(_, port)| destination_port <= port.last)?;
         let hashed = if port.part.settings.has_client_affinity { flow.with_client_affinity() } else { flow };
         let slot = hashed.slot(port.size);
-        if port.slots.contains(&slot) {
-            self.busy.insert((&port.part.policy.uid, slot));
-        }
+        port.slots.contains(&slot).then_some((&port.part.policy.uid, slot))
+    }
+
+    fn note(&mut self, connection: &TrackedConnection) {
+        self.busy.extend(self.slot_of(connection));
     }
 
     fn note_activity(&mut self, active: &ActiveSlot) {

@@ -18,7 +18,9 @@ use super::advertise::{Advertiser, RouteKeeper};
 use super::bgp::Bgp;
 use super::health_checks::Checker;
 use super::next_hops::Paths;
-use super::{NodeView, backend_setup, empty_services, fragments, next_hops, service_states, stale_records};
+use super::{
+    NodeView, backend_setup, connection_records, empty_services, fragments, next_hops, service_states,
+};
 use crate::Config;
 use crate::datapath_thread::DatapathHandle;
 use crate::report::layer2;
@@ -85,7 +87,7 @@ impl BalancerTasks {
             .run(),
         );
         tasks.spawn(empty_services::run(VipRoutes::open()?, plan.clone()));
-        tasks.spawn(stale_records::run(datapath.clone(), plan.clone(), assessed.clone()));
+        tasks.spawn(connection_records::run(datapath.clone(), plan.clone(), assessed.clone()));
         tasks.spawn(service_states::run(datapath.clone(), plan, assessed, telemetry.clone()));
         tasks.spawn(fragments::run(datapath.clone()));
         tasks.spawn(backend_setup::run(Netlink::open()?, store, view, telemetry.clone()));

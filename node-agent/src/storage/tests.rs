@@ -45,7 +45,7 @@ fn the_store_of_release_0_4_0_opens_whole() {
 
     let backends = [([10, 80, 1, 2].into(), Detour { is_over: false, has_connections: true })].into();
     let detours: Vec<_> = store.get(DETOURS).unwrap().unwrap().into_values().collect();
-    assert_eq!(detours, [Detours { backends, may_hand_off: false }]);
+    assert_eq!(detours, [Detours { backends, may_hand_off: false, ..Detours::default() }]);
     assert_other_records_decode(&store, "sluice-blocked");
     assert!(store.get(SYSCTLS).unwrap().is_some());
 }

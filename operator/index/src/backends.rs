@@ -118,7 +118,8 @@ impl Resolver<'_> {
                 let selected = self.agents.iter().filter(|node| balancer.nodes.matches(node.labels));
                 let address =
                     |node: &KnownNode| self.desired.nodes.as_ref()?.get(node.name)?.internal_address;
-                any_nodes(&entry.uid, selected.filter_map(address).collect(), count)
+                let candidates = selected.filter_map(|node| Some((address(node)?, node.is_out_of_service())));
+                any_nodes(&entry.uid, candidates.collect(), count)
             }
             None => service.backends.clone(),
         };

@@ -79,6 +79,9 @@ pub struct Snapshot {
     pub leaving_backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// The nodes that have each backend's address. Several may report an address while it moves.
     pub backend_nodes: BTreeMap<IpAddr, Vec<String>>,
+    pub cordoned_nodes: BTreeSet<String>,
+    /// The nodes that are not Ready, or whose pod network is unavailable.
+    pub unready_nodes: BTreeSet<String>,
     /// Addresses of every node.
     pub node_addresses: BTreeSet<IpAddr>,
     /// By policy uid, the selected nodes from which no agent has ever connected.
@@ -209,6 +212,8 @@ pub(crate) fn snapshot(
         let KnownNode { name, node, labels, .. } = *known;
         let filters: Vec<&Versions> = candidates.on(labels).into_iter().map(|at| &filters[at]).collect();
         snapshot.node_addresses.extend(&node.addresses);
+        snapshot.cordoned_nodes.extend(known.is_cordoned.then(|| name.to_owned()));
+        snapshot.unready_nodes.extend(known.is_unready.then(|| name.to_owned()));
         for (uid, assigned) in filters.iter().filter_map(|versions| versions.assigned(known, now)) {
             snapshot.rolling.entry(uid.to_owned()).or_default().insert(name.to_owned(), assigned);
         }
@@ -263,7 +268,8 @@ fn select(
     for peer in bgp_peers.iter().filter(|peer| peer.nodes.matches(known.labels)) {
         text.extend(["peer ", &peer.object.uid, "\n"]);
         let mut peer = peer.clone();
-        if known.is_cordoned {
+        // A kubelet reports that its node is not Ready before it stops the pods for a shutdown.
+        if known.is_out_of_service() {
             text.push_str("cordoned\n");
             Arc::make_mut(&mut peer).settings.withdraws_on_exit = true;
         }

@@ -138,6 +138,8 @@ pub struct NodeObject {
     /// `spec.podCIDRs`. Empty if the CNI assigns pod addresses from its own pools.
     pub pod_ranges: Vec<IpNet>,
     pub is_cordoned: bool,
+    /// The node is not Ready, or its pod network is unavailable.
+    pub is_unready: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -288,12 +288,15 @@ impl Index {
 
     fn nodes(&self) -> impl Iterator<Item = KnownNode<'_>> {
         self.state.nodes.iter().filter_map(|(name, node)| {
-            let (labels, is_cordoned) = match &self.desired.nodes {
-                // Without Node objects, use the labels that the agent reported.
-                None => (&node.labels, false),
-                Some(nodes) => nodes.get(name).map(|object| (&object.labels, object.is_cordoned))?,
+            let object = match &self.desired.nodes {
+                Some(nodes) => Some(nodes.get(name)?),
+                None => None,
             };
-            Some(KnownNode { name, node, labels, is_cordoned })
+            // Without Node objects, use the labels that the agent reported.
+            let labels = object.map_or(&node.labels, |object| &object.labels);
+            let (is_cordoned, is_unready) =
+                object.map_or((false, false), |object| (object.is_cordoned, object.is_unready));
+            Some(KnownNode { name, node, labels, is_cordoned, is_unready })
         })
     }
 }

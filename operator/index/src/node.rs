@@ -28,9 +28,14 @@ pub(crate) struct KnownNode<'a> {
     pub node: &'a Node,
     pub labels: &'a BTreeMap<String, String>,
     pub is_cordoned: bool,
+    pub is_unready: bool,
 }
 
 impl<'a> KnownNode<'a> {
+    pub fn is_out_of_service(&self) -> bool {
+        self.is_cordoned || self.is_unready
+    }
+
     /// Returns the node's addresses, each with a description of its owner.
     pub fn claims(&self) -> impl Iterator<Item = (IpAddr, String)> + use<'a> {
         let owner = format!("node {}", self.name);

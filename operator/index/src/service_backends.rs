@@ -1,7 +1,7 @@
 //! Chooses the nodes that are the backends of a Service.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_crds::{MAX_BACKENDS, MAX_WEIGHT};
@@ -51,15 +51,15 @@ pub(crate) fn wanted_nodes(endpoints: &Endpoints) -> usize {
     (ready as usize).next_power_of_two().clamp(MIN_NODES, MAX_BACKENDS)
 }
 
-/// Picks `count` nodes by rendezvous hashing, so that a node that joins or leaves replaces at most one.
-pub(crate) fn any_nodes(uid: &str, mut nodes: Vec<IpAddr>, count: usize) -> Vec<Backend> {
+/// Picks `count` nodes by rendezvous hashing, so that a node that joins or leaves replaces at most one. The nodes whose flag is
+/// set are out of service, and come last.
+pub(crate) fn any_nodes(uid: &str, mut nodes: Vec<(IpAddr, bool)>, count: usize) -> Vec<Backend> {
     if nodes.len() > count {
-        nodes.sort_by_cached_key(|node| Hash::of(format!("{uid} {node}").as_bytes()));
+        nodes.sort_by_cached_key(|(node, is_out)| (*is_out, Hash::of(format!("{uid} {node}").as_bytes())));
         nodes.truncate(count);
     }
-    nodes.sort_unstable();
-    nodes.dedup();
-    nodes.into_iter().map(|address| Backend { address, weight: 1 }).collect()
+    let addresses: BTreeSet<IpAddr> = nodes.into_iter().map(|(address, _)| address).collect();
+    addresses.into_iter().map(|address| Backend { address, weight: 1 }).collect()
 }
 
 /// Returns the smallest ring for this many backends.

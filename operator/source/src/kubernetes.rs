@@ -177,6 +177,7 @@ impl StaticConfig {
             internal_address: node.internal_address(),
             pod_ranges: node.pod_ranges(),
             is_cordoned: node.is_cordoned(),
+            is_unready: node.is_unready(),
         }
     }
 }

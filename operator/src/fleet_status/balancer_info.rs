@@ -7,23 +7,23 @@ use sluice_compile::balance::Drains;
 use sluice_crds::BackendHealth;
 use sluice_plan::Discard;
 use sluice_policy::{Balancer, Tunnel};
-use sluice_status::{Announcers, BackendInfo, BalancerInfo, NodeRegistry};
+use sluice_status::{Announcers, BackendInfo, BalancerInfo};
 
 use super::backend_health::{HealthVotes, unserved};
-use super::service_reports::{proxy_failures, reports};
+use super::eligibility::{Evidence, Objection};
+use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
 
 pub fn balancer_info(
     balancer: &Balancer,
     fleet_plan: &FleetPlan,
     votes: &HealthVotes,
-    registry: &NodeRegistry,
+    services: &ServiceReports,
     announcers: &Announcers,
 ) -> BalancerInfo {
     let uid = &balancer.object.uid;
     let is_service = balancer.options.service.is_some();
-    let reports = reports(&fleet_plan.snapshot, registry, balancer);
-    let proxy_failures = proxy_failures(&fleet_plan.snapshot, registry, balancer, &reports);
+    let evidence = services.evidence(balancer);
     let info = |address: IpAddr, drains_until: Option<i64>| {
         let (health, message) = match votes.of(uid, address) {
             Some((true, message)) => (BackendHealth::Healthy, message),
@@ -31,8 +31,10 @@ pub fn balancer_info(
             None if balancer.is_checked() => (BackendHealth::Unknown, String::new()),
             None => (BackendHealth::Healthy, String::new()),
         };
-        if let Some(failure) = proxy_failures.get(&address).filter(|_| health != BackendHealth::Unhealthy) {
-            return BackendInfo { address, health: BackendHealth::Unhealthy, message: failure.clone() };
+        let objection = evidence.get(&address).and_then(|one| one.objection().zip(one.explain()));
+        if let Some((objection, message)) = objection.filter(|_| health != BackendHealth::Unhealthy) {
+            let health = if objection == Objection::Cordoned { health } else { BackendHealth::Unhealthy };
+            return BackendInfo { address, health, message };
         }
         let backend = BackendInfo { address, health, message };
         match drains_until {
@@ -51,8 +53,11 @@ pub fn balancer_info(
         })
         .collect();
     let facts = fleet_plan.snapshot.facts_of(balancer);
-    let mut weighted = balancer.backends.iter().filter(|backend| backend.weight > 0);
-    let is_proxy_down = weighted.all(|backend| proxy_failures.contains_key(&backend.address));
+    let best = evidence.values().min_by_key(|one| one.objection());
+    let cannot_serve = |one: &&Evidence| match one.objection() {
+        Some(Objection::Unconfirmed) => one.has_confirmed.is_some(),
+        objection => objection >= Some(Objection::ProxyFailed),
+    };
     // A node that cannot use the tunnel hands a Service's packets to its own kube-proxy, or leaves the VIP to other nodes.
     let needs_tunnel = !is_service || balancer.health_check.is_some();
     // A load balancer that was refused its addresses must not show the announcements of their owner.
@@ -79,7 +84,7 @@ pub fn balancer_info(
         failing: votes.failing_in_use(balancer).filter(|_| needs_tunnel),
         awaits_tunnel_check: !needs_tunnel && votes.awaits_first_check(uid),
         lacks_tunnel,
-        proxy_failure: proxy_failures.values().next().filter(|_| is_proxy_down).cloned(),
+        proxy_failure: best.filter(cannot_serve).and_then(Evidence::explain),
         announcers: announcing,
         blackholed: announcements.find_map(|one| match one.discard {
             Discard::Blackhole { address, .. } => vips.contains(&address).then_some(address),

@@ -11,8 +11,7 @@ use sluice_plan::Epoch;
 use sluice_policy::{Balancer, Filter, ListRef, Upstream};
 use sluice_sets::Unresolved;
 use sluice_status::{
-    Announcers, BalancerInfo, Detail, FeedInfo, FilterInfo, NodeRegistry, ProtectionInfo, SetInfo, SetSize,
-    StatusInput,
+    Announcers, BalancerInfo, Detail, FeedInfo, FilterInfo, ProtectionInfo, SetInfo, SetSize, StatusInput,
 };
 
 use super::backend_health::HealthVotes;
@@ -20,6 +19,7 @@ use super::balancer_info::balancer_info;
 use super::counter_names::{self, CounterName};
 use super::expected::ExpectedState;
 use super::pool_info::pool_info;
+use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
 
@@ -37,7 +37,7 @@ pub struct InputBuilder<'a> {
     fleet_plan: &'a FleetPlan,
     expected: &'a ExpectedState,
     votes: &'a HealthVotes,
-    registry: &'a NodeRegistry,
+    services: &'a ServiceReports<'a>,
     announcers: &'a Announcers<'a>,
     protection: ProtectionState<'a>,
     /// The versions that the plans contain, by uid.
@@ -51,7 +51,7 @@ impl<'a> InputBuilder<'a> {
         fleet_plan: &'a FleetPlan,
         expected: &'a ExpectedState,
         votes: &'a HealthVotes,
-        registry: &'a NodeRegistry,
+        services: &'a ServiceReports<'a>,
         announcers: &'a Announcers<'a>,
         protection: ProtectionState<'a>,
     ) -> InputBuilder<'a> {
@@ -63,7 +63,7 @@ impl<'a> InputBuilder<'a> {
             fleet_plan,
             expected,
             votes,
-            registry,
+            services,
             announcers,
             protection,
             filters,
@@ -218,7 +218,7 @@ impl<'a> InputBuilder<'a> {
                 active.map(|one| one.object.generation).filter(|active| *active != entry.generation);
             let balancer = active.unwrap_or(newest);
             input.hash = Some(balancer_hash(balancer));
-            info = balancer_info(balancer, self.fleet_plan, self.votes, self.registry, self.announcers);
+            info = balancer_info(balancer, self.fleet_plan, self.votes, self.services, self.announcers);
             counters = counter_names::of_balancer(balancer);
         }
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);

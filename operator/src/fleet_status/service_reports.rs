@@ -1,101 +1,170 @@
-//! Collects the nodes' reports about their own kube-proxy and their draining connections.
+//! Collects the evidence about the backends of Services from the nodes' reports and the Node objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_compile::balance::IdleSlots;
 use sluice_index::Snapshot;
 use sluice_plan::SlotSet;
-use sluice_policy::Balancer;
+use sluice_policy::{Balancer, Tunnel};
 use sluice_proto::v1::ServiceState;
-use sluice_status::NodeRegistry;
+use sluice_status::{NodeRegistry, NodeState};
 
-use super::backend_health::all_backends;
-use crate::planner::ServiceBackends;
+use super::backend_health::{Unhealthy, all_backends};
+use super::eligibility::{Evidence, excluded};
+use crate::planner::{AllRings, ServiceBackends};
 
-/// Returns the state of the Services' backends, by balancer uid. `unhealthy` are the backends that fail the nodes' checks.
-pub fn service_backends(
-    snapshot: &Snapshot,
-    registry: &NodeRegistry,
-    unhealthy: &BTreeMap<String, BTreeSet<IpAddr>>,
-) -> BTreeMap<String, ServiceBackends> {
-    let services = snapshot.balancers.iter().filter(|balancer| balancer.options.service.is_some());
-    let mut recovered = recovered(registry);
-    let states = services.map(|balancer| {
-        let reports = reports(snapshot, registry, balancer);
-        let idle: IdleSlots = reports
-            .iter()
-            .filter(|(_, state)| !state.idle_slots.is_empty())
-            .map(|(backend, state)| (*backend, SlotSet(state.idle_slots.clone())))
-            .collect();
-        let closed = closed(
-            balancer,
-            &proxy_failures(snapshot, registry, balancer, &reports),
-            unhealthy.get(&balancer.object.uid),
-        );
-        let recovered = recovered.remove(&balancer.object.uid).unwrap_or_default();
-        (balancer.object.uid.clone(), ServiceBackends { closed, idle, recovered })
-    });
-    states.filter(|(_, state)| *state != ServiceBackends::default()).collect()
+pub struct ServiceReports<'a> {
+    snapshot: &'a Snapshot,
+    /// The committed rings.
+    rings: &'a AllRings,
+    registry: &'a NodeRegistry,
+    now: i64,
+    /// Some node has kube-proxy. Otherwise the cluster uses a replacement.
+    expects_kube_proxy: bool,
+    /// By balancer uid and backend, the number of nodes that report it as silent.
+    silences: BTreeMap<&'a str, BTreeMap<IpAddr, usize>>,
+    /// By balancer uid, the backends that any node has recently led around.
+    recovered: BTreeMap<&'a str, BTreeSet<IpAddr>>,
+    /// By balancer uid, the number of connected nodes that balance it.
+    voters: BTreeMap<&'a str, usize>,
 }
 
-/// Returns the backends that any connected node has recently led around, by balancer uid.
-fn recovered(registry: &NodeRegistry) -> BTreeMap<&String, BTreeSet<IpAddr>> {
-    let mut all = BTreeMap::<_, BTreeSet<_>>::new();
-    for (uid, state) in
-        registry.nodes().values().filter(|node| node.connected).flat_map(|node| node.services.iter())
-    {
-        for backend in state.recovered_backends.iter().filter_map(|text| text.parse().ok()) {
-            all.entry(uid).or_default().insert(backend);
+impl<'a> ServiceReports<'a> {
+    pub fn of(
+        snapshot: &'a Snapshot,
+        rings: &'a AllRings,
+        registry: &'a NodeRegistry,
+        now: i64,
+    ) -> ServiceReports<'a> {
+        let connected = || registry.nodes().values().filter(|node| node.connected);
+        let expects_kube_proxy = connected().any(|node| node.has_kube_proxy == Some(true));
+        let (silences, recovered, voters) = Default::default();
+        let mut reports = ServiceReports {
+            snapshot,
+            rings,
+            registry,
+            now,
+            expects_kube_proxy,
+            silences,
+            recovered,
+            voters,
+        };
+        let parse =
+            |texts: &[String]| Vec::<IpAddr>::from_iter(texts.iter().filter_map(|text| text.parse().ok()));
+        for (uid, state) in connected().flat_map(|node| node.services.iter()) {
+            for backend in parse(&state.silent_backends) {
+                *reports.silences.entry(uid).or_default().entry(backend).or_default() += 1;
+            }
+            for backend in parse(&state.recovered_backends) {
+                reports.recovered.entry(uid).or_default().insert(backend);
+            }
+        }
+        for class in snapshot.classes.values().filter(|_| !reports.silences.is_empty()) {
+            let count = class
+                .nodes
+                .iter()
+                .filter(|name| registry.nodes().get(*name).is_some_and(|node| node.connected))
+                .count();
+            for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
+                *reports.voters.entry(&chosen.balancer.object.uid).or_default() += count;
+            }
+        }
+        reports
+    }
+
+    /// Returns the state of the Services' backends, by balancer uid. `unhealthy` are the backends that fail the nodes' checks.
+    pub fn backends(&self, unhealthy: &Unhealthy) -> BTreeMap<String, ServiceBackends> {
+        let services = self.snapshot.balancers.iter().filter(|balancer| balancer.options.service.is_some());
+        let states = services.map(|balancer| {
+            let uid = balancer.object.uid.as_str();
+            let mut evidence = self.evidence(balancer);
+            evidence.retain(|backend, _| unhealthy.get(uid).is_none_or(|out| !out.contains(backend)));
+            let reports = all_backends(self.snapshot, balancer)
+                .filter_map(|backend| Some((backend, self.report(uid, backend)?)));
+            let idle = reports.filter(|(_, state)| !state.idle_slots.is_empty());
+            let state = ServiceBackends {
+                closed: excluded(&evidence).collect(),
+                silent: self.silences.get(uid).into_iter().flat_map(BTreeMap::keys).copied().collect(),
+                idle: idle.map(|(backend, state)| (backend, SlotSet(state.idle_slots.clone()))).collect(),
+                recovered: self.recovered.get(uid).cloned().unwrap_or_default(),
+            };
+            (uid.to_owned(), state)
+        });
+        states.filter(|(_, state)| *state != ServiceBackends::default()).collect()
+    }
+
+    /// Returns the evidence about each weighted backend of a Service. It is empty for static backends.
+    pub fn evidence(&self, balancer: &Balancer) -> BTreeMap<IpAddr, Evidence> {
+        let uid = balancer.object.uid.as_str();
+        let follows_pods = self.snapshot.facts_of(balancer).health_port != 0;
+        let of_backend = |backend: IpAddr| {
+            let silences = self.silences.get(uid).and_then(|all| all.get(&backend));
+            let mut evidence = Evidence {
+                is_new_service: !self.rings.contains_key(uid),
+                is_in_use: self
+                    .rings
+                    .get(uid)
+                    .is_some_and(|rings| rings.values().any(|ring| ring.backends().contains(&backend))),
+                is_silent: silences.is_some_and(|count| Some(&(count * 2)) >= self.voters.get(uid)),
+                has_confirmed: Some(false),
+                ..Evidence::default()
+            };
+            if let Some((name, node)) = self.node(backend) {
+                evidence.is_agent_unreachable = node.is_unreachable(self.now);
+                evidence.has_confirmed = has_confirmed(node, balancer, self.now);
+                evidence.proxy = self.proxy(node, uid);
+                evidence.is_unready = self.snapshot.unready_nodes.contains(name);
+                evidence.is_avoidable = !follows_pods
+                    && self.snapshot.cordoned_nodes.contains(name)
+                    && has_tunnel(node, balancer, backend);
+            }
+            (backend, evidence)
+        };
+        let weighted = balancer
+            .backends
+            .iter()
+            .filter(|backend| backend.weight > 0 && balancer.options.service.is_some());
+        weighted.map(|backend| of_backend(backend.address)).collect()
+    }
+
+    /// Returns the node with this address. While an address moves, a connected node goes first.
+    fn node(&self, backend: IpAddr) -> Option<(&'a String, &'a NodeState)> {
+        let names = self.snapshot.backend_nodes.get(&backend)?.iter();
+        names
+            .filter_map(|name| Some((name, &**self.registry.nodes().get(name)?)))
+            .max_by_key(|(_, node)| node.connected)
+    }
+
+    fn report(&self, uid: &str, backend: IpAddr) -> Option<&'a ServiceState> {
+        self.node(backend).filter(|(_, node)| node.connected)?.1.services.get(uid)
+    }
+
+    fn proxy(&self, node: &NodeState, uid: &str) -> Option<Result<(), String>> {
+        let failure = node.services.get(uid).filter(|state| !state.proxy_failure.is_empty());
+        match failure.filter(|state| self.expects_kube_proxy || !state.proxy_is_absent) {
+            Some(state) => Some(Err(state.proxy_failure.clone())),
+            None => (node.has_kube_proxy == Some(true) || !self.expects_kube_proxy).then_some(Ok(())),
         }
     }
-    all
 }
 
-/// Returns the report of each backend's own node, if that node is connected.
-pub fn reports<'r>(
-    snapshot: &Snapshot,
-    registry: &'r NodeRegistry,
-    balancer: &Balancer,
-) -> BTreeMap<IpAddr, &'r ServiceState> {
-    let report = |backend: IpAddr| {
-        let mut nodes =
-            snapshot.backend_nodes.get(&backend)?.iter().filter_map(|name| registry.nodes().get(name));
-        Some((backend, nodes.find(|node| node.connected)?.services.get(&balancer.object.uid)?))
-    };
-    all_backends(snapshot, balancer).filter_map(report).collect()
+/// A node without a tunnel gives up its VIPs with its slots, which ends their connections.
+fn has_tunnel(node: &NodeState, balancer: &Balancer, own: IpAddr) -> bool {
+    let others = balancer.backends.iter().filter(|backend| backend.address != own);
+    let votes = others
+        .filter_map(|backend| node.backends.get(&(balancer.object.uid.clone(), backend.address.to_string())));
+    balancer.options.tunnel != Tunnel::None && votes.map(|vote| vote.healthy).max().unwrap_or(true)
 }
 
-/// Returns the failure of each weighted backend whose kube-proxy takes no new connections. A missing kube-proxy counts only if
-/// another backend has one, because the cluster may use a replacement.
-pub fn proxy_failures(
-    snapshot: &Snapshot,
-    registry: &NodeRegistry,
-    balancer: &Balancer,
-    reports: &BTreeMap<IpAddr, &ServiceState>,
-) -> BTreeMap<IpAddr, String> {
-    let weighted =
-        balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address);
-    let names = weighted.clone().filter_map(|backend| snapshot.backend_nodes.get(&backend)).flatten();
-    let is_expected = names.filter_map(|name| registry.nodes().get(name)).any(|node| node.has_kube_proxy);
-    let states = weighted.filter_map(|backend| Some((backend, reports.get(&backend)?)));
-    let failing = states
-        .filter(|(_, state)| !state.proxy_failure.is_empty() && (is_expected || !state.proxy_is_absent));
-    failing.map(|(backend, state)| (backend, state.proxy_failure.clone())).collect()
-}
-
-/// Returns the backends whose kube-proxy takes no new connections. If no other backend would be left, all of them keep their slots.
-fn closed(
-    balancer: &Balancer,
-    failures: &BTreeMap<IpAddr, String>,
-    unhealthy: Option<&BTreeSet<IpAddr>>,
-) -> BTreeSet<IpAddr> {
-    let weighted =
-        balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address);
-    let alive = weighted.filter(|backend| unhealthy.is_none_or(|out| !out.contains(backend)));
-    let (closed, open): (BTreeSet<_>, BTreeSet<_>) =
-        alive.partition(|backend| failures.contains_key(backend));
-    if open.is_empty() { BTreeSet::new() } else { closed }
+/// A connected node that has not rejected its plan is about to confirm it. So is one that a new leader has not heard from yet.
+fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool> {
+    let generation = node.policies.get(&balancer.object.uid).map(|result| result.generation);
+    if generation == Some(balancer.object.generation) {
+        return Some(true);
+    }
+    let may_answer =
+        if node.greeted { node.connected && node.rejected.is_none() } else { !node.is_unreachable(now) };
+    (!may_answer).then_some(false)
 }
 
 #[cfg(test)]
@@ -109,6 +178,7 @@ mod tests {
     fn a_node_without_kube_proxy_loses_its_slots_only_to_a_node_that_has_one() {
         let mut service = balancer(false);
         service.options.service = Some("shop".to_owned());
+        service.backends.truncate(2);
         let (mut snapshot, mut registry) = (Snapshot::default(), NodeRegistry::default());
         for (name, backend) in ["a", "b"].into_iter().zip(&service.backends) {
             snapshot.backend_nodes.insert(backend.address, vec![name.to_owned()]);
@@ -123,7 +193,8 @@ mod tests {
         {
             let services = Some(ServiceStates { services, has_kube_proxy });
             registry.report(node, &Report { services, ..Report::default() }, 0);
-            let states = service_backends(&snapshot, &registry, &BTreeMap::new());
+            let states =
+                ServiceReports::of(&snapshot, &AllRings::new(), &registry, 0).backends(&BTreeMap::new());
             assert_eq!(states.values().flat_map(|state| &state.closed).count(), expected);
         }
     }

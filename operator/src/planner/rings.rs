@@ -6,7 +6,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use sluice_compile::balance::{
-    Drains, IdleSlots, Rings, advance, drain_standbys, draining_backends, next_deadline,
+    Drains, IdleSlots, Rings, advance, drain_stand_ins, drain_standbys, draining_backends, next_deadline,
+    vips,
 };
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
@@ -17,11 +18,13 @@ use super::FleetPlan;
 /// The rings of every balancer, by uid.
 pub type AllRings = BTreeMap<String, Rings>;
 
-/// The state that the nodes of a Service's backends report about themselves.
+/// The state of a Service's backends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceBackends {
-    /// Their kube-proxy takes no new connections. They drain, because its rules still serve the open ones.
+    /// They get no new connections, and keep their open ones.
     pub closed: BTreeSet<IpAddr>,
+    /// Some node is leading around them, so their standbys have connections.
+    pub silent: BTreeSet<IpAddr>,
     pub idle: IdleSlots,
     /// Some node has led around them, so their standbys may have connections.
     pub recovered: BTreeSet<IpAddr>,
@@ -113,11 +116,23 @@ pub(super) fn advance_all(
         .map(|chosen| (&chosen.balancer.object.uid, chosen.balancer.as_ref()))
         .collect();
     // Nodes still use the rings of a balancer whose stored version is unreadable.
-    rings.retain(|uid, _| balancers.contains_key(uid) || snapshot.unreadable.contains_key(uid));
+    let gone =
+        rings.extract_if(.., |uid, _| !balancers.contains_key(uid) && !snapshot.unreadable.contains_key(uid));
+    let (mut orphaned_rings, mut orphaned_drains) = (Rings::new(), Drains::new());
+    for (uid, of_balancer) in gone {
+        orphaned_rings.extend(of_balancer);
+        orphaned_drains.extend(drains.remove(&uid).unwrap_or_default());
+    }
     let (none, unreported) = (BTreeSet::new(), ServiceBackends::default());
     for (uid, balancer) in balancers {
         let (rings, drains) = (rings.entry(uid.clone()).or_default(), drains.entry(uid.clone()).or_default());
-        let ServiceBackends { closed, idle, recovered } = states.services.get(uid).unwrap_or(&unreported);
+        // A renamed balancer continues the rings of its VIPs.
+        for vip in vips(balancer).filter(|_| !orphaned_rings.is_empty()) {
+            rings.extend(orphaned_rings.get(&vip).map(|ring| (vip, ring.clone())));
+            drains.extend(orphaned_drains.remove_entry(&vip));
+        }
+        let ServiceBackends { closed, silent, idle, recovered } =
+            states.services.get(uid).unwrap_or(&unreported);
         let mut balancer = Cow::Borrowed(balancer);
         if !closed.is_empty() {
             let backends = balancer.to_mut().backends.iter_mut();
@@ -126,7 +141,9 @@ pub(super) fn advance_all(
                 .for_each(|backend| backend.weight = 0);
         }
         let unhealthy = states.unhealthy.get(uid).unwrap_or(&none);
-        (*rings, *drains) = advance(rings, drains, &balancer, unhealthy, idle, snapshot.now);
+        let before = std::mem::take(rings);
+        (*rings, *drains) = advance(&before, drains, &balancer, unhealthy, idle, snapshot.now);
+        drain_stand_ins([&before, rings], drains, &balancer, silent, snapshot.now);
         drain_standbys(rings, drains, &balancer, recovered, snapshot.now);
     }
     drains.retain(|uid, drains| !drains.is_empty() && rings.contains_key(uid));

@@ -16,7 +16,7 @@ use super::index_store::INDEX;
 use crate::clock::{self, monotonic_ms};
 use crate::fleet_status::backend_health::{self, HealthVotes};
 use crate::fleet_status::lost;
-use crate::fleet_status::service_reports::service_backends;
+use crate::fleet_status::service_reports::ServiceReports;
 use crate::planner::BackendStates;
 use crate::reconciler::agent_sessions::SessionId;
 
@@ -177,7 +177,8 @@ impl Reconciler {
     /// Evaluates the nodes' reports about the backends in `snapshot`.
     pub(super) fn backend_states(&self, snapshot: &Snapshot) -> BackendStates {
         let votes = HealthVotes::count(snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms());
-        let services = service_backends(snapshot, &self.registry, &votes.unhealthy);
+        let reports = ServiceReports::of(snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms());
+        let services = reports.backends(&votes.unhealthy);
         BackendStates { unhealthy: votes.unhealthy, services }
     }
 

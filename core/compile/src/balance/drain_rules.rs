@@ -119,6 +119,34 @@ impl<'a> DrainRules<'a> {
         groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
     }
 
+    /// Adds the standby to each TCP slot that has left a `silent` backend. Nodes gave it the slot's new connections meanwhile.
+    pub fn with_stand_ins(
+        &self,
+        before: &Ring,
+        after: &Ring,
+        drains: &[Drain],
+        silent: &BTreeSet<IpAddr>,
+    ) -> Vec<Drain> {
+        let extended = |slot: usize, list: &[Previous]| {
+            let owner = before.owner(slot % before.len()).filter(|owner| silent.contains(owner))?;
+            let current = after.owner(slot).filter(|current| *current != owner && !list.is_empty())?;
+            let alive = before.backends().iter().copied().filter(|backend| !silent.contains(backend));
+            let standby = standby((slot % before.len()) as u32, alive)?;
+            let is_missing = standby != current && list.iter().all(|entry| entry.backend != standby);
+            is_missing.then(|| tcp(current, self.entry(standby, self.deadline, slot as u32), list))
+        };
+        let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
+        for (slot, list) in Drain::by_slot(drains, after.len(), after.len()).into_iter().enumerate() {
+            let list = list.unwrap_or_default();
+            groups
+                .entry(extended(slot, list).unwrap_or_else(|| list.to_vec()))
+                .or_default()
+                .push(slot as u32);
+        }
+        groups.remove(&Vec::new());
+        groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
+    }
+
     /// Returns the backend that has a slot's connections. Nodes may have replaced the dead owner of a Service's slot by themselves.
     fn stand_in(&self, owner: IpAddr, ring: &Ring, slot: usize) -> Option<IpAddr> {
         if self.idle.is_none() || !self.unhealthy.contains(&owner) {

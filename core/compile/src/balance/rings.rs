@@ -86,6 +86,23 @@ pub fn drain_standbys(
     }
 }
 
+/// Lets the standbys of a Service's `silent` backends drain, in the slots that have moved since `before`.
+pub fn drain_stand_ins(
+    [before, after]: [&Rings; 2],
+    drains: &mut Drains,
+    balancer: &Balancer,
+    silent: &BTreeSet<IpAddr>,
+    now: i64,
+) {
+    let (unhealthy, idle) = Default::default();
+    for (vip, drains) in drains.iter_mut().filter(|(vip, _)| !silent.is_empty() && !vip.is_udp()) {
+        if let Some((before, after)) = before.get(vip).filter(|ring| !ring.is_empty()).zip(after.get(vip)) {
+            *drains = DrainRules::new(balancer, *vip, &[], &unhealthy, &idle, now)
+                .with_stand_ins(before, after, drains, silent);
+        }
+    }
+}
+
 /// Returns the backends that may have connections: those that own a slot and those that are draining.
 pub fn held_backends(rings: &Rings, drains: &Drains) -> BTreeSet<IpAddr> {
     let mut held = draining_backends(drains.values().flatten());

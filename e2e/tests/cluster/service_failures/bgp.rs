@@ -22,8 +22,6 @@ fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
     let kept = lan.operator_node();
     let lost = NODES.into_iter().find(|node| *node != kept).unwrap();
     lan.add_pod("first", &kept);
-    lan.add_pod("second", lost);
-    lan.kubectl("label pod second app=other --overwrite");
     let vip = lan.expose("web", "Local", json!({"metallb.io/loadBalancerIPs": "198.18.0.15"}));
     let next_hops = || router.ip(&["route", "show", "198.18.0.15"]).unwrap().matches("via ").count();
     lan.wait("all nodes announce the VIP", || next_hops() == 3);
@@ -56,6 +54,8 @@ fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
 }
 
 fn a_shared_address_without_a_common_node_is_reported(lan: &Lan, other_node: &str) {
+    lan.add_pod("second", other_node);
+    lan.kubectl("label pod second app=other --overwrite");
     let annotations =
         json!({"sluice.dev/pool": "routed", "sluice.dev/sharing-key": "k", "sluice.dev/forwarding": "None"});
     let vip = lan.expose("one", "Local", annotations.clone());

@@ -1,4 +1,4 @@
-//! Reads and removes the records of connections that began in a draining slot (`ebpf/src/balance/connections.rs`).
+//! Reads and changes the records of the connections in draining slots (`ebpf/src/balance/connections.rs`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,6 +24,10 @@ impl ConnectionRecords {
             (bpf::read_all(self.connections.as_fd())?, bpf::array_values(self.handshakes.as_fd())?);
         let words = open.iter().filter_map(|(key, _)| key.first_chunk()).chain(changing.as_chunks().0);
         Ok(words.map(|word| u64::from_ne_bytes(*word) & !CLOSING).filter(|word| *word != 0).collect())
+    }
+
+    pub fn add(&self, fingerprint: u64) -> io::Result<()> {
+        bpf::update(self.connections.as_fd(), &fingerprint.to_ne_bytes(), &[1])
     }
 
     pub fn remove(&self, fingerprint: u64) -> io::Result<()> {

@@ -1,7 +1,7 @@
 //! A node's local changes to the planned rings, which bypass the backends that fail its health checks. No
 //! I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,12 @@ pub struct Detours {
     pub backends: BTreeMap<IpAddr, Detour>,
     /// The node's own kube-proxy stands in if no backend can.
     pub may_hand_off: bool,
+    /// The backends that answer no ping, and so cannot return the packets of other backends' connections.
+    #[serde(skip)]
+    pub silent: BTreeSet<IpAddr>,
+    /// The last backend of a draining slot cannot be asked, because it has no conntrack from which to learn its connections.
+    #[serde(skip)]
+    pub lacks_conntrack: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +64,9 @@ impl Detours {
                 (_, true, _) => receivers.push(own),
             }
         }
+        if !is_udp {
+            self.bypass_silent(&mut receivers);
+        }
         // A returned packet continues behind the sender's first entry, so a second request to that backend would loop.
         let last = receivers.pop();
         let mut asked = Vec::new();
@@ -74,6 +83,19 @@ impl Detours {
             receivers.drain(MAX_PREVIOUS..receivers.len() - 1);
         }
         receivers
+    }
+
+    /// Asks all other receivers before the first silent one. It then gets only packets that nobody else has a connection for.
+    fn bypass_silent(&self, receivers: &mut Vec<Receiver>) {
+        let is_silent = |receiver: &Receiver| matches!(receiver, Receiver::Backend(backend) if self.silent.contains(backend));
+        let (Some(first), false) =
+            (receivers.iter().copied().find(is_silent), receivers.iter().all(is_silent))
+        else {
+            return;
+        };
+        let takes_the_rest = !self.lacks_conntrack || receivers.last().is_some_and(is_silent);
+        receivers.retain(|receiver| !is_silent(receiver));
+        receivers.extend(takes_the_rest.then_some(first));
     }
 }
 
@@ -93,8 +115,12 @@ mod tests {
             letters.bytes().map(|letter| IpAddr::from([10, 0, 0, letter])).collect::<Vec<_>>()
         };
         let backends = [(addresses("A")[0], Detour { is_over, has_connections })].into();
-        let found =
-            Detours { backends, may_hand_off }.receivers(7, &addresses(planned), &addresses(usable), false);
+        let found = Detours { backends, may_hand_off, ..Detours::default() }.receivers(
+            7,
+            &addresses(planned),
+            &addresses(usable),
+            false,
+        );
         let letter = |receiver: Receiver| match receiver {
             Receiver::Backend(IpAddr::V4(address)) => char::from(address.octets()[3]),
             _ => '.',
@@ -123,10 +149,31 @@ mod tests {
     }
 
     #[test]
+    fn a_silent_backend_is_never_asked() {
+        let [silent, live] = [1, 2].map(|host| IpAddr::from([10, 0, 0, host]));
+        let backends = BTreeMap::from([(silent, Detour { is_over: false, has_connections: true })]);
+        for (planned, lacks_conntrack, expected) in [
+            (vec![silent], true, vec![live, silent]),
+            (vec![silent, live], false, vec![live, silent]),
+            (vec![live, silent, live], false, vec![live, silent]),
+            (vec![silent, live], true, vec![live]),
+        ] {
+            let detours = Detours {
+                backends: backends.clone(),
+                silent: [silent].into(),
+                lacks_conntrack,
+                ..Detours::default()
+            };
+            let expected = Vec::from_iter(expected.into_iter().map(Receiver::Backend));
+            assert_eq!(detours.receivers(0, &planned, &[live], false), expected, "{planned:?}");
+        }
+    }
+
+    #[test]
     fn no_backend_is_asked_twice() {
         let [a, b, c] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
         let recovered = Detour { is_over: true, has_connections: true };
-        let detours = Detours { backends: [(a, recovered)].into(), may_hand_off: false };
+        let detours = Detours { backends: [(a, recovered)].into(), ..Detours::default() };
         assert_eq!(detours.receivers(0, &[a, b, a], &[a, c], false), [a, c, b, a].map(Receiver::Backend));
     }
 }

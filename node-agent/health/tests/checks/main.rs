@@ -20,7 +20,15 @@ const SHORT: Duration = Duration::from_millis(300);
 
 /// A check that runs once within a test, and whose first result counts.
 fn check(probe: Probe, route: Route) -> Check {
-    Check { probe, route, interval: Duration::from_secs(600), timeout: PATIENCE / 2, rise: 1, fall: 1 }
+    Check {
+        probe,
+        route,
+        pace: None,
+        interval: Duration::from_secs(600),
+        timeout: PATIENCE / 2,
+        rise: 1,
+        fall: 1,
+    }
 }
 
 fn http(path: &str, tls: bool) -> Probe {

@@ -22,6 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_PER_CHECK: Duration = Duration::from_millis(10);
 /// kube-proxy's rules stay while it restarts, so a short absence must not count.
 const HEALTHZ_FALL: u32 = 10;
+/// A kube-proxy that has not answered since the agent's start may have no rules, so its absence counts after a second.
+const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 const POD_FALL: u32 = 2;
 
 pub fn healthz_id() -> CheckId {
@@ -48,7 +50,8 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own: &[IpAddr]) -
     let interval = INTERVAL.max(INTERVAL_PER_CHECK * addresses.len().next_power_of_two() as u32);
     let mut checks: Checks =
         addresses.into_iter().map(|(id, address)| (id, get(address, interval, POD_FALL))).collect();
-    checks.extend(services().next().map(|_| (healthz_id(), get(HEALTHZ, INTERVAL, HEALTHZ_FALL))));
+    let healthz = Check { pace: Some(INTERVAL), ..get(HEALTHZ, FIRST_INTERVAL, HEALTHZ_FALL) };
+    checks.extend(services().next().map(|_| (healthz_id(), healthz)));
     checks
 }
 
@@ -67,5 +70,5 @@ fn own_address(part: &BalancerPart, paths: &BTreeMap<IpAddr, Path>, own: &[IpAdd
 
 fn get(address: SocketAddr, interval: Duration, fall: u32) -> Check {
     let probe = Probe::Http { path: "/healthz".to_owned(), host: String::new(), tls: false };
-    Check { probe, route: Route::Direct(address), interval, timeout: INTERVAL, rise: 1, fall }
+    Check { probe, route: Route::Direct(address), interval, timeout: INTERVAL, rise: 1, fall, pace: None }
 }

@@ -13,6 +13,11 @@ use sluice_tunnel::{Tunnel, from_abi};
 use crate::balancer::NodeView;
 use crate::balancer::next_hops::Path;
 
+/// Three failed pings then take at most 800 ms.
+const PING_PACE: Duration = Duration::from_millis(200);
+/// With many nodes, the pace grows by this for each one.
+const PACE_PER_PING: Duration = Duration::from_micros(1_500);
+
 /// Returns the id of a backend's check. Services share the default check, because it concerns only the way to the node.
 pub fn check_id(part: &BalancerPart, backend: IpAddr) -> CheckId {
     let policy = match (&part.settings.probe, part.service.without_tunnel, part.settings.is_gue) {
@@ -45,10 +50,20 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
                 timeout: Duration::from_millis(settings.timeout_ms),
                 rise: settings.rise,
                 fall: settings.fall,
+                pace: None,
             };
             checks.insert(id, check);
         }
     }
+    let is_ping = |check: &Check| matches!(check.route, Route::Ping(_));
+    // Rounding keeps the other checks' settings when one is added.
+    let pace = PING_PACE.max(
+        PACE_PER_PING * checks.values().filter(|check| is_ping(check)).count().next_power_of_two() as u32,
+    );
+    checks
+        .values_mut()
+        .filter(|check| is_ping(check))
+        .for_each(|check| check.pace = Some(pace.min(check.interval)));
     checks
 }
 

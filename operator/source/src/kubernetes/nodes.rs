@@ -23,12 +23,28 @@ struct Spec {
     #[serde(rename = "podCIDRs")]
     pod_cidrs: Vec<String>,
     unschedulable: bool,
+    taints: Vec<Taint>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Taint {
+    key: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Status {
     addresses: Vec<Address>,
+    conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    #[serde(rename = "type")]
+    kind: String,
+    status: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -53,7 +69,19 @@ impl Node {
         self.spec.pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect()
     }
 
+    /// The cluster autoscaler taints a node instead of cordoning it.
     pub fn is_cordoned(&self) -> bool {
-        self.spec.unschedulable
+        let is_scaled_down =
+            self.spec.taints.iter().any(|taint| taint.key == "ToBeDeletedByClusterAutoscaler");
+        self.spec.unschedulable || is_scaled_down || self.metadata.deletion_timestamp.is_some()
+    }
+
+    /// Whether the kubelet or the CNI reports a failure, or the kubelet is silent.
+    pub fn is_unready(&self) -> bool {
+        self.status.conditions.iter().any(|Condition { kind, status }| match kind.as_str() {
+            "Ready" => status != "True",
+            "NetworkUnavailable" => status == "True",
+            _ => false,
+        })
     }
 }

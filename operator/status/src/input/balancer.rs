@@ -23,7 +23,7 @@ pub struct BalancerInfo {
     pub awaits_tunnel_check: bool,
     /// The tunnel of a Service fails between most nodes, so they use their own kube-proxy.
     pub lacks_tunnel: bool,
-    /// The failure of one node's kube-proxy, if that of every backend fails.
+    /// The reason why the best backend of a Service cannot serve it, such as a failure of its kube-proxy.
     pub proxy_failure: Option<String>,
     /// The VIPs that a node announces on a LAN, each with that node.
     pub announcers: Vec<(IpAddr, String)>,

@@ -73,7 +73,8 @@ pub struct NodeState {
     pub backends: BackendReports,
     /// The state of its own kube-proxy and drains, by policy uid.
     pub services: Arc<BTreeMap<String, v1::ServiceState>>,
-    pub has_kube_proxy: bool,
+    /// kube-proxy has answered on the node. `None` until the agent's first report on its current stream.
+    pub has_kube_proxy: Option<bool>,
     /// The VIPs that the node announces on a LAN, and those that it found in use there.
     pub layer2: Arc<Layer2State>,
     pub bgp: Arc<[sluice_proto::v1::BgpSession]>,

@@ -1,0 +1,94 @@
+//! Keeps the program's records of this node's connections equal to conntrack.
+//!
+//! The program does not see every connection end. With a stale record, this node would take a later connection from the same
+//! client port away from the backend that has it. Nor has it recorded the connections that are older than their slot's drain. This
+//! node is asked about those while another backend of the slot is silent.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use sluice_datapath::{ConnectionRecords, tracked_connections};
+use sluice_plan::NodePlan;
+use sluice_plan::protocol::TCP;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::assessment::Assessment;
+use super::last_failure::LastFailure;
+use super::service_states::{DrainingSlots, SCAN_BACKOFF_FACTOR, flow_of};
+use crate::datapath_thread::DatapathHandle;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The agent adds records only up to this number, so that they displace none that the program has made.
+const MAX_RECORDS: usize = sluice_abi::MAX_CONNECTIONS as usize / 2;
+
+/// Runs until the data plane's thread ends.
+pub async fn run(
+    kernel: DatapathHandle,
+    plan: watch::Receiver<Arc<NodePlan>>,
+    mut assessment: watch::Receiver<Arc<Assessment>>,
+) -> anyhow::Result<()> {
+    let (mut untracked, mut pause, mut last_failure) = (BTreeSet::new(), INTERVAL, LastFailure::default());
+    loop {
+        tokio::select! {
+            () = sleep(pause) => {}
+            // A backend can fall silent in the first seconds of a drain.
+            () = falls_silent(&mut assessment) => {}
+        }
+        let before = std::mem::take(&mut untracked);
+        // A replacement for kube-proxy may forward connections without conntrack.
+        let has_services = plan.borrow().balancers.parts.iter().any(|part| part.settings.is_service);
+        if !assessment.borrow().values().any(|state| state.has_kube_proxy || !has_services) {
+            continue;
+        }
+        // The same holds for a CNI's eBPF program, even while kube-proxy runs beside it or the CNI answers on its port.
+        let tracked = kernel
+            .call(|datapath| datapath.own_connection_records().filter(|_| datapath.active_slots().is_none()));
+        let Some(records) = tracked.await? else {
+            continue;
+        };
+        let begun = Instant::now();
+        let (plan, states) = (plan.borrow().clone(), assessment.borrow().clone());
+        let swept =
+            spawn_blocking(move || sweep(&records, &before, &DrainingSlots::of(&plan, &states))).await?;
+        last_failure
+            .note(swept.map(|now| untracked = now).context("cannot update the records of connections"));
+        pause = INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);
+    }
+}
+
+async fn falls_silent(assessment: &mut watch::Receiver<Arc<Assessment>>) {
+    let silent =
+        |states: &Assessment| BTreeSet::from_iter(states.values().flat_map(|state| state.silent.clone()));
+    let before = silent(&assessment.borrow());
+    if assessment.wait_for(|states| !silent(states).is_subset(&before)).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+/// Removes the records that conntrack lacks now and lacked `before`, and returns the others that it lacks. Adds the missing records
+/// of the `draining` slots. A connection with a socket on this node needs no record.
+fn sweep(
+    records: &ConnectionRecords,
+    before: &BTreeSet<u64>,
+    draining: &DrainingSlots,
+) -> io::Result<BTreeSet<u64>> {
+    let (mut untracked, mut unrecorded) = (records.fingerprints()?, Vec::new());
+    let room = MAX_RECORDS.saturating_sub(untracked.len());
+    if !untracked.is_empty() || !draining.is_empty() {
+        tracked_connections(|connection| {
+            let fingerprint = flow_of(&connection).fingerprint(records.seed);
+            let is_wanted = || connection.protocol == TCP && draining.slot_of(&connection).is_some();
+            if !untracked.remove(&fingerprint) && unrecorded.len() < room && is_wanted() {
+                unrecorded.push(fingerprint);
+            }
+        })?;
+    }
+    untracked.intersection(before).try_for_each(|fingerprint| records.remove(*fingerprint))?;
+    unrecorded.into_iter().try_for_each(|fingerprint| records.add(fingerprint))?;
+    Ok(&untracked - before)
+}
