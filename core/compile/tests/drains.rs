@@ -152,10 +152,10 @@ fn a_service_drains_a_slot_until_its_previous_node_has_no_connection_there() {
     service.set("A", 0).set("aB", 10);
     assert_eq!(service.advance(5000).list(), "A110", "the node has not reported");
     assert_eq!(next_deadline(&service.drains, 5000), None);
-    service.idle = [(address('A'), (1..256).collect())].into();
+    service.idle.all = [(address('A'), (1..256).collect())].into();
     assert_eq!(service.advance(5001).list(), "A110");
     assert_eq!(service.drains.values().flatten().map(|drain| drain.slots.len()).sum::<usize>(), 1);
-    service.idle = [(address('A'), (0..256).collect())].into();
+    service.idle.all = [(address('A'), (0..256).collect())].into();
     assert!(service.advance(5002).drains.is_empty());
 }
 
@@ -323,7 +323,7 @@ fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
     let [drain] = &Vec::from_iter(drains.values().flatten())[..] else { panic!("{drains:?}") };
     assert_eq!(Vec::from_iter(drain.previous.iter().map(|entry| entry.backend)), [standby, recovered]);
     assert_eq!(drain.slots.len(), 128);
-    idle.insert(standby, (0..256).collect());
+    idle.all.insert(standby, (0..256).collect());
     assert_eq!(advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS).1, Drains::new());
 }
 
@@ -332,6 +332,6 @@ fn a_udp_slot_of_a_kubernetes_service_moves_once_it_is_idle() {
     let mut service = Service::new(UDP);
     service.balancer.options.service = Some("game".to_owned());
     assert!(!service.set("A", 0).set("AB", 10).advance(100 * TIMEOUT_MS).drains.is_empty());
-    service.idle.insert(address('A'), (0..256).collect());
+    service.idle.udp.insert(address('A'), (0..256).collect());
     assert!(service.advance(100 * TIMEOUT_MS).drains.is_empty());
 }

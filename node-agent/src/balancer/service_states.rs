@@ -9,7 +9,7 @@ use anyhow::Context;
 use sluice_client::Telemetry;
 use sluice_compile::balance::Flow;
 use sluice_datapath::{ActiveSlot, ActiveSlots, TrackedConnection};
-use sluice_plan::protocol::TCP;
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, NodePlan, SlotSet};
 use sluice_proto::v1::{ServiceState, ServiceStates};
 use tokio::sync::watch;
@@ -27,6 +27,9 @@ pub const SCAN_BACKOFF_FACTOR: u32 = 50;
 const TCP_IDLE_TIME: Duration = Duration::from_secs(8_192);
 /// Conntrack's default for a UDP session.
 const UDP_IDLE_TIME: Duration = Duration::from_secs(120);
+
+/// By balancer uid, the idle slots of all ports, and those of the UDP ports.
+type Idle = BTreeMap<String, [SlotSet; 2]>;
 
 /// Runs until a channel closes.
 pub async fn run(
@@ -58,7 +61,7 @@ pub async fn run(
     }
 }
 
-fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceState> {
+fn report(states: &Assessment, idle: &Idle) -> Vec<ServiceState> {
     let reports = states.iter().map(|(uid, state)| ServiceState {
         policy_uid: uid.clone(),
         proxy_failure: match &state.proxy {
@@ -66,7 +69,8 @@ fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceS
             _ => String::new(),
         },
         proxy_is_absent: matches!(state.proxy, Proxy::Absent(_)),
-        idle_slots: idle.get(uid).map(|slots| slots.0.clone()).unwrap_or_default(),
+        idle_slots: idle.get(uid).map(|[all, _]| all.0.clone()).unwrap_or_default(),
+        idle_udp_slots: idle.get(uid).map(|[_, udp]| udp.0.clone()).unwrap_or_default(),
         is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
         silent_backends: state.silent.iter().map(IpAddr::to_string).collect(),
         recovered_backends: state.recovered.iter().map(IpAddr::to_string).collect(),
@@ -76,6 +80,7 @@ fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceS
             report.is_checking
                 || !report.proxy_failure.is_empty()
                 || !report.idle_slots.is_empty()
+                || !report.idle_udp_slots.is_empty()
                 || !report.recovered_backends.is_empty()
                 || !report.silent_backends.is_empty()
         })
@@ -83,11 +88,7 @@ fn report(states: &Assessment, idle: &BTreeMap<String, SlotSet>) -> Vec<ServiceS
 }
 
 /// Returns the idle slots by balancer uid. A slot is busy if conntrack or the program's own record says so.
-fn scan(
-    plan: &NodePlan,
-    states: &Assessment,
-    active: Option<&ActiveSlots>,
-) -> anyhow::Result<BTreeMap<String, SlotSet>> {
+fn scan(plan: &NodePlan, states: &Assessment, active: Option<&ActiveSlots>) -> anyhow::Result<Idle> {
     let mut draining = DrainingSlots::of(plan, states);
     if draining.is_empty() {
         return Ok(BTreeMap::new());
@@ -118,8 +119,8 @@ pub fn flow_of(&TrackedConnection { client, server, protocol }: &TrackedConnecti
 pub struct DrainingSlots<'a> {
     /// By VIP, protocol and first port.
     ports: BTreeMap<(IpAddr, u8, u16), Port<'a>>,
-    /// The balancer uid and the slot of each connection in one of them.
-    busy: BTreeSet<(&'a str, u32)>,
+    /// The balancer uid, the slot and the protocol of each connection in one of them.
+    busy: BTreeSet<(&'a str, u32, u8)>,
 }
 
 struct Port<'a> {
@@ -174,26 +175,27 @@ impl<'a> DrainingSlots<'a> {
     }
 
     fn note(&mut self, connection: &TrackedConnection) {
-        self.busy.extend(self.slot_of(connection));
+        self.busy.extend(self.slot_of(connection).map(|(uid, slot)| (uid, slot, connection.protocol)));
     }
 
     fn note_activity(&mut self, active: &ActiveSlot) {
         let idle_time = if active.protocol == TCP { TCP_IDLE_TIME } else { UDP_IDLE_TIME };
         let Some(port) = self.ports.get(&(active.vip, active.protocol, active.port)) else { return };
         if active.quiet_for < idle_time && port.slots.contains(&active.slot) {
-            self.busy.insert((&port.part.policy.uid, active.slot));
+            self.busy.insert((&port.part.policy.uid, active.slot, active.protocol));
         }
     }
 
-    fn idle(&self) -> BTreeMap<String, SlotSet> {
-        let mut idle = BTreeMap::<&str, Vec<u32>>::new();
-        for port in self.ports.values() {
+    fn idle(&self) -> Idle {
+        let mut idle = BTreeMap::<&str, [Vec<u32>; 2]>::new();
+        for ((_, protocol, _), port) in &self.ports {
             let uid = port.part.policy.uid.as_str();
-            idle.entry(uid)
-                .or_default()
-                .extend(port.slots.iter().filter(|slot| !self.busy.contains(&(uid, **slot))));
+            let [all, udp] = idle.entry(uid).or_default();
+            let without_udp = port.slots.iter().filter(|slot| !self.busy.contains(&(uid, **slot, UDP)));
+            all.extend(without_udp.clone().filter(|slot| !self.busy.contains(&(uid, **slot, TCP))));
+            udp.extend(without_udp.filter(|_| *protocol == UDP));
         }
-        idle.into_iter().map(|(uid, slots)| (uid.to_owned(), slots.into_iter().collect())).collect()
+        idle.into_iter().map(|(uid, lists)| (uid.to_owned(), lists.map(SlotSet::from_iter))).collect()
     }
 }
 
@@ -225,7 +227,7 @@ mod tests {
         }
         let flow =
             Flow { source, source_port: 5000, destination: ip(VIP), destination_port: 80, protocol: 6 };
-        let idle = &draining.idle()[""];
+        let idle = &draining.idle()[""][0];
         assert_eq!((0..256).filter(|slot| !idle.contains(*slot)).collect::<Vec<_>>(), [flow.slot(256)]);
     }
 
@@ -243,7 +245,25 @@ mod tests {
         {
             draining.note_activity(&ActiveSlot { vip: ip(VIP), protocol: TCP, port, slot, quiet_for });
         }
-        assert_eq!(draining.idle()[""], (1..4).collect());
+        assert_eq!(draining.idle()[""][0], (1..4).collect());
+    }
+
+    #[test]
+    fn tcp_traffic_does_not_keep_a_slot_busy_for_udp() {
+        let view = view(|part| {
+            (part.settings.is_service, part.service.slots, part.service.drains_udp) = (true, 256, true);
+            part.vips.push(sluice_plan::VipRef { protocol: UDP, ..part.vips[0].clone() });
+        });
+        let state = BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() };
+        let mut draining = DrainingSlots::of(&view.plan, &[(String::new(), state)].into());
+        draining.note_activity(&ActiveSlot {
+            vip: ip(VIP),
+            protocol: TCP,
+            port: 80,
+            slot: 0,
+            quiet_for: Duration::ZERO,
+        });
+        assert_eq!(draining.idle()[""], [(1..256).collect(), (0..256).collect()]);
     }
 
     #[test]
@@ -257,7 +277,7 @@ mod tests {
         let (client, server) = ((ip("198.51.100.2"), 5000).into(), (ip(VIP), 80).into());
         let [tcp, udp] = [6, 17].map(|protocol| TrackedConnection { client, server, protocol });
         [&tcp, &udp].into_iter().for_each(|connection| draining.note(connection));
-        let idle = &draining.idle()[""];
+        let idle = &draining.idle()[""][0];
         assert_eq!(Vec::from_iter((0..256).filter(|slot| !idle.contains(*slot))), [flow_of(&udp).slot(256)]);
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use sluice_compile::balance::IdleSlots;
 use sluice_index::Snapshot;
 use sluice_plan::SlotSet;
 use sluice_policy::{Balancer, Tunnel};
@@ -81,11 +82,18 @@ impl<'a> ServiceReports<'a> {
             evidence.retain(|backend, _| unhealthy.get(uid).is_none_or(|out| !out.contains(backend)));
             let reports = all_backends(self.snapshot, balancer)
                 .filter_map(|backend| Some((backend, self.report(uid, backend)?)));
-            let idle = reports.filter(|(_, state)| !state.idle_slots.is_empty());
+            let reports: Vec<_> = reports.collect();
+            let idle = |field: fn(&ServiceState) -> &Vec<u8>| {
+                let listed = reports.iter().filter(|(_, state)| !field(state).is_empty());
+                listed.map(|(backend, state)| (*backend, SlotSet(field(state).clone()))).collect()
+            };
             let state = ServiceBackends {
                 closed: excluded(&evidence).collect(),
                 silent: self.silences.get(uid).into_iter().flat_map(BTreeMap::keys).copied().collect(),
-                idle: idle.map(|(backend, state)| (backend, SlotSet(state.idle_slots.clone()))).collect(),
+                idle: IdleSlots {
+                    all: idle(|state| &state.idle_slots),
+                    udp: idle(|state| &state.idle_udp_slots),
+                },
                 recovered: self.recovered.get(uid).cloned().unwrap_or_default(),
             };
             (uid.to_owned(), state)

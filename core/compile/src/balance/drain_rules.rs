@@ -158,7 +158,7 @@ impl<'a> DrainRules<'a> {
 
     /// Returns `None` if the backend may not drain the slot, or if its drain is over.
     fn entry(&self, backend: IpAddr, deadline: i64, slot: u32) -> Option<Previous> {
-        let is_busy = |idle: &IdleSlots| idle.get(&backend).is_none_or(|slots| !slots.contains(slot));
+        let is_busy = |idle: &IdleSlots| !idle.contains(backend, slot, self.is_udp);
         let deadline = deadline.min(self.deadline);
         let is_eligible = self.eligible.as_ref().is_none_or(|eligible| eligible.contains(&backend));
         ((deadline > self.now || self.idle.is_some_and(is_busy))

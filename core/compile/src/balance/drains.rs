@@ -15,7 +15,21 @@ pub const MAX_PREVIOUS: usize = 3;
 pub type Drains = BTreeMap<Vip, Vec<Drain>>;
 
 /// The slots in which each backend has reported that it has no connection. A Service's backend keeps its other slots past their deadline.
-pub type IdleSlots = BTreeMap<IpAddr, SlotSet>;
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IdleSlots {
+    pub all: BTreeMap<IpAddr, SlotSet>,
+    /// The slots without a UDP session. Older agents do not report them.
+    pub udp: BTreeMap<IpAddr, SlotSet>,
+}
+
+impl IdleSlots {
+    pub(crate) fn contains(&self, backend: IpAddr, slot: u32, is_udp: bool) -> bool {
+        let has = |reports: &BTreeMap<IpAddr, SlotSet>| {
+            reports.get(&backend).is_some_and(|slots| slots.contains(slot))
+        };
+        has(&self.all) || (is_udp && has(&self.udp))
+    }
+}
 
 /// The slots of one ring that share a list of previous backends. Raft stores this type by field position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
