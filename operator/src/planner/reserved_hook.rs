@@ -20,9 +20,10 @@ impl Planner<'_> {
             else {
                 return true;
             };
-            self.fleet_plan
-                .unfit
-                .insert((key.to_owned(), object.uid.clone()), (CNI_CONFLICT.to_owned(), conflict.message()));
+            self.fleet_plan.unfit.insert(
+                (key.to_owned(), object.uid.clone()),
+                (CNI_CONFLICT.to_owned(), format!("it is off the node: {}", conflict.message())),
+            );
             false
         };
         let mut class = class.clone();

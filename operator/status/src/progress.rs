@@ -81,7 +81,8 @@ impl NodeProgress {
     fn with_former_backends(self) -> NodeProgress {
         let stays = "unhealthy backends are not removed on this node until this is fixed";
         match self {
-            NodeProgress::Rejected(reason, message) => {
+            // A conflict with the CNI removes the load balancer.
+            NodeProgress::Rejected(reason, message) if reason != CNI_CONFLICT => {
                 NodeProgress::Rejected(reason, format!("{stays}: {message}"))
             }
             other => other,
