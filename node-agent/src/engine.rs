@@ -7,7 +7,6 @@ mod channels;
 mod confirm_timeout;
 mod drift;
 mod expiry;
-mod handover;
 mod host_events;
 mod initial_state;
 mod state;

@@ -9,6 +9,7 @@ mod agent_events;
 mod agent_sessions;
 mod deletions;
 mod feeds;
+mod handovers;
 pub(crate) mod index_store;
 mod known_nodes;
 pub mod lint_cache;
@@ -25,7 +26,7 @@ use std::time::Duration;
 use sluice_distribute::Flows;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
-use sluice_index::{Desired, Index};
+use sluice_index::{Desired, Index, Snapshot};
 use sluice_plan::{Epoch, encode};
 use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, Successors};
 use sluice_status::{JOINING_MS, NodeRegistry};
@@ -49,6 +50,7 @@ use crate::reconciler::mitigations::{Decision, Mitigations};
 use crate::revisions;
 
 use agent_events::is_join;
+use handovers::Handovers;
 use known_nodes::KnownNodes;
 use rejected_edits::RejectedEdits;
 
@@ -106,6 +108,7 @@ pub struct Reconciler {
     /// Nodes that had an agent, though this store may never have heard of them.
     known_nodes: KnownNodes,
     rejected_edits: RejectedEdits,
+    handovers: Handovers,
     feeds: FeedManager,
     mitigations: Mitigations,
     watchdog: Watchdog,
@@ -172,6 +175,7 @@ impl Reconciler {
             has_planned: false,
             known_nodes,
             rejected_edits: RejectedEdits::default(),
+            handovers: Handovers::default(),
             feeds: FeedManager::default(),
             mitigations,
             watchdog,
@@ -302,7 +306,7 @@ impl Reconciler {
             }
         }
         let mitigations = self.mitigations.prepare(&mut self.index);
-        let mut snapshot = self.index.snapshot();
+        let mut snapshot = self.snapshot();
         self.rejected_edits.add_to(&mut snapshot, &self.registry);
         self.mitigations.watch(&self.index, &snapshot);
         let compiling = self.changes.step("compile");
@@ -356,6 +360,18 @@ impl Reconciler {
         Ok((!can_wait && self.publish_status()) || self.fleet_plan.has_released_backends())
     }
 
+    /// Returns the next snapshot, in which deselected nodes hand their load balancers over.
+    fn snapshot(&mut self) -> Snapshot {
+        self.index.set_handovers(self.handovers.by_node());
+        let snapshot = self.index.snapshot();
+        // Until the first plan, the previous snapshot lacks the nodes' labels.
+        if !self.has_planned || !self.handovers.begin(&self.fleet_plan.snapshot, &snapshot, monotonic_ms()) {
+            return snapshot;
+        }
+        self.index.set_handovers(self.handovers.by_node());
+        self.index.snapshot()
+    }
+
     /// By what was shown last: what waits to be planned is not known of any node yet.
     fn diagnose(&self, question: DiagnoseRequest) {
         let answer = self.sources().diagnose(&self.fleet_status.borrow(), &question.key, &question.node);
@@ -398,15 +414,20 @@ impl Reconciler {
         self.fleet_status.send_replace(Arc::new(shown));
         let mut moved = false;
         if self.has_planned {
-            moved = self.index.observe_rollouts(&seen, now);
+            moved = self.index.observe_rollouts(&seen, now)
+                | self.handovers.advance(&self.registry, &self.fleet_plan, now);
             cut_off(&seen).into_iter().for_each(|(node, by)| self.registry.cut_off(node, by));
         }
         let wave = self.index.next_wave(now);
         let all_back = Some(self.known_nodes.deadline()).filter(|at| *at > now);
         let overdue = self.index.missing_agents().map(|(_, node)| now + (node.since + JOINING_MS - at.wall));
         let overdue = overdue.filter(|at| *at > now).min();
-        self.next_deadline =
-            self.registry.next_deadline(now).into_iter().chain(wave).chain(all_back).chain(overdue).min();
+        self.next_deadline = self
+            .registry
+            .next_deadline(now)
+            .into_iter()
+            .chain([wave, all_back, overdue, self.handovers.next_end()].into_iter().flatten())
+            .min();
         self.published_at = Instant::now();
         self.publish_took = self.published_at - begun;
         moved || have_backends_changed

@@ -189,8 +189,6 @@ fn no_planned_change_resets_a_connection() {
     sh(test.lan.node(leaving), &format!("nft 'table inet proxy {{ {chain}; }}'"));
     test.relabel(leaving, "spare", 1);
     test.verify("a balancer node is deselected", ADDED);
-    // Otherwise the next agent would still hand the VIPs over when it should take them.
-    test.lan.wait_until("the handover ends", || !test.lan.fleet.is_attached(leaving - 1).unwrap());
     test.relabel(leaving, "edge", 2);
     test.verify("the node is selected again", ADDED);
     assert_ne!(test.owner(), leaving, "a returning node takes no VIP");

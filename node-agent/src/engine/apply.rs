@@ -141,7 +141,6 @@ impl Engine {
         let DesiredPlan { schedule, manifests } = desired.clone();
         let HashedPlan { hash, plan } = schedule.current().clone();
         let epoch = provenance.epoch;
-        self.hand_over(&plan).await;
         self.sync_addresses(&plan).await?;
         next_hops::prepare(&self.datapath, &self.netlink, &plan).await?;
         let order = ApplyJob {

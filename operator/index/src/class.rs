@@ -183,6 +183,8 @@ pub struct ClassBalancer {
     pub balancer: Arc<Balancer>,
     /// Whether the nodes run this load balancer. Otherwise they are only its backends.
     pub balances: bool,
+    /// The nodes are no longer selected. They attract no traffic, and balance what still arrives.
+    pub hands_over: bool,
 }
 
 pub(crate) fn snapshot(
@@ -257,11 +259,15 @@ fn select(
         class.filters.push(filter.clone());
     }
     for (balancer, backends) in balancers {
-        let balances = balancer.nodes.matches(known.labels);
+        let is_selected = balancer.nodes.matches(known.labels);
+        let hands_over =
+            !is_selected && known.hands_over.is_some_and(|uids| uids.contains(&balancer.object.uid));
+        let balances = is_selected || hands_over;
         let has_backend = known.node.addresses.iter().any(|address| backends.contains(address));
         if balances || has_backend {
             text.push_str(&format!("balancer {} {balances}\n", balancer.object.uid));
-            class.balancers.push(ClassBalancer { balancer: Arc::clone(balancer), balances });
+            text.push_str(if hands_over { "hands over\n" } else { "" });
+            class.balancers.push(ClassBalancer { balancer: Arc::clone(balancer), balances, hands_over });
             class.has_backends |= has_backend;
         }
     }

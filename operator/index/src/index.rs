@@ -42,6 +42,8 @@ pub struct Index {
     confined_mitigations: BTreeMap<String, String>,
     /// By balancer uid, the backends that the committed rings and drains hold.
     held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
+    /// By node, the uids of the load balancers that it keeps for a moment after it is deselected.
+    handovers: BTreeMap<String, BTreeSet<String>>,
     burst: Burst,
 }
 
@@ -247,6 +249,10 @@ impl Index {
         self.held_backends = held;
     }
 
+    pub fn set_handovers(&mut self, handovers: BTreeMap<String, BTreeSet<String>>) {
+        self.handovers = handovers;
+    }
+
     /// Records the earlier versions of filters that the committed plans contain.
     pub fn set_kept_filters<'a>(&mut self, filters: impl IntoIterator<Item = &'a Arc<Filter>>) {
         self.state.kept_filters = filters.into_iter().map(|filter| Filter::clone(filter)).collect();
@@ -296,7 +302,14 @@ impl Index {
             let labels = object.map_or(&node.labels, |object| &object.labels);
             let (is_cordoned, is_unready) =
                 object.map_or((false, false), |object| (object.is_cordoned, object.is_unready));
-            Some(KnownNode { name, node, labels, is_cordoned, is_unready })
+            Some(KnownNode {
+                name,
+                node,
+                labels,
+                is_cordoned,
+                is_unready,
+                hands_over: self.handovers.get(name),
+            })
         })
     }
 }

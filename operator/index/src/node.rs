@@ -29,6 +29,8 @@ pub(crate) struct KnownNode<'a> {
     pub labels: &'a BTreeMap<String, String>,
     pub is_cordoned: bool,
     pub is_unready: bool,
+    /// The uids of the load balancers that it may still be handing over.
+    pub hands_over: Option<&'a BTreeSet<String>>,
 }
 
 impl<'a> KnownNode<'a> {

@@ -291,14 +291,24 @@ impl Planner<'_> {
             tunnelling.filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
         let written: Vec<_> = class.filters.iter().map(AsRef::as_ref).collect();
         let (failsafe, filters) = restrict_ports(&self.snapshot.fleet, &written);
-        compile(&ClassInput {
+        let mut plan = compile(&ClassInput {
             filters: filters.iter().map(AsRef::as_ref).collect(),
             balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
             bgp_peers: class.bgp_peers.iter().map(AsRef::as_ref).collect(),
             failsafe,
             sampling: self.sampling.clone(),
             balancer_nodes: nodes.flatten().copied().collect(),
-        })
+        })?;
+        let leaving: BTreeSet<_> = class
+            .balancers
+            .iter()
+            .filter(|chosen| chosen.hands_over)
+            .map(|chosen| &chosen.balancer.object.uid)
+            .collect();
+        for part in plan.balancers.parts.iter_mut().filter(|part| leaving.contains(&part.policy.uid)) {
+            part.advertising.withdrawn = part.addresses().into_iter().collect();
+        }
+        Ok(plan)
     }
 
     fn balancer_input<'c>(&'c self, chosen: &'c ClassBalancer) -> BalancerInput<'c> {

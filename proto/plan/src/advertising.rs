@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct Advertising {
     /// The VIPs whose pool turns ARP and NDP on or off.
     pub layer2: Vec<(IpAddr, bool)>,
-    /// The VIPs that this load balancer must not attract, because its Service has no endpoints.
+    /// The VIPs that this load balancer must not attract, because its Service has no endpoints or the node is handing it over.
     pub withdrawn: Vec<IpAddr>,
 }
 

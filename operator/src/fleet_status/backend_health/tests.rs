@@ -47,7 +47,7 @@ pub fn balancer(checked: bool) -> Balancer {
 
 /// These nodes balance, or only have a backend.
 fn snapshot(balancer: Balancer, balances: bool, nodes: &[&str]) -> Snapshot {
-    let chosen = ClassBalancer { balancer: Arc::new(balancer), balances };
+    let chosen = ClassBalancer { balancer: Arc::new(balancer), balances, hands_over: false };
     let nodes: BTreeSet<String> = nodes.iter().map(|node| (*node).to_owned()).collect();
     let node_class = nodes.iter().map(|node| (node.clone(), "class".to_owned())).collect();
     let class = Class { balancers: vec![chosen], nodes, ..Class::default() };

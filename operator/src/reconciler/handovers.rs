@@ -1,0 +1,71 @@
+//! Keeps a load balancer on a deselected node until its traffic has moved to other nodes.
+//!
+//! Otherwise the packets that still arrive would reach the node's stack, where kube-proxy or a listener resets their connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sluice_index::{Class, Snapshot};
+use sluice_status::NodeRegistry;
+
+use crate::planner::FleetPlan;
+
+/// Longer than a standby needs to take over a VIP on a LAN, in milliseconds after the node has confirmed its plan.
+const HANDOVER_MS: i64 = 2_500;
+/// The limit for a node that does not confirm it.
+const MAX_HANDOVER_MS: i64 = 15_000;
+
+/// By node, the uids of the load balancers, and the end of their handover.
+#[derive(Default)]
+pub struct Handovers(BTreeMap<String, (BTreeSet<String>, i64)>);
+
+impl Handovers {
+    /// Begins a handover for each load balancer that a node loses from `before` to `after`. Returns true if there is any.
+    pub fn begin(&mut self, before: &Snapshot, after: &Snapshot, now: i64) -> bool {
+        let existing: BTreeSet<&String> =
+            after.balancers.iter().map(|balancer| &balancer.object.uid).collect();
+        // Many nodes move between the same two classes.
+        let (mut known, mut has_begun) = (BTreeMap::new(), false);
+        for (node, new) in &after.node_class {
+            let Some(old) = before.node_class.get(node).filter(|old| *old != new) else { continue };
+            let lost: &BTreeSet<String> = known.entry((old, new)).or_insert_with(|| {
+                let lost = &selected(&before.classes[old]) - &selected(&after.classes[new]);
+                lost.intersection(&existing).map(|uid| (*uid).clone()).collect()
+            });
+            if !lost.is_empty() {
+                let (uids, ends_at) = self.0.entry(node.clone()).or_default();
+                uids.extend(lost.iter().cloned());
+                (*ends_at, has_begun) = (now + MAX_HANDOVER_MS, true);
+            }
+        }
+        has_begun
+    }
+
+    /// Ends the handovers that are over. Returns true if there is any.
+    pub fn advance(&mut self, registry: &NodeRegistry, plans: &FleetPlan, now: i64) -> bool {
+        let before = self.0.len();
+        self.0.retain(|name, (_, ends_at)| {
+            if registry
+                .nodes()
+                .get(name)
+                .is_some_and(|node| node.plan.map(|(hash, _)| hash) == plans.hash_of(name))
+            {
+                *ends_at = (now + HANDOVER_MS).min(*ends_at);
+            }
+            now < *ends_at
+        });
+        self.0.len() < before
+    }
+
+    pub fn next_end(&self) -> Option<i64> {
+        self.0.values().map(|(_, ends_at)| *ends_at).min()
+    }
+
+    pub fn by_node(&self) -> BTreeMap<String, BTreeSet<String>> {
+        self.0.iter().map(|(node, (uids, _))| (node.clone(), uids.clone())).collect()
+    }
+}
+
+fn selected(class: &Class) -> BTreeSet<&String> {
+    let chosen = class.balancers.iter().filter(|chosen| chosen.balances && !chosen.hands_over);
+    chosen.map(|chosen| &chosen.balancer.object.uid).collect()
+}
