@@ -146,6 +146,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             plan: plan_port.clone(),
             view: view_port,
             path_changes,
+            link: link_port.clone(),
             health,
             telemetry: telemetry.clone(),
             announced,

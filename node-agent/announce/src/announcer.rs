@@ -59,7 +59,7 @@ impl Announcer {
         }
         for (ifindex, link) in &mut self.links {
             let settings = settings.remove(&(*ifindex, link.mac())).unwrap_or_default();
-            link.update(Settings { epoch: wanted.epoch, ..settings }, now);
+            link.update(Settings { epoch: wanted.epoch, revision: wanted.plan_revision, ..settings }, now);
         }
         self.allows_bursts = wanted.allows_bursts;
         self.reserved.clone_from(&wanted.reserved);

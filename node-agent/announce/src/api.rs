@@ -27,6 +27,8 @@ pub struct Announcements {
     pub revisions: BTreeMap<IpAddr, u32>,
     /// The epoch of this node's plan.
     pub epoch: Epoch,
+    /// A hash of all load balancers, on a node that announces them with BGP. Otherwise 0.
+    pub plan_revision: u32,
     /// Interfaces that send heartbeats even without a VIP, each with an address for which the kernel answers.
     pub interfaces: BTreeSet<Binding>,
     /// VIPs that are the network or broadcast address of a subnet. They are only reported.
@@ -45,6 +47,8 @@ pub struct Outcome {
     /// The VIPs for which this node answers.
     pub announced: BTreeSet<IpAddr>,
     pub conflicts: BTreeMap<IpAddr, Conflict>,
+    /// A neighbour has a later epoch and another [`Announcements::plan_revision`].
+    pub is_behind: bool,
 }
 
 /// The reason why a VIP is not free on the LAN.

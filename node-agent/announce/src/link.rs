@@ -31,6 +31,7 @@ const MIN_CHECK_GAP: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub struct Settings {
     pub epoch: Epoch,
+    pub revision: u32,
     /// An address for which the kernel answers.
     pub address: Option<IpAddr>,
     pub vips: BTreeMap<IpAddr, Candidacy>,
@@ -50,6 +51,7 @@ pub struct Job {
 pub struct Link {
     mac: Mac,
     epoch: Epoch,
+    revision: u32,
     address: Option<IpAddr>,
     elections: BTreeMap<IpAddr, Election>,
     own_claims: OwnClaims,
@@ -72,6 +74,7 @@ impl Link {
         Link {
             mac,
             epoch: Epoch::default(),
+            revision: 0,
             address: None,
             elections: BTreeMap::new(),
             own_claims: OwnClaims::default(),
@@ -91,10 +94,10 @@ impl Link {
         self.mac
     }
 
-    pub fn update(&mut self, Settings { epoch, address, vips }: Settings, now: Instant) {
+    pub fn update(&mut self, Settings { epoch, revision, address, vips }: Settings, now: Instant) {
         let is_unused = address.is_none() && vips.is_empty();
         self.unused_since = is_unused.then(|| self.unused_since.unwrap_or(now));
-        (self.epoch, self.address, self.has_work) = (epoch, address, true);
+        (self.epoch, self.revision, self.address, self.has_work) = (epoch, revision, address, true);
         for (vip, _) in self.elections.extract_if(.., |vip, _| !vips.contains_key(vip)) {
             self.own_claims.set(vip, None);
         }
@@ -177,7 +180,9 @@ impl Link {
         }
         let (is_starting, epoch, address) = (self.starting_since.is_some(), self.epoch, self.address);
         due.into_iter()
-            .map(|part| Heartbeat { is_starting, epoch, address, ..part }.frame(self.mac))
+            .map(|part| {
+                Heartbeat { is_starting, epoch, address, revision: self.revision, ..part }.frame(self.mac)
+            })
             .collect()
     }
 
@@ -242,6 +247,7 @@ impl Link {
 
     pub fn add_to(&self, outcome: &mut Outcome) {
         let Some(now) = self.elected_at else { return };
+        outcome.is_behind |= self.revision != 0 && self.peers.has_newer_plan(self.epoch, self.revision);
         for (vip, tenure) in
             self.elections.iter().filter_map(|(vip, election)| Some((*vip, election.tenure()?)))
         {

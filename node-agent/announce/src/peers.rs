@@ -33,6 +33,7 @@ pub struct Peers {
 
 struct Peer {
     epoch: Epoch,
+    revision: u32,
     address: Option<IpAddr>,
     claims: BTreeMap<IpAddr, Claim>,
     digest: u64,
@@ -64,7 +65,7 @@ impl Peers {
         }
         let peer = self.live.entry(sender).or_insert_with(|| Peer::new(now));
         let (was_complete, has_new_epoch) = (peer.is_complete, peer.epoch != heartbeat.epoch);
-        (peer.epoch, peer.address) = (heartbeat.epoch, heartbeat.address);
+        (peer.epoch, peer.revision, peer.address) = (heartbeat.epoch, heartbeat.revision, heartbeat.address);
         (peer.heard_at, peer.expires_at, peer.checked_at) = (now, now + SILENCE, None);
         if !heartbeat.is_starting {
             peer.steady_at = Some(now);
@@ -167,6 +168,10 @@ impl Peers {
         })
     }
 
+    pub fn has_newer_plan(&self, epoch: Epoch, revision: u32) -> bool {
+        self.live.values().any(|peer| peer.epoch > epoch && ![0, revision].contains(&peer.revision))
+    }
+
     pub fn is_sluice_node(&self, mac: Mac) -> bool {
         self.live.contains_key(&mac) || self.former.contains(&mac)
     }
@@ -187,6 +192,7 @@ impl Peer {
     fn new(now: Instant) -> Peer {
         Peer {
             epoch: Epoch::default(),
+            revision: 0,
             address: None,
             claims: BTreeMap::new(),
             digest: 0,
@@ -216,6 +222,19 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_later_epoch_with_other_load_balancers_is_a_newer_plan() {
+        for (index, revision, is_newer) in [(6, 2, true), (6, 1, false), (5, 2, false), (6, 0, false)] {
+            let mut peers = Peers::default();
+            peers.on_heartbeat(
+                [2; 6],
+                &Heartbeat { epoch: [1, 1, index], revision, ..Heartbeat::default() },
+                Instant::now(),
+            );
+            assert_eq!(peers.has_newer_plan([1, 1, 5], 1), is_newer, "{index} {revision}");
+        }
+    }
 
     #[test]
     fn forged_heartbeats_take_bounded_memory_and_displace_no_peer() {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use sluice_announce::Announcements;
 use sluice_bgp::Preference;
+use sluice_client::LinkState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -36,6 +37,9 @@ pub struct Advertiser {
     pub assessment: watch::Receiver<Arc<Assessment>>,
     pub routes: RouteKeeper,
     pub announcements: watch::Sender<Announcements>,
+    pub link: watch::Receiver<LinkState>,
+    /// A neighbour has newer load balancers.
+    pub is_behind: watch::Receiver<bool>,
     pub arp_bursts: bool,
     pub bgp_routes: watch::Sender<Option<Arc<Routes>>>,
     /// The VIPs that have a route.
@@ -58,7 +62,7 @@ impl Advertiser {
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);
             }
-            self.offer_to_bgp(&serving, &readiness.last_resort);
+            self.offer_to_bgp(&serving, if self.is_outdated() { &serving } else { &readiness.last_resort });
             served = Some(serving);
             last_failure.note(self.routes.converge(&readiness).await);
             self.routed.send_replace(self.routes.routed().clone());
@@ -69,6 +73,11 @@ impl Advertiser {
                 () = sleep(RECHECK) => {}
             }
         }
+    }
+
+    /// A lost operator alone proves nothing, because all nodes may have lost it.
+    fn is_outdated(&self) -> bool {
+        *self.is_behind.borrow() && !matches!(*self.link.borrow(), LinkState::Connected(_))
     }
 
     fn offer_to_bgp(&self, serving: &BTreeSet<IpAddr>, last_resort: &BTreeSet<IpAddr>) {

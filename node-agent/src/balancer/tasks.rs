@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_announce::Announcements;
-use sluice_client::Telemetry;
+use sluice_client::{LinkState, Telemetry};
 use sluice_health::Health;
 use sluice_netdev::{Netlink, VipRoutes};
 use sluice_plan::NodePlan;
@@ -32,6 +32,7 @@ pub struct BalancerTasks {
     pub view: watch::Receiver<Arc<NodeView>>,
     /// Marked when routes, neighbours or links change.
     pub path_changes: watch::Receiver<()>,
+    pub link: watch::Receiver<LinkState>,
     pub health: watch::Sender<Vec<Health>>,
     pub telemetry: watch::Sender<Telemetry>,
     pub announced: watch::Sender<BTreeSet<IpAddr>>,
@@ -49,11 +50,12 @@ impl BalancerTasks {
         datapath: &DatapathHandle,
         store: Arc<Store>,
     ) -> anyhow::Result<AbortOnDropHandle<()>> {
-        let BalancerTasks { plan, view, path_changes, health, telemetry, announced, routed } = self;
+        let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed } = self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted) = watch::channel(Announcements::default());
         let (assessment, assessed) = watch::channel(Arc::default());
         let (bgp_routes, routes) = watch::channel(None);
+        let (behind_sender, is_behind) = watch::channel(false);
         let (node, passwords) = (config.node.clone(), config.bgp_passwords.clone());
         let speaker = tokio::spawn(
             Bgp { node, passwords, view: view.clone(), routes, telemetry: telemetry.clone() }.run(),
@@ -64,6 +66,8 @@ impl BalancerTasks {
             assessment: assessed.clone(),
             routes: RouteKeeper::new(config.route_table, telemetry.clone())?,
             announcements,
+            link,
+            is_behind,
             arp_bursts: config.arp_bursts,
             bgp_routes,
             routed,
@@ -96,7 +100,7 @@ impl BalancerTasks {
         telemetry.send_modify(|telemetry| telemetry.layer2 = Some(v1::Layer2Report::default()));
         if config.layer2 {
             tasks.spawn(async move {
-                layer2::announce(wanted, announced, telemetry).await;
+                layer2::announce(wanted, announced, behind_sender, telemetry).await;
                 Ok(())
             });
         }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 pub async fn announce(
     wanted: watch::Receiver<Announcements>,
     announced: watch::Sender<BTreeSet<IpAddr>>,
+    is_behind: watch::Sender<bool>,
     telemetry: watch::Sender<Telemetry>,
 ) {
     let (sender, mut outcomes) = watch::channel(Outcome::default());
@@ -26,6 +27,7 @@ pub async fn announce(
                 return;
             }
             let outcome = outcomes.borrow_and_update().clone();
+            is_behind.send_replace(outcome.is_behind);
             let report = Some(report(&outcome, &latest.borrow_and_update()));
             telemetry.send_if_modified(|telemetry| {
                 std::mem::replace(&mut telemetry.layer2, report) != telemetry.layer2

@@ -10,6 +10,7 @@
 //! | 1 + 6 each | `resend` |
 //! | 1 + 6 each | `alive` |
 //! | 1 + up to 26 each | entries: address, flags and, unless the claim is removed, `since` and `revision` |
+//! | 4 | `revision`, unless it is 0 |
 //!
 //! Numbers are big-endian. The parser ignores unknown flags and trailing bytes, which leaves room for additions.
 
@@ -55,6 +56,8 @@ pub struct Heartbeat {
     pub page: Option<Page>,
     /// In ascending order. `None` removes a claim.
     pub entries: Vec<(IpAddr, Option<Claim>)>,
+    /// See [`Announcements::plan_revision`](crate::Announcements::plan_revision).
+    pub revision: u32,
 }
 
 /// A page covers the addresses from its first entry to its last. The first and the last page are open at their outer ends.
@@ -80,6 +83,7 @@ impl Heartbeat {
             write_address(&mut frame, Some(*vip));
             write_claim(&mut frame, *claim);
         }
+        frame.extend(self.revision.to_be_bytes().into_iter().filter(|_| self.revision != 0));
         frame.resize(frame.len().max(MIN_FRAME_BYTES), 0);
         frame
     }
@@ -97,6 +101,7 @@ impl Heartbeat {
             alive: reader.list(MAX_NAMED_NODES, Reader::take)?,
             page: (flags & PAGE != 0).then_some(page),
             entries: reader.list(MAX_ENTRIES, Reader::entry)?,
+            revision: reader.take().map_or(0, u32::from_be_bytes),
         };
         heartbeat.entries.is_sorted_by(|a, b| a.0 < b.0).then_some(heartbeat)
     }

@@ -64,6 +64,7 @@ fn the_heartbeat_format_is_frozen() {
         alive: vec![],
         page: Some(Page { is_first: true, is_last: false }),
         entries: vec![(vips()[0], Some(claim))],
+        revision: 0,
     };
     let expected = [
         &b"\x03SLUCE"[..],
@@ -101,6 +102,7 @@ fn any_heartbeat() -> impl Strategy<Value = Heartbeat> {
             alive,
             page: page.map(|(is_first, is_last)| Page { is_first, is_last }),
             entries: entries.into_iter().collect(),
+            revision: digest as u32 * u32::from(is_starting),
         })
 }
 

@@ -34,6 +34,11 @@ pub fn announcements(
     for part in view.plan.balancers.parts.iter().filter(|part| part.balances) {
         let balancing = balancing_interfaces(view, part);
         let covered = with_upper_devices(facts, balancing.clone());
+        // Heartbeats tell a node that has lost the operator whether its routes are outdated.
+        if !view.plan.bgp_peers.is_empty() {
+            links.extend(subnets.iter().map(|(index, _)| *index).filter(|index| covered.contains(index)));
+            wanted.plan_revision = (wanted.plan_revision ^ revision(part)) | 1;
+        }
         let vips = part.vips.iter().map(|vip| vip.address).collect::<BTreeSet<_>>();
         for vip in vips.into_iter().filter(|vip| part.advertising.layer2_of(*vip) != Some(false)) {
             let mut on_link: Vec<_> = subnets.iter().filter(|(_, subnet)| subnet.contains(&vip)).collect();
