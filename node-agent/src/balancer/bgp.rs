@@ -51,7 +51,9 @@ impl Bgp {
             let (view, routes) =
                 (self.view.borrow_and_update().clone(), self.routes.borrow_and_update().clone());
             let (wanted, problems) =
-                wanted::of(&self.node, &view, routes.as_deref(), now(), |key| passwords.read(key));
+                wanted::of(&self.node, &view, routes.as_deref(), &speaker.borrow(), now(), |key| {
+                    passwords.read(key)
+                });
             // A session with other settings is about to end, and says nothing about the new ones.
             known.retain(|name, status| {
                 let config = |wanted: &Wanted| wanted.peers.get(name).map(|peer| peer.config.clone());
@@ -63,7 +65,7 @@ impl Bgp {
             let peers = &view.plan.bgp_peers;
             let sessions: Vec<_> = peers
                 .iter()
-                .map(|peer| report(&view, peer, known.get(&peer.name), problems.get(&peer.name)))
+                .map(|peer| report(&view, peer, known.get(&wanted::session(peer)), problems.get(&peer.name)))
                 .collect();
             self.telemetry.send_if_modified(|telemetry| {
                 std::mem::replace(&mut telemetry.bgp, sessions) != telemetry.bgp

@@ -14,34 +14,47 @@ use crate::balancer::NodeView;
 /// The VIPs that this node serves.
 pub type Routes = BTreeMap<IpAddr, Preference>;
 
+/// Returns the key of a peer's session. It is not the object's name, so that a rename keeps the session.
+pub fn session(peer: &BgpPart) -> String {
+    peer.settings.address.to_string()
+}
+
 /// Returns the configuration, and the problems of peers by name. `read_password` returns a key's password and its problem.
+///
+/// A session keeps its `previous` settings while the new ones name a password or a source address that this node lacks.
 pub fn of(
     node: &str,
     view: &NodeView,
     routes: Option<&Routes>,
+    previous: &Wanted,
     now: i64,
     mut read_password: impl FnMut(&str) -> (Option<Vec<u8>>, Option<String>),
 ) -> (Wanted, BTreeMap<String, String>) {
-    let (mut peers, mut problems) = (BTreeMap::<String, Peer>::new(), BTreeMap::new());
-    for BgpPart { name, settings, options, .. } in &view.plan.bgp_peers {
-        let (password, problem) =
-            settings.password_key.as_deref().map(&mut read_password).unwrap_or_default();
-        problems.extend(problem.map(|problem| (name.clone(), problem)));
-        let source = options.source.map(|prefix| source::choose(prefix, &view.facts)).transpose();
-        if let Some((other, _)) = peers.iter().find(|(_, other)| other.config.address == settings.address) {
+    let (mut peers, mut problems, mut owners) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    for part @ BgpPart { name, settings, options, .. } in &view.plan.bgp_peers {
+        // An operator of release 0.4.0 leaves this conflict to the node.
+        let owner: &String = owners.entry(settings.address).or_insert(name);
+        if owner != name {
             let problem = format!(
-                "spec.address: XdpBgpPeer {other} has the same address on this node: delete one, or select other nodes"
+                "spec.address: XdpBgpPeer {owner} has the same address on this node: delete one, or select other nodes"
             );
             problems.insert(name.clone(), problem);
-        } else if let Err(problem) = &source {
-            problems.insert(name.clone(), problem.clone());
-        } else if password.is_some() || settings.password_key.is_none() {
-            let mut peer = peer(node, settings, password, routes);
-            peer.config.source = source.unwrap_or_default();
-            peer.flow_attributes = upstream::flow_attributes(settings, options);
-            upstream::current(settings, now).for_each(|one| upstream::add(&mut peer, one));
-            peers.insert(name.clone(), peer);
+            continue;
         }
+        let (password, problem) =
+            settings.password_key.as_deref().map(&mut read_password).unwrap_or_default();
+        let source = options.source.map(|prefix| source::choose(prefix, &view.facts)).transpose();
+        problems.extend(source.clone().err().or(problem).map(|problem| (name.clone(), problem)));
+        let has_password = password.is_some() || settings.password_key.is_none();
+        let mut peer = peer(node, settings, password, routes);
+        match (source, previous.peers.get(&session(part))) {
+            (Ok(source), _) if has_password => peer.config.source = source,
+            (_, Some(running)) => peer.config = running.config.clone(),
+            (_, None) => continue,
+        }
+        peer.flow_attributes = upstream::flow_attributes(settings, options);
+        upstream::current(settings, now).for_each(|one| upstream::add(&mut peer, one));
+        peers.insert(session(part), peer);
     }
     let other_family = if peers.is_empty() { BTreeMap::new() } else { other_family(&view.facts) };
     (Wanted { peers, other_family, is_complete: routes.is_some() }, problems)
