@@ -6,25 +6,29 @@ mod source;
 mod upstream;
 mod wanted;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_bgp::{SessionStatus, Wanted};
+use sluice_bgp::{Preference, SessionStatus, Wanted};
 use sluice_client::Telemetry;
-use sluice_plan::BgpPart;
+use sluice_plan::{BalancerPart, BgpPart, NodePlan};
 use sluice_proto::v1::BgpSession;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::NodeView;
+use super::assessment::{Assessment, BackendState};
 use crate::plan::schedule::now;
 use passwords::Passwords;
 pub use wanted::Routes;
 
 /// The interval at which changed passwords and expired announcements are noticed.
 const POLL: Duration = Duration::from_secs(1);
+/// The time that the sessions get to send their last routes.
+const LAST_UPDATE_TIME: Duration = Duration::from_millis(200);
 
 type Statuses = BTreeMap<String, SessionStatus>;
 
@@ -34,6 +38,7 @@ pub struct Bgp {
     pub view: watch::Receiver<Arc<NodeView>>,
     /// `None` until the node knows which VIPs it serves.
     pub routes: watch::Receiver<Option<Arc<Routes>>>,
+    pub assessment: watch::Receiver<Arc<Assessment>>,
     pub telemetry: watch::Sender<Telemetry>,
 }
 
@@ -80,21 +85,51 @@ impl Bgp {
                 () = sleep(POLL), if peers.iter().any(must_poll) => Ok(()),
             };
             if changed.is_err() {
-                return withdraw_on_exit(peers, &speaker, statuses).await;
+                let movable = movable_vips(&view.plan, &self.assessment.borrow());
+                return withdraw_on_exit(peers, &movable, &speaker, statuses).await;
             }
         }
     }
 }
 
-/// Ends the sessions that the plan marks. Graceful restart would make their routers send traffic to a node that is shutting down.
+/// Ends the sessions that the plan marks, and makes the `movable` VIPs last resorts in the others. Graceful restart would otherwise
+/// make routers send traffic to a node that is shutting down, or that misses updates.
 async fn withdraw_on_exit(
     peers: &[BgpPart],
+    movable: &BTreeSet<IpAddr>,
     speaker: &watch::Sender<Wanted>,
     mut statuses: watch::Receiver<Statuses>,
 ) {
-    let names = || peers.iter().filter(|peer| peer.settings.withdraws_on_exit).map(|peer| &peer.name);
-    speaker.send_modify(|wanted| names().for_each(|name| _ = wanted.peers.remove(name)));
-    _ = statuses.wait_for(|statuses| !names().any(|name| statuses.contains_key(name))).await;
+    let ending: Vec<_> =
+        peers.iter().filter(|peer| peer.settings.withdraws_on_exit).map(wanted::session).collect();
+    speaker.send_modify(|wanted| {
+        wanted.peers.retain(|session, _| !ending.contains(session));
+        for routes in wanted.peers.values_mut().map(|peer| Arc::make_mut(&mut peer.routes)) {
+            routes
+                .iter_mut()
+                .filter(|(vip, _)| movable.contains(vip))
+                .for_each(|(_, preference)| *preference = Preference::LastResort);
+        }
+    });
+    if !movable.is_empty() && !peers.is_empty() {
+        sleep(LAST_UPDATE_TIME).await;
+    }
+    _ = statuses.wait_for(|statuses| !ending.iter().any(|session| statuses.contains_key(session))).await;
+}
+
+/// Returns the VIPs whose connections survive a move to another node: those of Services with a working tunnel.
+fn movable_vips(plan: &NodePlan, assessment: &Assessment) -> BTreeSet<IpAddr> {
+    let has_tunnel = |part: &&BalancerPart| {
+        let Some(state) = assessment.get(&part.policy.uid) else { return false };
+        let mut others = state.backends.iter().filter(|(backend, _)| Some(**backend) != state.own_backend);
+        part.settings.is_service
+            && !part.service.without_tunnel
+            && others.any(|(_, state)| *state == BackendState::Open)
+    };
+    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(has_tunnel);
+    let vips =
+        |parts: Vec<&BalancerPart>| BTreeSet::from_iter(parts.into_iter().flat_map(BalancerPart::addresses));
+    &vips(movable) - &vips(fixed)
 }
 
 fn report(

@@ -58,7 +58,15 @@ impl BalancerTasks {
         let (behind_sender, is_behind) = watch::channel(false);
         let (node, passwords) = (config.node.clone(), config.bgp_passwords.clone());
         let speaker = tokio::spawn(
-            Bgp { node, passwords, view: view.clone(), routes, telemetry: telemetry.clone() }.run(),
+            Bgp {
+                node,
+                passwords,
+                view: view.clone(),
+                routes,
+                assessment: assessed.clone(),
+                telemetry: telemetry.clone(),
+            }
+            .run(),
         );
         let advertiser = Advertiser {
             view: view.clone(),
