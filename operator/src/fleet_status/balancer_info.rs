@@ -78,6 +78,7 @@ pub fn balancer_info(
         ports: balancer.ports.iter().map(|port| port.name.clone()).collect(),
         backends,
         removed: deadlines.into_iter().map(|(address, deadline)| info(address, Some(deadline))).collect(),
+        is_service,
         checked: balancer.is_checked(),
         unserved: fleet_plan.rings.get(uid).map(unserved).unwrap_or_default(),
         empty_service: balancer.options.service.clone().filter(|_| facts.is_empty),

@@ -206,7 +206,10 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         return (false, reason::REJECTED, format!("{programmed}, {} rejected it{worst}", state.rejected));
     }
     let unreachable = input.rollout().map_or(Share::Percent(1), |rolling| rolling.max_unreachable);
-    if state.unreachable as usize > unreachable.at_most(state.desired as usize) {
+    // The other nodes serve a Service. The checks below say if they cannot.
+    let has_spare_nodes =
+        input.balancer().is_some_and(|balancer| balancer.is_service) && state.programmed > 0;
+    if state.unreachable as usize > unreachable.at_most(state.desired as usize) && !has_spare_nodes {
         return (
             false,
             reason::UNREACHABLE,
@@ -318,6 +321,19 @@ mod tests {
         );
         assert_eq!(conditions[1].message, "1 of 1 nodes enforce generation 4");
         assert!(conditions[2].message.contains("serves [2001:db8::10]:53/UDP and 1 more"), "{conditions:?}");
+    }
+
+    #[test]
+    fn a_service_stays_ready_while_some_nodes_serve_it() {
+        let detail = Detail::Balancer(BalancerInfo { is_service: true, ..BalancerInfo::default() });
+        for programmed in 0..3 {
+            let state =
+                NodeCounts { desired: 3, programmed, unreachable: 3 - programmed, ..NodeCounts::default() };
+            assert_eq!(
+                readiness(&StatusInput { detail: detail.clone(), ..StatusInput::default() }, &state).0,
+                programmed > 0
+            );
+        }
     }
 
     #[test]
