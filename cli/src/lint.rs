@@ -99,6 +99,7 @@ mod tests {
         std::fs::write(&file, objects.iter().enumerate().map(object).collect::<String>()).unwrap();
         match policies::read(&PolicyFiles {
             files: vec![file],
+            recursive: false,
             fleet: None,
             fetch: false,
             no_kubernetes: false,

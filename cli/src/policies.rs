@@ -2,27 +2,25 @@
 
 #[cfg(test)]
 mod extreme_values;
+mod files;
 mod sets;
 mod text;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use sluice_address_set::AddressSet;
 use sluice_compile::restrict_ports;
 use sluice_crds::printable;
 use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
-use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, ListRef, Protection};
-use sluice_sets::ListState;
-use sluice_source::directory::{
-    Directory, Document, FLEET_FILE, Lists, lists_failsafe_ports, parse_documents, parse_fleet,
-};
+use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, Protection};
+use sluice_source::directory::{Document, lists_failsafe_ports, parse_fleet};
 
 use crate::args::PolicyFiles;
+use files::Found;
 use sets::SetFiles;
 pub use text::read_text;
 
@@ -60,13 +58,13 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     let mut seen = BTreeMap::new();
     let mut sets = SetFiles::default();
     let mut has_default_ports = true;
-    for file in &args.files {
-        let Found { objects, lists, fleet } = objects(file, &mut problems)?;
+    let found = files::read(args, &mut problems)?;
+    for Found { file, objects, lists, fleet } in found {
         if let Some(found) = fleet {
             (policies.fleet, has_default_ports) = found;
         }
         for Document { key, object, origin } in objects {
-            if let Some(first) = seen.insert(key.clone(), file) {
+            if let Some(first) = seen.insert(key.clone(), file.clone()) {
                 problems.push(format!(
                     "{}: {key} is already in {}: rename or remove one of them",
                     file.display(),
@@ -146,47 +144,42 @@ fn name_warnings(policy: &Policy) -> Vec<Warning> {
     warnings
 }
 
-#[derive(Default)]
-struct Found {
-    objects: Vec<Document>,
-    /// The lists that the address sets among these objects refer to.
-    lists: BTreeMap<ListRef, ListState>,
-    /// The directory's fleet configuration, and whether it leaves the failsafe ports at their default.
-    fleet: Option<(Fleet, bool)>,
-}
-
-fn objects(file: &Path, problems: &mut Vec<String>) -> anyhow::Result<Found> {
-    if file.is_dir() {
-        let mut directory = Directory::new(file);
-        let desired = directory.read().with_context(|| file.display().to_string())?;
-        directory.skipped_files().iter().for_each(|note| eprintln!("note: {note}"));
-        problems.extend(desired.problems.iter().map(ToString::to_string));
-        // A directory without fleet.yaml must not reset the configuration from another directory.
-        let fleet = desired.fleet.clone().filter(|_| file.join(FLEET_FILE).exists());
-        let fleet = fleet.map(|fleet| (fleet, desired.ports_without_kubernetes.is_some()));
-        let objects = directory.origins().into_iter().filter_map(|(key, origin)| {
-            let object = desired.objects.get(key)?.as_ref().clone();
-            Some(Document { key: key.clone(), object, origin: origin.clone() })
-        });
-        return Ok(Found { objects: objects.collect(), lists: desired.lists, fleet });
-    }
-    let (name, text) = read_text(file)?;
-    match parse_documents(&name, &text) {
-        Ok(objects) => {
-            let folder = name.parent().unwrap_or(Path::new(""));
-            let lists = Lists::default().read(folder, objects.iter().map(|document| &document.object));
-            Ok(Found { objects, lists, fleet: None })
-        }
-        Err(found) => {
-            problems.extend(found.iter().map(ToString::to_string));
-            Ok(Found::default())
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use sluice_source::directory::FLEET_FILE;
+
     use super::*;
+
+    #[test]
+    fn a_repository_is_read_with_its_subfolders_and_config_maps() {
+        let place = tempfile::tempdir().expect("a directory");
+        for (folder, text) in [
+            (
+                "lists",
+                "{apiVersion: v1, kind: ConfigMap, metadata: {name: bad}, data: {a.txt: 198.18.0.0/24}}",
+            ),
+            (
+                "sets",
+                "{apiVersion: sluice.dev/v1alpha1, kind: XdpAddressSet, metadata: {name: bad}, \
+                 spec: {configMaps: [{namespace: net, name: bad}]}}",
+            ),
+        ] {
+            std::fs::create_dir(place.path().join(folder)).expect("a directory");
+            std::fs::write(place.path().join(folder).join("a.yaml"), text).expect("written");
+        }
+        let read = |path: std::path::PathBuf| {
+            read(&PolicyFiles {
+                files: vec![path],
+                recursive: false,
+                fleet: None,
+                fetch: false,
+                no_kubernetes: false,
+            })
+        };
+        assert_eq!(read(place.path().to_owned()).expect("policies").sets["bad"].len(), 1);
+        let error = read(place.path().join("sets")).expect_err("the ConfigMap is missing");
+        assert!(error.to_string().contains("is not among the files"), "{error}");
+    }
 
     #[test]
     fn a_directory_without_fleet_yaml_keeps_the_fleet_configuration() {
@@ -201,8 +194,14 @@ mod tests {
         std::fs::write(without.join("edge.yaml"), filter).expect("written");
         std::fs::write(with.join(FLEET_FILE), "failsafe: {packetsPerSecond: 7}\n").expect("written");
         for files in [vec![with.clone(), without.clone()], vec![without, with]] {
-            let found = read(&PolicyFiles { files, fleet: None, fetch: false, no_kubernetes: false })
-                .expect("policies");
+            let found = read(&PolicyFiles {
+                files,
+                recursive: false,
+                fleet: None,
+                fetch: false,
+                no_kubernetes: false,
+            })
+            .expect("policies");
             assert_eq!(found.fleet.failsafe.packets_per_second, 7);
         }
     }

@@ -13,6 +13,9 @@ pub struct PolicyFiles {
     /// Policy file or directory; `-` reads standard input; may be repeated
     #[arg(short = 'f', long = "filename", required = true, value_name = "FILE|DIR")]
     pub files: Vec<PathBuf>,
+    /// Also read the subfolders of a directory [default: only if the directory itself has no policy]
+    #[arg(short = 'R', long)]
+    pub recursive: bool,
     /// Fleet configuration (failsafe, address pools) [default: the built-in one, or fleet.yaml of a directory]
     #[arg(long, value_name = "FILE")]
     pub fleet: Option<PathBuf>,

@@ -61,6 +61,7 @@ fn examples() -> Vec<Value> {
 fn no_value_causes_a_panic() {
     let place = tempfile::tempdir().unwrap();
     let args = PolicyFiles {
+        recursive: false,
         files: vec![place.path().join("a.json")],
         fleet: None,
         fetch: false,

@@ -19,8 +19,10 @@ mod watch_list;
 
 pub use file::{MAX_FILE_BYTES, read_limited};
 pub use lists::Lists;
+pub(crate) use parse::take_items;
 pub use parse::{Document, lists_failsafe_ports, parse_documents, parse_fleet};
 pub use scan::{Directory, FLEET_FILE};
+pub use skipped::manifest_files;
 #[cfg(target_os = "linux")]
 pub use watch::{WatchError, watch};
 

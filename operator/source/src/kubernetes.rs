@@ -28,7 +28,7 @@ pub use reflector::{events, never};
 mod approvals;
 mod client;
 pub mod cni;
-mod config_maps;
+pub(crate) mod config_maps;
 mod endpoints;
 mod namespaces;
 mod nodes;

@@ -62,7 +62,7 @@ pub fn lists_failsafe_ports(file: &Path, text: &str) -> bool {
 }
 
 /// Takes the items of a `List`, of a typed list such as `XdpFilterList`, or of a bare array. Returns their path too.
-fn take_items(value: &mut Value) -> Option<(&'static str, Vec<Value>)> {
+pub(crate) fn take_items(value: &mut Value) -> Option<(&'static str, Vec<Value>)> {
     let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
     match value {
         Value::Array(items) if !items.is_empty() => Some(("", std::mem::take(items))),

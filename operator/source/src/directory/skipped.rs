@@ -53,6 +53,15 @@ pub fn is_hidden(path: &Path) -> bool {
     path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
+/// Returns the YAML and JSON files of a directory and its subfolders.
+pub fn manifest_files(directory: &Path) -> Vec<PathBuf> {
+    let own = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_manifest = |path: &PathBuf| {
+        !is_hidden(path) && path.extension().is_some_and(|found| EXTENSIONS.iter().any(|one| found == *one))
+    };
+    own.filter(is_manifest).chain(candidates(directory)).collect()
+}
+
 fn candidates(directory: &Path) -> Vec<PathBuf> {
     let (mut files, mut folders) = (Vec::new(), VecDeque::from([(directory.to_owned(), 0)]));
     let mut visited = 0;

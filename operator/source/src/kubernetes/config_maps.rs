@@ -108,6 +108,13 @@ impl Found {
 
 const EMPTY: &str = "the list is empty: if that is intended, write the line # none";
 
+/// Reads a list from the data of a ConfigMap's manifest.
+pub(crate) fn read_manifest(data: BTreeMap<String, Vec<u8>>, wanted: &Wanted) -> ListState {
+    let mut state = ListState::default();
+    read(&Found::Data(Arc::new(data)), wanted, &mut state);
+    state
+}
+
 /// A fault keeps the last good list.
 fn read(found: &Found, (wanted, reading): &Wanted, state: &mut ListState) {
     let was_filled = state.good.as_deref().is_some_and(has_entries);
