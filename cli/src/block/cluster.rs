@@ -89,6 +89,11 @@ impl ClusterStore {
             let Err(error) = saved else {
                 in_doubt.retain(|ban| !outcome.after.contains(ban) && !outcome.removed.contains(ban));
                 outcome.removed.extend(in_doubt);
+                if let Some(tool) = set.as_ref().and_then(|set| syncing_tool(&set.metadata)) {
+                    eprintln!(
+                        "warning: {tool} manages XdpAddressSet {name}, and its next sync undoes this change: remove the set from Git"
+                    );
+                }
                 return Ok(outcome);
             };
             let version = Some(set.and_then(|set| set.metadata.resource_version));
@@ -189,6 +194,17 @@ fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
     ]
 }
 
+/// Recognizes the marks that GitOps tools leave on the objects that they apply.
+fn syncing_tool(metadata: &kube::api::ObjectMeta) -> Option<&'static str> {
+    let keys = metadata.labels.iter().chain(&metadata.annotations).flat_map(|all| all.keys());
+    let managers = metadata.managed_fields.iter().flatten().filter_map(|fields| fields.manager.as_ref());
+    keys.chain(managers).find_map(|mark| match mark.as_str() {
+        "kustomize.toolkit.fluxcd.io/name" | "helm.toolkit.fluxcd.io/name" => Some("Flux"),
+        "argocd.argoproj.io/tracking-id" | "argocd-controller" => Some("Argo CD"),
+        _ => None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
@@ -208,5 +224,13 @@ mod tests {
         let patch = operations(&set, &edit);
         assert_eq!((patch.len(), patch[0]["path"].as_str()), (2, Some("/metadata/generation")));
         assert_eq!(patch[1]["value"].as_array().unwrap().len(), 4_001);
+    }
+
+    #[test]
+    fn a_set_from_git_is_recognized() {
+        for (label, tool) in [("kustomize.toolkit.fluxcd.io/name", Some("Flux")), ("team", None)] {
+            let labels = Some([(label.to_owned(), "policies".to_owned())].into());
+            assert_eq!(syncing_tool(&kube::api::ObjectMeta { labels, ..Default::default() }), tool);
+        }
     }
 }
