@@ -112,7 +112,9 @@ impl Span {
     }
 
     fn reconnected(&self) -> f64 {
-        self.until + (self.until - self.from).min(MAX_BACKOFF)
+        // The watches of Kubernetes' own programs add as much again at random.
+        let factor = if self.state == State::ApiServerDown { 2.0 } else { 1.0 };
+        self.until + factor * (self.until - self.from).min(MAX_BACKOFF)
     }
 }
 
@@ -121,7 +123,7 @@ impl Entries {
     /// for which `waits_for` holds count too.
     fn after_outages(&self, from: f64, needs: f64, waits_for: impl Fn(Node) -> bool) -> f64 {
         let is_outage = |span: &&Span| {
-            span.state == State::ControlPlaneDown
+            [State::OperatorDown, State::ApiServerDown].contains(&span.state)
                 || span.state.silent_node() == Some(self.operator_node)
                 || span.state.outdated_node().is_some_and(&waits_for)
         };
@@ -143,7 +145,7 @@ impl Entries {
 fn an_outage_and_the_backoff_after_it_postpone_the_operators_reaction() {
     let span = |state, from, until| Span { state, from, until };
     let spans = vec![
-        span(State::ControlPlaneDown, 12.0, 20.0),
+        span(State::OperatorDown, 12.0, 20.0),
         span(State::Partitioned("a"), 30.0, 32.0),
         span(State::Off("b"), 0.0, 99.0),
     ];

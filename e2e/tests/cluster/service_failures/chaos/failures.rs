@@ -41,7 +41,7 @@ impl World {
                 self.start_agent(node);
             }),
             Event::StopProxy(node) => self.stop_proxy(node, wait),
-            Event::StopOperator => journal.during(State::ControlPlaneDown, || {
+            Event::StopOperator => journal.during(State::OperatorDown, || {
                 self.kubectl(&format!(
                     "--namespace={NAMESPACE} scale statefulset/sluice-operator --replicas=0"
                 ));
@@ -51,12 +51,12 @@ impl World {
                 ));
                 self.wait_for_operator();
             }),
-            Event::StopApiServer => journal.during(State::ControlPlaneDown, || {
+            Event::StopApiServer => journal.during(State::ApiServerDown, || {
                 cluster.script("control-plane.sh", &["stop", "kube-apiserver"]).unwrap();
                 wait();
                 cluster.script("control-plane.sh", &["start", "kube-apiserver"]).unwrap();
             }),
-            Event::Upgrade => journal.during(State::ControlPlaneDown, || {
+            Event::Upgrade => journal.during(State::OperatorDown, || {
                 self.helm("upgrade", &install::chart());
                 self.kubectl(&format!(
                     "--namespace={NAMESPACE} rollout status daemonset/sluice-agent --timeout=60s"
@@ -192,7 +192,7 @@ impl World {
 
     fn wait_for_operator_on(&self, node: Node) {
         if self.journal.write().operator_node == node {
-            self.journal.during(State::ControlPlaneDown, || self.wait_for_operator());
+            self.journal.during(State::OperatorDown, || self.wait_for_operator());
         }
     }
 

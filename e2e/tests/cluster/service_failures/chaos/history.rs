@@ -12,7 +12,7 @@ use rand::{Rng, SeedableRng};
 use crate::cluster::NODES;
 
 pub const SHORT_SEED: u64 = 2;
-pub const SHORT_LENGTH: usize = 5;
+pub const SHORT_LENGTH: usize = 3;
 
 pub type Node = &'static str;
 

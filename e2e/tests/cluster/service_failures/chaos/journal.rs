@@ -21,8 +21,9 @@ pub enum State {
     Cordoned(Node),
     AgentStopped(Node),
     ProxyStopped(Node),
-    /// The operator or the API server is stopped, or the operator is being replaced.
-    ControlPlaneDown,
+    /// The operator is stopped, or is being replaced.
+    OperatorDown,
+    ApiServerDown,
 }
 
 #[derive(Clone, Copy, Debug)]

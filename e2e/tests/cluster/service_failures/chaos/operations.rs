@@ -2,7 +2,9 @@
 
 use super::history::{Event, Network, Object};
 use super::journal::Wanted::{Blocked, Either, Open};
-use super::manifests::{self, COMMITTED, DATABASE, EDITED, LISTED, Repository, SECOND_PORT, STAGED, VISITED};
+use super::manifests::{
+    self, BACKUP, COMMITTED, DATABASE, EDITED, LISTED, Repository, SECOND_PORT, STAGED, VISITED,
+};
 use super::world::World;
 
 impl World {
@@ -88,7 +90,10 @@ impl World {
         if is_reversed {
             objects.reverse();
         }
-        self.journal.intend(&ports(Either), || self.delete(&objects));
+        // The port closes between the two deletions if the Pass filter goes first.
+        let backup = (BACKUP, if is_reversed { Open } else { Either });
+        self.journal.intend(&[ports(Either), vec![backup]].concat(), || self.delete(&objects));
+        self.journal.intend(&[(BACKUP, Open)], || ());
         wait();
         self.journal.intend(&ports(Blocked), || self.apply(&repository.prunable()));
     }
