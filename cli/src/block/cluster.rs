@@ -45,6 +45,11 @@ impl ClusterStore {
         self.sets.get_opt(name).await.with_context(|| format!("cannot read XdpAddressSet {name}"))
     }
 
+    pub async fn exists(&self, name: &str) -> anyhow::Result<bool> {
+        let found = self.sets.get_metadata_opt(name).await;
+        Ok(found.with_context(|| format!("cannot read XdpAddressSet {name}"))?.is_some())
+    }
+
     pub async fn include(&self, name: &str, others: &[String]) -> anyhow::Result<()> {
         let found = self.read(name).await?;
         let exists = found.is_some();

@@ -142,6 +142,10 @@ impl DirectoryStore {
         parse_fleet(&path, &read_limited(File::open(&path).ok()?).ok()?).ok()
     }
 
+    pub fn exists(&self, name: &str) -> bool {
+        self.set_file(name).exists()
+    }
+
     pub fn has_filter(&self) -> bool {
         self.filter_file().exists()
     }

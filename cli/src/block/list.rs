@@ -34,6 +34,9 @@ pub async fn block(
             Err(error) if error.is::<Full>() => divide(store).await?,
             result => return result,
         }
+    } else if !has_all_parts(store).await? {
+        eprintln!("warning: a part of the XdpAddressSet {NAME} was deleted, and its blocks are lost");
+        divide(store).await?;
     }
     let (earlier, mut by_part) = (bans(main.as_ref()), BTreeMap::<String, Vec<IpNet>>::new());
     addresses.iter().for_each(|prefix| by_part.entry(parts::of(prefix)).or_default().push(*prefix));
@@ -61,6 +64,12 @@ pub async fn edit_all(store: &Store, editor: Editor<'_>) -> anyhow::Result<Outco
     }
     let names = parts::all();
     Ok(main.merge(merge(join_all(names.iter().map(|name| store.edit(name, editor))).await)?))
+}
+
+/// One missing part makes the operator reject the whole list.
+async fn has_all_parts(store: &Store) -> anyhow::Result<bool> {
+    let names = parts::all();
+    Ok(try_join_all(names.iter().map(|name| store.exists(name))).await?.into_iter().all(|exists| exists))
 }
 
 /// Creates the parts. The main set changes last, so an interrupted call leaves a valid list and the next one completes the work.
@@ -95,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_that_outgrows_its_set_keeps_each_block_once() {
+    async fn a_list_that_outgrows_its_set_keeps_each_block_once_and_survives_a_deleted_part() {
         let place = tempfile::tempdir().unwrap();
         let store = Store::Directory(DirectoryStore::at(place.path().to_owned()).unwrap());
         block(&store, &hosts(0..MAX_SET_ENTRIES), None, Some("old")).await.unwrap();
@@ -107,6 +116,13 @@ mod tests {
         let all = read(&store).await.unwrap();
         let renewed = all.iter().filter(|ban| ban.expires.is_some() && ban.reason.as_deref() == Some("old"));
         assert_eq!((all.len(), renewed.count()), (total, 10));
+
+        let part = parts::of(&hosts(total..total + 1)[0]);
+        let lost = bans(store.read("sluice-blocked-05").await.unwrap().as_ref()).len();
+        assert_ne!(part, "sluice-blocked-05");
+        std::fs::remove_file(place.path().join("sluice-blocked-05.json")).unwrap();
+        block(&store, &hosts(total..total + 1), None, None).await.unwrap();
+        let total = total + 1 - lost;
 
         let mut index = Index::default();
         let desired = Directory::new(place.path()).read().unwrap();

@@ -50,7 +50,15 @@ impl Store {
     }
 
     pub async fn has_set(&self) -> anyhow::Result<bool> {
-        Ok(self.read(NAME).await?.is_some())
+        self.exists(NAME).await
+    }
+
+    /// Does not read the set's entries.
+    pub async fn exists(&self, set: &str) -> anyhow::Result<bool> {
+        match self {
+            Store::Cluster(store) => store.exists(set).await,
+            Store::Directory(store) => Ok(store.exists(set)),
+        }
     }
 
     pub async fn has_filter(&self) -> anyhow::Result<bool> {
