@@ -107,9 +107,11 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     if let Some(note) = ssh_note(reports) {
         eprintln!("note: {note}");
     }
-    for (prefix, _) in
-        addresses.iter().zip(reports).filter(|(_, report)| Verdict::of(report) != Verdict::Blocked)
-    {
+    // The default action of an allow-list also drops the address, but not on the allowed ports.
+    let is_dropped = |report: &AddressReport| {
+        Verdict::of(report) == Verdict::Blocked && report.rules.iter().any(|rule| rule.by_address)
+    };
+    for (prefix, _) in addresses.iter().zip(reports).filter(|(_, report)| !is_dropped(report)) {
         ensure!(
             has_expired(),
             "{prefix} is saved, but a policy keeps it from being dropped: see `kubectl sluice why {}`",

@@ -57,7 +57,7 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
             "may still be blocked".to_owned()
         } else if !freed.contains(prefix) {
             "was not in the block list".to_owned()
-        } else if reports.get(index).is_some_and(|report| Verdict::of(report) != Verdict::NotBlocked) {
+        } else if reports.get(index).is_some_and(has_other_rule) {
             format!("is removed, but another rule applies to it: see `kubectl sluice why {}`", prefix.addr())
         } else {
             format!(
@@ -80,6 +80,11 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
         )?;
     }
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Ignores the default action of an allow-list, which treats the address like any other.
+fn has_other_rule(report: &AddressReport) -> bool {
+    Verdict::of(report) != Verdict::NotBlocked && report.rules.iter().any(|rule| rule.rule != "_default")
 }
 
 /// The blocks that still affect some of the unblocked addresses.

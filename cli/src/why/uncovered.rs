@@ -2,10 +2,11 @@
 
 use sluice_proto::v1::{AddressReport, AddressRule};
 
-/// Returns the interfaces that none of the rules covers which drop all packets of the address.
+/// Returns the interfaces on which no rule drops all packets of the address because of that address.
 pub fn interfaces(report: &AddressReport) -> Vec<&str> {
     let drops_all = |rule: &&AddressRule| {
         rule.action == "Drop"
+            && rule.by_address
             && rule.conditions.is_empty()
             && !rule.audited
             && !rule.egress
@@ -33,6 +34,7 @@ mod tests {
     fn an_interface_is_open_only_if_no_rule_covers_it() {
         let rule = |names: &[&str]| AddressRule {
             action: "Drop".into(),
+            by_address: true,
             programmed: 1,
             uncovered_interfaces: names.iter().map(ToString::to_string).collect(),
             ..AddressRule::default()
