@@ -26,7 +26,7 @@ impl DirectoryWriter {
     pub fn existing(&self) -> io::Result<BTreeMap<ObjectKey, ExistingStatus>> {
         let mut found = BTreeMap::new();
         for path in self.files("yaml")? {
-            let text = fs::read_to_string(path)?;
+            let Ok(text) = String::from_utf8(fs::read(path)?) else { continue };
             let Ok(object) = serde_saphyr::from_str::<Value>(&text) else { continue };
             let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
             let Ok(kind) = word(&object["kind"]).parse() else { continue };
@@ -87,4 +87,16 @@ fn file_name(key: &ObjectKey) -> String {
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     // A name from a file may contain anything, including a path.
     format!("{}.yaml", parts.join("-").replace('/', "%2F").replace('\0', "%00"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_status_file_is_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("xdpfilter-edge.yaml"), [0xff, 0xfe, 0]).unwrap();
+        assert!(DirectoryWriter::new(directory.path()).unwrap().existing().unwrap().is_empty());
+    }
 }
