@@ -140,7 +140,9 @@ fn report(
 ) -> BgpSession {
     let status = status.cloned().unwrap_or_default();
     let without_bfd = (status.is_established && status.bfd_is_up == Some(false)).then(|| {
-        "BGP works, but BFD is down: turn BFD on at the router, stop any other BFD daemon on the node, or remove spec.bfd".to_owned()
+        "BGP works, but BFD is down: turn BFD on at the router, set spec.multihop if it uses multihop BFD (FRR does with \
+         ttl-security), stop any other BFD daemon on the node, or remove spec.bfd"
+            .to_owned()
     });
     let sent = peer.settings.announcements.iter().filter(|one| upstream::is_sent(one, &status));
     BgpSession {
