@@ -39,6 +39,8 @@ pub struct Announcements {
     pub allows_bursts: bool,
     /// For the status: the VIPs that lie only on links where their load balancer does not run, each with such an interface.
     pub unselected: BTreeMap<IpAddr, String>,
+    /// For the status: the VIPs whose LAN interfaces are all down, each with such an interface.
+    pub links_down: BTreeMap<IpAddr, String>,
 }
 
 /// The result of the elections on this node.

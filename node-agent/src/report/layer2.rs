@@ -1,6 +1,6 @@
 //! Passes the outcome of the layer 2 elections on to the operator and the metrics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_announce::{Announcements, Conflict, Outcome, format_mac};
@@ -47,9 +47,13 @@ fn report(outcome: &Outcome, wanted: &Announcements) -> v1::Layer2Report {
             Conflict::Reserved => String::new(),
         },
     };
+    let by_vip = |names: &BTreeMap<IpAddr, String>| {
+        names.iter().map(|(vip, name)| (vip.to_string(), name.clone())).collect()
+    };
     v1::Layer2Report {
         announced: outcome.announced.iter().map(IpAddr::to_string).collect(),
-        unselected: wanted.unselected.iter().map(|(vip, name)| (vip.to_string(), name.clone())).collect(),
+        unselected: by_vip(&wanted.unselected),
+        links_down: by_vip(&wanted.links_down),
         conflicts: outcome.conflicts.iter().map(conflict).collect(),
     }
 }

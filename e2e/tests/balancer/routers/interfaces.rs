@@ -24,6 +24,15 @@ fn an_interface_without_an_address_answers_unless_the_pool_turns_layer2_off() {
     let announcements = || site.lan.status("web")["announcements"].as_array().map_or(0, Vec::len);
     site.wait(|| announcements() == 2);
 
+    sh(&site.lan.fleet.hub, "ip link set second down");
+    site.wait(|| {
+        let readiness = site.readiness("web");
+        readiness.starts_with("NotAnnounced") && readiness.contains("eth1 on node")
+    });
+    // The kernel has removed the IPv6 address.
+    sh(&site.lan.fleet.hub, "ip link set second up; ip addr replace 2001:db8:f::1/64 dev second nodad");
+    site.wait_until_served(&VIPS);
+
     let pool = |enabled| {
         let spec =
             json!({"addresses": ["203.0.113.8/29", "2001:db8:f::/120"], "layer2": {"enabled": enabled}});

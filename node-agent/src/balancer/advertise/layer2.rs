@@ -57,6 +57,9 @@ pub fn announcements(
             if chosen.is_empty() && !covered.is_empty() {
                 wanted.unselected.extend(nic.map(|nic| (vip, nic.name.clone())));
             }
+            if !chosen.iter().any(|index| facts.nic(*index).is_some_and(|nic| nic.up)) {
+                wanted.links_down.extend(link_down(view, part, &subnets, vip).map(|name| (vip, name)));
+            }
             if on_link.iter().any(|(_, subnet)| is_reserved(subnet, vip)) {
                 wanted.reserved.insert(vip);
             } else if served.contains(&vip) && !chosen.is_empty() {
@@ -69,6 +72,19 @@ pub fn announcements(
     let backends = interfaces::held_backends(facts, &view.plan);
     wanted.backends = backends.into_iter().filter_map(|own| binding(facts, own.index, own.address)).collect();
     wanted
+}
+
+/// Returns an interface that is down, and on which the node would otherwise announce the VIP.
+fn link_down(view: &NodeView, part: &BalancerPart, subnets: &[(u32, IpNet)], vip: IpAddr) -> Option<String> {
+    let selected: BTreeSet<u32> = view.outcome(part)?.interfaces.iter().map(|one| one.ifindex).collect();
+    let on_link: BTreeSet<u32> =
+        subnets.iter().filter(|(_, subnet)| subnet.contains(&vip)).map(|(index, _)| *index).collect();
+    let mut links = &on_link & &with_upper_devices(&view.facts, selected.clone());
+    if links.is_empty() {
+        links = off_link::interfaces(view, part, &selected, vip, !on_link.is_empty());
+    }
+    let down = links.into_iter().filter_map(|index| view.facts.nic(index)).find(|nic| !nic.up)?;
+    Some(down.name.clone())
 }
 
 /// Hashes the load balancer and its healthy backends. The result must not depend on the node's class or release.
@@ -191,6 +207,18 @@ mod tests {
                 [!is_announced; 2],
                 "{own} {setting:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_lan_interface_that_is_down_is_reported_unless_the_vip_is_routed() {
+        for (own, is_reported) in [(Some("192.0.2.1"), true), (None, true), (Some("198.51.100.1"), false)] {
+            let mut view = view(|part| part.interfaces.patterns = vec!["*".into()]);
+            view.facts.addresses = own.map(|own| address(2, own, 24)).into_iter().collect();
+            let down = |view: &NodeView| announcements(view, &BTreeSet::new(), &BTreeSet::new()).links_down;
+            assert!(down(&view).is_empty());
+            view.facts.nics[0].up = false;
+            assert_eq!(down(&view).contains_key(&ip(VIP)), is_reported, "{own:?}");
         }
     }
 

@@ -24,6 +24,8 @@ pub struct Announcers<'a> {
     conflicts: BTreeMap<IpAddr, (&'a str, &'a str)>,
     /// The reporting node and its interface.
     unselected: BTreeMap<IpAddr, (&'a str, &'a str)>,
+    /// The reporting node and its interface.
+    links_down: BTreeMap<IpAddr, (&'a str, &'a str)>,
 }
 
 impl<'a> Announcers<'a> {
@@ -41,6 +43,9 @@ impl<'a> Announcers<'a> {
                 }
                 for (vip, interface) in &node.layer2.unselected {
                     all.unselected.entry(*vip).or_insert((name, interface));
+                }
+                for (vip, interface) in &node.layer2.links_down {
+                    all.links_down.entry(*vip).or_insert((name, interface));
                 }
                 for (vip, mac) in &node.layer2.conflicts {
                     all.conflicts.entry(*vip).or_insert((name, mac));
@@ -78,6 +83,11 @@ impl<'a> Announcers<'a> {
     fn obstacle(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<String> {
         if snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip)) {
             return self.bgp.unannounced(vip, &snapshot.bgp_peers);
+        }
+        if let Some((node, interface)) = self.links_down.get(&vip) {
+            return Some(format!(
+                "no node announces {vip}: {interface} on node {node} is down or has no carrier, so check that link"
+            ));
         }
         if let Some((node, interface)) = self.unselected.get(&vip) {
             return Some(format!(
@@ -150,6 +160,21 @@ mod tests {
             conflict_at(31_000, &["a", "b"]).unwrap().starts_with("nodes a and b both announce 192.0.2.200")
         );
         assert_eq!(conflict_at(37_000, &["b"]), None);
+    }
+
+    #[test]
+    fn a_link_that_is_down_is_named_unless_another_node_announces() {
+        let (vip, mut registry) = (IpAddr::from([192, 0, 2, 200]), NodeRegistry::default());
+        let mut problem_after = |name, layer2| {
+            registry.connected(name, &Hello::default(), 0);
+            registry.report(name, &Report { layer2: Some(layer2), ..Report::default() }, 0);
+            Announcers::of(&registry, 0).unannounced(vip, &Snapshot::default())
+        };
+        let links_down = [(vip.to_string(), "eth1".to_owned())].into();
+        let (why, message) = problem_after("a", Layer2Report { links_down, ..Default::default() }).unwrap();
+        assert!(why == reason::NOT_ANNOUNCED && message.contains("eth1 on node a is down"), "{message}");
+        let announced = vec![vip.to_string()];
+        assert_eq!(problem_after("b", Layer2Report { announced, ..Default::default() }), None);
     }
 
     #[test]

@@ -19,6 +19,8 @@ pub struct Layer2State {
     pub(super) conflicts: Vec<(IpAddr, String)>,
     /// Each VIP that lies in the subnet of an interface that its load balancer does not select.
     pub(super) unselected: Vec<(IpAddr, String)>,
+    /// Each VIP whose LAN interfaces are all down, with one of them.
+    pub(super) links_down: Vec<(IpAddr, String)>,
 }
 
 impl Layer2State {
@@ -28,12 +30,12 @@ impl Layer2State {
         let conflicts = report.conflicts.iter().filter_map(|conflict| {
             Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_LENGTH).collect()))
         });
-        let unselected = report
-            .unselected
-            .iter()
-            .filter_map(|(vip, name)| Some((vip.parse().ok()?, name.chars().take(NAME_LENGTH).collect())));
+        let interface = |(vip, name): (&String, &String)| {
+            Some((vip.parse().ok()?, name.chars().take(NAME_LENGTH).collect()))
+        };
         Layer2State {
-            unselected: unselected.collect(),
+            unselected: report.unselected.iter().filter_map(interface).collect(),
+            links_down: report.links_down.iter().filter_map(interface).collect(),
             announced: announced.map(|vip| (vip, self.announced.get(&vip).copied().unwrap_or(now))).collect(),
             conflicts: conflicts.collect(),
         }
