@@ -10,9 +10,18 @@ use anyhow::Context;
 use sluice_pki::{Directory, PkiError};
 use sluice_plan::Epoch;
 use sluice_raft::{OpenError, Options, Raft};
+use sluice_status::writer::directory::DirectoryWriter;
 
 /// The number of files in `DATA/pki`.
 const PKI_FILES: usize = 5;
+
+/// Removes the status files, which the operator writes again.
+///
+/// An operator with a new store learns of a node from its status, and plans for it without its labels until it connects. An agent that
+/// has no plan of its own would apply that plan, and report that it is ready.
+pub fn clear_statuses(data: &Path) -> anyhow::Result<()> {
+    DirectoryWriter::new(data.join("status")).and_then(|writer| writer.clear()).context("status directory")
+}
 
 /// Replaces the damaged files of `DATA/pki`. Returns true if the CA is new, which makes every earlier certificate useless.
 pub fn repair_pki(data: &Path) -> anyhow::Result<bool> {

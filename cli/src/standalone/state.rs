@@ -73,6 +73,9 @@ async fn repair(state: &Path) -> anyhow::Result<()> {
         }
     }
     let (_, plan) = store::open_or_replace(&agent, |store| store.get(PLAN))?;
+    if plan.is_none() {
+        repair::clear_statuses(&data)?;
+    }
     repair::repair_store(&data, plan.map(|plan| plan.epoch)).await
 }
 
