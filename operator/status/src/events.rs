@@ -87,6 +87,8 @@ impl<'a> EventBuilder<'a> {
         let ready = Condition::of(now, condition_type::READY);
         let ready_before = Condition::of(before, condition_type::READY);
         let stalled = Condition::of(now, condition_type::STALLED);
+        // A generation that waits for another object is rejected, but not yet Stalled.
+        let is_rejected = Condition::of(now, condition_type::ACCEPTED).status == "False";
         if stalled.status == "True" {
             if Cause::of(now) != Cause::of(before) {
                 let action = worst(now, &stalled);
@@ -97,7 +99,10 @@ impl<'a> EventBuilder<'a> {
                 || ready.reason == reason::EXPIRED && ready_before.reason != ready.reason)
         {
             self.add(false, ready.reason, condition_type::READY, ready.message.to_owned());
-        } else if ready.status != "True" && ready.reason != ready_before.reason && self.is_warning(&ready) {
+        } else if ready.status != "True"
+            && ready.reason != ready_before.reason
+            && (is_rejected || self.is_warning(&ready))
+        {
             self.add(true, ready.reason, condition_type::READY, ready.message.to_owned());
         }
     }

@@ -38,6 +38,15 @@ fn unchanged_condition_emits_no_event() {
 }
 
 #[test]
+fn a_rejection_emits_an_event_before_it_is_stalled() {
+    let why = "ServiceNotFound";
+    let waiting =
+        status(&[("Accepted", "False", why), ("Ready", "False", why), ("Reconciling", "True", why)]);
+    assert_eq!(reasons(Kind::XdpLoadBalancer, None, &waiting), [(true, why.to_owned())]);
+    assert_eq!(reasons(Kind::XdpLoadBalancer, Some(&waiting), &waiting), []);
+}
+
+#[test]
 fn new_rejection_reason_emits_an_event() {
     let refused = |why: &str| {
         let mut status = status(&[("Ready", "False", "Rejected"), ("Stalled", "True", "Rejected")]);
