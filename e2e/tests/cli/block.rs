@@ -26,7 +26,7 @@ const WEB: u16 = 80;
 struct Scene {
     fleet: Fleet,
     directory: TempDir,
-    _listeners: [TcpListener; 2],
+    listeners: [TcpListener; 2],
 }
 
 impl Scene {
@@ -40,7 +40,8 @@ impl Scene {
         fleet.hub.ip(&["route", "add", NODE, "dev", "to-edge-1", "src", CLIENT]).unwrap();
         let listen = || [SSH, WEB].map(|port| TcpListener::bind((NODE, port)).unwrap());
         let listeners = fleet.edges[0].netns.spawn(listen).join().unwrap();
-        Scene { fleet, directory, _listeners: listeners }
+        listeners.iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
+        Scene { fleet, directory, listeners }
     }
 
     fn run(&self, line: &str) -> CliOutput {
@@ -48,6 +49,10 @@ impl Scene {
     }
 
     fn connects(&self, port: u16) -> bool {
+        // A full accept queue would look like a block.
+        for listener in &self.listeners {
+            while listener.accept().is_ok() {}
+        }
         let node = SocketAddr::new(NODE.parse().unwrap(), port);
         let connect = move || TcpStream::connect_timeout(&node, Duration::from_millis(500)).is_ok();
         self.fleet.hub.spawn(connect).join().unwrap()
