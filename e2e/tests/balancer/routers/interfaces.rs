@@ -32,6 +32,7 @@ fn an_interface_without_an_address_answers_unless_the_pool_turns_layer2_off() {
     // The kernel has removed the IPv6 address.
     sh(&site.lan.fleet.hub, "ip link set second up; ip addr replace 2001:db8:f::1/64 dev second nodad");
     site.wait_until_served(&VIPS);
+    site.wait(|| announcements() == 2);
 
     let pool = |enabled| {
         let spec =
