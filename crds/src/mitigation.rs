@@ -89,7 +89,7 @@ pub struct XdpMitigationStatus {
     pub peak: TrafficRate,
     /// The target's rate before the flood.
     pub usual: TrafficRate,
-    /// Who sends the flood.
+    /// The sources of the flood.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sources: Option<FloodSources>,
     /// The patterns of the flood.

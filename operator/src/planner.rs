@@ -76,7 +76,7 @@ pub struct FleetPlan {
     pub kept_filters: BTreeMap<(String, i64), Arc<Filter>>,
     /// By node, the earlier contents of the sets that have outgrown it.
     pub earlier_sets: BTreeMap<String, EarlierSets>,
-    /// What a class leaves out for lack of room, or because of the CNI or an older object: (reason, message) by class and uid.
+    /// The objects that a class omits for lack of room, or because of the CNI or an older object: (reason, message) by class and uid.
     pub unfit: BTreeMap<(String, String), (String, String)>,
 }
 

@@ -117,7 +117,7 @@ pub struct RejectedEdit {
     pub message: String,
 }
 
-/// What a node gets in place of a version that it has rejected.
+/// The replacement for a version that a node has rejected.
 #[derive(Clone, Debug)]
 pub enum Running {
     /// The version that it still enforces.

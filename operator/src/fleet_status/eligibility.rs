@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// What the operator knows about one backend of one Service.
+/// The operator's facts about one backend of one Service.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
     /// The node gets new connections now. It then stays while an answer is on its way.

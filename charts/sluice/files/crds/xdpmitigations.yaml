@@ -919,7 +919,7 @@ spec:
                 type: array
                 x-kubernetes-list-type: atomic
               sources:
-                description: Who sends the flood.
+                description: The sources of the flood.
                 nullable: true
                 properties:
                   addresses:

@@ -49,7 +49,7 @@ impl Field {
 
 #[derive(Default)]
 pub struct Ends {
-    /// What lies between two addresses of one record that were both read.
+    /// The ranges between two addresses that were read from one record.
     ranges: Vec<Range>,
     aligned: usize,
     reversed: usize,

@@ -33,7 +33,7 @@ pub struct Span {
     pub until: f64,
 }
 
-/// What the manifests say about a UDP port of the nodes.
+/// The state of a UDP port of the nodes, according to the manifests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
     Open,
