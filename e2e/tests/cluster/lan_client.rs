@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sluice_e2e::harness::cluster::{Cluster, output};
 use sluice_e2e::harness::netns::{End, Netns, connect};
+use socket2::{Domain, Socket, Type};
 
 use super::NODES;
 
@@ -91,6 +92,15 @@ impl Client {
     }
 }
 
+/// Returns a TCP socket whose port no other connection of the client has.
+///
+/// Linux otherwise reuses a port for another destination. Cilium mixes up two such connections if they reach the same pod.
+pub fn socket_with_own_port() -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
+    Ok(socket)
+}
+
 impl Session {
     fn open(server: SocketAddr) -> io::Result<Session> {
         let socket = UdpSocket::bind((CLIENT, 0))?;
@@ -112,7 +122,9 @@ impl Session {
 
 impl Connection {
     fn open(vip: SocketAddr) -> io::Result<Connection> {
-        let stream = TcpStream::connect_timeout(&vip, TIMEOUT)?;
+        let socket = socket_with_own_port()?;
+        socket.connect_timeout(&vip.into(), TIMEOUT)?;
+        let stream = TcpStream::from(socket);
         stream.set_read_timeout(Some(TIMEOUT))?;
         let mut connection =
             Connection { stream: BufReader::new(stream), pod: String::new(), source: String::new() };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sluice_e2e::harness::netns::Netns;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -15,7 +15,7 @@ use super::history::Node;
 use super::journal::{Attempt, Datagram, Interruption, Journal, NEVER};
 use super::manifests::PORTS;
 use super::world::World;
-use crate::cluster::lan_client::CLIENT;
+use crate::cluster::lan_client::{CLIENT, socket_with_own_port};
 use crate::cluster::{NODES, address};
 
 /// Each VIP gets a new connection this often. The other traffic uses multiples of it.
@@ -106,7 +106,9 @@ async fn send(journal: Journal) {
 async fn connect(journal: Journal, target: usize, node: Option<Node>, server: SocketAddr, holds: bool) {
     let opened = journal.now();
     let first = timeout(Duration::from_secs_f64(CONNECT_TIMEOUT), async {
-        let mut stream = BufReader::new(TcpStream::connect(server).await?);
+        let socket = socket_with_own_port()?;
+        socket.set_nonblocking(true)?;
+        let mut stream = BufReader::new(TcpSocket::from_std_stream(socket.into()).connect(server).await?);
         Ok::<_, io::Error>((request(&mut stream).await?, stream))
     });
     let first = first.await.unwrap_or_else(|elapsed| Err(elapsed.into()));

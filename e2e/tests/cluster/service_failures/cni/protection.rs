@@ -18,7 +18,7 @@ impl Lan {
         let protection = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": "XdpProtection", "metadata": {"name": "all"}, "spec": spec});
         self.cluster.apply(&protection.to_string()).unwrap();
         self.kubectl("wait xdpprotection/all --for=condition=Ready --timeout=60s");
-        let mut held = self.open(&[vip, node_port], 10);
+        let mut held = self.open(&[vip, node_port], 100);
         let mut use_service = |during: &str| {
             self.check(&mut held, during);
             self.open(&[vip, node_port], 3);
