@@ -1,6 +1,7 @@
 //! Tests that whatever works through a Service's node port works through its VIP: on default veth pairs, without ready pods, and
 //! while nodes, kube-proxy or the operator fail.
 
+mod bare_interface;
 mod bgp;
 mod chaos;
 mod cni;

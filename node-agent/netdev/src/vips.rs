@@ -14,7 +14,7 @@ use crate::{NetdevError, Netlink};
 pub(crate) const LOOPBACK: u32 = 1;
 /// Marks Sluice's addresses and routes, so that a restarted agent recognizes them. Addresses have a protocol since Linux 5.18.
 pub(crate) const PROTOCOL: u8 = 83;
-const OURS: AddressProtocol = AddressProtocol::Other(PROTOCOL);
+pub(crate) const OURS: AddressProtocol = AddressProtocol::Other(PROTOCOL);
 
 impl Netlink {
     /// Makes `wanted` the VIPs on the loopback. An address that someone else put there stays and counts as present.

@@ -1,7 +1,7 @@
 //! Attracts the traffic of the VIPs that this node can serve, by layer 2 announcements, BGP and a routing table.
 
 mod layer2;
-mod off_link;
+pub(super) mod off_link;
 mod readiness;
 mod routes;
 

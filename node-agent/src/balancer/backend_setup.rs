@@ -57,9 +57,10 @@ pub async fn run(
     }
 }
 
-/// Removes the VIPs and restores the sysctls. Without a store, the original values are unknown.
+/// Removes the VIPs and placeholder addresses, and restores the sysctls. Without a store, the original values are unknown.
 pub async fn undo(netlink: &Netlink, store: Option<&Store>) -> anyhow::Result<()> {
     netlink.set_vips(&BTreeSet::new()).await.context("removing the VIPs from the loopback")?;
+    netlink.set_placeholders(&BTreeSet::new()).await.context("removing placeholder addresses")?;
     let Some(store) = store else { return Ok(()) };
     let overrides = load(store)?;
     for value in netlink.sysctls().await? {
@@ -99,8 +100,11 @@ impl Setup {
                 .await
                 .context("cannot remove a VIP from the loopback")?;
         }
-        let sysctls = self.set_sysctls(needs.sysctls(&addresses)).await;
-        self.hold(&needs.vips, &present).await.and(sysctls)
+        let values = self.netlink.sysctls().await.context("cannot read this node's sysctls")?;
+        let sysctls = self.set_sysctls(&values, needs.sysctls(&addresses)).await;
+        let placeholders = self.netlink.set_placeholders(&needs.addressed_interfaces(&values)).await;
+        let placeholders = placeholders.context("cannot change an interface's placeholder address");
+        self.hold(&needs.vips, &present).await.and(sysctls).and(placeholders)
     }
 
     async fn hold(&mut self, wanted: &BTreeSet<IpAddr>, present: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
@@ -113,8 +117,7 @@ impl Setup {
         result.context("cannot add a VIP to the loopback, so this backend does not serve it")
     }
 
-    async fn set_sysctls(&mut self, mut needs: SysctlNeeds) -> anyhow::Result<()> {
-        let values = self.netlink.sysctls().await.context("cannot read this node's sysctls")?;
+    async fn set_sysctls(&mut self, values: &[SysctlValue], mut needs: SysctlNeeds) -> anyhow::Result<()> {
         let step = |value: &SysctlValue| {
             self.overrides.step(value, needs.get(&(value.ifindex, value.sysctl)).copied())
         };

@@ -144,3 +144,30 @@ fn loopback_routes_leave_other_routes_alone() {
         assert!(ip("route show").contains("203.0.113.1 dev lo"));
     });
 }
+
+#[test]
+fn a_placeholder_passes_a_loose_reverse_path_filter_and_costs_no_route() {
+    let Some(sandbox) = Sandbox::new("placeholder") else { return };
+    sandbox.enter(async {
+        ip("link add d0 index 70 up type veth peer name d1");
+        ip("link set d1 up");
+        ip("address add 198.18.0.2/24 dev d1");
+        let netlink = Netlink::open().expect("netlink");
+        netlink.set_sysctl(70, Sysctl::RpFilter, 2).await.expect("set");
+        let lookup = "route get 198.18.0.2 from 198.18.0.9 iif d0".split(' ');
+        let accepts = || Command::new("ip").args(lookup.clone()).output().expect("ip runs").status.success();
+        let is_held_after = async |wanted: &[u32]| {
+            netlink.set_placeholders(&wanted.iter().copied().collect()).await.expect("set");
+            ip("-4 address show dev d0").contains("127.83.0.1/32 scope host")
+        };
+        assert!(!accepts());
+        assert!(is_held_after(&[70]).await && accepts());
+        assert!(!is_held_after(&[]).await);
+
+        ip("route add 198.19.0.0/24 dev d0");
+        assert!(is_held_after(&[70]).await && is_held_after(&[]).await);
+        ip("address add 192.0.2.2/24 dev d0");
+        assert!(!is_held_after(&[70]).await);
+        assert!(ip("route show dev d0").contains("198.19.0.0/24"));
+    });
+}

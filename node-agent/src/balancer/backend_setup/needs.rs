@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_netdev::{NodeAddr, Sysctl};
+use sluice_netdev::{NodeAddr, Sysctl, SysctlValue};
+use sluice_plan::BalancerPart;
 
 use crate::balancer::NodeView;
+use crate::balancer::advertise::{balancing_interfaces, off_link};
 use crate::host::interfaces;
 
 /// `arp_ignore`: answer only for the addresses of the receiving interface.
@@ -27,6 +29,8 @@ pub struct Needs {
     pub vips: BTreeSet<IpAddr>,
     /// The interfaces on which decapsulated IPv4 packets appear.
     tunnel_interfaces: BTreeSet<u32>,
+    /// The interfaces that attract IPv4 packets for this node's stack without an address in the VIP's subnet.
+    off_link_interfaces: BTreeSet<u32>,
     /// kube-proxy holds an IPv4 VIP of the plan, for which the kernel would answer ARP on every interface.
     has_ipvs_copy: bool,
 }
@@ -36,6 +40,9 @@ impl Needs {
         let own = interfaces::addresses(&view.facts, &view.plan);
         let (mut needs, mut tunnel_ends) = (Needs::default(), BTreeSet::new());
         for part in &view.plan.balancers.parts {
+            if part.settings.is_service || part.targets.iter().any(|target| own.contains(&target.backend)) {
+                needs.off_link_interfaces.extend(off_link_interfaces(view, part));
+            }
             // A draining target still has connections, so its health does not matter.
             for target in part.targets.iter().filter(|target| own.contains(&target.backend)) {
                 let Some(vip) = part.vips.get(target.vip as usize) else { continue };
@@ -59,21 +66,34 @@ impl Needs {
     }
 
     pub fn sysctls(&self, addresses: &BTreeSet<NodeAddr>) -> SysctlNeeds {
-        let mut needs: SysctlNeeds =
-            self.tunnel_interfaces.iter().map(|index| ((*index, Sysctl::RpFilter), LOOSE)).collect();
+        let asymmetric = self.tunnel_interfaces.union(&self.off_link_interfaces);
+        let mut needs: SysctlNeeds = asymmetric.map(|index| ((*index, Sysctl::RpFilter), LOOSE)).collect();
         // IPv6 needs nothing, because the kernel answers solicitations only for the receiving interface's addresses.
         if self.has_ipvs_copy || self.vips.iter().any(IpAddr::is_ipv4) {
             let ipv4 = || addresses.iter().filter(|own| own.address.is_ipv4());
             let has_foreign_copy = self.has_ipvs_copy
                 || ipv4().any(|own| own.global && !own.vip && self.vips.contains(&own.address));
             let ignore = if has_foreign_copy { IGNORE_OTHER_INTERFACES } else { IGNORE_HOST_SCOPE };
-            for own in ipv4() {
-                needs.insert((own.index, Sysctl::ArpIgnore), ignore);
-                needs.insert((own.index, Sysctl::ArpAnnounce), ANNOUNCE_OWN_ADDRESS);
+            for index in ipv4().map(|own| own.index).chain(self.off_link_interfaces.iter().copied()) {
+                needs.insert((index, Sysctl::ArpIgnore), ignore);
+                needs.insert((index, Sysctl::ArpAnnounce), ANNOUNCE_OWN_ADDRESS);
             }
         }
         needs
     }
+
+    /// Returns the interfaces that need an IPv4 address, because even a loose `rp_filter` is strict without one.
+    pub fn addressed_interfaces(&self, values: &[SysctlValue]) -> BTreeSet<u32> {
+        let filtered =
+            values.iter().filter(|value| value.sysctl == Sysctl::RpFilter && value.own.max(value.all) > 0);
+        filtered.map(|value| value.ifindex).filter(|index| self.off_link_interfaces.contains(index)).collect()
+    }
+}
+
+fn off_link_interfaces(view: &NodeView, part: &BalancerPart) -> BTreeSet<u32> {
+    let balancing = balancing_interfaces(view, part);
+    let vips: BTreeSet<IpAddr> = part.vips.iter().map(|vip| vip.address).filter(IpAddr::is_ipv4).collect();
+    vips.into_iter().flat_map(|vip| off_link::interfaces(view, part, &balancing, vip, false)).collect()
 }
 
 fn has_ipvs_copy(view: &NodeView) -> bool {
