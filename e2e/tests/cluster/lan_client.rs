@@ -92,15 +92,6 @@ impl Client {
     }
 }
 
-/// Returns a TCP socket whose port no other connection of the client has.
-///
-/// Linux otherwise reuses a port for another destination. Cilium mixes up two such connections if they reach the same pod.
-pub fn socket_with_own_port() -> io::Result<Socket> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
-    Ok(socket)
-}
-
 impl Session {
     fn open(server: SocketAddr) -> io::Result<Session> {
         let socket = UdpSocket::bind((CLIENT, 0))?;
@@ -122,7 +113,9 @@ impl Session {
 
 impl Connection {
     fn open(vip: SocketAddr) -> io::Result<Connection> {
-        let socket = socket_with_own_port()?;
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        // An unbound socket may share its port with one for another destination. Cilium mixes the two up if they reach the same pod.
+        socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
         socket.connect_timeout(&vip.into(), TIMEOUT)?;
         let stream = TcpStream::from(socket);
         stream.set_read_timeout(Some(TIMEOUT))?;

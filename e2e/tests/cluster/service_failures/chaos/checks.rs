@@ -38,11 +38,13 @@ pub struct Fault {
     from: f64,
     until: f64,
     count: usize,
+    /// Details of the first occurrence.
+    example: String,
 }
 
 impl Fault {
     pub fn at(at: f64, kind: FaultKind, subject: String) -> Fault {
-        Fault { kind, subject, from: at, until: at, count: 1 }
+        Fault { kind, subject, from: at, until: at, count: 1, example: String::new() }
     }
 }
 
@@ -68,8 +70,8 @@ pub fn faults(journal: &Entries) -> Vec<Fault> {
 }
 
 pub fn timeline(journal: &Entries, faults: &[Fault]) -> String {
-    let line = |Fault { kind, subject, from, until, count }: &Fault| {
-        (*from, format!("FAULT {kind:?}: {subject} ({count} times, until {until:.1})"))
+    let line = |Fault { kind, subject, from, until, count, example }: &Fault| {
+        (*from, format!("FAULT {kind:?}: {subject} ({count} times, until {until:.1}{example})"))
     };
     let mut lines: Vec<_> = journal.notes.iter().cloned().chain(faults.iter().map(line)).collect();
     lines.sort_by(|one, other| one.0.total_cmp(&other.0));

@@ -82,6 +82,8 @@ pub struct Attempt {
     pub target: usize,
     /// The node whose node port was used, or `None` for the VIP.
     pub node: Option<Node>,
+    /// The client's port.
+    pub port: u16,
     pub error: Option<String>,
 }
 
@@ -90,6 +92,7 @@ pub struct Attempt {
 pub struct Interruption {
     pub target: usize,
     pub node: Option<Node>,
+    pub port: u16,
     pub opened: f64,
     pub pod: String,
     /// The node whose Service proxy forwards the connection, if it is not the pod's node.

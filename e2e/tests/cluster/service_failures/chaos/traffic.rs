@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::history::Node;
 use super::journal::{Attempt, Datagram, Interruption, Journal, NEVER};
 use super::manifests::PORTS;
 use super::world::World;
-use crate::cluster::lan_client::{CLIENT, socket_with_own_port};
+use crate::cluster::lan_client::CLIENT;
 use crate::cluster::{NODES, address};
 
 /// Each VIP gets a new connection this often. The other traffic uses multiples of it.
@@ -25,6 +26,9 @@ pub const CONNECT_TIMEOUT: f64 = 1.8;
 /// Longer than TCP's backoff after the longest partition.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
 const HELD_FOR: f64 = 45.0;
+/// Each connection takes the next one. On a reused port, conntrack would send it to the pod of a failed earlier connection, with or
+/// without Sluice.
+const CLIENT_PORTS: RangeInclusive<u16> = 10_000..=60_000;
 /// Ends the traffic even if the history hangs.
 const MAX_TICKS: usize = 12_000;
 
@@ -77,6 +81,7 @@ async fn receive(journal: Journal) {
 async fn send(journal: Journal) {
     let (socket, mut ticks) = (UdpSocket::bind((CLIENT, 0)).await.unwrap(), interval(TICK));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ports = CLIENT_PORTS.cycle();
     // The receivers bind their sockets meanwhile.
     sleep(Duration::from_millis(500)).await;
     for tick in 0..MAX_TICKS {
@@ -96,24 +101,32 @@ async fn send(journal: Journal) {
             for (node, server) in [(None, target.vip), (Some(node), (address(node), target.node_port).into())]
             {
                 let holds = tick % if node.is_none() { 16 } else { 32 } == position % 16;
-                tokio::spawn(connect(journal.clone(), position, node, server, holds));
+                tokio::spawn(connect(journal.clone(), position, node, ports.next().unwrap(), server, holds));
             }
         }
     }
 }
 
 /// Sends one request on a new connection. If it `holds` the connection, it then repeats the request at random intervals.
-async fn connect(journal: Journal, target: usize, node: Option<Node>, server: SocketAddr, holds: bool) {
+async fn connect(
+    journal: Journal,
+    target: usize,
+    node: Option<Node>,
+    port: u16,
+    server: SocketAddr,
+    holds: bool,
+) {
     let opened = journal.now();
     let first = timeout(Duration::from_secs_f64(CONNECT_TIMEOUT), async {
-        let socket = socket_with_own_port()?;
-        socket.set_nonblocking(true)?;
-        let mut stream = BufReader::new(TcpSocket::from_std_stream(socket.into()).connect(server).await?);
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        socket.bind((CLIENT, port).into())?;
+        let mut stream = BufReader::new(socket.connect(server).await?);
         Ok::<_, io::Error>((request(&mut stream).await?, stream))
     });
     let first = first.await.unwrap_or_else(|elapsed| Err(elapsed.into()));
     let error = first.as_ref().err().map(|error| error.kind().to_string());
-    journal.write().attempts.push(Attempt { at: opened, target, node, error });
+    journal.write().attempts.push(Attempt { at: opened, target, node, port, error });
     let Some(((pod, source), mut stream)) = first.ok().filter(|_| holds) else { return };
     journal.write().held_connections += 1;
     while journal.now() < opened + HELD_FOR {
@@ -127,6 +140,7 @@ async fn connect(journal: Journal, target: usize, node: Option<Node>, server: So
             journal.write().interruptions.push(Interruption {
                 target,
                 node,
+                port,
                 opened,
                 pod,
                 carrier,

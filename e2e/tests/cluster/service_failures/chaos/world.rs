@@ -1,12 +1,13 @@
 //! Starts the cluster of a history, runs its steps, and waits for it to converge.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::{Cluster, Release};
 use sluice_e2e::harness::process::Process;
@@ -25,6 +26,7 @@ use crate::cluster::{NAMESPACE, NODES, install, upgrades};
 const PATIENCE: f64 = 150.0;
 const KINDS: &str =
     "xdpfilters,xdpaddresssets,xdpprotections,xdploadbalancers,xdpaddresspools,xdpbgppeers,services";
+const CAPTURE: &str = "lan.pcap";
 /// Agents run only on nodes with this label, so that a history can stop one.
 pub const AGENT_LABEL: &str = "example.com/agent";
 
@@ -37,6 +39,7 @@ pub struct World {
     locks: Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
     observer: Option<Observer>,
     _router: Option<Process>,
+    capture: Process,
     directory: TempDir,
     pub(super) lan: Lan,
 }
@@ -63,6 +66,7 @@ impl World {
             locks: Mutex::default(),
             observer: None,
             _router: (history.network == Network::Bgp).then(|| router::start(&client.0, directory.path())),
+            capture: start_capture(&cluster, directory.path()),
             directory,
             lan: Lan { client, image: cluster.load_web_image().unwrap(), cluster },
         };
@@ -177,7 +181,7 @@ impl World {
         unready.into_iter().map(|subject| Fault::at(at, FaultKind::NotConverged, subject)).collect()
     }
 
-    /// Copies the logs of Sluice's pods, and the objects, to a directory that outlives the cluster.
+    /// Copies the logs of Sluice's pods, the objects and the LAN's capture to a directory that outlives the cluster.
     pub fn save_logs(&self) -> PathBuf {
         let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("chaos-{}", self.seed));
         std::fs::create_dir_all(&directory).unwrap();
@@ -189,10 +193,22 @@ impl World {
             self.kubectl(&format!("get {KINDS},nodes,pods --output=yaml")),
         )
         .unwrap();
+        self.capture.signal(Signal::SIGUSR2).unwrap();
+        std::fs::copy(self.directory.path().join(CAPTURE), directory.join(CAPTURE)).unwrap();
         let started = jiff::Timestamp::now() - jiff::SignedDuration::from_secs_f64(self.journal.now());
         std::fs::write(directory.join("second-0.txt"), format!("{started}\n")).unwrap();
         directory
     }
+}
+
+/// Records the headers of the Services' traffic, with the switch port of each packet.
+fn start_capture(cluster: &Cluster, directory: &Path) -> Process {
+    let mut tcpdump = cluster.netns("cp").command("tcpdump");
+    tcpdump.args(["-i", "any", "-Q", "in", "-s", "110", "-Z", "root", "-w"]).arg(directory.join(CAPTURE));
+    tcpdump.arg(
+        "arp or ip proto 4 or udp port 6080 or tcp port 80 or tcp port 443 or tcp port 8080 or tcp port 179",
+    );
+    Process::start("tcpdump", directory, tcpdump).unwrap()
 }
 
 /// Names what an event changes. At most one node is out of service at a time.

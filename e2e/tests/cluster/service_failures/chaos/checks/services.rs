@@ -22,11 +22,9 @@ pub fn faults(journal: &Entries) -> Vec<Fault> {
     let mut faults = Vec::new();
     for attempt in journal.attempts.iter().filter(|attempt| attempt.node.is_none()) {
         if let Some(error) = attempt.error.as_ref().filter(|_| !may_fail(journal, attempt)) {
-            faults.push(Fault::at(
-                attempt.at,
-                FaultKind::NewConnectionFailed,
-                format!("{}: {error}", name(attempt.target)),
-            ));
+            let subject = format!("{}: {error}", name(attempt.target));
+            let example = format!(", first from port {}", attempt.port);
+            faults.push(Fault { example, ..Fault::at(attempt.at, FaultKind::NewConnectionFailed, subject) });
         }
     }
     for one in
@@ -34,7 +32,10 @@ pub fn faults(journal: &Entries) -> Vec<Fault> {
     {
         let kind = if one.error.is_some() { FaultKind::ConnectionLost } else { FaultKind::ConnectionStalled };
         let outcome = one.error.clone().unwrap_or_else(|| format!("{:.0} s", one.until - one.from));
-        let path = format!("opened at {:.1} through {:?} to {}", one.opened, one.carrier, one.pod);
+        let path = format!(
+            "opened at {:.1} from port {} through {:?} to {}",
+            one.opened, one.port, one.carrier, one.pod
+        );
         faults.push(Fault::at(one.from, kind, format!("{}: {outcome}, {path}", name(one.target))));
     }
     for target in 0..journal.targets.len() {
