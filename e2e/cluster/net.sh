@@ -16,7 +16,8 @@ namespace() {
 }
 
 namespace "$CONTROL_PLANE"
-ip -n "$CONTROL_PLANE" link add br0 type bridge
+# Without its own MAC address, the bridge would change it when a port leaves, and the nodes would lose their gateway.
+ip -n "$CONTROL_PLANE" link add br0 address 02:00:00:00:00:10 type bridge
 ip -n "$CONTROL_PLANE" addr add $CONTROL_PLANE_IP/24 dev br0
 ! dual_stack || ip -n "$CONTROL_PLANE" addr add fd00:30::10/64 dev br0
 ip -n "$CONTROL_PLANE" link set br0 up
