@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::history::{Network, Object};
+use crate::cluster::NAMESPACE;
 use crate::cluster::lan_client::CLIENT;
 
 /// The UDP ports of the nodes. The first is never blocked.
@@ -54,14 +55,16 @@ pub fn with_set(mut filter: Value, set: &str) -> Value {
 
 pub fn deployment(image: &str) -> Value {
     let labels = json!({"app": "web"});
-    let pod = json!({"automountServiceAccountToken": false, "containers": [{"name": "web", "image": image, "imagePullPolicy": "Never"}]});
+    // Without a request, a pod gets no CPU for seconds while other pods start.
+    let container = json!({"name": "web", "image": image, "imagePullPolicy": "Never", "resources": {"requests": {"cpu": "200m"}}});
+    let pod = json!({"automountServiceAccountToken": false, "containers": [container]});
     let spec = json!({"replicas": 2, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}});
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "lan", "name": "web"}, "spec": spec})
 }
 
 /// A filter, its set and the set's ConfigMap, in the worst order.
 pub fn commit() -> [Value; 3] {
-    let list = json!({"namespace": "lan", "name": "committed"});
+    let list = json!({"namespace": NAMESPACE, "name": "committed"});
     let data = json!({"list.txt": format!("{CLIENT}/32")});
     [
         with_set(filter("committed", "Drop", &[COMMITTED]), "committed"),

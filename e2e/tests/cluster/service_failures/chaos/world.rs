@@ -117,6 +117,7 @@ impl World {
         let lock = self.locks.lock().unwrap().entry(subject(step.event)).or_default().clone();
         let _only_one = lock.lock().unwrap();
         self.journal.note(step.to_string());
+        self.keep_logs();
         let wait = || sleep(step.lasts);
         if !self.operate(step.event, wait) {
             self.fail(step.event, wait);
@@ -153,7 +154,8 @@ impl World {
         let file = tempfile::NamedTempFile::new_in(&self.directory).unwrap();
         std::fs::write(&file, json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string())
             .unwrap();
-        self.kubectl(&format!("{command} --filename={}", file.path().display()));
+        let command = format!("{command} --filename={}", file.path().display());
+        self.insist(|| self.lan.cluster.kubectl(&command.split(' ').collect::<Vec<_>>()));
     }
 
     /// Returns the objects that are still not Ready after a long wait.
@@ -181,13 +183,24 @@ impl World {
         unready.into_iter().map(|subject| Fault::at(at, FaultKind::NotConverged, subject)).collect()
     }
 
+    /// Links the logs of Sluice's pods, which a kubelet deletes with their pod.
+    fn keep_logs(&self) {
+        let link = r#"cd "$0" && mkdir -p kept-logs && for node in nodes/*; do for program in agent operator; do
+            for log in "$node"/root/var/log/pods/sluice-system_sluice-$program-*/*/*.log; do
+            ln -f "$log" "kept-logs/${node##*/}-$program.$(stat -c %i "$log").log"; done; done; done 2>/dev/null"#;
+        Command::new("sh").args(["-c", link]).arg(self.lan.cluster.state()).status().unwrap();
+    }
+
     /// Copies the logs of Sluice's pods, the objects and the LAN's capture to a directory that outlives the cluster.
     pub fn save_logs(&self) -> PathBuf {
         let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("chaos-{}", self.seed));
+        _ = std::fs::remove_dir_all(&directory);
         std::fs::create_dir_all(&directory).unwrap();
-        let copy = r#"for node in "$0"/nodes/*; do for program in agent operator; do
-            cat "$node"/root/var/log/pods/sluice-system_sluice-$program-*/*/*.log >"$1/${node##*/}-$program.log" 2>/dev/null; done; done"#;
-        Command::new("sh").args(["-c", copy]).arg(self.lan.cluster.state()).arg(&directory).status().unwrap();
+        self.keep_logs();
+        for log in std::fs::read_dir(self.lan.cluster.state().join("kept-logs")).unwrap().map(Result::unwrap)
+        {
+            std::fs::copy(log.path(), directory.join(log.file_name())).unwrap();
+        }
         std::fs::write(
             directory.join("objects.yaml"),
             self.kubectl(&format!("get {KINDS},nodes,pods --output=yaml")),
