@@ -1,7 +1,7 @@
 //! Checks that a VIP does as well as the node port of a healthy node, and that Ready tells the truth.
 
 use super::super::history::Node;
-use super::super::journal::{Attempt, Entries, Interruption, Span, State, Target};
+use super::super::journal::{Attempt, Entries, Interruption, Pod, Span, State, Target};
 use super::super::traffic::CONNECT_TIMEOUT;
 use super::{CHANGE_TIME, Fault, FaultKind};
 
@@ -13,6 +13,10 @@ const MAX_STALL: f64 = 4.0;
 const PROXY_RESTART_TIME: f64 = 10.0;
 /// A failure of the node ports this close to one of the VIP has the same cause.
 const NEAR: f64 = 2.0;
+/// The time for which a node remembers a SYN that its Service proxy has dropped.
+const RECORD_TIME: f64 = 10.0;
+/// The time that the nodes' own checks need to find a node without a pod, and one with a new pod.
+const POD_CHECK_TIME: f64 = 8.0;
 /// A VIP that answers nothing for this long must not be Ready.
 const MAX_DOWN_WHILE_READY: f64 = 10.0;
 
@@ -65,7 +69,12 @@ fn may_fail(journal: &Entries, &Attempt { at, target, .. }: &Attempt) -> bool {
         };
         (span.from - CONNECT_TIMEOUT..end).contains(&at)
     };
+    let is_unnoticed = |pod: &Pod| {
+        (pod.deleted..pod.deleted + POD_CHECK_TIME).contains(&at)
+            && journal.operator_reacts(pod.deleted) > pod.deleted + CHANGE_TIME
+    };
     !must_work(journal, &journal.targets[target], at)
+        || (journal.targets[target].is_local && journal.pods.values().any(is_unnoticed))
         || journal.spans.iter().any(is_failing_over)
         || node_ports_fail(journal, target, at)
 }
@@ -108,7 +117,10 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
         let overlaps = control.from < one.until + NEAR && one.from < control.until + NEAR;
         control.node.is_some() && is_same_path && overlaps && control.error.is_some() && one.error.is_some()
     };
+    let has_stale_record =
+        target.is_local && one.answered > one.opened + 1.0 && one.from < one.opened + RECORD_TIME;
     (one.error.is_none() && one.until - one.from <= MAX_STALL)
+        || has_stale_record
         || journal.spans.iter().any(excuses)
         || journal.interruptions.iter().any(fails_alike)
 }
