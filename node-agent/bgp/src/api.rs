@@ -69,11 +69,14 @@ pub struct Attributes {
     pub local_preference: Option<u32>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// From the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Preference {
     Normal,
     /// Loses against another node's `Normal` route.
     LastResort,
+    /// Loses against a `LastResort` route too.
+    Joining,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 mod layer2;
 pub(super) mod off_link;
+mod preferences;
 mod readiness;
 mod routes;
 
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_announce::Announcements;
-use sluice_bgp::Preference;
 use sluice_client::LinkState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -24,6 +24,7 @@ use super::assessment::Assessment;
 use super::bgp::Routes;
 use super::last_failure::LastFailure;
 use super::next_hops::Paths;
+use preferences::Preferences;
 use readiness::{Backends, Readiness};
 
 /// The interval between checks for removed routes.
@@ -53,6 +54,7 @@ impl Advertiser {
         let mut last_failure = LastFailure::default();
         // A restarted agent stays a candidate until it knows otherwise.
         let mut served = None;
+        let mut preferences = Preferences::new(self.view.borrow().epoch, started.into_std());
         loop {
             let view = self.view.borrow_and_update().clone();
             let readiness = self.readiness(&view, started.elapsed() < STARTUP_GRACE);
@@ -62,7 +64,7 @@ impl Advertiser {
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);
             }
-            self.offer_to_bgp(&serving, if self.is_outdated() { &serving } else { &readiness.last_resort });
+            self.offer_to_bgp(&mut preferences, &view, &serving, &readiness.last_resort);
             served = Some(serving);
             last_failure.note(self.routes.converge(&readiness).await);
             self.routed.send_replace(self.routes.routed().clone());
@@ -75,15 +77,20 @@ impl Advertiser {
         }
     }
 
-    /// A lost operator alone proves nothing, because all nodes may have lost it.
-    fn is_outdated(&self) -> bool {
-        *self.is_behind.borrow() && !matches!(*self.link.borrow(), LinkState::Connected(_))
-    }
-
-    fn offer_to_bgp(&self, serving: &BTreeSet<IpAddr>, last_resort: &BTreeSet<IpAddr>) {
-        let preference =
-            |vip| if last_resort.contains(vip) { Preference::LastResort } else { Preference::Normal };
-        let routes = Some(Arc::new(serving.iter().map(|vip| (*vip, preference(vip))).collect()));
+    fn offer_to_bgp(
+        &self,
+        preferences: &mut Preferences,
+        view: &NodeView,
+        serving: &BTreeSet<IpAddr>,
+        last_resort: &BTreeSet<IpAddr>,
+    ) {
+        let (now, is_connected) =
+            (Instant::now().into_std(), matches!(*self.link.borrow(), LinkState::Connected(_)));
+        preferences.follow(view.epoch, is_connected, now);
+        // A lost operator alone proves nothing, because all nodes may have lost it.
+        let last_resort = if *self.is_behind.borrow() && !is_connected { serving } else { last_resort };
+        let routes =
+            preferences.routes(view, &self.assessment.borrow(), serving, last_resort, now).map(Arc::new);
         if *self.bgp_routes.borrow() != routes {
             self.bgp_routes.send_replace(routes);
         }

@@ -10,10 +10,11 @@ use sluice_plan::{BalancerPart, NodePlan, Probe};
 
 use super::health_checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
 use super::health_checks::routes::check_id;
+use super::joining::{Contacts, Membership};
 use super::next_hops::Paths;
 
 /// A node leaves a backend that fails an application's check to the operator for this long, because the operator moves its slots on
-/// all nodes alike. It avoids a silent one at once.
+/// all nodes alike. It does not wait for a silent backend, or without an operator.
 const GRACE: Duration = Duration::from_secs(5);
 /// A silent backend keeps its connections for this long. After a partition of 30 s, TCP retransmits within about as long again.
 const SILENCE_LIMIT: Duration = Duration::from_secs(45);
@@ -38,6 +39,8 @@ pub struct BalancerState {
     pub recovered: Vec<IpAddr>,
     /// The backends of a Service that have stopped answering pings, and still keep their connections.
     pub silent: Vec<IpAddr>,
+    /// Some backend may not accept this node's tunnel packets yet.
+    pub is_joining: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +77,9 @@ pub struct Findings {
 
 #[derive(Default)]
 pub struct Assessor {
+    /// The agent has no connection to the operator.
+    pub lacks_operator: bool,
+    membership: Membership,
     /// The checks that have ever passed.
     passed: BTreeSet<CheckId>,
     /// Since when the port of a kube-proxy that has answered is closed.
@@ -114,7 +120,7 @@ impl Assessor {
 
     /// Whether the findings can change without a new result.
     pub fn has_timers(&self) -> bool {
-        !self.troubles.is_empty() || self.proxy_closed_at.is_some()
+        !self.troubles.is_empty() || self.proxy_closed_at.is_some() || self.membership.is_joining()
     }
 
     /// `own` are this node's addresses.
@@ -139,6 +145,8 @@ impl Assessor {
             results.get(&healthz_id()).is_some_and(|health| !health.healthy && health.cannot_connect()),
             now,
         );
+        let was_joining = self.membership.is_joining();
+        self.membership = self.membership.next(self.contacts(plan, own), now);
         let (mut findings, mut troubles) = (Findings::default(), BTreeMap::new());
         let has_kube_proxy = self.passed.contains(&healthz_id());
         for part in &plan.balancers.parts {
@@ -146,6 +154,7 @@ impl Assessor {
             let mut state = BalancerState {
                 proxy: self.proxy(part, &results),
                 has_kube_proxy,
+                is_joining: self.membership.is_joining() && part.settings.probe == Probe::Tunnel,
                 ..BalancerState::default()
             };
             let mut detours =
@@ -171,16 +180,22 @@ impl Assessor {
                 let has_connections = !part.settings.is_service || self.passed.contains(&id);
                 let is_silent = current == BackendState::Dead && part.settings.probe == Probe::Tunnel;
                 let key = (uid.clone(), backend);
-                let grace = if is_silent || !has_connections { Duration::ZERO } else { GRACE };
-                let trouble = follow(self.troubles.get(&key).copied(), current, has_connections, grace, now);
+                let grace =
+                    if is_silent || !has_connections || self.lacks_operator { Duration::ZERO } else { GRACE };
+                // A joining node has attracted no connections. Asking the backend would take away those that it has from other nodes.
+                let before =
+                    self.troubles.get(&key).filter(|_| !was_joining || current == BackendState::Dead);
+                let trouble = follow(before.copied(), current, has_connections, grace, now);
                 let may_return = is_silent && trouble.is_some_and(|trouble| trouble.may_return(now));
                 state.silent.extend(may_return.then_some(backend));
                 // A vote against the backend ends its connections.
-                findings.votes.extend(result.map(|health| Health {
-                    policy: uid.clone(),
-                    healthy: health.healthy || may_return,
-                    ..Health::clone(health)
-                }));
+                findings.votes.extend(result.filter(|_| has_connections || !state.is_joining).map(
+                    |health| Health {
+                        policy: uid.clone(),
+                        healthy: health.healthy || may_return,
+                        ..Health::clone(health)
+                    },
+                ));
                 // Once the operator has taken the backend's slots, only draining slots can still lead to it.
                 let matters = |trouble: &Trouble| {
                     has_slots || is_silent || trouble.detour.is_some_and(|one| !one.has_connections)
@@ -200,6 +215,26 @@ impl Assessor {
         }
         self.troubles = troubles;
         findings
+    }
+
+    fn contacts(&self, plan: &NodePlan, own: &[IpAddr]) -> Option<Contacts> {
+        let is_pinged = |part: &&BalancerPart| part.balances && part.settings.probe == Probe::Tunnel;
+        let mut contacts = None::<Contacts>;
+        for part in plan.balancers.parts.iter().filter(is_pinged) {
+            let contacts = contacts.get_or_insert_default();
+            let draining: BTreeSet<&IpAddr> =
+                part.settings.drains.iter().flat_map(|drain| &drain.previous).collect();
+            for (backend, has_slots) in backends(part) {
+                if own.contains(&backend) {
+                    contacts.has_slots |= has_slots;
+                } else if self.passed.contains(&check_id(part, backend)) {
+                    contacts.answered += usize::from(!part.service.without_tunnel);
+                } else {
+                    contacts.unanswered += usize::from(has_slots || draining.contains(&backend));
+                }
+            }
+        }
+        contacts
     }
 
     fn forget_removed_proxy(&mut self, is_closed: bool, now: Instant) {

@@ -108,7 +108,7 @@ async fn withdraw_on_exit(
             routes
                 .iter_mut()
                 .filter(|(vip, _)| movable.contains(vip))
-                .for_each(|(_, preference)| *preference = Preference::LastResort);
+                .for_each(|(_, preference)| *preference = Preference::LastResort.max(*preference));
         }
     });
     if !movable.is_empty() && !peers.is_empty() {
@@ -118,14 +118,16 @@ async fn withdraw_on_exit(
 }
 
 /// Returns the VIPs whose connections survive a move to another node: those of Services with a working tunnel.
-fn movable_vips(plan: &NodePlan, assessment: &Assessment) -> BTreeSet<IpAddr> {
-    let has_tunnel = |part: &&BalancerPart| {
-        let Some(state) = assessment.get(&part.policy.uid) else { return false };
+pub fn movable_vips(plan: &NodePlan, assessment: &Assessment) -> BTreeSet<IpAddr> {
+    let uses_tunnel = |part: &&BalancerPart| part.settings.is_service && !part.service.without_tunnel;
+    // All Services share the way to a node. That covers one whose only backend is this node.
+    let mut states =
+        plan.balancers.parts.iter().filter(uses_tunnel).filter_map(|part| assessment.get(&part.policy.uid));
+    let tunnels_work = states.any(|state| {
         let mut others = state.backends.iter().filter(|(backend, _)| Some(**backend) != state.own_backend);
-        part.settings.is_service
-            && !part.service.without_tunnel
-            && others.any(|(_, state)| *state == BackendState::Open)
-    };
+        others.any(|(_, state)| *state == BackendState::Open)
+    });
+    let has_tunnel = |part: &&BalancerPart| tunnels_work && uses_tunnel(part);
     let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(has_tunnel);
     let vips =
         |parts: Vec<&BalancerPart>| BTreeSet::from_iter(parts.into_iter().flat_map(BalancerPart::addresses));

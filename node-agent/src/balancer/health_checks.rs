@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sluice_client::LinkState;
 use sluice_datapath::Detours;
 use sluice_health::{Checks, Health};
 use sluice_tunnel::ProbeSocket;
@@ -30,6 +31,7 @@ pub struct Checker {
     pub store: Arc<Store>,
     pub view: watch::Receiver<Arc<NodeView>>,
     pub paths: watch::Receiver<Paths>,
+    pub link: watch::Receiver<LinkState>,
     /// The health of each load balancer's backends, for the operator.
     pub votes: watch::Sender<Vec<Health>>,
     pub assessment: watch::Sender<Arc<Assessment>>,
@@ -81,6 +83,7 @@ impl Checker {
             }
             if is_outdated || has_news || assessor.has_timers() {
                 let (found, own) = (results.borrow_and_update().clone(), own_addresses(&view));
+                assessor.lacks_operator = !matches!(*self.link.borrow(), LinkState::Connected(_));
                 let findings =
                     assessor.assess(&view.plan, &wanted.borrow(), &paths, &found, &own, Instant::now());
                 self.publish(findings, &mut installed).await?;

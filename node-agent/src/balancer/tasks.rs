@@ -74,7 +74,7 @@ impl BalancerTasks {
             assessment: assessed.clone(),
             routes: RouteKeeper::new(config.route_table, telemetry.clone())?,
             announcements,
-            link,
+            link: link.clone(),
             is_behind,
             arp_bursts: config.arp_bursts,
             bgp_routes,
@@ -93,6 +93,7 @@ impl BalancerTasks {
                 store: store.clone(),
                 view: view.clone(),
                 paths,
+                link,
                 votes: health,
                 assessment,
             }

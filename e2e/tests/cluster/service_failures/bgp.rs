@@ -89,3 +89,55 @@ fn only_the_anycast_pool_withdraws_a_service_without_pods(lan: &Lan) {
     lan.kubectl("label pod second app=other --overwrite");
     lan.wait("the anycast Service returns", || next_hops() == [3, 3]);
 }
+
+#[test]
+fn a_new_or_restarted_node_attracts_nothing_until_the_plans_agree() {
+    let (lan, directory) = (Lan::start("slj", true), tempfile::tempdir().unwrap());
+    let router = lan.cluster.netns("client");
+    let _bird = router::start(&router, directory.path());
+    OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
+    let with_operator = lan.operator_node();
+    let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
+    let (stale, new) = (others[0], others[1]);
+    let exclusion = format!("label node {new} node.kubernetes.io/exclude-from-external-load-balancers");
+    lan.kubectl(&format!("{exclusion}=true"));
+    lan.add_pod("first", &with_operator);
+    lan.add_pod("second", stale);
+    let vip = lan.expose("web", "Local", json!({"sluice.dev/pool": "routed"}));
+    let route = || router.ip(&["route", "show", &vip.ip().to_string()]).unwrap();
+    lan.wait("two nodes announce the VIP", || route().matches("via ").count() == 2);
+    lan.wait("both pods answer", || lan.open(&[vip], 20).iter().any(|one| one.pod == "second"));
+    let mut held = lan.open(&[vip], 60);
+
+    let signal = |name| lan.cluster.on_node(stale, &["/usr/bin/pkill", name, "-x", "sluice-agent"]).unwrap();
+    signal("-STOP");
+    lan.kubectl(&format!("{exclusion}-"));
+    for _ in 0..10 {
+        sleep(Duration::from_secs(1));
+        assert!(!route().contains(&address(new).to_string()), "{}", route());
+        lan.check(&mut held, "a node joined");
+    }
+    signal("-CONT");
+    lan.wait("all nodes announce the VIP", || route().matches("via ").count() == 3);
+    lan.check(&mut held, "the backend got its plan");
+
+    // The node misses the arrival of a pod, and its next agent cannot reach the operator.
+    let firewall = |verb| {
+        let rule = [verb, "OUTPUT", "-p", "tcp", "--dport", "9443", "-j", "DROP"];
+        output(lan.cluster.netns(stale).command("iptables").args(rule)).unwrap();
+    };
+    signal("-STOP");
+    firewall("-I");
+    lan.wait("the router withdraws the node", || route().matches("via ").count() == 2);
+    lan.add_pod("third", new);
+    lan.wait("the new pod answers", || lan.open(&[vip], 20).iter().any(|one| one.pod == "third"));
+    held.extend(lan.open(&[vip], 60));
+    signal("-KILL");
+    for _ in 0..10 {
+        sleep(Duration::from_secs(1));
+        lan.check(&mut held, "an agent started with an outdated plan");
+    }
+    firewall("-D");
+    lan.wait("the node has caught up", || route().matches("via ").count() == 3);
+    lan.check(&mut held, "the node caught up");
+}

@@ -58,6 +58,7 @@ impl Path {
         let (path_length, med, local_preference) = match preference {
             Preference::Normal => (1, None, local_preference.unwrap_or(DEFAULT_LOCAL_PREFERENCE)),
             Preference::LastResort => (LAST_RESORT_PATH_LENGTH, Some(LAST_RESORT_MED), 0),
+            Preference::Joining => (LAST_RESORT_PATH_LENGTH + 1, Some(2 * LAST_RESORT_MED), 0),
         };
         let segments =
             Vec::from_iter(self.external_asn.map(|asn| AsPathSegment::AsSequence(vec![asn; path_length])));
@@ -161,7 +162,7 @@ mod tests {
                     Attributes { communities: (0..communities).collect(), ..Attributes::default() };
                 let path =
                     Path { next_hop, external_asn: Some(70_000), has_four_byte_asn: false, attributes };
-                let updates = path.announce(&[next_hop; 900], Preference::LastResort).unwrap();
+                let updates = path.announce(&[next_hop; 900], Preference::Joining).unwrap();
                 assert!((4079..=4096).contains(&updates[0].encoded_len()));
                 updates[0].parse(false, false, &[]).unwrap();
             }
