@@ -70,7 +70,7 @@ fn may_fail(journal: &Entries, &Attempt { at, target, .. }: &Attempt) -> bool {
         (span.from - CONNECT_TIMEOUT..end).contains(&at)
     };
     let is_unnoticed = |pod: &Pod| {
-        (pod.deleted..pod.deleted + POD_CHECK_TIME).contains(&at)
+        (pod.deleted - NEAR..pod.deleted + POD_CHECK_TIME).contains(&at)
             && journal.operator_reacts(pod.deleted) > pod.deleted + CHANGE_TIME
     };
     !must_work(journal, &journal.targets[target], at)
@@ -121,8 +121,25 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
         target.is_local && one.answered > one.opened + 1.0 && one.from < one.opened + RECORD_TIME;
     (one.error.is_none() && one.until - one.from <= MAX_STALL)
         || has_stale_record
+        || relies_on_outdated_node(journal, one.from)
         || journal.spans.iter().any(excuses)
         || journal.interruptions.iter().any(fails_alike)
+}
+
+/// Whether a rebooted node is still without its plan while one other node is silent, and the last one has no agent or no proxy.
+fn relies_on_outdated_node(journal: &Entries, at: f64) -> bool {
+    let now = |holds: fn(State) -> bool| {
+        journal.spans.iter().any(|span| holds(span.state) && span.touches(at, at, 0.0))
+    };
+    let is_outdated = |span: &Span| {
+        let updated = journal.operator_reacts(span.until);
+        matches!(span.state, State::Off(_))
+            && updated > span.until + CHANGE_TIME
+            && (span.until..updated).contains(&at)
+    };
+    journal.spans.iter().any(is_outdated)
+        && now(|state| state.silent_node().is_some())
+        && now(|state| matches!(state, State::ProxyStopped(_) | State::AgentStopped(_)))
 }
 
 /// A Service with the policy Cluster must not send new connections through a cordoned node.
