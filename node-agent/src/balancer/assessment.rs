@@ -145,7 +145,6 @@ impl Assessor {
             results.get(&healthz_id()).is_some_and(|health| !health.healthy && health.cannot_connect()),
             now,
         );
-        let was_joining = self.membership.is_joining();
         self.membership = self.membership.next(self.contacts(plan, own), now);
         let (mut findings, mut troubles) = (Findings::default(), BTreeMap::new());
         let has_kube_proxy = self.passed.contains(&healthz_id());
@@ -182,10 +181,7 @@ impl Assessor {
                 let key = (uid.clone(), backend);
                 let grace =
                     if is_silent || !has_connections || self.lacks_operator { Duration::ZERO } else { GRACE };
-                // A joining node has attracted no connections. Asking the backend would take away those that it has from other nodes.
-                let before =
-                    self.troubles.get(&key).filter(|_| !was_joining || current == BackendState::Dead);
-                let trouble = follow(before.copied(), current, has_connections, grace, now);
+                let trouble = follow(self.troubles.get(&key).copied(), current, has_connections, grace, now);
                 let may_return = is_silent && trouble.is_some_and(|trouble| trouble.may_return(now));
                 state.silent.extend(may_return.then_some(backend));
                 // A vote against the backend ends its connections.

@@ -58,10 +58,9 @@ impl Detours {
             match (detour.is_over, detour.has_connections, position) {
                 (false, false, _) => receivers.push(other),
                 (false, true, 0) => receivers.extend([other, own]),
-                (true, false, _) => receivers.extend([own, other]),
-                // The last receiver takes the connections that no receiver has recorded.
-                (true, true, 0) => receivers.extend([own, other, own]),
-                (_, true, _) => receivers.push(own),
+                // The last receiver takes the connections that no receiver has recorded. Other nodes may have reached the backend.
+                (true, _, 0) => receivers.extend([own, other, own]),
+                _ => receivers.push(own),
             }
         }
         if !is_udp {
@@ -81,6 +80,12 @@ impl Detours {
             receivers.truncate(1);
         } else if receivers.len() > 1 + MAX_PREVIOUS {
             receivers.drain(MAX_PREVIOUS..receivers.len() - 1);
+        } else if let ([only], Some(owner)) = (&receivers[..], planned.first())
+            && *only != Receiver::Backend(*owner)
+            && self.backends.get(owner).is_some_and(|detour| !detour.has_connections)
+        {
+            // A standby records its connections only if it is asked, and it needs the records once the owner answers.
+            receivers.push(*only);
         }
         receivers
     }
@@ -138,9 +143,15 @@ mod tests {
 
     #[test]
     fn a_backend_that_was_never_reached_is_replaced_in_every_position() {
-        assert_eq!(receivers(false, false, "A", "", true), ".");
+        assert_eq!(receivers(false, false, "A", "", true), "..");
         assert_eq!(receivers(false, false, "BA", "B", true), "B");
-        assert_eq!(receivers(true, false, "A", "A", true), "A.");
+    }
+
+    #[test]
+    fn a_backend_that_answers_late_keeps_the_connections_that_other_nodes_gave_it() {
+        assert_eq!(receivers(false, false, "A", "B", false), "BB");
+        assert_eq!(receivers(true, false, "A", "AB", false), "ABA");
+        assert_eq!(receivers(true, false, "CA", "ABC", false), "CA");
     }
 
     #[test]
