@@ -80,6 +80,10 @@ impl World {
     /// The node's link stays up, as behind a failed switch.
     fn unplugged(&self, node: Node, work: impl FnOnce()) {
         let (switch, port) = (self.lan.cluster.netns("cp"), format!("v-{node}"));
+        // A NIC ignores frames for another MAC address, but a veth gives them to XDP.
+        for other in NODES.map(|other| format!("v-{other}")) {
+            switch.ip(&["link", "set", &other, "type", "bridge_slave", "flood", "off"]).unwrap();
+        }
         switch.ip(&["link", "set", &port, "nomaster"]).unwrap();
         work();
         switch.ip(&["link", "set", &port, "master", "br0"]).unwrap();
