@@ -166,7 +166,11 @@ impl Assessor {
                 let is_closed = if own.contains(&backend) {
                     matches!(state.proxy, Proxy::Closed(_))
                 } else {
-                    results.get(&pod_check_id(part, backend)).is_some_and(|health| has_refused(health))
+                    // A port that used to answer is not behind a firewall. Its node may have booted without kube-proxy.
+                    let id = pod_check_id(part, backend);
+                    results.get(&id).is_some_and(|health| {
+                        has_refused(health) || (!health.healthy && self.passed.contains(&id))
+                    })
                 };
                 let current = match result {
                     None => BackendState::Unknown,
@@ -369,6 +373,43 @@ mod tests {
                 (is_avoided, vote),
                 "{second}"
             );
+        }
+    }
+
+    #[test]
+    fn a_backend_whose_health_port_has_closed_gets_no_new_connections() {
+        use crate::balancer::health_checks::{kube_proxy, routes};
+        use crate::balancer::next_hops::Path;
+        use crate::balancer::node_view::fixtures::{BACKEND, ip, view};
+        let plan = view(|part| {
+            (part.settings.is_service, part.settings.probe, part.service.health_port) =
+                (true, Probe::Tunnel, 30_000);
+            part.check = Some(sluice_plan::HealthCheck {
+                port: 0,
+                interval_ms: 2000,
+                timeout_ms: 1000,
+                rise: 2,
+                fall: 3,
+            });
+        })
+        .plan;
+        let paths =
+            BTreeMap::from([(ip(BACKEND), Path::Resolved { hop: Default::default(), other_source: None })]);
+        let (part, mut checks) =
+            (&plan.balancers.parts[0], routes::checks(&plan, &Paths::default(), &BTreeSet::new()));
+        checks.extend(kube_proxy::checks(&plan, &paths, &[]));
+        let mut assessor = Assessor { lacks_operator: true, ..Assessor::default() };
+        for (answers, is_avoided) in [(false, false), (true, false), (false, true)] {
+            let health = |id: CheckId, healthy| Health {
+                policy: id.policy,
+                address: id.backend,
+                healthy,
+                detail: "connect to it: refused".to_owned(),
+            };
+            let found =
+                [health(check_id(part, ip(BACKEND)), true), health(pod_check_id(part, ip(BACKEND)), answers)];
+            let findings = assessor.assess(&plan, &checks, &Paths::default(), &found, &[], Instant::now());
+            assert_eq!(!findings.detours.is_empty(), is_avoided);
         }
     }
 
