@@ -85,7 +85,8 @@ impl Bgp {
                 () = sleep(POLL), if peers.iter().any(must_poll) => Ok(()),
             };
             if changed.is_err() {
-                let movable = movable_vips(&view.plan, &self.assessment.borrow());
+                let has_tunnel = has_working_tunnel(&view.plan, &self.assessment.borrow());
+                let movable = if has_tunnel { tunnelled_vips(&view.plan) } else { BTreeSet::new() };
                 return withdraw_on_exit(peers, &movable, &speaker, statuses).await;
             }
         }
@@ -117,18 +118,23 @@ async fn withdraw_on_exit(
     _ = statuses.wait_for(|statuses| !ending.iter().any(|session| statuses.contains_key(session))).await;
 }
 
-/// Returns the VIPs whose connections survive a move to another node: those of Services with a working tunnel.
-pub fn movable_vips(plan: &NodePlan, assessment: &Assessment) -> BTreeSet<IpAddr> {
-    let uses_tunnel = |part: &&BalancerPart| part.settings.is_service && !part.service.without_tunnel;
-    // All Services share the way to a node. That covers one whose only backend is this node.
+/// All Services share the way to a node, so one working tunnel also speaks for a Service whose only backend is this node.
+pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
     let mut states =
         plan.balancers.parts.iter().filter(uses_tunnel).filter_map(|part| assessment.get(&part.policy.uid));
-    let tunnels_work = states.any(|state| {
+    states.any(|state| {
         let mut others = state.backends.iter().filter(|(backend, _)| Some(**backend) != state.own_backend);
-        others.any(|(_, state)| *state == BackendState::Open)
-    });
-    let has_tunnel = |part: &&BalancerPart| tunnels_work && uses_tunnel(part);
-    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(has_tunnel);
+        others.any(|(_, state)| matches!(state, BackendState::Open | BackendState::Closed))
+    })
+}
+
+fn uses_tunnel(part: &&BalancerPart) -> bool {
+    part.settings.is_service && !part.service.without_tunnel
+}
+
+/// Returns the VIPs whose connections survive a move to another node if the tunnel works.
+pub fn tunnelled_vips(plan: &NodePlan) -> BTreeSet<IpAddr> {
+    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(uses_tunnel);
     let vips =
         |parts: Vec<&BalancerPart>| BTreeSet::from_iter(parts.into_iter().flat_map(BalancerPart::addresses));
     &vips(movable) - &vips(fixed)

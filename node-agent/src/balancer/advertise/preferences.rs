@@ -1,6 +1,6 @@
 //! Ranks this node's BGP routes against those of the other nodes. No I/O.
 //!
-//! A node with an outdated plan sends open connections to the wrong backends. After a start, it therefore leaves the traffic to the
+//! A node with an outdated plan sends open connections to the wrong backends. After a start or a partition, it therefore leaves the traffic to the
 //! other nodes until it has the operator's plan.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use sluice_plan::{BalancerPart, Epoch, NodePlan};
 
 use crate::balancer::NodeView;
 use crate::balancer::assessment::{Assessment, BackendState};
-use crate::balancer::bgp::{Routes, movable_vips};
+use crate::balancer::bgp::{Routes, has_working_tunnel, tunnelled_vips};
 
 /// The operator sends nothing if the stored plan is current, so the plan counts as current after this time on a connection.
 const UPDATE_WAIT: Duration = Duration::from_secs(5);
@@ -22,8 +22,10 @@ const OPERATOR_WAIT: Duration = Duration::from_mins(1);
 const CHECK_WAIT: Duration = Duration::from_secs(6);
 
 pub struct Preferences {
+    /// The agent's start, or the end of the node's last partition, and the node's epoch at that time.
     started: Instant,
     stored_epoch: Epoch,
+    tunnels_have_worked: bool,
     connected_at: Option<Instant>,
     has_caught_up: bool,
     has_offered: bool,
@@ -31,7 +33,14 @@ pub struct Preferences {
 
 impl Preferences {
     pub fn new(stored_epoch: Epoch, started: Instant) -> Preferences {
-        Preferences { started, stored_epoch, connected_at: None, has_caught_up: false, has_offered: false }
+        Preferences {
+            started,
+            stored_epoch,
+            tunnels_have_worked: false,
+            connected_at: None,
+            has_caught_up: false,
+            has_offered: false,
+        }
     }
 
     pub fn follow(&mut self, epoch: Epoch, is_connected: bool, now: Instant) {
@@ -50,10 +59,22 @@ impl Preferences {
         last_resort: &BTreeSet<IpAddr>,
         now: Instant,
     ) -> Option<Routes> {
-        let mut joining =
-            if self.has_caught_up { BTreeSet::new() } else { movable_vips(&view.plan, assessment) };
+        let tunnels_work = has_working_tunnel(&view.plan, assessment);
+        self.tunnels_have_worked |= tunnels_work;
+        let is_cut_off = self.tunnels_have_worked
+            && !tunnels_work
+            && assessment
+                .values()
+                .flat_map(|state| state.backends.values())
+                .any(|state| *state == BackendState::Dead);
+        if is_cut_off {
+            (self.started, self.stored_epoch, self.connected_at, self.has_caught_up) =
+                (now, view.epoch, None, false);
+        }
+        let holds_back = self.tunnels_have_worked && !self.has_caught_up;
+        let mut joining = if holds_back { tunnelled_vips(&view.plan) } else { BTreeSet::new() };
         self.has_offered |= self.has_caught_up
-            || !joining.is_empty()
+            || holds_back
             || !is_checking(&view.plan, assessment)
             || now >= self.started + CHECK_WAIT;
         let is_new =
@@ -83,11 +104,12 @@ mod tests {
 
     /// Each step has the second, the tunnel's state, and whether the operator is connected and has sent a plan.
     fn preferences(steps: &[(u64, BackendState, bool, bool)]) -> Vec<Option<Preference>> {
-        let (view, start) = (view(|part| part.settings.is_service = true), Instant::now());
+        let (mut view, start) = (view(|part| part.settings.is_service = true), Instant::now());
         let mut preferences = Preferences::new(view.epoch, start);
         let step = |&(second, tunnel, is_connected, is_updated): &(u64, BackendState, bool, bool)| {
             let now = start + Duration::from_secs(second);
-            preferences.follow(Epoch { index: is_updated.into(), ..view.epoch }, is_connected, now);
+            view.epoch.index = is_updated.into();
+            preferences.follow(view.epoch, is_connected, now);
             let state =
                 BalancerState { backends: [(ip(BACKEND), tunnel)].into(), ..BalancerState::default() };
             let assessment = [(String::new(), state)].into();
@@ -109,6 +131,15 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn a_node_that_was_cut_off_waits_again() {
+        use BackendState::{Dead, Open};
+        use Preference::{Joining, Normal};
+        let steps = [(0, Open), (90, Dead), (100, Dead), (101, Open), (106, Open)];
+        let found = preferences(&steps.map(|(second, tunnel)| (second, tunnel, true, true)));
+        assert_eq!(found, [Normal, Joining, Joining, Joining, Normal].map(Some));
     }
 
     #[test]
