@@ -189,13 +189,11 @@ impl Assessor {
                 let may_return = is_silent && trouble.is_some_and(|trouble| trouble.may_return(now));
                 state.silent.extend(may_return.then_some(backend));
                 // A vote against the backend ends its connections.
-                findings.votes.extend(result.filter(|_| has_connections || !state.is_joining).map(
-                    |health| Health {
-                        policy: uid.clone(),
-                        healthy: health.healthy || may_return,
-                        ..Health::clone(health)
-                    },
-                ));
+                findings.votes.extend(result.map(|health| Health {
+                    policy: uid.clone(),
+                    healthy: health.healthy || may_return,
+                    ..Health::clone(health)
+                }));
                 // Once the operator has taken the backend's slots, only draining slots can still lead to it.
                 let matters = |trouble: &Trouble| {
                     has_slots || is_silent || trouble.detour.is_some_and(|one| !one.has_connections)
