@@ -312,6 +312,19 @@ fn follow(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::balancer::health_checks::{kube_proxy, routes};
+    use crate::balancer::next_hops::Path;
+    use crate::balancer::node_view::fixtures::{BACKEND, ip, view};
+
+    fn service_plan(health_port: u16) -> std::sync::Arc<NodePlan> {
+        let check =
+            sluice_plan::HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
+        let view = view(|part| {
+            (part.settings.is_service, part.settings.probe) = (true, Probe::Tunnel);
+            (part.service.health_port, part.check) = (health_port, Some(check));
+        });
+        view.plan
+    }
 
     /// Returns the detour after each state, which comes four seconds after the last: `-` for none, `D` for one and `o` for its end.
     fn detours(states: &str, has_connections: bool) -> String {
@@ -341,19 +354,7 @@ mod tests {
 
     #[test]
     fn a_silent_backend_is_avoided_at_once_and_voted_out_late() {
-        use crate::balancer::health_checks::routes;
-        use crate::balancer::node_view::fixtures::{BACKEND, ip, view};
-        let plan = view(|part| {
-            (part.settings.is_service, part.settings.probe) = (true, Probe::Tunnel);
-            part.check = Some(sluice_plan::HealthCheck {
-                port: 0,
-                interval_ms: 2000,
-                timeout_ms: 1000,
-                rise: 2,
-                fall: 3,
-            });
-        })
-        .plan;
+        let plan = service_plan(0);
         let (mut assessor, start, paths) = (Assessor::default(), Instant::now(), Paths::default());
         let checks = routes::checks(&plan, &paths, &BTreeSet::new());
         for (second, healthy, is_avoided, vote) in [
@@ -376,21 +377,7 @@ mod tests {
 
     #[test]
     fn a_backend_whose_health_port_has_closed_gets_no_new_connections() {
-        use crate::balancer::health_checks::{kube_proxy, routes};
-        use crate::balancer::next_hops::Path;
-        use crate::balancer::node_view::fixtures::{BACKEND, ip, view};
-        let plan = view(|part| {
-            (part.settings.is_service, part.settings.probe, part.service.health_port) =
-                (true, Probe::Tunnel, 30_000);
-            part.check = Some(sluice_plan::HealthCheck {
-                port: 0,
-                interval_ms: 2000,
-                timeout_ms: 1000,
-                rise: 2,
-                fall: 3,
-            });
-        })
-        .plan;
+        let plan = service_plan(30_000);
         let paths =
             BTreeMap::from([(ip(BACKEND), Path::Resolved { hop: Default::default(), other_source: None })]);
         let (part, mut checks) =
