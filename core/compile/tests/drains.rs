@@ -328,6 +328,22 @@ fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
 }
 
 #[test]
+fn a_standby_drains_even_if_the_recovery_is_reported_after_the_slots_have_moved() {
+    let mut service = Service::new(TCP);
+    service.balancer.options.service = Some("web".to_owned());
+    let before = service.set("ABC", 0).ring().clone();
+    service.set("C", 10);
+    let Service { balancer, rings, drains, .. } = &mut service;
+    sluice_compile::balance::drain_standbys(rings, drains, balancer, &[address('A')].into(), 20);
+    for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
+        let drain = drains.values().flatten().find(|drain| drain.slots.contains(&slot)).unwrap();
+        let standby = sluice_plan::standby(slot, ['B', 'C'].map(address)).unwrap();
+        let expected = Vec::from_iter([standby, address('A')].into_iter().filter(|one| *one != address('C')));
+        assert_eq!(Vec::from_iter(drain.previous.iter().map(|entry| entry.backend)), expected, "slot {slot}");
+    }
+}
+
+#[test]
 fn a_udp_slot_of_a_kubernetes_service_moves_once_it_is_idle() {
     let mut service = Service::new(UDP);
     service.balancer.options.service = Some("game".to_owned());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use sluice_plan::standby;
 use sluice_policy::{Balancer, Tunnel};
 
-use crate::balance::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous};
+use crate::balance::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous, draining_backends};
 use crate::balance::rebalance::Weighted;
 use crate::balance::ring::Ring;
 use crate::balance::vip::Vip;
@@ -100,15 +100,33 @@ impl<'a> DrainRules<'a> {
         groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
     }
 
-    /// Adds the standby to each TCP slot of a `recovered` backend, unless the slot's list has it or is full.
+    /// Adds the standbys to each TCP slot that a `recovered` backend owns or drains, while the slot's list has room.
     pub fn with_standbys(&self, ring: &Ring, drains: &[Drain], recovered: &BTreeSet<IpAddr>) -> Vec<Drain> {
-        let extended = |slot: u32, list: &[Previous]| {
-            let owner = ring.owner(slot as usize).filter(|owner| recovered.contains(owner))?;
-            let standby = standby(slot, ring.backends().iter().copied().filter(|other| *other != owner))?;
-            let only_owner = [self.entry(owner, self.deadline, slot)?];
-            let fits = list.len() < MAX_PREVIOUS && list.iter().all(|entry| entry.backend != standby);
-            let list = if list.is_empty() { &only_owner } else { list };
-            fits.then(|| tcp(owner, self.entry(standby, self.deadline, slot), list))
+        // A standby may have lost its own slots since the detour.
+        let mut in_use = draining_backends(drains);
+        in_use.extend(ring.backends());
+        let extended = |slot: u32, planned: &[Previous]| {
+            let owner = ring.owner(slot as usize)?;
+            let mut list = if planned.is_empty() {
+                vec![self.entry(owner, self.deadline, slot)?]
+            } else {
+                planned.to_vec()
+            };
+            let chain = planned.iter().map(|entry| entry.backend).chain([owner]);
+            let standbys = chain.filter(|backend| recovered.contains(backend)).flat_map(|backend| {
+                let is_other = |other: &IpAddr| *other != backend;
+                [
+                    standby(slot, ring.backends().iter().copied().filter(is_other)),
+                    standby(slot, in_use.iter().copied().filter(is_other)),
+                ]
+            });
+            let mut has_grown = false;
+            for standby in standbys.flatten().filter(|standby| *standby != owner) {
+                if list.len() < MAX_PREVIOUS && list.iter().all(|entry| entry.backend != standby) {
+                    (list, has_grown) = (tcp(owner, self.entry(standby, self.deadline, slot), &list), true);
+                }
+            }
+            has_grown.then_some(list)
         };
         let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
         for (slot, list) in (0..).zip(Drain::by_slot(drains, ring.len(), ring.len())) {

@@ -38,6 +38,15 @@ pub enum Receiver {
     ThisNode,
 }
 
+/// The backends of a port that pass this node's checks.
+#[derive(Default)]
+pub struct Standbys {
+    /// Those that have slots.
+    pub usable: Vec<IpAddr>,
+    /// Those that have slots or drain.
+    pub in_use: Vec<IpAddr>,
+}
+
 impl Detours {
     /// Whether the backend may stand in for another.
     pub fn allows(&self, backend: IpAddr) -> bool {
@@ -45,22 +54,39 @@ impl Detours {
     }
 
     /// Returns the receivers of a slot in the order in which they are asked. `planned` has the owner and the draining backends.
-    pub fn receivers(&self, slot: u32, planned: &[IpAddr], usable: &[IpAddr], is_udp: bool) -> Vec<Receiver> {
-        let mut receivers = Vec::new();
+    pub fn receivers(
+        &self,
+        slot: u32,
+        planned: &[IpAddr],
+        standbys: &Standbys,
+        is_udp: bool,
+    ) -> Vec<Receiver> {
+        let (mut receivers, mut earlier) = (Vec::new(), Vec::new());
         for (position, &backend) in planned.iter().enumerate() {
             let own = Receiver::Backend(backend);
-            let other = standby(slot, usable.iter().copied().filter(|other| *other != backend));
-            let other = other.map(Receiver::Backend).or(self.may_hand_off.then_some(Receiver::ThisNode));
-            let Some((detour, other)) = self.backends.get(&backend).zip(other) else {
+            let Some(detour) = self.backends.get(&backend) else {
                 receivers.push(own);
                 continue;
             };
-            match (detour.is_over, detour.has_connections, position) {
-                (false, false, _) => receivers.push(other),
-                (false, true, 0) => receivers.extend([other, own]),
+            let among = |candidates: &[IpAddr]| {
+                standby(slot, candidates.iter().copied().filter(|other| *other != backend))
+                    .map(Receiver::Backend)
+            };
+            let other = among(&standbys.usable).or(self.may_hand_off.then_some(Receiver::ThisNode));
+            // The plan may have changed since the standby got its connections.
+            earlier.extend([other, among(&standbys.in_use)].into_iter().flatten());
+            match (other, detour.is_over, detour.has_connections, position) {
+                (Some(other), false, false, _) => receivers.push(other),
+                (Some(other), false, true, 0) => receivers.extend([other, own]),
                 // The last receiver takes the connections that no receiver has recorded. Other nodes may have reached the backend.
-                (true, _, 0) => receivers.extend([own, other, own]),
+                (Some(other), true, _, 0) => receivers.extend([own, other, own]),
                 _ => receivers.push(own),
+            }
+        }
+        for standby in earlier {
+            if !receivers.contains(&standby) && receivers.len() <= MAX_PREVIOUS {
+                receivers.extend((receivers.len() == 1).then(|| receivers[0]));
+                receivers.insert(receivers.len() - 1, standby);
             }
         }
         if !is_udp {
@@ -108,6 +134,10 @@ impl Detours {
 mod tests {
     use super::*;
 
+    fn standbys(usable: &[IpAddr]) -> Standbys {
+        Standbys { usable: usable.to_vec(), in_use: usable.to_vec() }
+    }
+
     /// Backends are letters, and `.` is this node's kube-proxy. The detour concerns `A`.
     fn receivers(
         is_over: bool,
@@ -123,7 +153,7 @@ mod tests {
         let found = Detours { backends, may_hand_off, ..Detours::default() }.receivers(
             7,
             &addresses(planned),
-            &addresses(usable),
+            &standbys(&addresses(usable)),
             false,
         );
         let letter = |receiver: Receiver| match receiver {
@@ -137,7 +167,7 @@ mod tests {
     fn connections_stay_where_they_are_before_during_and_after_a_detour() {
         assert_eq!(receivers(false, true, "A", "B", false), "BA");
         assert_eq!(receivers(true, true, "A", "AB", false), "ABA");
-        assert_eq!(receivers(false, true, "CA", "BC", false), "CA");
+        assert_eq!(receivers(false, true, "CA", "C", false), "CA");
         assert_eq!(receivers(false, true, "ACDE", "B", false), "BACE");
     }
 
@@ -151,7 +181,25 @@ mod tests {
     fn a_backend_that_answers_late_keeps_the_connections_that_other_nodes_gave_it() {
         assert_eq!(receivers(false, false, "A", "B", false), "BB");
         assert_eq!(receivers(true, false, "A", "AB", false), "ABA");
-        assert_eq!(receivers(true, false, "CA", "ABC", false), "CA");
+        assert_eq!(receivers(true, false, "CA", "AC", false), "CA");
+    }
+
+    #[test]
+    fn a_standby_keeps_its_connections_when_the_plan_changes() {
+        let [a, b, c] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
+        let detours = Detours {
+            backends: [(a, Detour { is_over: true, has_connections: true })].into(),
+            ..Detours::default()
+        };
+        for slot in 0..16 {
+            let earlier = Receiver::Backend(standby(slot, [b, c]).unwrap());
+            for (planned, usable) in [(vec![c, a], vec![b, c]), (vec![c, a], vec![c]), (vec![a], vec![a])] {
+                let found =
+                    detours.receivers(slot, &planned, &Standbys { usable, in_use: vec![a, b, c] }, false);
+                assert!(found.contains(&earlier), "{found:?}");
+                assert_eq!([found[0], found[found.len() - 1]], [planned[0], a].map(Receiver::Backend));
+            }
+        }
     }
 
     #[test]
@@ -176,7 +224,7 @@ mod tests {
                 ..Detours::default()
             };
             let expected = Vec::from_iter(expected.into_iter().map(Receiver::Backend));
-            assert_eq!(detours.receivers(0, &planned, &[live], false), expected, "{planned:?}");
+            assert_eq!(detours.receivers(0, &planned, &standbys(&[live]), false), expected, "{planned:?}");
         }
     }
 
@@ -185,6 +233,9 @@ mod tests {
         let [a, b, c] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
         let recovered = Detour { is_over: true, has_connections: true };
         let detours = Detours { backends: [(a, recovered)].into(), ..Detours::default() };
-        assert_eq!(detours.receivers(0, &[a, b, a], &[a, c], false), [a, c, b, a].map(Receiver::Backend));
+        assert_eq!(
+            detours.receivers(0, &[a, b, a], &standbys(&[a, c]), false),
+            [a, c, b, a].map(Receiver::Backend)
+        );
     }
 }
