@@ -35,6 +35,8 @@ pub struct ImageHeader {
     pub cookie: u64,
     /// A bit for each hash of a VIP's last four bytes. The fast path passes a packet whose bit is clear without running the balancer.
     pub vip_filter: [u64; 32],
+    /// The [`proxy`](crate::proxy) flags that the node's pongs carry.
+    pub proxies: u64,
 }
 
 /// The filter's hash multiplies the four bytes, read as a little-endian number, and keeps the highest bits.

@@ -55,6 +55,27 @@ pub mod signal {
     }
 }
 
+/// The Service proxies that work on a backend. A pong carries these flags in the acknowledgment number of the returned SYN. Nodes of
+/// different releases exchange them, so the values never change.
+pub mod proxy {
+    pub const KUBE_PROXY: u16 = 1;
+    pub const CILIUM: u16 = 2;
+    /// The agent's first checks have ended, so a proxy without its flag does not work.
+    pub const CHECKED: u16 = 0x8000;
+
+    /// Appends the complement, which keeps the checksums valid.
+    #[inline(always)]
+    pub const fn encode(flags: u16) -> u32 {
+        (flags as u32) << 16 | !flags as u32
+    }
+
+    /// Returns `None` for a pong of release 0.4.0, which has no flags.
+    pub const fn decode(acknowledgment: u32) -> Option<u16> {
+        let flags = (acknowledgment >> 16) as u16;
+        if encode(flags) == acknowledgment { Some(flags) } else { None }
+    }
+}
+
 /// Health checks use the local ports from here to 65535, above Linux's default ephemeral range.
 pub const FIRST_PROBE_PORT: u16 = 0xf000;
 

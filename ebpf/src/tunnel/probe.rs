@@ -5,16 +5,19 @@
 
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS};
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{FIRST_PROBE_PORT, Feature, PROBE_ETHER_TYPE, ProbeKey, signal};
+use sluice_abi::{FIRST_PROBE_PORT, Feature, PROBE_ETHER_TYPE, ProbeKey, proxy, signal};
 
 use super::encapsulate::encapsulate;
 use crate::constants::enabled;
-use crate::frame::{Access, Frame};
+use crate::frame::{Access, Frame, OFFSET_MASK};
+use crate::image::Image;
 use crate::maps::{PROBES, SCRATCH};
 use crate::packet::{Packet, protocol};
 
 /// The result of [`handle_probe`] for other packets.
 pub const NO_PROBE: u32 = XDP_ABORTED;
+/// The offset of the acknowledgment number in a TCP header.
+const ACKNOWLEDGMENT: usize = 8;
 
 #[inline(always)]
 pub fn may_be_probe(packet: &Packet) -> bool {
@@ -43,9 +46,15 @@ pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u
     written.map_or(XDP_DROP, |()| XDP_PASS)
 }
 
+/// Returns a ping to its sender, with the state of this node's Service proxies.
 #[inline(always)]
 fn answer(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
     let sender = &SCRATCH.get(0).filter(|_| packet.malformed == 0)?.sender;
+    if packet.protocol == protocol::TCP {
+        let proxies = proxy::encode(Image::current()?.header().proxies as u16);
+        let offset = (packet.transport as usize + ACKNOWLEDGMENT) & OFFSET_MASK;
+        Frame::new(context).by(Access::Helper).write(offset, proxies.to_be())?;
+    }
     Some(encapsulate(context, packet, sender, packet.source_port, signal::PONG))
         .filter(|verdict| *verdict != XDP_ABORTED)
 }

@@ -28,6 +28,8 @@ pub struct Site {
     pub next_hops: BTreeMap<IpAddr, NextHop>,
     /// By balancer uid.
     pub detours: BTreeMap<String, Detours>,
+    /// The [`proxy`](sluice_abi::proxy) flags for this node's pongs.
+    pub proxies: u16,
 }
 
 /// The counter slots of a plan's balancers, in the order of [`CounterNames`](crate::CounterNames).
@@ -169,7 +171,7 @@ impl<'a> Image<'a> {
 
     fn finish(mut self, cookie: u64) -> Vec<u8> {
         self.plan.balancer_nodes.iter().for_each(|node| self.add_peer(*node, role::BALANCER));
-        let mut header = ImageHeader { cookie, ..ImageHeader::default() };
+        let mut header = ImageHeader { cookie, proxies: self.site.proxies.into(), ..ImageHeader::default() };
         self.vips.keys().for_each(|vip| header.add_to_filter(address_bytes(*vip)));
         let vips = std::mem::take(&mut self.vips).into_iter();
         let vips = vips.map(|(address, (slot, services))| (address, self.vip(slot, services))).collect();

@@ -31,6 +31,12 @@ impl Datapath {
         self.refresh_images()
     }
 
+    /// Sets the [`proxy`](sluice_abi::proxy) flags that this node's pongs carry.
+    pub fn set_proxies(&mut self, proxies: u16) -> Result<()> {
+        self.node_maps.site.proxies = proxies;
+        self.refresh_images()
+    }
+
     fn refresh_images(&self) -> Result<()> {
         let Some(current) = &self.current else { return Ok(()) };
         for member in &self.programs {

@@ -160,7 +160,9 @@ fn a_backend_answers_a_ping_of_its_balancers_only() {
         (pong.verdict, &pong.frame_out[18..20]),
         (XdpAction::Tx, &(signal::PONG as u16).to_be_bytes()[..])
     );
-    assert_eq!((&pong.frame_out[30..34], &pong.frame_out[34..]), (&frame[26..30], &frame[34..]));
+    let mut returned = frame[34..].to_vec();
+    returned[28..32].copy_from_slice(&sluice_abi::proxy::encode(0).to_be_bytes());
+    assert_eq!((&pong.frame_out[30..34], &pong.frame_out[34..]), (&frame[26..30], &returned[..]));
     let (ignored, frame) = ping("10.0.0.101");
     assert_eq!((ignored.verdict, ignored.frame_out), (XdpAction::Pass, frame));
 }
