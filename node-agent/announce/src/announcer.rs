@@ -150,7 +150,8 @@ fn link_settings(wanted: &Announcements) -> BTreeMap<(u32, Mac), Settings> {
     }
     for &Binding { ifindex, address, mac } in &wanted.vips {
         let revision = wanted.revisions.get(&address).copied().unwrap_or_default();
-        let candidacy = Candidacy { is_fit: !wanted.last_resort.contains(&address), revision };
+        let holds_back = wanted.held_back.contains(&address);
+        let candidacy = Candidacy { is_fit: !wanted.last_resort.contains(&address), holds_back, revision };
         links.entry((ifindex, mac)).or_default().vips.insert(address, candidacy);
     }
     links

@@ -29,6 +29,8 @@ const DEMAND: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug)]
 pub struct Candidacy {
     pub is_fit: bool,
+    /// The node lets all other standbys claim first. It keeps a VIP that it has.
+    pub holds_back: bool,
     pub revision: u32,
 }
 
@@ -155,7 +157,7 @@ impl Election {
             Role::Owner { since, .. } => (Stage::Pending, *since),
             Role::Standby(_) => (Stage::Yielded, 0),
         };
-        let Candidacy { is_fit, revision } = self.candidacy;
+        let Candidacy { is_fit, revision, .. } = self.candidacy;
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
@@ -189,7 +191,7 @@ impl Election {
         let listened = self.candidate_since + if context.has_all_claims { LISTEN } else { MAX_LISTEN };
         // All fit standbys with a current plan get their turn before the others.
         let is_worse = !own.claim.is_fit || standby.owner.is_some_and(|owner| owner.has_newer_plan_than(own));
-        let handicap = if is_worse { MAX_SKEW } else { Duration::ZERO };
+        let handicap = MAX_SKEW * if self.candidacy.holds_back { 2 } else { is_worse.into() };
         let skew = MAX_SKEW * u32::from(u16::MAX - priority(self.vip, own.mac)) / u32::from(u16::MAX);
         if now < due.max(listened) + handicap + skew {
             return;

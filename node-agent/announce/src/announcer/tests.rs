@@ -155,6 +155,22 @@ fn a_last_resort_owner_yields_only_to_a_fit_node() {
 }
 
 #[test]
+fn a_node_that_holds_back_keeps_its_vips_and_takes_others_last() {
+    let mut lan = with_standbys(2);
+    let vips = BTreeSet::from_iter(lan.vips.iter().copied());
+    for node in [0, 1] {
+        lan.edit(node, |wanted| wanted.held_back.clone_from(&vips));
+    }
+    lan.run(5000);
+    assert_owner(&lan, 0);
+    for (owner, successor) in [(0, 2), (2, 1)] {
+        lan.power_off(owner);
+        lan.run(3500);
+        assert_owner(&lan, successor);
+    }
+}
+
+#[test]
 fn a_stale_owner_yields_after_five_seconds() {
     let mut lan = with_standbys(2);
     set_plan(&mut lan, 2, 1, 1);
