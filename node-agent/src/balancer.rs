@@ -13,7 +13,6 @@ mod connection_records;
 mod empty_services;
 mod fragments;
 mod health_checks;
-mod joining;
 mod last_failure;
 pub mod next_hops;
 mod node_view;

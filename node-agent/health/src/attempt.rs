@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The error is the message for the backend's status. It omits local ports, so it stays the same while the cause does.
-pub(crate) type Outcome = Result<(), String>;
+pub(crate) type Outcome<T = ()> = Result<T, String>;
 
 /// The end of an attempt. It displays as the check's timeout.
 #[derive(Clone, Copy)]

@@ -58,6 +58,8 @@ pub struct Health {
     pub healthy: bool,
     /// The latest failure of an unhealthy backend.
     pub detail: String,
+    /// The [`proxy`](sluice_abi::proxy) flags of the backend's last pong.
+    pub proxies: Option<u16>,
 }
 
 impl Health {

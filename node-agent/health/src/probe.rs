@@ -23,8 +23,9 @@ impl Prober {
         Prober { sessions, sockets: Arc::new(Semaphore::new(MAX_SOCKETS)) }
     }
 
-    /// Returns `None` if the check cannot run. The timeout starts when a socket or a session is available.
-    pub async fn probe(&self, check: &Check, ports: &mut Ports) -> Option<Outcome> {
+    /// Returns `None` if the check cannot run. The timeout starts when a socket or a session is available. A ping also
+    /// returns the flags of the backend's Service proxies.
+    pub async fn probe(&self, check: &Check, ports: &mut Ports) -> Option<Outcome<Option<u16>>> {
         if check.route == Route::Unknown {
             return None;
         }
@@ -32,9 +33,9 @@ impl Prober {
         Some(Box::pin(self.attempt(check, ports)).await)
     }
 
-    async fn attempt(&self, check: &Check, ports: &mut Ports) -> Outcome {
+    async fn attempt(&self, check: &Check, ports: &mut Ports) -> Outcome<Option<u16>> {
         let deadline = || Deadline::after(check.timeout);
-        match &check.route {
+        let outcome = match &check.route {
             Route::Unknown | Route::Pass => Ok(()),
             Route::Fail(reason) => Err(reason.clone()),
             Route::Direct(address) => {
@@ -44,7 +45,9 @@ impl Prober {
             Route::Tunnel(way) => {
                 tunnel::probe(&check.probe, self.session(way, ports).await?, deadline()).await
             }
-            Route::Ping(way) => tunnel::expect_pong(self.session(way, ports).await?, deadline()).await,
+            Route::Ping(way) => {
+                return tunnel::expect_pong(self.session(way, ports).await?, deadline()).await;
+            }
             Route::DirectAndTunnel(address, way) => {
                 let permit = self.sockets.acquire().await;
                 let session = self.session(way, ports).await?;
@@ -56,7 +59,8 @@ impl Prober {
                 // If both time out, the host is down and the tunnel is not the cause.
                 tokio::try_join!(biased; direct, tunnel::expect_answer(session, deadline)).map(drop)
             }
-        }
+        };
+        outcome.map(|()| None)
     }
 
     async fn session(&self, tunnel: &Tunnel, ports: &mut Ports) -> Result<Session, String> {

@@ -14,28 +14,29 @@ use crate::probe::Prober;
 const FIRST_RETRY: Duration = Duration::from_millis(20);
 const LAST_RETRY: Duration = Duration::from_millis(250);
 
-/// Calls `report` after every attempt with the backend's health and the reason, or with `None` while the health is unknown.
+/// Calls `report` after every attempt with the backend's health and the reason, or with `None` while the health is unknown. The
+/// second argument has the proxy flags of the last pong.
 pub(crate) async fn repeat(
     prober: Prober,
     mut settings: watch::Receiver<Check>,
     delay: Duration,
-    report: impl Fn(Option<(bool, &str)>),
+    report: impl Fn(Option<(bool, &str)>, Option<u16>),
 ) {
-    let mut state = State::default();
+    let (mut state, mut proxies) = (State::default(), None);
     let mut ports = Ports::starting_at(rand::random());
     sleep(delay).await;
     loop {
         let check = state.paced(&settings.borrow_and_update());
         let started = Instant::now();
         let Some(result) = prober.probe(&check, &mut ports).await else {
-            report(None);
+            report(None, None);
             if settings.changed().await.is_err() {
                 return;
             }
             continue;
         };
-        state.record(&check, started, result);
-        report(state.health());
+        state.record(&check, started, result.map(|flags| proxies = flags));
+        report(state.health(), proxies);
         loop {
             let next = started + state.pause(state.paced(&settings.borrow_and_update()).interval);
             match timeout_at(next, settings.changed()).await {

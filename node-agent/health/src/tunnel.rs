@@ -34,11 +34,11 @@ pub(crate) async fn expect_answer(mut session: Session, deadline: Deadline) -> O
     explain(deadline.limit(ping(&mut session)).await, session.tunnel(), deadline).map(drop)
 }
 
-/// Passes only if the backend's XDP program answers a ping.
-pub(crate) async fn expect_pong(mut session: Session, deadline: Deadline) -> Outcome {
+/// Passes only if the backend's XDP program answers a ping. Returns the flags of the backend's Service proxies.
+pub(crate) async fn expect_pong(mut session: Session, deadline: Deadline) -> Outcome<Option<u16>> {
     let tunnel = *session.tunnel();
     match deadline.limit(ping(&mut session)).await {
-        Some(Ok(Answer::Pong)) => Ok(()),
+        Some(Ok(Answer::Pong(proxies))) => Ok(proxies),
         Some(Ok(_)) => Err(format!(
             "{tunnel} works, but no XDP program answered there: run an agent on the interface that receives the tunnel"
         )),

@@ -85,16 +85,17 @@ impl Running {
         let (check, settings) = watch::channel(check);
         let (latest, health) = watch::channel(None::<Health>);
         let changed = self.changed.clone();
-        let report = move |state: Option<(bool, &str)>| {
+        let report = move |state: Option<(bool, &str)>, proxies| {
             let now = state.map(|(healthy, detail)| Health {
                 policy: id.policy.clone(),
                 address: id.backend,
                 healthy,
                 detail: detail.to_owned(),
+                proxies,
             });
             if *latest.borrow() != now {
                 if let Some((healthy, detail)) = state {
-                    tracing::info!(backend = %id.backend, healthy, detail, "backend health changed");
+                    tracing::info!(backend = %id.backend, healthy, detail, proxies, "backend health changed");
                 }
                 latest.send_replace(now);
                 changed.notify_one();

@@ -2,9 +2,9 @@
 
 mod layer2;
 pub(super) mod off_link;
-mod preferences;
 mod readiness;
 mod routes;
+mod standing;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_announce::Announcements;
+use sluice_bgp::Preference;
 use sluice_client::LinkState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -24,8 +25,8 @@ use super::assessment::Assessment;
 use super::bgp::Routes;
 use super::last_failure::LastFailure;
 use super::next_hops::Paths;
-use preferences::Preferences;
 use readiness::{Backends, Readiness};
+use standing::Standing;
 
 /// The interval between checks for removed routes.
 const RECHECK: Duration = Duration::from_millis(500);
@@ -54,17 +55,24 @@ impl Advertiser {
         let mut last_failure = LastFailure::default();
         // A restarted agent stays a candidate until it knows otherwise.
         let mut served = None;
-        let mut preferences = Preferences::new(self.view.borrow().epoch, started.into_std());
+        let mut standing = Standing::new(&self.view.borrow(), started.into_std());
         loop {
             let view = self.view.borrow_and_update().clone();
             let readiness = self.readiness(&view, started.elapsed() < STARTUP_GRACE);
             let serving = readiness.serving(served.as_ref().unwrap_or(&readiness.unknown));
+            let is_connected = matches!(*self.link.borrow(), LinkState::Connected(_));
+            let held_back =
+                standing.held_back(&view, &self.assessment.borrow(), is_connected, Instant::now().into_std());
             let mut announcements = layer2::announcements(&view, &serving, &readiness.last_resort);
+            announcements.held_back = held_back.clone().unwrap_or_default();
             announcements.allows_bursts = self.arp_bursts;
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);
             }
-            self.offer_to_bgp(&mut preferences, &view, &serving, &readiness.last_resort);
+            // A lost operator alone proves nothing, because all nodes may have lost it.
+            let is_outdated = *self.is_behind.borrow() && !is_connected;
+            let last_resort = if is_outdated { &serving } else { &readiness.last_resort };
+            self.offer_to_bgp(&serving, last_resort, held_back);
             served = Some(serving);
             last_failure.note(self.routes.converge(&readiness).await);
             self.routed.send_replace(self.routes.routed().clone());
@@ -77,20 +85,21 @@ impl Advertiser {
         }
     }
 
+    /// Offers nothing while `held_back` is `None`. The router keeps the previous agent's routes meanwhile.
     fn offer_to_bgp(
         &self,
-        preferences: &mut Preferences,
-        view: &NodeView,
         serving: &BTreeSet<IpAddr>,
         last_resort: &BTreeSet<IpAddr>,
+        held_back: Option<BTreeSet<IpAddr>>,
     ) {
-        let (now, is_connected) =
-            (Instant::now().into_std(), matches!(*self.link.borrow(), LinkState::Connected(_)));
-        preferences.follow(view.epoch, is_connected, now);
-        // A lost operator alone proves nothing, because all nodes may have lost it.
-        let last_resort = if *self.is_behind.borrow() && !is_connected { serving } else { last_resort };
-        let routes =
-            preferences.routes(view, &self.assessment.borrow(), serving, last_resort, now).map(Arc::new);
+        let routes = held_back.map(|held_back| {
+            let preference = |vip| match (held_back.contains(vip), last_resort.contains(vip)) {
+                (true, _) => Preference::Joining,
+                (false, true) => Preference::LastResort,
+                (false, false) => Preference::Normal,
+            };
+            Arc::new(serving.iter().map(|vip| (*vip, preference(vip))).collect())
+        });
         if *self.bgp_routes.borrow() != routes {
             self.bgp_routes.send_replace(routes);
         }

@@ -65,7 +65,7 @@ impl Checker {
         let mut installed = self.store.get(DETOURS).unwrap_or_default().unwrap_or_default();
         let (mut interfaces, mut assessor) =
             (BTreeSet::new(), Assessor::resuming(&installed, Instant::now()));
-        let (mut is_outdated, mut has_news) = (true, false);
+        let (mut is_outdated, mut has_news, mut proxies) = (true, false, 0);
         let (mut view, mut paths) = (Arc::<NodeView>::default(), Paths::default());
         loop {
             if can_tunnel {
@@ -86,6 +86,7 @@ impl Checker {
                 assessor.lacks_operator = !matches!(*self.link.borrow(), LinkState::Connected(_));
                 let findings =
                     assessor.assess(&view.plan, &wanted.borrow(), &paths, &found, &own, Instant::now());
+                self.set_proxies(findings.proxies, &mut proxies).await?;
                 self.publish(findings, &mut installed).await?;
             }
             let must_poll = !wanted.borrow().is_empty();
@@ -100,13 +101,25 @@ impl Checker {
         }
     }
 
+    async fn set_proxies(&self, wanted: u16, installed: &mut u16) -> anyhow::Result<()> {
+        if wanted != *installed {
+            match self.kernel.call(move |datapath| datapath.set_proxies(wanted)).await? {
+                Ok(()) => *installed = wanted,
+                Err(error) => {
+                    tracing::error!(%error, "cannot tell other nodes about this node's Service proxy")
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The detours reach the kernel first, so that the node attracts no traffic that it would lose.
     async fn publish(
         &self,
         findings: Findings,
         installed: &mut BTreeMap<String, Detours>,
     ) -> anyhow::Result<()> {
-        let Findings { assessment, votes, mut detours } = findings;
+        let Findings { assessment, votes, mut detours, .. } = findings;
         if detours.values().any(|detours| !detours.silent.is_empty()) {
             // The nodes of a cluster have the same CNI.
             let lacks_conntrack = self.kernel.call(|datapath| datapath.active_slots().is_some()).await?;

@@ -50,7 +50,8 @@ pub async fn run(
             scan_at = begun + SCAN_INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);
         }
         let has_kube_proxy = states.values().any(|state| state.has_kube_proxy);
-        let report = ServiceStates { services: report(&states, &idle), has_kube_proxy };
+        let has_cilium = states.values().any(|state| state.has_cilium);
+        let report = ServiceStates { services: report(&states, &idle), has_kube_proxy, has_cilium };
         telemetry.send_if_modified(|telemetry| {
             std::mem::replace(&mut telemetry.services, report) != telemetry.services
         });

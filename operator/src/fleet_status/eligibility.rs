@@ -53,7 +53,9 @@ impl Evidence {
     pub fn explain(&self) -> Option<String> {
         let text = match (self.objection()?, &self.proxy) {
             (Objection::ProxyFailed, Some(Err(failure))) => failure,
-            (Objection::ProxyFailed | Objection::ProxyUnknown, _) => "kube-proxy has not answered yet",
+            (Objection::ProxyFailed | Objection::ProxyUnknown, _) => {
+                "kube-proxy or Cilium has not answered yet"
+            }
             (Objection::Cordoned, _) => "the node is cordoned",
             (Objection::AgentUnreachable, _) => "the node's agent is not responding",
             (Objection::Unready, _) => "the node is not Ready, or its pod network is unavailable",

@@ -22,6 +22,7 @@ pub struct ServiceReports<'a> {
     now: i64,
     /// Some node has kube-proxy. Otherwise the cluster uses a replacement.
     expects_kube_proxy: bool,
+    expects_cilium: bool,
     /// By balancer uid and backend, the number of nodes that report it as silent.
     silences: BTreeMap<&'a str, BTreeMap<IpAddr, usize>>,
     /// By balancer uid, the backends that any node has recently led around.
@@ -46,6 +47,7 @@ impl<'a> ServiceReports<'a> {
             registry,
             now,
             expects_kube_proxy,
+            expects_cilium: connected().any(|node| node.has_cilium),
             silences,
             recovered,
             voters,
@@ -151,6 +153,7 @@ impl<'a> ServiceReports<'a> {
         let failure = node.services.get(uid).filter(|state| !state.proxy_failure.is_empty());
         match failure.filter(|state| self.expects_kube_proxy || !state.proxy_is_absent) {
             Some(state) => Some(Err(state.proxy_failure.clone())),
+            None if self.expects_cilium && !node.has_cilium => None,
             None => (node.has_kube_proxy == Some(true) || !self.expects_kube_proxy).then_some(Ok(())),
         }
     }
@@ -199,7 +202,7 @@ mod tests {
         for (node, services, has_kube_proxy, expected) in
             [("a", vec![absent], false, 0), ("b", vec![], true, 1)]
         {
-            let services = Some(ServiceStates { services, has_kube_proxy });
+            let services = Some(ServiceStates { services, has_kube_proxy, has_cilium: false });
             registry.report(node, &Report { services, ..Report::default() }, 0);
             let states =
                 ServiceReports::of(&snapshot, &AllRings::new(), &registry, 0).backends(&BTreeMap::new());

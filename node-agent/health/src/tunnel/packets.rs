@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use etherparse::{IpHeaders, PacketBuilder, PacketBuilderStep, SlicedPacket, TransportSlice};
+use sluice_abi::proxy;
 use sluice_tunnel::{Reply, Session};
 
 const TTL: u8 = 64;
@@ -12,7 +13,8 @@ const WINDOW: u16 = 1024;
 /// The backend's answer to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    Pong,
+    /// With the backend's [`proxy`] flags, unless its release sends none.
+    Pong(Option<u16>),
     SynAck,
     Reset,
 }
@@ -58,7 +60,8 @@ impl Flow {
         let TransportSlice::Tcp(tcp) = SlicedPacket::from_ip(packet).ok()?.transport? else { return None };
         let acknowledges = tcp.ack() && tcp.acknowledgment_number() == self.sequence.wrapping_add(1);
         match reply {
-            Reply::Pong(_) => (tcp.sequence_number() == self.sequence).then_some(Answer::Pong),
+            Reply::Pong(_) => (tcp.sequence_number() == self.sequence)
+                .then_some(Answer::Pong(proxy::decode(tcp.acknowledgment_number()))),
             Reply::FromVip(_) if tcp.rst() => acknowledges.then_some(Answer::Reset),
             Reply::FromVip(_) => (acknowledges && tcp.syn()).then_some(Answer::SynAck),
         }
@@ -109,7 +112,7 @@ mod tests {
         let (pong, accepted) = (Reply::Pong(flow(7).syn().expect("a packet")), Reply::FromVip(syn_ack(8)));
         assert_eq!(
             [flow(7).answer(&pong), flow(7).answer(&accepted)],
-            [Some(Answer::Pong), Some(Answer::SynAck)]
+            [Some(Answer::Pong(None)), Some(Answer::SynAck)]
         );
         assert_eq!([flow(9).answer(&pong), flow(9).answer(&accepted)], [None, None]);
     }

@@ -1,6 +1,6 @@
-//! Derives the checks of kube-proxy from a plan.
+//! Derives the checks of the Service proxies from a plan.
 //!
-//! A node checks that its own kube-proxy runs. For a Service with the policy Local, it also asks the Service's health check port
+//! A node checks that its own kube-proxy and Cilium run. For a Service with the policy Local, it also asks the Service's health check port
 //! whether there is a ready pod, on itself and on each backend.
 
 use std::collections::BTreeMap;
@@ -15,6 +15,8 @@ use crate::balancer::next_hops::Path;
 
 /// The default of kube-proxy's `healthzBindAddress` includes this address.
 const HEALTHZ: SocketAddr = SocketAddr::new(THIS_NODE, 10256);
+/// The default of Cilium's `healthPort`.
+const CILIUM_HEALTHZ: SocketAddr = SocketAddr::new(THIS_NODE, 9879);
 /// Stands for this node in a check's id.
 pub const THIS_NODE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,6 +30,10 @@ const POD_FALL: u32 = 2;
 
 pub fn healthz_id() -> CheckId {
     CheckId { policy: "kube-proxy".to_owned(), backend: THIS_NODE }
+}
+
+pub fn cilium_id() -> CheckId {
+    CheckId { policy: "Cilium".to_owned(), backend: THIS_NODE }
 }
 
 pub fn pod_check_id(part: &BalancerPart, node: IpAddr) -> CheckId {
@@ -50,8 +56,10 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own: &[IpAddr]) -
     let interval = INTERVAL.max(INTERVAL_PER_CHECK * addresses.len().next_power_of_two() as u32);
     let mut checks: Checks =
         addresses.into_iter().map(|(id, address)| (id, get(address, interval, POD_FALL))).collect();
-    let healthz = Check { pace: Some(INTERVAL), ..get(HEALTHZ, FIRST_INTERVAL, HEALTHZ_FALL) };
-    checks.extend(services().next().map(|_| (healthz_id(), healthz)));
+    if services().next().is_some() {
+        let healthz = |address| Check { pace: Some(INTERVAL), ..get(address, FIRST_INTERVAL, HEALTHZ_FALL) };
+        checks.extend([(healthz_id(), healthz(HEALTHZ)), (cilium_id(), healthz(CILIUM_HEALTHZ))]);
+    }
     checks
 }
 

@@ -122,7 +122,7 @@ impl NodeRegistry {
             node.stats.values_mut().for_each(|value| *value = 0);
             node.boot_id.clone_from(&hello.boot_id);
         }
-        (node.services, node.has_kube_proxy) = Default::default();
+        (node.services, node.has_kube_proxy, node.has_cilium) = Default::default();
         if node.version != hello.version {
             // An agent of an older release would never replace the report.
             (node.layer2, node.bgp) = Default::default();
@@ -229,7 +229,7 @@ impl NodeRegistry {
         node.stats.extend(report.stats.iter().map(|(name, value)| (name.clone(), *value)));
         let mut judges_anew = !report.backends.is_empty() && node.update_backends(&report.backends);
         if let Some(states) = &report.services {
-            node.has_kube_proxy = Some(states.has_kube_proxy);
+            (node.has_kube_proxy, node.has_cilium) = (Some(states.has_kube_proxy), states.has_cilium);
             let states = states.services.iter().map(|state| (state.policy_uid.clone(), state.clone()));
             (node.services, judges_anew) = (Arc::new(states.collect()), true);
         }

@@ -1,0 +1,152 @@
+//! Decides whether this node leaves the traffic of Services to the other nodes. No I/O.
+//!
+//! A node with an outdated plan sends open connections to the wrong backends, and a backend drops the tunnel packets of a node that its own
+//! plan lacks. After a start or a partition, a node therefore holds back until it has the operator's plan and every backend in use has
+//! answered it. It does not if the network passes no tunnel, because connections then cannot move between nodes.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use sluice_plan::{BalancerPart, Epoch, NodePlan};
+
+use crate::balancer::NodeView;
+use crate::balancer::assessment::{Assessment, BackendState, BalancerState};
+use crate::balancer::bgp::{has_working_tunnel, tunnelled_vips};
+
+/// The operator sends nothing if the stored plan is current, so the plan counts as current after this time on a connection.
+const UPDATE_WAIT: Duration = Duration::from_secs(5);
+/// A node waits this long for the operator, or for its first pong. An agent reconnects in half of this time.
+const PATIENCE: Duration = Duration::from_mins(1);
+/// The first check of a tunnel has ended by then.
+const CHECK_WAIT: Duration = Duration::from_secs(6);
+
+pub struct Standing {
+    /// The start of the wait, and the node's epoch at that time.
+    since: Instant,
+    stored_epoch: Epoch,
+    /// The node has no connections to lose. `None` until it balances a Service.
+    is_new: Option<bool>,
+    tunnels_have_worked: bool,
+    connected_at: Option<Instant>,
+    has_current_plan: bool,
+    has_joined: bool,
+    has_decided: bool,
+}
+
+impl Standing {
+    /// `stored` has the plan from before the agent's start.
+    pub fn new(stored: &NodeView, now: Instant) -> Standing {
+        Standing {
+            since: now,
+            stored_epoch: stored.epoch,
+            is_new: services(&stored.plan).next().map(|_| false),
+            tunnels_have_worked: false,
+            connected_at: None,
+            has_current_plan: false,
+            has_joined: false,
+            has_decided: false,
+        }
+    }
+
+    /// Returns the VIPs that other nodes should attract, or `None` until the node knows whether the tunnel works.
+    pub fn held_back(
+        &mut self,
+        view: &NodeView,
+        assessment: &Assessment,
+        is_connected: bool,
+        now: Instant,
+    ) -> Option<BTreeSet<IpAddr>> {
+        let states: Vec<Option<&BalancerState>> =
+            services(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect();
+        let any = |holds: &dyn Fn(&BalancerState) -> bool| states.iter().flatten().any(|state| holds(state));
+        let has_backend = |wanted| any(&|state| state.backends.values().any(|backend| *backend == wanted));
+        let lacks_answers = any(&|state| state.lacks_answers);
+        if self.is_new.is_none() && any(&|_| true) {
+            // Only the first nodes of a new Service have slots before they have confirmed it.
+            (self.since, self.is_new) = (now, Some(lacks_answers && !any(&|state| state.has_slots)));
+        }
+        let tunnels_work = has_working_tunnel(&view.plan, assessment);
+        self.tunnels_have_worked |= tunnels_work;
+        if self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead) {
+            (self.since, self.stored_epoch, self.connected_at) = (now, view.epoch, None);
+            (self.has_current_plan, self.has_joined) = (false, false);
+        }
+        let is_patient = now < self.since + PATIENCE;
+        self.connected_at = is_connected.then(|| self.connected_at.unwrap_or(now));
+        self.has_current_plan |= view.epoch != self.stored_epoch
+            || self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT)
+            || !is_patient;
+        self.has_joined |= self.tunnels_have_worked && self.has_current_plan && !lacks_answers;
+        let is_waiting = self.is_new == Some(true) && is_patient && lacks_answers;
+        let holds_back = !self.has_joined && (self.tunnels_have_worked || is_waiting);
+        let is_checking = states.contains(&None) || has_backend(BackendState::Unknown);
+        self.has_decided |=
+            self.has_current_plan || holds_back || !is_checking || now >= self.since + CHECK_WAIT;
+        self.has_decided.then(|| if holds_back { tunnelled_vips(&view.plan) } else { BTreeSet::new() })
+    }
+}
+
+fn services(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
+    plan.balancers.parts.iter().filter(|part| part.settings.is_service && part.balances)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balancer::node_view::fixtures::{ip, view};
+
+    /// Each step has the second, the states of two backends, and the operator. A backend is `?` before its first result, `+` if it answers
+    /// and `-` if not. The operator is `c` if it is connected, `u` once it has sent a plan, and `-` otherwise.
+    ///
+    /// Returns `?` while the node has not decided, `H` while it holds back, and `.` otherwise.
+    fn standings(is_new: bool, steps: &[(u64, &str, char)]) -> String {
+        let (mut view, start) = (view(|part| part.settings.is_service = true), Instant::now());
+        let mut standing = Standing::new(&if is_new { NodeView::default() } else { view.clone() }, start);
+        let mut answered = BTreeSet::new();
+        let step = |&(second, backends, operator): &(u64, &str, char)| {
+            view.epoch.index = (operator == 'u').into();
+            let state = |sign| match sign {
+                '+' => BackendState::Open,
+                '-' => BackendState::Dead,
+                _ => BackendState::Unknown,
+            };
+            let backends = ["192.0.2.7", "192.0.2.8"].map(ip).into_iter().zip(backends.chars().map(state));
+            answered
+                .extend(backends.clone().filter(|(_, state)| *state == BackendState::Open).map(|one| one.0));
+            let (backends, lacks_answers) = (backends.collect(), answered.len() < 2);
+            let assessment =
+                [(String::new(), BalancerState { backends, lacks_answers, ..Default::default() })];
+            let now = start + Duration::from_secs(second);
+            let held = standing.held_back(&view, &assessment.into(), operator != '-', now);
+            held.map_or('?', |vips| if vips.is_empty() { '.' } else { 'H' })
+        };
+        steps.iter().map(step).collect()
+    }
+
+    #[test]
+    fn a_started_node_holds_back_until_its_plan_is_current() {
+        for (operator, last) in [('c', (2, "++", 'u')), ('c', (6, "++", 'c')), ('-', (60, "++", '-'))] {
+            assert_eq!(standings(false, &[(0, "??", '-'), (1, "++", operator), last]), "?H.");
+        }
+    }
+
+    #[test]
+    fn a_node_waits_for_every_backend_once() {
+        let steps = [(0, "??", 'u'), (40, "+-", 'u'), (80, "+-", 'u'), (81, "++", 'u'), (82, "+-", 'u')];
+        assert_eq!(standings(true, &steps), "HHH..");
+        assert_eq!(standings(false, &steps), ".HH..");
+    }
+
+    #[test]
+    fn a_node_that_was_cut_off_waits_again() {
+        let steps = [(0, "++"), (90, "--"), (100, "--"), (101, "++"), (106, "++")];
+        assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, 'u'))), ".HHH.");
+    }
+
+    #[test]
+    fn without_tunnels_a_restart_moves_no_traffic_and_a_new_node_joins_late() {
+        assert_eq!(standings(false, &[(0, "??", '-'), (5, "--", '-')]), "?.");
+        assert_eq!(standings(true, &[(0, "??", 'u'), (40, "--", 'u'), (80, "--", 'u')]), "HH.");
+    }
+}

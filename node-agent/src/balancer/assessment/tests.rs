@@ -1,0 +1,144 @@
+use sluice_abi::proxy::CHECKED;
+use sluice_plan::TargetRef;
+
+use super::*;
+use crate::balancer::health_checks::kube_proxy::cilium_id;
+use crate::balancer::health_checks::{kube_proxy, routes};
+use crate::balancer::next_hops::Path;
+use crate::balancer::node_view::fixtures::{BACKEND, ip, view};
+
+const OTHER: &str = "192.0.2.8";
+
+/// A node that balances a Service to [`BACKEND`] and [`OTHER`].
+struct Node {
+    assessor: Assessor,
+    plan: std::sync::Arc<NodePlan>,
+    checks: Checks,
+    start: Instant,
+}
+
+impl Node {
+    fn new(health_port: u16) -> Node {
+        let check =
+            sluice_plan::HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
+        let plan = view(|part| {
+            (part.settings.is_service, part.settings.probe) = (true, Probe::Tunnel);
+            (part.service.health_port, part.check) = (health_port, Some(check));
+            part.targets.push(TargetRef { vip: 0, backend: ip(OTHER), healthy: true });
+        })
+        .plan;
+        let paths = [(ip(BACKEND), Path::Resolved { hop: Default::default(), other_source: None })].into();
+        let mut checks = routes::checks(&plan, &Paths::default(), &BTreeSet::new());
+        checks.extend(kube_proxy::checks(&plan, &paths, &[]));
+        let assessor = Assessor { lacks_operator: true, ..Assessor::default() };
+        Node { assessor, plan, checks, start: Instant::now() }
+    }
+
+    fn assess(&mut self, second: u64, found: &[Health]) -> Findings {
+        let now = self.start + Duration::from_secs(second);
+        self.assessor.assess(&self.plan, &self.checks, &Paths::default(), found, &[], now)
+    }
+}
+
+impl Findings {
+    fn detour(&self) -> Option<Detour> {
+        self.detours.get("")?.backends.get(&ip(BACKEND)).copied()
+    }
+}
+
+fn result(id: CheckId, healthy: bool) -> Health {
+    let detail = if healthy { "" } else { "connect to it: refused" }.to_owned();
+    Health { policy: id.policy, address: id.backend, healthy, detail, proxies: None }
+}
+
+fn ping(backend: &str, healthy: bool) -> Health {
+    result(CheckId { policy: "IPIP".to_owned(), backend: ip(backend) }, healthy)
+}
+
+fn pong(backend: &str, flags: u16) -> Health {
+    Health { proxies: Some(flags), ..ping(backend, true) }
+}
+
+#[test]
+fn kube_proxy_counts_as_removed_only_after_its_port_has_stayed_closed() {
+    let mut node = Node::new(0);
+    for (second, answers, is_known) in [
+        (0, true, true),
+        (1, false, true),
+        (20, true, true),
+        (25, false, true),
+        (54, false, true),
+        (55, false, false),
+    ] {
+        let findings = node.assess(second, &[result(healthz_id(), answers)]);
+        assert_eq!(findings.assessment[""].has_kube_proxy, is_known, "{second}");
+    }
+}
+
+#[test]
+fn a_silent_backend_is_avoided_at_once_and_voted_out_late() {
+    let mut node = Node::new(0);
+    for (second, healthy, is_avoided, vote) in
+        [(0, true, false, true), (1, false, true, true), (45, false, true, true), (46, false, true, false)]
+    {
+        let findings = node.assess(second, &[ping(BACKEND, healthy)]);
+        assert_eq!((findings.detour().is_some(), findings.votes[0].healthy), (is_avoided, vote), "{second}");
+    }
+}
+
+#[test]
+fn a_backend_that_was_silent_before_the_agent_started_keeps_its_connections() {
+    let (mut node, expected) = (Node::new(0), Some(Detour { is_over: false, has_connections: true }));
+    assert_eq!(node.assess(0, &[ping(OTHER, true)]).detour(), None);
+    assert_eq!(node.assess(1, &[ping(OTHER, true)]).detour(), expected);
+    let findings = node.assess(5, &[ping(BACKEND, false), ping(OTHER, true)]);
+    assert_eq!((findings.detour(), findings.votes[0].healthy), (expected, true));
+}
+
+#[test]
+fn a_network_without_tunnels_gets_its_votes_at_once() {
+    let findings = Node::new(0).assess(5, &[ping(BACKEND, false), ping(OTHER, false)]);
+    assert_eq!(findings.detour(), Some(Detour { is_over: false, has_connections: false }));
+    assert!(findings.votes.iter().all(|vote| !vote.healthy));
+}
+
+#[test]
+fn a_backend_whose_health_port_has_closed_gets_no_new_connections() {
+    let mut node = Node::new(30_000);
+    let pods = pod_check_id(&node.plan.balancers.parts[0], ip(BACKEND));
+    for (answers, is_avoided) in [(false, false), (true, false), (false, true)] {
+        let findings = node.assess(0, &[ping(BACKEND, true), result(pods.clone(), answers)]);
+        assert_eq!(findings.detour().is_some(), is_avoided);
+        assert_eq!(
+            findings.assessment[""].recovered.len(),
+            usize::from(is_avoided),
+            "the operator must know"
+        );
+    }
+}
+
+#[test]
+fn a_rebooted_backend_is_avoided_until_it_has_the_proxies_of_the_others() {
+    let (mut node, both) = (Node::new(0), KUBE_PROXY | CILIUM);
+    for (health, is_over) in [
+        (pong(BACKEND, both | CHECKED), None),
+        // A restart of the agent alone changes nothing.
+        (pong(BACKEND, 0), None),
+        (ping(BACKEND, false), Some(false)),
+        (pong(BACKEND, 0), Some(false)),
+        (pong(BACKEND, KUBE_PROXY | CHECKED), Some(false)),
+        (pong(BACKEND, both | CHECKED), Some(true)),
+    ] {
+        let findings = node.assess(0, &[health.clone(), pong(OTHER, both | CHECKED)]);
+        assert_eq!(findings.detour().map(|detour| detour.is_over), is_over, "{health:?}");
+    }
+}
+
+#[test]
+fn a_node_misses_only_the_proxies_that_other_nodes_have() {
+    for (others, is_closed) in [(0, false), (KUBE_PROXY, true), (CILIUM, true)] {
+        let found = [result(healthz_id(), false), result(cilium_id(), false), pong(OTHER, others | CHECKED)];
+        let findings = Node::new(0).assess(0, &found);
+        assert_eq!(matches!(findings.assessment[""].proxy, Proxy::Closed(_)), is_closed, "{others}");
+    }
+}
