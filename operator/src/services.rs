@@ -8,6 +8,7 @@ mod backoff;
 mod cluster;
 mod decide;
 mod ledger;
+mod proxy_delay;
 mod request;
 mod status;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
 use cluster::{Assigned, Cluster};
+use proxy_delay::ProxyDelay;
 use writer::Writer;
 
 /// The pause after each pass, which combines a burst of changes into one pass.
@@ -48,17 +50,22 @@ impl ServiceController {
         mut fleet_status: watch::Receiver<Arc<FleetStatus>>,
     ) -> Infallible {
         let (writer, mut assigned) = (Writer::new(self.client), Assigned::new());
+        let mut proxy_delay = ProxyDelay::default();
         loop {
             let (state, fleet) = (desired.borrow_and_update().clone(), fleet_status.borrow().clone());
             let (mut retry_at, mut next_pass) = (None, Instant::now());
             if let Some(cluster) = Cluster::read(&self.settings, &state, &fleet) {
-                let decisions = decide::decide(&cluster, &assigned);
+                let (mut decisions, begun) = (decide::decide(&cluster, &assigned), Instant::now());
+                decisions
+                    .services
+                    .iter_mut()
+                    .for_each(|one| proxy_delay.apply(one.service, &mut one.status, begun));
                 let reserved = decisions.services.iter();
                 assigned = reserved
                     .map(|one| (one.service.uid().unwrap_or_default(), one.reserved.clone()))
                     .collect();
                 next_pass += next_pass.elapsed() * PAUSE_FACTOR;
-                retry_at = writer.write(decisions).await;
+                retry_at = writer.write(decisions).await.into_iter().chain(proxy_delay.end_pass(begun)).min();
             }
             sleep_until(next_pass.max(Instant::now() + PAUSE)).await;
             let is_other = |new: &Arc<FleetStatus>| {
