@@ -82,6 +82,7 @@ pub struct Snapshot {
     pub cordoned_nodes: BTreeSet<String>,
     /// The nodes that are not Ready, or whose pod network is unavailable.
     pub unready_nodes: BTreeSet<String>,
+    pub nodes_without_pod_network: BTreeSet<String>,
     /// Addresses of every node.
     pub node_addresses: BTreeSet<IpAddr>,
     /// By policy uid, the selected nodes from which no agent has ever connected.
@@ -216,6 +217,7 @@ pub(crate) fn snapshot(
         snapshot.node_addresses.extend(&node.addresses);
         snapshot.cordoned_nodes.extend(known.is_cordoned.then(|| name.to_owned()));
         snapshot.unready_nodes.extend(known.is_unready.then(|| name.to_owned()));
+        snapshot.nodes_without_pod_network.extend(known.lacks_pod_network.then(|| name.to_owned()));
         for (uid, assigned) in filters.iter().filter_map(|versions| versions.assigned(known, now)) {
             snapshot.rolling.entry(uid.to_owned()).or_default().insert(name.to_owned(), assigned);
         }

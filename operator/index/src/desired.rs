@@ -140,6 +140,7 @@ pub struct NodeObject {
     pub is_cordoned: bool,
     /// The node is not Ready, or its pod network is unavailable.
     pub is_unready: bool,
+    pub lacks_pod_network: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]

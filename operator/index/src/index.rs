@@ -308,6 +308,7 @@ impl Index {
                 labels,
                 is_cordoned,
                 is_unready,
+                lacks_pod_network: object.is_some_and(|object| object.lacks_pod_network),
                 hands_over: self.handovers.get(name),
             })
         })

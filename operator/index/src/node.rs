@@ -29,6 +29,7 @@ pub(crate) struct KnownNode<'a> {
     pub labels: &'a BTreeMap<String, String>,
     pub is_cordoned: bool,
     pub is_unready: bool,
+    pub lacks_pod_network: bool,
     /// The uids of the load balancers that it may still be handing over.
     pub hands_over: Option<&'a BTreeSet<String>>,
 }

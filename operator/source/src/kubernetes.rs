@@ -178,6 +178,7 @@ impl StaticConfig {
             pod_ranges: node.pod_ranges(),
             is_cordoned: node.is_cordoned(),
             is_unready: node.is_unready(),
+            lacks_pod_network: node.lacks_pod_network(),
         }
     }
 }

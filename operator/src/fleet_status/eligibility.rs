@@ -18,6 +18,7 @@ pub struct Evidence {
     /// The result of the node's check of its Service proxy. `None` while it has none.
     pub proxy: Option<Result<(), String>>,
     pub is_unready: bool,
+    pub lacks_pod_network: bool,
     /// The node is cordoned, and the Service can use other nodes to reach its pods.
     pub is_avoidable: bool,
 }
@@ -31,6 +32,7 @@ pub enum Objection {
     ProxyUnknown,
     ProxyFailed,
     Unconfirmed,
+    NoPodNetwork,
     Silent,
 }
 
@@ -39,6 +41,7 @@ impl Evidence {
     pub fn objection(&self) -> Option<Objection> {
         let objections = [
             (self.is_silent, Objection::Silent),
+            (self.lacks_pod_network, Objection::NoPodNetwork),
             (!self.has_confirmed.unwrap_or(self.is_in_use || self.is_new_service), Objection::Unconfirmed),
             (matches!(self.proxy, Some(Err(_))), Objection::ProxyFailed),
             (self.proxy.is_none() && !self.is_in_use, Objection::ProxyUnknown),
@@ -58,7 +61,8 @@ impl Evidence {
             }
             (Objection::Cordoned, _) => "the node is cordoned",
             (Objection::AgentUnreachable, _) => "the node's agent is not responding",
-            (Objection::Unready, _) => "the node is not Ready, or its pod network is unavailable",
+            (Objection::Unready, _) => "the node is not Ready",
+            (Objection::NoPodNetwork, _) => "the node's pod network is unavailable",
             (Objection::Unconfirmed, _) => {
                 "the node has not loaded the Service's current addresses and ports"
             }
@@ -109,6 +113,15 @@ mod tests {
     #[test]
     fn an_edit_or_an_agent_restart_moves_no_slots() {
         assert!(positions([qualified(), Evidence { is_in_use: true, ..Evidence::default() }]).is_empty());
+    }
+
+    #[test]
+    fn a_node_whose_pod_has_just_started_serves_before_one_without_a_pod_network() {
+        let broken = Evidence { is_unready: true, lacks_pod_network: true, ..qualified() };
+        assert_eq!(
+            positions([broken, Evidence { proxy: Some(Err(String::new())), ..Evidence::default() }]),
+            [0]
+        );
     }
 
     #[test]

@@ -124,6 +124,7 @@ impl<'a> ServiceReports<'a> {
                 evidence.has_confirmed = has_confirmed(node, balancer, self.now);
                 evidence.proxy = self.proxy(node, uid);
                 evidence.is_unready = self.snapshot.unready_nodes.contains(name);
+                evidence.lacks_pod_network = self.snapshot.nodes_without_pod_network.contains(name);
                 evidence.is_avoidable = !follows_pods
                     && self.snapshot.cordoned_nodes.contains(name)
                     && has_tunnel(node, balancer, backend);

@@ -78,10 +78,16 @@ impl Node {
 
     /// Whether the kubelet or the CNI reports a failure, or the kubelet is silent.
     pub fn is_unready(&self) -> bool {
-        self.status.conditions.iter().any(|Condition { kind, status }| match kind.as_str() {
-            "Ready" => status != "True",
-            "NetworkUnavailable" => status == "True",
-            _ => false,
-        })
+        self.lacks_pod_network()
+            || self
+                .status
+                .conditions
+                .iter()
+                .any(|Condition { kind, status }| kind == "Ready" && status != "True")
+    }
+
+    pub fn lacks_pod_network(&self) -> bool {
+        let mut conditions = self.status.conditions.iter();
+        conditions.any(|Condition { kind, status }| kind == "NetworkUnavailable" && status == "True")
     }
 }
