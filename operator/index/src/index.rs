@@ -25,7 +25,7 @@ use crate::service::ServiceFacts;
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
 use crate::upstream::UpstreamRequest;
-use deletions::Burst;
+use deletions::{Burst, Restoration};
 
 #[derive(Debug, Default)]
 pub struct Index {
@@ -45,6 +45,7 @@ pub struct Index {
     /// By node, the uids of the load balancers that it keeps for a moment after it is deselected.
     handovers: BTreeMap<String, BTreeSet<String>>,
     burst: Burst,
+    restoration: Restoration,
 }
 
 impl Index {
@@ -181,12 +182,15 @@ impl Index {
         let is_due = |at: Option<i64>| at.is_some_and(|at| at <= now);
         let (sets, filters) = (is_due(self.sets.next_expiry()), is_due(self.next_end()));
         self.sets.now = now;
-        self.burst.end_if_due(now) | (sets && self.resolve()) | filters
+        self.end_restoration_if_due(now) | self.burst.end_if_due(now) | (sets && self.resolve()) | filters
     }
 
-    /// Returns the next time at which a filter or a set entry expires, or a deleted set is removed.
+    /// Returns the next time at which a filter or a set entry expires, or a deleted object is removed.
     pub fn next_expiry(&self) -> Option<i64> {
-        [self.sets.next_expiry(), self.next_end(), self.burst.frees_sets_at()].into_iter().flatten().min()
+        [self.sets.next_expiry(), self.next_end(), self.burst.frees_sets_at(), self.restoration.ends_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns the next expiry time of any filter version that may be active.

@@ -197,6 +197,19 @@ fn a_held_prune_keeps_the_pass_filters_and_the_objects_that_were_deleted_with_it
 }
 
 #[test]
+fn the_guard_releases_the_rest_once_most_objects_are_restored() {
+    for (restored, held) in [("a g h b", Some(4)), ("a g h b c d e", None)] {
+        let mut index = after_a_prune();
+        index.update(desired(restored.split(' ').map(|name| filter(name, "192.0.2.0/24"))));
+        index.set_time(9_999);
+        assert!(names(&index).contains(&"f"));
+        assert_eq!(index.next_expiry(), held.is_none().then_some(10_000));
+        index.set_time(10_000);
+        assert_eq!((index.state().mass_deletion, names(&index).contains(&"f")), (held, held.is_some()));
+    }
+}
+
+#[test]
 fn a_later_deletion_is_not_held_even_after_a_restart() {
     let mut later = after_a_prune();
     later.set_time(2_000);

@@ -14,6 +14,16 @@ use crate::sets;
 
 /// Deletions that follow each other within this many milliseconds belong together. A prune deletes one object after another.
 const BURST_GAP: i64 = 2_000;
+/// After a user has restored most of the held objects, the guard waits this many milliseconds for the others.
+const RESTORE_GAP: i64 = 10_000;
+
+/// The progress of a user who undoes a mass deletion.
+#[derive(Debug, Default)]
+pub(super) struct Restoration {
+    restored: usize,
+    /// The time at which the remaining objects count as an ordinary deletion, in Unix milliseconds.
+    pub ends_at: Option<i64>,
+}
 
 /// The deletions of the last moments.
 #[derive(Debug, Default)]
@@ -48,17 +58,27 @@ impl Index {
 
     /// Confirms a mass deletion, and immediately completes all deletions that are rolling out. Returns true if anything changed.
     pub fn confirm_mass_deletion(&mut self) -> bool {
-        // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
-        let confirmed = self.desired.shows_deletions() && self.state.mass_deletion.take().is_some();
-        if confirmed {
-            self.state.held_deletions.clear();
-            self.burst = Burst::default();
-            self.remove_unheld(&self.desired.clone());
-            self.state.update_pools(&self.desired);
-        }
+        let confirmed = self.release_held();
         let before = self.state.entries.len();
         self.state.retain(|_, entry| !entry.deleted || !entry.leaves_in_waves());
         confirmed || self.state.entries.len() < before
+    }
+
+    /// Deletes the objects that a user has left out when restoring the others. Returns true if there were any.
+    pub(super) fn end_restoration_if_due(&mut self, now: i64) -> bool {
+        self.restoration.ends_at.take_if(|at| *at <= now).is_some() && self.release_held()
+    }
+
+    fn release_held(&mut self) -> bool {
+        // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
+        let is_released = self.desired.shows_deletions() && self.state.mass_deletion.take().is_some();
+        if is_released {
+            self.state.held_deletions.clear();
+            (self.burst, self.restoration) = Default::default();
+            self.remove_unheld(&self.desired.clone());
+            self.state.update_pools(&self.desired);
+        }
+        is_released
     }
 
     /// Generated balancers follow their Services, and the guard ignores them.
@@ -73,10 +93,16 @@ impl Index {
             (Some(_), held) if held.is_empty() => absent.clone(),
             (Some(_), held) => held,
         };
+        let restored = held.iter().filter(|key| desired.objects.contains_key(key)).count();
         held.retain(|key| {
             self.state.entries.contains_key(key) && !desired.objects.contains_key(key) && covers(guard, key)
         });
-        let new = &absent - &held;
+        if restored > 0 {
+            self.restoration.restored += restored;
+            let is_minor = held.len() < self.restoration.restored && !self.is_most(&held, &BTreeSet::new());
+            self.restoration.ends_at = is_minor.then_some(self.sets.now + RESTORE_GAP);
+        }
+        let (new, held_before) = (&absent - &held, held.len());
         if !new.is_empty() {
             self.burst.is_held = (self.burst.is_held && !held.is_empty()) || self.is_most(&new, &held);
             self.burst.ends_at = self.sets.now + BURST_GAP;
@@ -87,6 +113,9 @@ impl Index {
                 let passing = entries.filter(|(entry, _)| entry.filters().any(passes));
                 self.burst.pass_filters.extend(passing.map(|(entry, key)| (key, entry.clone())));
             }
+        }
+        if held.is_empty() || held.len() > held_before {
+            self.restoration = Restoration::default();
         }
         self.state.mass_deletion = (!held.is_empty()).then_some(held.len());
         self.state.held_deletions = held;
