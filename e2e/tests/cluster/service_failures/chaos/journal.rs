@@ -24,6 +24,10 @@ pub enum State {
     /// The operator is stopped, or is being replaced.
     OperatorDown,
     ApiServerDown,
+    /// Most objects are deleted.
+    Pruned,
+    /// The filter with the set names an interface that does not exist.
+    FilterMistyped,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,7 @@
 //! The events that change objects and pods.
 
 use super::history::{Event, Network, Object};
+use super::journal::State;
 use super::journal::Wanted::{Blocked, Either, Open};
 use super::manifests::{
     self, BACKUP, COMMITTED, DATABASE, EDITED, LISTED, Repository, SECOND_PORT, STAGED, VISITED,
@@ -25,16 +26,25 @@ impl World {
             Event::Edit(object) => self.edit(object),
             Event::Rename(object) => self.rename(object),
             Event::Mistype(object) => {
-                self.apply(&[repository.mistyped(object)]);
-                wait();
-                self.apply(&[repository.get(object)]);
+                let mistype = || {
+                    self.apply(&[repository.mistyped(object)]);
+                    wait();
+                    self.apply(&[repository.get(object)]);
+                };
+                if object == Object::Filter {
+                    self.journal.during(State::FilterMistyped, mistype)
+                } else {
+                    mistype()
+                }
             }
             Event::Conflict(object) => {
                 self.apply(&[repository.rival(object)]);
                 wait();
                 self.delete(&[repository.rival(object)]);
             }
-            Event::Prune { is_reversed } => self.prune(&repository, is_reversed, wait),
+            Event::Prune { is_reversed } => {
+                self.journal.during(State::Pruned, || self.prune(&repository, is_reversed, wait))
+            }
             Event::Visit => {
                 let visitor = [manifests::filter("visitor", "Pass", &[VISITED])];
                 self.journal.intend(&[(VISITED, Open)], || self.apply(&visitor));

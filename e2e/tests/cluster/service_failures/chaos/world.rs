@@ -103,8 +103,9 @@ impl World {
     pub fn helm(&self, verb: &str, chart: &str) {
         let selector = format!("--set-json=agent.nodeSelector={}", json!({AGENT_LABEL: "yes"}));
         let values = "--set=image.pullPolicy=Never,operator.persistence.storageClass=-,services.default=true";
+        let lists = format!("--set-json=addressSets.configMapNamespaces={}", json!([NAMESPACE]));
         let wait = ["--create-namespace", "--wait", "--timeout", install::PATIENT_HELM];
-        let command = [verb, "sluice", chart, "--namespace", NAMESPACE, &selector, values];
+        let command = [verb, "sluice", chart, "--namespace", NAMESPACE, &selector, &lists, values];
         self.lan.cluster.helm(&[&command[..], &wait].concat()).unwrap();
     }
 

@@ -2,7 +2,7 @@
 
 use super::super::history::Node;
 use super::super::journal::{Datagram, Entries, Intent, Span, State, Wanted};
-use super::super::manifests::{PORTS, STAGED};
+use super::super::manifests::{COMMITTED, EDITED, LISTED, PORTS, STAGED, VISITED};
 use super::{CHANGE_TIME, Fault, FaultKind};
 use crate::cluster::NODES;
 
@@ -14,6 +14,8 @@ const START_TIME: f64 = 5.0;
 const QUEUE_TIME: f64 = 3.5;
 /// The API server applies a commit object by object, so a single datagram may meet half of it.
 const LOST_IN_A_ROW: usize = 2;
+/// The time for which the deletion guard waits for the rest of the objects after a restoration.
+const RESTORE_TIME: f64 = 10.0;
 
 pub fn faults(journal: &Entries) -> Vec<Fault> {
     let end = journal.datagrams.last().map_or(0.0, |last| last.at - 1.0);
@@ -43,9 +45,24 @@ pub fn settled(journal: &Entries, intent: &Intent, node: Option<Node>) -> f64 {
     if intent.from < 0.1 {
         return 0.0;
     }
-    let (is_staged, applied) = (intent.port == STAGED, intent.applied);
+    let is_deletion =
+        [(VISITED, Wanted::Blocked), (COMMITTED, Wanted::Open)].contains(&(intent.port, intent.wanted));
+    let holds_it = |span: &&Span| {
+        span.state == State::Pruned
+            && span.from < journal.operator_reacts(intent.applied)
+            && intent.from < journal.operator_reacts(span.from)
+    };
+    let prune = journal.spans.iter().rfind(holds_it).filter(|_| is_deletion);
+    let applied = prune.map_or(intent.applied, |span| journal.operator_reacts(span.until) + RESTORE_TIME);
+    let is_staged = intent.port == STAGED;
     let needs = CHANGE_TIME + if is_staged { ROLLOUT_TIME } else { 0.0 };
-    journal.after_outages(applied, needs, |other| is_staged || node.is_none_or(|node| node == other))
+    let arrival = |applied| {
+        journal.after_outages(applied, needs, |other| is_staged || node.is_none_or(|node| node == other))
+    };
+    let mistypes = journal.spans.iter().filter(|span| span.state == State::FilterMistyped);
+    mistypes.filter(|_| [LISTED, EDITED].contains(&intent.port)).fold(arrival(applied), |due, span| {
+        if (applied..due).contains(&span.from) { arrival(span.until) } else { due }
+    })
 }
 
 fn wanted(journal: &Entries, &Datagram { at, node, port, .. }: &Datagram) -> Wanted {

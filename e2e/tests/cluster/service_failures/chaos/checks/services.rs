@@ -87,7 +87,14 @@ fn node_ports_fail(journal: &Entries, target: usize, at: f64) -> bool {
             impairs(span.state) && span.touches(at - NEAR, at + NEAR + CONNECT_TIMEOUT, CHANGE_TIME)
         })
     };
-    let near = journal.attempts.iter().filter(|one| one.target == target && (one.at - at).abs() < NEAR);
+    // While a failed node's pods are still endpoints, a few controls in a row can pass by luck.
+    let has_dead_pods =
+        journal.spans.iter().any(|span| span.state.failed_node().is_some() && span.touches(at, at, 0.0));
+    let before = if has_dead_pods && !journal.targets[target].is_local { 2.0 * NEAR } else { NEAR };
+    let near = journal
+        .attempts
+        .iter()
+        .filter(|one| one.target == target && (at - before..at + NEAR).contains(&one.at));
     let controls: Vec<_> = near.filter(|one| one.node.is_some_and(is_healthy)).collect();
     let always_works = |node| controls.iter().all(|one| one.node != node || one.error.is_none());
     if journal.targets[target].is_local {
