@@ -74,7 +74,9 @@ impl Enroller {
 impl Enrollment for Enroller {
     async fn enroll(&self, request: Request<EnrollRequest>) -> Result<Response<EnrollResponse>, Status> {
         let node = self.name(&request).await.inspect_err(|status| {
-            let claimed = sluice_pki::node_claimed_by(&request.get_ref().token).unwrap_or("?");
+            let claimed = sluice_pki::node_claimed_by(&request.get_ref().token);
+            // A ServiceAccount token has dots too, and must stay out of the log.
+            let claimed = claimed.filter(|name| NodeName::parse(name).is_ok()).unwrap_or("?");
             tracing::warn!(claimed, peer = ?request.remote_addr(), reason = status.message(), "enrollment rejected");
         })?;
         let (csr, series) = (&request.get_ref().csr, self.state.borrow().series(node.as_str()));
