@@ -108,7 +108,13 @@ impl HealthVotes {
         }
         let judged = all_checked.into_iter().filter_map(|(uid, (balancer, _))| {
             let leaving = snapshot.leaving_backends.get(uid).into_iter().flatten();
-            let unhealthy = unhealthy(balancer, leaving, reports.get(uid)?, rings.get(uid));
+            let unhealthy = unhealthy(
+                balancer,
+                leaving,
+                reports.get(uid)?,
+                rings.get(uid),
+                snapshot.held_backends.get(uid),
+            );
             (!unhealthy.is_empty()).then(|| (uid.clone(), unhealthy))
         });
         let mut unhealthy: Unhealthy = judged.collect();

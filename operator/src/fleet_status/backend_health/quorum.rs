@@ -31,12 +31,13 @@ impl Vote {
 }
 
 /// Judges the backends of each VIP family separately, and then the `leaving` ones, which are no longer in the spec. `rings` are
-/// the committed ones, which a new balancer does not have.
+/// the committed ones, which a new balancer does not have. `held` are the backends that have slots or drain.
 pub fn unhealthy<'a>(
     balancer: &Balancer,
     leaving: impl Iterator<Item = &'a IpAddr>,
     said: &BackendVotes,
     rings: Option<&Rings>,
+    held: Option<&BTreeSet<IpAddr>>,
 ) -> BTreeSet<IpAddr> {
     let (mut unhealthy, mut needs_all) = (BTreeSet::new(), false);
     for is_ipv4 in [true, false] {
@@ -50,11 +51,12 @@ pub fn unhealthy<'a>(
         // If no backend would be left, the checking nodes have most likely lost their routes.
         let all_fail = votes.iter().filter(|vote| is_complete(vote)).all(|vote| vote.fails_half());
         let one_is_healthy = votes.iter().any(|vote| !vote.is_down(all_fail));
-        // A new backend waits for its first passed check while another one is healthy. A backend that holds slots may lack votes
-        // too, if its check is new.
+        // A new backend waits for its first passed check while another one is healthy. A backend that has connections may
+        // lack votes too, if its check or a voter is new.
         let waits = |backend: &Backend| {
             one_is_healthy
                 && backend.weight > 0
+                && held.is_none_or(|held| !held.contains(&backend.address))
                 && rings.is_some_and(|rings| holds_no_slot(backend.address, rings))
         };
         let is_out = |backend: &Backend| match said.get(&backend.address) {
@@ -88,10 +90,16 @@ mod tests {
         service.backends.truncate(2);
         let [old, new] = [0, 1].map(|at| service.backends[at].address);
         let rings = repair_all(&Rings::new(), &service, &[new].into());
-        for (down, all, expected) in [(0, 1, vec![new]), (2, 3, vec![])] {
+        for (down, all, is_draining, expected) in
+            [(0, 1, false, vec![new]), (2, 3, false, vec![]), (0, 1, true, vec![])]
+        {
             let vote = |down, all| Vote { down, all, reason: String::new() };
             let votes = [(old, vote(2, 3)), (new, vote(down, all))].into();
-            assert_eq!(Vec::from_iter(unhealthy(&service, [].iter(), &votes, Some(&rings))), expected);
+            let held = BTreeSet::from_iter([old].into_iter().chain(is_draining.then_some(new)));
+            assert_eq!(
+                Vec::from_iter(unhealthy(&service, [].iter(), &votes, Some(&rings), Some(&held))),
+                expected
+            );
         }
     }
 }
