@@ -31,13 +31,36 @@ pub(super) struct Burst {
     /// In Unix milliseconds.
     ends_at: i64,
     is_held: bool,
-    /// They return if the guard holds the rest, whose Drop rules would otherwise take their traffic.
-    pass_filters: Vec<(ObjectKey, IndexEntry)>,
+    /// The objects that return if the guard holds the rest: those of the last [`BURST_GAP`] and all Pass filters, whose traffic the
+    /// held Drop rules would otherwise take.
+    deleted: Vec<Deleted>,
+}
+
+#[derive(Debug)]
+struct Deleted {
+    key: ObjectKey,
+    entry: IndexEntry,
+    /// In Unix milliseconds.
+    at: i64,
+}
+
+impl Deleted {
+    fn passes(&self) -> bool {
+        self.entry.filters().any(passes)
+    }
+
+    fn is_recent(&self, now: i64) -> bool {
+        now < self.at + BURST_GAP
+    }
 }
 
 impl Burst {
     fn sets(&self) -> impl Iterator<Item = &String> {
-        self.pass_filters.iter().flat_map(|(_, entry)| entry.filters()).flat_map(Filter::sets)
+        self.deleted
+            .iter()
+            .filter(|one| one.passes())
+            .flat_map(|one| one.entry.filters())
+            .flat_map(Filter::sets)
     }
 
     pub(super) fn frees_sets_at(&self) -> Option<i64> {
@@ -104,14 +127,19 @@ impl Index {
         }
         let (new, held_before) = (&absent - &held, held.len());
         if !new.is_empty() {
-            self.burst.is_held = (self.burst.is_held && !held.is_empty()) || self.is_most(&new, &held);
-            self.burst.ends_at = self.sets.now + BURST_GAP;
+            let now = self.sets.now;
+            self.burst.deleted.retain(|one| !desired.names(&one.key) && (one.passes() || one.is_recent(now)));
+            let recent =
+                self.burst.deleted.iter().filter(|one| one.is_recent(now)).map(|one| one.key.clone());
+            let together = recent.chain(new.iter().cloned()).collect();
+            self.burst.is_held = (self.burst.is_held && !held.is_empty()) || self.is_most(&together, &held);
+            self.burst.ends_at = now + BURST_GAP;
             if self.burst.is_held {
-                held.extend(new.into_iter().chain(self.restore_pass_filters(desired)));
+                held.extend(new.into_iter().chain(self.restore_burst()));
             } else {
-                let entries = new.into_iter().filter_map(|key| Some((self.state.entries.get(&key)?, key)));
-                let passing = entries.filter(|(entry, _)| entry.filters().any(passes));
-                self.burst.pass_filters.extend(passing.map(|(entry, key)| (key, entry.clone())));
+                let entries =
+                    new.into_iter().filter_map(|key| Some((self.state.entries.get(&key)?.clone(), key)));
+                self.burst.deleted.extend(entries.map(|(entry, key)| Deleted { key, entry, at: now }));
             }
         }
         if held.is_empty() || held.len() > held_before {
@@ -126,7 +154,7 @@ impl Index {
     fn is_most(&self, absent: &BTreeSet<ObjectKey>, held: &BTreeSet<ObjectKey>) -> bool {
         let written =
             self.state.entries.iter().filter(|(key, entry)| !entry.generated && !held.contains(key));
-        let objects: Vec<_> = written.map(|(key, _)| key).collect();
+        let objects = Vec::from_iter(written.map(|(key, _)| key).chain(absent).collect::<BTreeSet<_>>());
         let policies: Vec<_> =
             objects.iter().copied().filter(|key| key.kind.guards_mass_deletion()).collect();
         [objects, policies].iter().any(|all| {
@@ -134,11 +162,9 @@ impl Index {
         })
     }
 
-    fn restore_pass_filters(&mut self, desired: &Desired) -> Vec<ObjectKey> {
+    fn restore_burst(&mut self) -> Vec<ObjectKey> {
         let mut restored = Vec::new();
-        for (key, entry) in
-            std::mem::take(&mut self.burst.pass_filters).into_iter().filter(|(key, _)| !desired.names(key))
-        {
+        for Deleted { key, entry, .. } in std::mem::take(&mut self.burst.deleted) {
             self.state.take_deleted(&key);
             self.state.entries.insert(key.clone(), entry);
             restored.push(key);
