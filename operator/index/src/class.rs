@@ -60,6 +60,8 @@ pub struct Snapshot {
     pub upstream: Vec<UpstreamRequest>,
     /// The address pools, in the order in which they assign addresses.
     pub pools: Vec<AddressPool>,
+    /// By uid, the pools that overlap an older one, with the position of the range and the older pool's name.
+    pub pool_overlaps: BTreeMap<String, (usize, String)>,
     /// The addresses of nodes and control endpoints, and those of pods and Services within the pools.
     pub taken: BTreeSet<IpAddr>,
     /// See [`Snapshot::facts_of`].

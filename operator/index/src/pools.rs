@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ipnet::IpNet;
+use ipnet::{IpAdd, IpNet, IpSub};
 use sluice_policy::{AddressPool, AddressRange, BgpPeer};
 
 use crate::desired::Desired;
@@ -20,19 +20,48 @@ impl IndexState {
         pools
     }
 
+    /// Returns, by uid, the pools that overlap an older one. Each has the position of its range and the older pool's name.
+    pub(crate) fn pool_overlaps(&self) -> BTreeMap<String, (usize, String)> {
+        let first_overlap = |(pool, older): (&AddressPool, Vec<&AddressPool>)| {
+            let found = older.into_iter().find_map(|older| {
+                let overlaps = |own: &AddressRange| older.ranges.iter().any(|range| range.overlaps(own));
+                Some((pool.ranges.iter().position(overlaps)?, older.object.name.clone()))
+            });
+            Some((pool.object.uid.clone(), found?))
+        };
+        self.with_older_pools().filter_map(first_overlap).collect()
+    }
+
+    fn with_older_pools(&self) -> impl Iterator<Item = (&AddressPool, Vec<&AddressPool>)> {
+        let aged = |entry| Some((IndexEntry::address_pool(entry)?, entry.first_seen));
+        let pools: Vec<(&AddressPool, i64)> = self.entries.values().filter_map(aged).collect();
+        pools.clone().into_iter().map(move |(pool, own)| {
+            (pool, pools.iter().filter(|(_, other)| *other < own).map(|(older, _)| *older).collect())
+        })
+    }
+
+    /// A pool gets no address that an older pool has.
+    ///
     /// An address stays granted while a load balancer uses it. Deleting, renaming, shrinking or restricting an XdpAddressPool
     /// therefore interrupts no Service.
     pub(crate) fn update_pools(&mut self, desired: &Desired) {
         let previous = std::mem::take(&mut self.pools);
-        for pool in self.entries.values().filter_map(IndexEntry::address_pool) {
+        let mut pools = Vec::new();
+        for (pool, older) in self.with_older_pools() {
+            let taken = older.iter().flat_map(|older| &older.ranges);
+            let ranges = taken.fold(pool.ranges.clone(), |ranges, taken| {
+                ranges.into_iter().flat_map(|range| without(range, taken)).collect()
+            });
             let known = || {
                 previous.iter().find(|old| old.object.name == pool.object.name)?.selected_namespaces.clone()
             };
-            self.pools.push(AddressPool {
+            pools.push(AddressPool {
+                ranges,
                 selected_namespaces: select(pool, desired).or_else(known),
                 ..pool.clone()
             });
         }
+        self.pools = pools;
         let current = self.address_pools();
         let balancers = self.entries.values().filter_map(|entry| entry.active_balancer.as_ref());
         let used = balancers.flat_map(|one| one.addresses.iter().map(|vip| (*vip, &one.object.namespace)));
@@ -58,6 +87,26 @@ impl IndexState {
             }
         }
     }
+}
+
+/// Returns the parts of `range` below and above `taken`.
+fn without(range: AddressRange, taken: &AddressRange) -> Vec<AddressRange> {
+    if !range.overlaps(taken) {
+        return vec![range];
+    }
+    let (below, above) = match (taken.first, taken.last) {
+        (IpAddr::V4(first), IpAddr::V4(last)) => {
+            (first.saturating_sub(1).into(), last.saturating_add(1).into())
+        }
+        (IpAddr::V6(first), IpAddr::V6(last)) => {
+            (first.saturating_sub(1).into(), last.saturating_add(1).into())
+        }
+        _ => return vec![range],
+    };
+    let lower =
+        (range.first < taken.first).then_some(AddressRange { last: below, is_prefix: false, ..range });
+    let upper = (taken.last < range.last).then_some(AddressRange { first: above, is_prefix: false, ..range });
+    lower.into_iter().chain(upper).collect()
 }
 
 /// Returns the namespaces that the pool's selectors match, or `None` while their labels are unknown.

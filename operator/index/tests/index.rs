@@ -197,6 +197,18 @@ fn a_held_prune_keeps_the_pass_filters_and_the_objects_that_were_deleted_with_it
 }
 
 #[test]
+fn a_prune_is_held_even_if_its_deletions_arrive_one_by_one() {
+    for (pause, expected) in [(300, "a b c d e"), (2_000, "e")] {
+        let (mut index, all) = (Index::default(), ["a", "b", "c", "d", "e"]);
+        for deleted in 0..5 {
+            index.set_time(deleted as i64 * pause);
+            index.update(desired(all[deleted..].iter().map(|name| filter(name, "192.0.2.0/24"))));
+        }
+        assert_eq!(names(&index).join(" "), expected);
+    }
+}
+
+#[test]
 fn the_guard_releases_the_rest_once_most_objects_are_restored() {
     for (restored, held) in [("a g h b", Some(4)), ("a g h b c d e", None)] {
         let mut index = after_a_prune();
@@ -468,4 +480,34 @@ fn the_cluster_set_follows_the_nodes_and_survives_a_restart_without_the_source()
     assert_eq!(prefixes(&restarted), prefixes(&index));
     restarted.update(with_nodes(1));
     assert_eq!(prefixes(&restarted), ["10.244.2.0/24", "172.30.0.2/32"]);
+}
+
+#[test]
+fn a_newer_pool_gets_no_address_of_an_older_one() {
+    let with_pools = |pools: &[(&str, &str)]| {
+        let mut desired = Desired::clone(&desired([]));
+        for (name, addresses) in pools {
+            let pool = json!({
+                "apiVersion": "sluice.dev/v1alpha1",
+                "kind": "XdpAddressPool",
+                "metadata": {"name": name, "uid": name},
+                "spec": {"addresses": [addresses]}
+            });
+            let pool =
+                Arc::new(Object::AddressPool(serde_json::from_value(pool).expect("an XdpAddressPool")));
+            desired.objects.insert(ObjectKey::new(Kind::XdpAddressPool, "", name), pool);
+        }
+        Arc::new(desired)
+    };
+    let (mut index, old, new) = (Index::default(), ("old", "203.0.113.8/30"), ("new", "203.0.113.0/24"));
+    index.update(with_pools(&[old]));
+    for (pools, owners) in [(&[old, new][..], "new old old new"), (&[new], "new new new new")] {
+        index.update(with_pools(pools));
+        let snapshot = index.snapshot();
+        let holders = [7, 8, 11, 12].into_iter().flat_map(|host| {
+            snapshot.pools.iter().filter(move |pool| pool.holds([203, 0, 113, host].into()))
+        });
+        assert_eq!(Vec::from_iter(holders.map(|pool| pool.object.name.as_str())).join(" "), owners);
+        assert_eq!(Vec::from_iter(snapshot.pool_overlaps.keys()).len(), pools.len() - 1);
+    }
 }

@@ -34,6 +34,12 @@ fn usage(pool: &AddressPool, is_ipv4: bool, snapshot: &Snapshot) -> Option<PoolU
 }
 
 fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, String)> {
+    if let Some((index, name)) = snapshot.pool_overlaps.get(&pool.object.uid) {
+        let message = format!(
+            "spec.addresses[{index}]: overlaps the older XdpAddressPool {name}, which keeps these addresses: remove them from one"
+        );
+        return Some((reason::CONFLICT, message));
+    }
     for other in snapshot.pools.iter().filter(|other| other.object != pool.object && !other.is_retired) {
         if let Some(index) =
             pool.ranges.iter().position(|own| other.ranges.iter().any(|range| range.overlaps(own)))

@@ -82,6 +82,7 @@ impl Index {
             rejected,
             arrivals: written.map(|entry| (entry.uid.clone(), entry.first_seen)).collect(),
             pools,
+            pool_overlaps: self.state.pool_overlaps(),
             upstream,
             taken: taken.into_keys().chain(self.listed_addresses().copied()).collect(),
             service_facts: self.state.service_facts.clone(),
