@@ -14,7 +14,7 @@ use crate::frames::{self, Message};
 use crate::link::{Link, Settings};
 use crate::pacer::{ARP_GAP, NDP_GAP, Pacer};
 use crate::tenure::Task;
-use crate::{Announcements, Binding, Conflict, Mac, Outcome};
+use crate::{Announcements, Binding, Conflict, Epoch, Mac, Outcome};
 
 /// The times of the broadcasts for a new backend address.
 const BACKEND_BROADCASTS: [Duration; 3] =
@@ -30,6 +30,7 @@ pub struct Announcer {
     arp: Pacer,
     ndp: Pacer,
     allows_bursts: bool,
+    was_cut_off: bool,
     reserved: BTreeSet<IpAddr>,
     backends: BTreeSet<Binding>,
     backend_broadcasts: BTreeSet<(Instant, Binding)>,
@@ -42,6 +43,7 @@ impl Default for Announcer {
             arp: Pacer::new(ARP_GAP),
             ndp: Pacer::new(NDP_GAP),
             allows_bursts: false,
+            was_cut_off: false,
             reserved: BTreeSet::new(),
             backends: BTreeSet::new(),
             backend_broadcasts: BTreeSet::new(),
@@ -52,6 +54,8 @@ impl Default for Announcer {
 impl Announcer {
     pub fn update(&mut self, wanted: &Announcements, now: Instant) {
         let mut settings = link_settings(wanted);
+        // An operator that was cut off with this node has the later epoch, and the less informed plan.
+        let epoch = if wanted.was_cut_off { Epoch::default() } else { wanted.epoch };
         for &(ifindex, mac) in settings.keys() {
             if self.links.get(&ifindex).is_none_or(|link| link.mac() != mac) {
                 self.links.insert(ifindex, Link::new(mac, now));
@@ -59,9 +63,9 @@ impl Announcer {
         }
         for (ifindex, link) in &mut self.links {
             let settings = settings.remove(&(*ifindex, link.mac())).unwrap_or_default();
-            link.update(Settings { epoch: wanted.epoch, revision: wanted.plan_revision, ..settings }, now);
+            link.update(Settings { epoch, revision: wanted.plan_revision, ..settings }, now);
         }
-        self.allows_bursts = wanted.allows_bursts;
+        (self.allows_bursts, self.was_cut_off) = (wanted.allows_bursts, wanted.was_cut_off);
         self.reserved.clone_from(&wanted.reserved);
         self.backend_broadcasts.retain(|(_, backend)| wanted.backends.contains(backend));
         for gained in wanted.backends.difference(&self.backends) {
@@ -113,7 +117,7 @@ impl Announcer {
         let jobs =
             self.links.iter().filter_map(|(ifindex, link)| Some((link.next_job(is_ipv4, now)?, *ifindex)));
         let (job, ifindex) = jobs.min()?;
-        if job.task == Task::Refresh && !self.pacer(is_ipv4).allows_refresh(now) {
+        if job.task == Task::Refresh && (self.was_cut_off || !self.pacer(is_ipv4).allows_refresh(now)) {
             return None;
         }
         Some((ifindex, self.links.get_mut(&ifindex)?.perform(&job, now)?))
@@ -151,7 +155,9 @@ fn link_settings(wanted: &Announcements) -> BTreeMap<(u32, Mac), Settings> {
     for &Binding { ifindex, address, mac } in &wanted.vips {
         let revision = wanted.revisions.get(&address).copied().unwrap_or_default();
         let holds_back = wanted.held_back.contains(&address);
-        let candidacy = Candidacy { is_fit: !wanted.last_resort.contains(&address), holds_back, revision };
+        let gives_way = holds_back && wanted.was_cut_off;
+        let is_fit = !gives_way && !wanted.last_resort.contains(&address);
+        let candidacy = Candidacy { is_fit, holds_back, revision };
         links.entry((ifindex, mac)).or_default().vips.insert(address, candidacy);
     }
     links

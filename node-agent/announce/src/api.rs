@@ -23,8 +23,10 @@ pub struct Announcements {
     pub vips: BTreeSet<Binding>,
     /// The addresses among `vips` that this node takes only while no fitter candidate exists.
     pub last_resort: BTreeSet<IpAddr>,
-    /// The addresses that this node claims later than other candidates, because its plan may be outdated.
+    /// The addresses that this node claims only if no other candidate does, because its plan may be outdated.
     pub held_back: BTreeSet<IpAddr>,
+    /// This node is or was cut off. Its claims to the addresses in `held_back` lose to all others.
+    pub was_cut_off: bool,
     /// A hash of each VIP's configuration. Nodes that have the same configuration must have the same hash.
     pub revisions: BTreeMap<IpAddr, u32>,
     /// The epoch of this node's plan.

@@ -29,7 +29,7 @@ const DEMAND: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug)]
 pub struct Candidacy {
     pub is_fit: bool,
-    /// The node lets all other standbys claim first. It keeps a VIP that it has.
+    /// The node takes the VIP from no owner, and lets all other standbys claim first.
     pub holds_back: bool,
     pub revision: u32,
 }
@@ -116,7 +116,10 @@ impl Election {
     pub fn on_use(&mut self, sender: Mac, peers: &Peers, now: Instant) -> bool {
         let Role::Owner { tenure, .. } = &mut self.role else { return false };
         if peers.is_sluice_node(sender) || self.legacy_owner.is_some_and(|(mac, _)| mac == sender) {
-            tenure.defend(now);
+            // After a partition, the winner's broadcast can arrive before its claim.
+            if !self.candidacy.holds_back {
+                tenure.defend(now);
+            }
         } else {
             tenure.on_conflict(sender, now);
         }
@@ -188,6 +191,9 @@ impl Election {
         let claims = context.peers.contenders(self.vip).filter(|other| other.claim.stage != Stage::Yielded);
         let owner = claims.reduce(|best, other| if other.outranks(&best, self.vip) { other } else { best });
         let Some(due) = standby.observe(owner, own, context) else { return };
+        if self.candidacy.holds_back && owner.is_some() {
+            return;
+        }
         let listened = self.candidate_since + if context.has_all_claims { LISTEN } else { MAX_LISTEN };
         // All fit standbys with a current plan get their turn before the others.
         let is_worse = !own.claim.is_fit || standby.owner.is_some_and(|owner| owner.has_newer_plan_than(own));

@@ -171,6 +171,17 @@ fn a_node_that_holds_back_keeps_its_vips_and_takes_others_last() {
 }
 
 #[test]
+fn an_owner_that_was_cut_off_yields_even_with_a_newer_plan() {
+    let mut lan = with_standbys(1);
+    let vips = BTreeSet::from_iter(lan.vips.iter().copied());
+    set_plan(&mut lan, 1, 1, 1);
+    set_plan(&mut lan, 0, 2, 2);
+    lan.edit(0, |wanted| (wanted.held_back, wanted.was_cut_off) = (vips, true));
+    lan.run(8000);
+    assert_owner(&lan, 1);
+}
+
+#[test]
 fn a_stale_owner_yields_after_five_seconds() {
     let mut lan = with_standbys(2);
     set_plan(&mut lan, 2, 1, 1);
