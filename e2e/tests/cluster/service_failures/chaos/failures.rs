@@ -114,12 +114,14 @@ impl World {
     }
 
     fn replace(&self, node: Node, wait: impl FnOnce()) {
-        let disk = self.lan.cluster.state().join(format!("nodes/{node}/root/var/lib/sluice-agent"));
+        let disk = self.lan.cluster.state().join(format!("nodes/{node}/root"));
         std::thread::scope(|threads| {
             self.journal.during(State::Replaced(node), || {
                 self.power_cycle(node, || {
                     self.kubectl(&format!("delete node {node}"));
-                    _ = std::fs::remove_dir_all(disk);
+                    _ = std::fs::remove_dir_all(disk.join("var/lib/sluice-agent"));
+                    // A new node is not Ready until Cilium has written this file.
+                    _ = std::fs::remove_file(disk.join("etc/kubernetes/cni/05-cilium.conflist"));
                     wait();
                 });
                 if self.has_cilium {
