@@ -101,7 +101,7 @@ impl Engine {
         outputs: Outputs,
         steering: Steering,
     ) -> Engine {
-        let Started { datapath, store, netlink, facts, operators, restored, confirmation } = started;
+        let Started { datapath, store, netlink, facts, operators, restored, confirmation, .. } = started;
         let applied = AppliedState::at_startup(restored);
         let addresses = interfaces::addresses(&facts, &applied.plan);
         let default_routes = now.default_routes.clone();

@@ -57,7 +57,7 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
     let client = client_config(&config, &started, set_prefixes);
     let vault = Arc::new(DiskIdentityStore(started.store.clone()));
     let (datapath, store) = (started.datapath.clone(), started.store.clone());
-    let plan = wired.outputs.plan.subscribe();
+    let (plan, has_booted) = (wired.outputs.plan.subscribe(), started.has_booted);
     let steering = Steering::open(&datapath, store.clone()).await?;
     let registrations = sockets::serve(config.state.clone(), steering.maps());
     // The engine publishes the restored plan. A task that started earlier would act on an empty one.
@@ -75,7 +75,7 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
         });
     }
     parts.spawn(registrations);
-    let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store)?;
+    let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store, has_booted)?;
     parts.spawn(wired.capturer.run(datapath.clone()));
     parts.spawn(drop_samples::follow(datapath.clone(), wired.sampling, wired.samples.clone()));
     let sampler =

@@ -49,6 +49,7 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
         open_or_replace(&config.state, |store| Records::read(config, store))?;
     let store = Arc::new(store);
     let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
+    let has_booted = !datapath.call(|datapath| datapath.has_links()).await?;
     let netlink = Netlink::open()?;
     let facts = netlink.facts().await.context("reading this node's interfaces")?;
     let restored = restore(plan, &store, &datapath, (&netlink, &facts), &operators).await?;
@@ -65,7 +66,7 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     }
     // A rejection counts even without a stored plan, because the first plan of all may have been rolled back.
     let confirmation = confirmation.filter(|trial| restored.is_some() || trial.until().is_none());
-    Ok((Started { datapath, store, netlink, facts, operators, restored, confirmation }, thread))
+    Ok((Started { datapath, store, netlink, facts, operators, restored, confirmation, has_booted }, thread))
 }
 
 /// The operator may be unreachable, so the log is the only place where a policy that is not enforced shows.

@@ -317,7 +317,13 @@ fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
     balancer.backends = [recovered, standby].map(|address| Backend { address, weight: 1 }).into();
     let rings = repair_all(&rings, &balancer, &unhealthy);
     for now in [0, 1] {
-        sluice_compile::balance::drain_standbys(&rings, &mut drains, &balancer, &[recovered].into(), now);
+        sluice_compile::balance::drain_standbys(
+            &rings,
+            &mut drains,
+            &balancer,
+            &[(recovered, [].into())].into(),
+            now,
+        );
     }
     let (_, drains) = advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS);
     let [drain] = &Vec::from_iter(drains.values().flatten())[..] else { panic!("{drains:?}") };
@@ -334,7 +340,8 @@ fn a_standby_drains_even_if_the_recovery_is_reported_after_the_slots_have_moved(
     let before = service.set("ABC", 0).ring().clone();
     service.set("C", 10);
     let Service { balancer, rings, drains, .. } = &mut service;
-    sluice_compile::balance::drain_standbys(rings, drains, balancer, &[address('A')].into(), 20);
+    let sets = [(address('A'), [['B', 'C'].map(address).to_vec()].into())].into();
+    sluice_compile::balance::drain_standbys(rings, drains, balancer, &sets, 20);
     for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
         let drain = drains.values().flatten().find(|drain| drain.slots.contains(&slot)).unwrap();
         let standby = sluice_plan::standby(slot, ['B', 'C'].map(address)).unwrap();

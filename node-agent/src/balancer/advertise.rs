@@ -65,6 +65,7 @@ impl Advertiser {
                 standing.held_back(&view, &self.assessment.borrow(), is_connected, Instant::now().into_std());
             let mut announcements = layer2::announcements(&view, &serving, &readiness.last_resort);
             announcements.held_back = held_back.clone().unwrap_or_default();
+            announcements.was_cut_off = standing.was_cut_off();
             announcements.allows_bursts = self.arp_bursts;
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);

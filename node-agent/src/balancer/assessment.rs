@@ -1,6 +1,7 @@
 //! Turns the results of this node's checks into the state of each load balancer's backends. No I/O.
 
 mod proxies;
+mod standby_sets;
 #[cfg(test)]
 mod tests;
 mod troubles;
@@ -15,9 +16,10 @@ use sluice_health::{CheckId, Checks, Health, Route};
 use sluice_plan::{BalancerPart, NodePlan, Probe};
 
 use super::health_checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
-use super::health_checks::routes::check_id;
+use super::health_checks::routes::{check_id, is_ping};
 use super::next_hops::Paths;
 use proxies::Proxies;
+use standby_sets::StandbySets;
 use troubles::{GRACE, Trouble, follow};
 
 /// If other backends answer pings, one that is in use counts as silent after this time without its first answer.
@@ -41,8 +43,9 @@ pub struct BalancerState {
     pub own_backend: Option<IpAddr>,
     /// The backends of a Service that have stopped answering pings, and still keep their connections.
     pub silent: Vec<IpAddr>,
-    /// The backends of a Service that answer pings, and have or had a detour. The operator lets their standbys drain.
-    pub recovered: Vec<IpAddr>,
+    /// The backends of a Service that answer pings and have or had a detour, with the sets from which their standbys came. The
+    /// operator lets those drain.
+    pub recovered: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
     /// This node has slots.
     pub has_slots: bool,
     /// A backend that is in use has never answered this node's pings.
@@ -87,6 +90,8 @@ pub struct Findings {
 pub struct Assessor {
     /// The agent has no connection to the operator.
     pub lacks_operator: bool,
+    /// The node has booted, and has not assessed its stored plan yet.
+    pub has_booted: bool,
     /// The checks that have ever passed.
     passed: BTreeSet<CheckId>,
     /// Since when each backend in use owes its first pong, although others answer.
@@ -95,6 +100,7 @@ pub struct Assessor {
     proxy_closed_at: Option<Instant>,
     /// By uid and backend.
     troubles: BTreeMap<(String, IpAddr), Trouble>,
+    standby_sets: StandbySets,
 }
 
 type Results<'a> = BTreeMap<CheckId, &'a Health>;
@@ -109,6 +115,8 @@ struct Round<'a> {
     proxies: Proxies,
     /// The shared checks that some other node has passed, which shows that the network passes their tunnel.
     working_tunnels: BTreeSet<String>,
+    /// The other nodes may have led around this one.
+    was_absent: bool,
     /// The assessor's state after the previous round.
     troubles: BTreeMap<(String, IpAddr), Trouble>,
     awaited: BTreeMap<CheckId, Instant>,
@@ -156,9 +164,14 @@ impl Assessor {
             now,
         );
         let of_others = self.passed.iter().filter(|id| !own.contains(&id.backend));
+        let working_tunnels: BTreeSet<String> = of_others.map(|id| id.policy.clone()).collect();
+        let is_remote_ping =
+            |id: &CheckId| is_ping(id) && working_tunnels.contains(&id.policy) && !own.contains(&id.backend);
+        let answers = results.iter().filter(|(id, _)| is_remote_ping(id)).map(|(_, health)| health.healthy);
         let round = Round {
             proxies: Proxies::of(&results, &self.passed),
-            working_tunnels: of_others.map(|id| id.policy.clone()).collect(),
+            was_absent: std::mem::take(&mut self.has_booted) || answers.max() == Some(false),
+            working_tunnels,
             troubles: std::mem::take(&mut self.troubles),
             awaited: std::mem::take(&mut self.awaited),
             checks,
@@ -169,6 +182,7 @@ impl Assessor {
         };
         let mut findings = Findings { proxies: round.proxies.own, ..Findings::default() };
         plan.balancers.parts.iter().for_each(|part| self.assess_balancer(part, &round, &mut findings));
+        self.standby_sets.retain(|key| self.troubles.contains_key(key));
         findings
     }
 
@@ -183,7 +197,10 @@ impl Assessor {
         let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
         let draining: BTreeSet<&IpAddr> =
             part.settings.drains.iter().flat_map(|drain| &drain.previous).collect();
-        for (backend, has_slots) in backends(part) {
+        let backends = backends(part);
+        let with_slots =
+            Vec::from_iter(backends.iter().filter(|(_, has_slots)| **has_slots).map(|(backend, _)| *backend));
+        for (backend, has_slots) in backends {
             let is_own = round.own.contains(&backend);
             state.own_backend = state.own_backend.or(is_own.then_some(backend));
             state.has_slots |= is_own && has_slots;
@@ -214,7 +231,15 @@ impl Assessor {
             let key = (uid.clone(), backend);
             let grace =
                 if is_silent || !has_connections || self.lacks_operator { Duration::ZERO } else { GRACE };
-            let trouble = follow(round.troubles.get(&key).copied(), current, has_connections, grace, now);
+            let is_returning =
+                is_own && is_pinged && has_slots && round.was_absent && !part.service.without_tunnel;
+            let mut trouble = round.troubles.get(&key).copied();
+            if is_returning && trouble.and_then(|trouble| trouble.detour).is_none_or(|detour| detour.is_over)
+            {
+                trouble = Some(Trouble::recovered(now));
+                self.standby_sets.note(&key, with_slots.iter().copied());
+            }
+            let trouble = follow(trouble, current, has_connections, grace, now);
             let may_return = is_silent && trouble.is_some_and(|trouble| trouble.may_return(now));
             state.silent.extend(may_return.then_some(backend));
             // A vote against the backend ends its connections.
@@ -233,8 +258,14 @@ impl Assessor {
             let Some(detour) = trouble.detour else { continue };
             detours.backends.insert(backend, detour);
             detours.silent.extend(is_silent.then_some(backend));
-            let has_standbys = part.settings.is_service && detour.has_connections;
-            state.recovered.extend((has_standbys && current != BackendState::Dead).then_some(backend));
+        }
+        self.standby_sets.update(uid, &with_slots, &mut detours);
+        for (backend, detour) in detours.backends.iter().filter(|_| part.settings.is_service) {
+            if detour.has_connections && state.backends.get(backend) != Some(&BackendState::Dead) {
+                state
+                    .recovered
+                    .insert(*backend, detours.standby_sets.get(backend).cloned().unwrap_or_default());
+            }
         }
         findings.detours.extend((!detours.backends.is_empty()).then(|| (uid.clone(), detours)));
         findings.assessment.insert(uid.clone(), state);

@@ -36,7 +36,6 @@ pub async fn run(
     loop {
         tokio::select! {
             () = sleep(pause) => {}
-            // A backend can fall silent in the first seconds of a drain.
             () = falls_silent(&mut assessment) => {}
         }
         let before = std::mem::take(&mut untracked);
@@ -54,7 +53,7 @@ pub async fn run(
         let begun = Instant::now();
         let (plan, states) = (plan.borrow().clone(), assessment.borrow().clone());
         let swept =
-            spawn_blocking(move || sweep(&records, &before, &DrainingSlots::of(&plan, &states))).await?;
+            spawn_blocking(move || sweep(&records, &before, &DrainingSlots::asked(&plan, &states))).await?;
         last_failure
             .note(swept.map(|now| untracked = now).context("cannot update the records of connections"));
         pause = INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);

@@ -27,6 +27,8 @@ use crate::store::Store;
 const POLL: Duration = Duration::from_millis(500);
 
 pub struct Checker {
+    /// The agent has found no program attached.
+    pub has_booted: bool,
     pub kernel: DatapathHandle,
     pub store: Arc<Store>,
     pub view: watch::Receiver<Arc<NodeView>>,
@@ -65,6 +67,7 @@ impl Checker {
         let mut installed = self.store.get(DETOURS).unwrap_or_default().unwrap_or_default();
         let (mut interfaces, mut assessor) =
             (BTreeSet::new(), Assessor::resuming(&installed, Instant::now()));
+        assessor.has_booted = self.has_booted;
         let (mut is_outdated, mut has_news, mut proxies) = (true, false, 0);
         let (mut view, mut paths) = (Arc::<NodeView>::default(), Paths::default());
         loop {

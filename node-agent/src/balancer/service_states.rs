@@ -11,7 +11,7 @@ use sluice_compile::balance::Flow;
 use sluice_datapath::{ActiveSlot, ActiveSlots, TrackedConnection};
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, NodePlan, SlotSet};
-use sluice_proto::v1::{ServiceState, ServiceStates};
+use sluice_proto::v1::{ServiceState, ServiceStates, StandbySet};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -74,7 +74,12 @@ fn report(states: &Assessment, idle: &Idle) -> Vec<ServiceState> {
         idle_udp_slots: idle.get(uid).map(|[_, udp]| udp.0.clone()).unwrap_or_default(),
         is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
         silent_backends: state.silent.iter().map(IpAddr::to_string).collect(),
-        recovered_backends: state.recovered.iter().map(IpAddr::to_string).collect(),
+        recovered_backends: state.recovered.keys().map(IpAddr::to_string).collect(),
+        standby_sets: state
+            .recovered
+            .iter()
+            .flat_map(|(backend, sets)| standby_sets(*backend, sets))
+            .collect(),
     });
     reports
         .filter(|report| {
@@ -86,6 +91,11 @@ fn report(states: &Assessment, idle: &Idle) -> Vec<ServiceState> {
                 || !report.silent_backends.is_empty()
         })
         .collect()
+}
+
+fn standby_sets(backend: IpAddr, sets: &[Vec<IpAddr>]) -> impl Iterator<Item = StandbySet> {
+    let texts = sets.iter().map(|set| set.iter().map(IpAddr::to_string).collect());
+    texts.map(move |standbys| StandbySet { backend: backend.to_string(), standbys })
 }
 
 /// Returns the idle slots by balancer uid. A slot is busy if conntrack or the program's own record says so.
@@ -134,6 +144,15 @@ struct Port<'a> {
 
 impl<'a> DrainingSlots<'a> {
     pub fn of(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
+        DrainingSlots::select(plan, states, false)
+    }
+
+    /// Returns the slots in which this node may be asked for its connections. While a backend is silent, that can be any slot.
+    pub fn asked(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
+        DrainingSlots::select(plan, states, true)
+    }
+
+    fn select(plan: &'a NodePlan, states: &Assessment, includes_detours: bool) -> DrainingSlots<'a> {
         let rings = sluice_datapath::vips(plan).unwrap_or_default();
         let sizes: BTreeMap<u32, u32> =
             rings.into_iter().map(|(_, vip)| (vip.balancer, vip.mask + 1)).collect();
@@ -141,13 +160,14 @@ impl<'a> DrainingSlots<'a> {
         for (position, part) in (0..).zip(&plan.balancers.parts).filter(|(_, part)| part.settings.is_service)
         {
             let size = sizes.get(&position).copied().unwrap_or(part.service.slots);
-            let own = states.get(&part.policy.uid).and_then(|state| state.own_backend).filter(|_| size > 0);
-            let Some(own) = own else { continue };
+            let Some(state) = states.get(&part.policy.uid).filter(|_| size > 0) else { continue };
+            let Some(own) = state.own_backend else { continue };
             for drain in part.settings.drains.iter().filter(|drain| drain.previous.contains(&own)) {
                 draining.add(part, drain.vip, size, drain.slots.iter().copied());
             }
             // The plan does not say which UDP slots drain. A report covers all ports, so it must then consider all of their slots.
-            for position in (0..part.vips.len() as u32).filter(|_| part.service.drains_udp) {
+            let needs_all = part.service.drains_udp || (includes_detours && !state.silent.is_empty());
+            for position in (0..part.vips.len() as u32).filter(|_| needs_all) {
                 draining.add(part, position, size, 0..size);
             }
         }
@@ -247,6 +267,18 @@ mod tests {
             draining.note_activity(&ActiveSlot { vip: ip(VIP), protocol: TCP, port, slot, quiet_for });
         }
         assert_eq!(draining.idle()[""][0], (1..4).collect());
+    }
+
+    #[test]
+    fn a_node_may_be_asked_in_any_slot_while_a_backend_is_silent() {
+        let view = view(|part| (part.settings.is_service, part.service.slots) = (true, 256));
+        for silent in [vec![], vec![ip("192.0.2.8")]] {
+            let expected = silent.is_empty();
+            let state = BalancerState { own_backend: Some(ip(BACKEND)), silent, ..BalancerState::default() };
+            let states = [(String::new(), state)].into();
+            assert_eq!(DrainingSlots::asked(&view.plan, &states).is_empty(), expected);
+            assert!(DrainingSlots::of(&view.plan, &states).is_empty());
+        }
     }
 
     #[test]

@@ -49,6 +49,7 @@ impl BalancerTasks {
         config: &Config,
         datapath: &DatapathHandle,
         store: Arc<Store>,
+        has_booted: bool,
     ) -> anyhow::Result<AbortOnDropHandle<()>> {
         let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed } = self;
         let (paths_sender, paths) = watch::channel(Paths::default());
@@ -89,6 +90,7 @@ impl BalancerTasks {
         ));
         tasks.spawn(
             Checker {
+                has_booted,
                 kernel: datapath.clone(),
                 store: store.clone(),
                 view: view.clone(),

@@ -24,6 +24,8 @@ pub struct Started {
     pub operators: Vec<SocketAddr>,
     pub restored: Option<RestoredPlan>,
     pub confirmation: Option<Confirmation>,
+    /// The agent has found no program attached.
+    pub has_booted: bool,
 }
 
 /// The plan confirmed last, and what became of it now.

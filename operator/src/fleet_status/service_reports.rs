@@ -1,9 +1,9 @@
 //! Collects the evidence about the backends of Services from the nodes' reports and the Node objects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_compile::balance::IdleSlots;
+use sluice_compile::balance::{IdleSlots, StandbySets};
 use sluice_index::Snapshot;
 use sluice_plan::SlotSet;
 use sluice_policy::{Balancer, Tunnel};
@@ -26,7 +26,7 @@ pub struct ServiceReports<'a> {
     /// By balancer uid and backend, the number of nodes that report it as silent.
     silences: BTreeMap<&'a str, BTreeMap<IpAddr, usize>>,
     /// By balancer uid, the backends that any node has recently led around.
-    recovered: BTreeMap<&'a str, BTreeSet<IpAddr>>,
+    recovered: BTreeMap<&'a str, StandbySets>,
     /// By balancer uid, the number of connected nodes that balance it.
     voters: BTreeMap<&'a str, usize>,
 }
@@ -59,7 +59,17 @@ impl<'a> ServiceReports<'a> {
                 *reports.silences.entry(uid).or_default().entry(backend).or_default() += 1;
             }
             for backend in parse(&state.recovered_backends) {
-                reports.recovered.entry(uid).or_default().insert(backend);
+                reports.recovered.entry(uid).or_default().entry(backend).or_default();
+            }
+            for set in &state.standby_sets {
+                let Ok(backend) = set.backend.parse() else { continue };
+                reports
+                    .recovered
+                    .entry(uid)
+                    .or_default()
+                    .entry(backend)
+                    .or_default()
+                    .insert(parse(&set.standbys));
             }
         }
         for class in snapshot.classes.values().filter(|_| !reports.silences.is_empty()) {

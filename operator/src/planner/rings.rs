@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use sluice_compile::balance::{
-    Drains, IdleSlots, Rings, advance, drain_stand_ins, drain_standbys, draining_backends, next_deadline,
-    vips,
+    Drains, IdleSlots, Rings, StandbySets, advance, drain_stand_ins, drain_standbys, draining_backends,
+    next_deadline, vips,
 };
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
@@ -27,7 +27,7 @@ pub struct ServiceBackends {
     pub silent: BTreeSet<IpAddr>,
     pub idle: IdleSlots,
     /// Some node has led around them, so their standbys may have connections.
-    pub recovered: BTreeSet<IpAddr>,
+    pub recovered: StandbySets,
 }
 
 /// The state of all backends. Both maps are by balancer uid.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use sluice_plan::standby;
 use sluice_policy::{Balancer, Tunnel};
 
-use crate::balance::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous, draining_backends};
+use crate::balance::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous, StandbySets, draining_backends};
 use crate::balance::rebalance::Weighted;
 use crate::balance::ring::Ring;
 use crate::balance::vip::Vip;
@@ -100,9 +100,8 @@ impl<'a> DrainRules<'a> {
         groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
     }
 
-    /// Adds the standbys to each TCP slot that a `recovered` backend owns or drains, while the slot's list has room.
-    pub fn with_standbys(&self, ring: &Ring, drains: &[Drain], recovered: &BTreeSet<IpAddr>) -> Vec<Drain> {
-        // A standby may have lost its own slots since the detour.
+    /// Adds the standbys to each TCP slot that a bypassed backend owns or drains, while the slot's list has room.
+    pub fn with_standbys(&self, ring: &Ring, drains: &[Drain], bypassed: &StandbySets) -> Vec<Drain> {
         let mut in_use = draining_backends(drains);
         in_use.extend(ring.backends());
         let extended = |slot: u32, planned: &[Previous]| {
@@ -113,15 +112,15 @@ impl<'a> DrainRules<'a> {
                 planned.to_vec()
             };
             let chain = planned.iter().map(|entry| entry.backend).chain([owner]);
-            let standbys = chain.filter(|backend| recovered.contains(backend)).flat_map(|backend| {
-                let is_other = |other: &IpAddr| *other != backend;
-                [
-                    standby(slot, ring.backends().iter().copied().filter(is_other)),
-                    standby(slot, in_use.iter().copied().filter(is_other)),
-                ]
-            });
+            let standbys =
+                chain.filter_map(|backend| bypassed.get_key_value(&backend)).flat_map(|(backend, sets)| {
+                    let sets = sets.iter().map(Vec::as_slice).chain(sets.is_empty().then(|| ring.backends()));
+                    sets.filter_map(move |set| {
+                        standby(slot, set.iter().copied().filter(|other| other != backend))
+                    })
+                });
             let mut has_grown = false;
-            for standby in standbys.flatten().filter(|standby| *standby != owner) {
+            for standby in standbys.filter(|standby| *standby != owner && in_use.contains(standby)) {
                 if list.len() < MAX_PREVIOUS && list.iter().all(|entry| entry.backend != standby) {
                     (list, has_grown) = (tcp(owner, self.entry(standby, self.deadline, slot), &list), true);
                 }

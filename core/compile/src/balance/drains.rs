@@ -14,6 +14,9 @@ pub const MAX_PREVIOUS: usize = 3;
 /// The drains of a balancer. A VIP whose slots are all steady has no entry.
 pub type Drains = BTreeMap<Vip, Vec<Drain>>;
 
+/// The backends that nodes have led around. Each has the sets from which they chose its standbys, or none if the nodes do not know them.
+pub type StandbySets = BTreeMap<IpAddr, BTreeSet<Vec<IpAddr>>>;
+
 /// The slots in which each backend has reported that it has no connection. A Service's backend keeps its other slots past their deadline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdleSlots {

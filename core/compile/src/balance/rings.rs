@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use sluice_policy::Balancer;
 
 use crate::balance::drain_rules::DrainRules;
-use crate::balance::drains::{Drains, IdleSlots, draining_backends};
+use crate::balance::drains::{Drains, IdleSlots, StandbySets, draining_backends};
 use crate::balance::hash;
 use crate::balance::rebalance::{Weighted, repair, repair_draining};
 use crate::balance::ring::Ring;
@@ -75,7 +75,7 @@ pub fn drain_standbys(
     rings: &Rings,
     drains: &mut Drains,
     balancer: &Balancer,
-    recovered: &BTreeSet<IpAddr>,
+    recovered: &StandbySets,
     now: i64,
 ) {
     let (unhealthy, idle) = Default::default();

@@ -20,6 +20,9 @@ pub struct Detours {
     /// The last backend of a draining slot cannot be asked, because it has no conntrack from which to learn its connections.
     #[serde(skip)]
     pub lacks_conntrack: bool,
+    /// By backend, each set of backends from which its standbys were chosen. A later plan may have other ones.
+    #[serde(skip)]
+    pub standby_sets: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,13 +41,11 @@ pub enum Receiver {
     ThisNode,
 }
 
-/// The backends of a port that pass this node's checks.
-#[derive(Default)]
-pub struct Standbys {
-    /// Those that have slots.
+/// The backends of a port.
+pub struct Backends {
+    pub all: Vec<IpAddr>,
+    /// Those that have slots and pass this node's checks.
     pub usable: Vec<IpAddr>,
-    /// Those that have slots or drain.
-    pub in_use: Vec<IpAddr>,
 }
 
 impl Detours {
@@ -58,7 +59,7 @@ impl Detours {
         &self,
         slot: u32,
         planned: &[IpAddr],
-        standbys: &Standbys,
+        backends: &Backends,
         is_udp: bool,
     ) -> Vec<Receiver> {
         let (mut receivers, mut earlier) = (Vec::new(), Vec::new());
@@ -68,21 +69,21 @@ impl Detours {
                 receivers.push(own);
                 continue;
             };
-            let among = |candidates: &[IpAddr]| {
-                standby(slot, candidates.iter().copied().filter(|other| *other != backend))
-                    .map(Receiver::Backend)
+            let among = |candidates: &Vec<IpAddr>| {
+                let other = standby(slot, candidates.iter().copied().filter(|other| *other != backend));
+                other.map(Receiver::Backend).or(self.may_hand_off.then_some(Receiver::ThisNode))
             };
-            let other = among(&standbys.usable).or(self.may_hand_off.then_some(Receiver::ThisNode));
-            // The plan may have changed since the standby got its connections.
-            earlier.extend([other, among(&standbys.in_use)].into_iter().flatten());
-            match (other, detour.is_over, detour.has_connections, position) {
+            let sets =
+                self.standby_sets.get(&backend).map_or(std::slice::from_ref(&backends.usable), Vec::as_slice);
+            earlier.extend(sets.iter().filter_map(among));
+            match (among(&backends.usable), detour.is_over, detour.has_connections, position) {
                 (Some(other), false, false, _) => receivers.push(other),
                 (Some(other), false, true, 0) => receivers.extend([other, own]),
-                // The last receiver takes the connections that no receiver has recorded. Other nodes may have reached the backend.
-                (Some(other), true, _, 0) => receivers.extend([own, other, own]),
                 _ => receivers.push(own),
             }
         }
+        earlier.retain(|standby| !matches!(standby, Receiver::Backend(gone) if !backends.all.contains(gone)));
+        // The last receiver stays last, because it takes the connections that no receiver has recorded.
         for standby in earlier {
             if !receivers.contains(&standby) && receivers.len() <= MAX_PREVIOUS {
                 receivers.extend((receivers.len() == 1).then(|| receivers[0]));
@@ -134,8 +135,8 @@ impl Detours {
 mod tests {
     use super::*;
 
-    fn standbys(usable: &[IpAddr]) -> Standbys {
-        Standbys { usable: usable.to_vec(), in_use: usable.to_vec() }
+    fn standbys(usable: &[IpAddr]) -> Backends {
+        Backends { all: usable.to_vec(), usable: usable.to_vec() }
     }
 
     /// Backends are letters, and `.` is this node's kube-proxy. The detour concerns `A`.
@@ -186,18 +187,23 @@ mod tests {
 
     #[test]
     fn a_standby_keeps_its_connections_when_the_plan_changes() {
-        let [a, b, c] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
+        let [a, b, c, gone] = [1, 2, 3, 4].map(|host| IpAddr::from([10, 0, 0, host]));
         let detours = Detours {
             backends: [(a, Detour { is_over: true, has_connections: true })].into(),
+            standby_sets: [(a, vec![vec![b], vec![gone]])].into(),
             ..Detours::default()
         };
-        for slot in 0..16 {
-            let earlier = Receiver::Backend(standby(slot, [b, c]).unwrap());
-            for (planned, usable) in [(vec![c, a], vec![b, c]), (vec![c, a], vec![c]), (vec![a], vec![a])] {
-                let found =
-                    detours.receivers(slot, &planned, &Standbys { usable, in_use: vec![a, b, c] }, false);
-                assert!(found.contains(&earlier), "{found:?}");
-                assert_eq!([found[0], found[found.len() - 1]], [planned[0], a].map(Receiver::Backend));
+        for (planned, usable, expected) in [
+            (vec![c, a], vec![c], [c, b, a]),
+            (vec![a], vec![a], [a, b, a]),
+            (vec![a], vec![a, b, c], [a, b, a]),
+        ] {
+            let backends = Backends { all: vec![a, b, c], usable };
+            for slot in 0..16 {
+                assert_eq!(
+                    detours.receivers(slot, &planned, &backends, false),
+                    expected.map(Receiver::Backend)
+                );
             }
         }
     }
@@ -235,7 +241,7 @@ mod tests {
         let detours = Detours { backends: [(a, recovered)].into(), ..Detours::default() };
         assert_eq!(
             detours.receivers(0, &[a, b, a], &standbys(&[a, c]), false),
-            [a, c, b, a].map(Receiver::Backend)
+            [a, b, c, a].map(Receiver::Backend)
         );
     }
 }

@@ -1,13 +1,13 @@
 //! Lays out the ring of one port from the plan and the node's detours. No I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_abi::{MAX_PREVIOUS, NO_BACKEND};
 use sluice_plan::protocol::UDP;
 use sluice_plan::{BalancerPart, TargetRef};
 
-use super::detours::{Detours, Receiver, Standbys};
+use super::detours::{Backends, Detours, Receiver};
 
 /// One port of one VIP, with its positions in the plan.
 pub struct Port<'a> {
@@ -67,15 +67,10 @@ impl Ring {
     }
 
     fn take_detours(&mut self, port: &Port, detours: &Detours, numbers: &BTreeMap<IpAddr, u16>) {
-        let drains = port.part.settings.drains.iter().filter(|drain| drain.vip == port.position.0);
-        let draining: BTreeSet<&IpAddr> = drains.flat_map(|drain| &drain.previous).collect();
-        let mut standbys = Standbys::default();
-        for (target, _) in port.targets.iter().filter(|(target, _)| detours.allows(target.backend)) {
-            standbys.usable.extend(target.healthy.then_some(target.backend));
-            standbys
-                .in_use
-                .extend((target.healthy || draining.contains(&target.backend)).then_some(target.backend));
-        }
+        let healthy =
+            port.targets.iter().filter(|(target, _)| target.healthy).map(|(target, _)| target.backend);
+        let usable = healthy.filter(|backend| detours.allows(*backend)).collect();
+        let backends = Backends { all: numbers.keys().copied().collect(), usable };
         let is_udp = port.part.vips[port.position.0 as usize].protocol == UDP;
         let backend = |number: u16| port.targets.get(usize::from(number)).map(|(target, _)| target.backend);
         let number = |receiver: Receiver| match receiver {
@@ -87,7 +82,7 @@ impl Ring {
             let previous = (0..MAX_PREVIOUS).map(|at| (list >> (16 * at)) as u16);
             let planned: Vec<IpAddr> = std::iter::once(owner).chain(previous).map_while(backend).collect();
             if planned.iter().any(|backend| detours.backends.contains_key(backend)) {
-                let receivers = detours.receivers(slot as u32, &planned, &standbys, is_udp);
+                let receivers = detours.receivers(slot as u32, &planned, &backends, is_udp);
                 let chain: Vec<u16> = receivers.into_iter().map(number).collect();
                 self.slots[slot] = self.position_of(&chain[1..]) << 16 | u32::from(chain[0]);
             }

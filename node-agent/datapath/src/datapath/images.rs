@@ -54,6 +54,11 @@ impl Datapath {
         &self.node_maps.site.next_hops
     }
 
+    /// Whether a program is attached. Before the first plan, that tells a restart of the agent from a boot.
+    pub fn has_links(&self) -> bool {
+        !self.links.is_empty()
+    }
+
     /// Returns the interfaces whose XDP program has a balancer image.
     pub fn attached_interfaces(&self) -> BTreeSet<u32> {
         let with_image = self

@@ -31,6 +31,8 @@ pub struct Standing {
     connected_at: Option<Instant>,
     has_current_plan: bool,
     has_joined: bool,
+    /// Several backends have fallen silent, and none answered. The fault was then most likely this node's.
+    was_cut_off: bool,
     has_decided: bool,
 }
 
@@ -45,8 +47,14 @@ impl Standing {
             connected_at: None,
             has_current_plan: false,
             has_joined: false,
+            was_cut_off: false,
             has_decided: false,
         }
+    }
+
+    /// Whether other nodes have probably taken this node's VIPs over, and should keep them.
+    pub fn was_cut_off(&self) -> bool {
+        self.was_cut_off
     }
 
     /// Returns the VIPs that other nodes should attract, or `None` until the node knows whether the tunnel works.
@@ -71,6 +79,10 @@ impl Standing {
         if self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead) {
             (self.since, self.stored_epoch, self.connected_at) = (now, view.epoch, None);
             (self.has_current_plan, self.has_joined) = (false, false);
+            let backends = states.iter().flatten().flat_map(|state| &state.backends);
+            let dead =
+                backends.filter(|(_, state)| **state == BackendState::Dead).map(|(backend, _)| backend);
+            self.was_cut_off |= BTreeSet::from_iter(dead).len() > 1;
         }
         let is_patient = now < self.since + PATIENCE;
         self.connected_at = is_connected.then(|| self.connected_at.unwrap_or(now));
@@ -78,6 +90,7 @@ impl Standing {
             || self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT)
             || !is_patient;
         self.has_joined |= self.tunnels_have_worked && self.has_current_plan && !lacks_answers;
+        self.was_cut_off &= !self.has_joined;
         let is_waiting = self.is_new == Some(true) && is_patient && lacks_answers;
         let holds_back = !self.has_joined && (self.tunnels_have_worked || is_waiting);
         let is_checking = states.contains(&None) || has_backend(BackendState::Unknown);
@@ -99,7 +112,7 @@ mod tests {
     /// Each step has the second, the states of two backends, and the operator. A backend is `?` before its first result, `+` if it answers
     /// and `-` if not. The operator is `c` if it is connected, `u` once it has sent a plan, and `-` otherwise.
     ///
-    /// Returns `?` while the node has not decided, `H` while it holds back, and `.` otherwise.
+    /// Returns `?` while the node has not decided, `H` while it holds back, `C` if it was also cut off, and `.` otherwise.
     fn standings(is_new: bool, steps: &[(u64, &str, char)]) -> String {
         let (mut view, start) = (view(|part| part.settings.is_service = true), Instant::now());
         let mut standing = Standing::new(&if is_new { NodeView::default() } else { view.clone() }, start);
@@ -119,7 +132,11 @@ mod tests {
                 [(String::new(), BalancerState { backends, lacks_answers, ..Default::default() })];
             let now = start + Duration::from_secs(second);
             let held = standing.held_back(&view, &assessment.into(), operator != '-', now);
-            held.map_or('?', |vips| if vips.is_empty() { '.' } else { 'H' })
+            held.map_or('?', |vips| match (vips.is_empty(), standing.was_cut_off()) {
+                (true, _) => '.',
+                (false, false) => 'H',
+                (false, true) => 'C',
+            })
         };
         steps.iter().map(step).collect()
     }
@@ -141,7 +158,7 @@ mod tests {
     #[test]
     fn a_node_that_was_cut_off_waits_again() {
         let steps = [(0, "++"), (90, "--"), (100, "--"), (101, "++"), (106, "++")];
-        assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, 'u'))), ".HHH.");
+        assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, 'u'))), ".CCC.");
     }
 
     #[test]

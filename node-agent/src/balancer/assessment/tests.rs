@@ -14,6 +14,7 @@ struct Node {
     assessor: Assessor,
     plan: std::sync::Arc<NodePlan>,
     checks: Checks,
+    own: Vec<IpAddr>,
     start: Instant,
 }
 
@@ -31,12 +32,12 @@ impl Node {
         let mut checks = routes::checks(&plan, &Paths::default(), &BTreeSet::new());
         checks.extend(kube_proxy::checks(&plan, &paths, &[]));
         let assessor = Assessor { lacks_operator: true, ..Assessor::default() };
-        Node { assessor, plan, checks, start: Instant::now() }
+        Node { assessor, plan, checks, own: Vec::new(), start: Instant::now() }
     }
 
     fn assess(&mut self, second: u64, found: &[Health]) -> Findings {
         let now = self.start + Duration::from_secs(second);
-        self.assessor.assess(&self.plan, &self.checks, &Paths::default(), found, &[], now)
+        self.assessor.assess(&self.plan, &self.checks, &Paths::default(), found, &self.own, now)
     }
 }
 
@@ -141,4 +142,32 @@ fn a_node_misses_only_the_proxies_that_other_nodes_have() {
         let findings = Node::new(0).assess(0, &found);
         assert_eq!(matches!(findings.assessment[""].proxy, Proxy::Closed(_)), is_closed, "{others}");
     }
+}
+
+#[test]
+fn a_node_that_was_off_or_cut_off_asks_its_own_standbys() {
+    for (has_booted, answers, expected) in
+        [(false, [true; 3], false), (true, [true; 3], true), (false, [true, false, true], true)]
+    {
+        let mut node = Node { own: vec![ip(BACKEND)], ..Node::new(0) };
+        node.assessor.has_booted = has_booted;
+        let [.., findings] =
+            answers.map(|answers| node.assess(0, &[ping(BACKEND, true), ping(OTHER, answers)]));
+        assert_eq!(findings.detour().map(|detour| detour.is_over), expected.then_some(true));
+        assert_eq!(
+            findings.assessment[""].recovered.get(&ip(BACKEND)),
+            expected.then_some(&vec![vec![ip(OTHER)]])
+        );
+    }
+}
+
+#[test]
+fn a_detour_remembers_its_standbys_when_the_plan_changes() {
+    let mut node = Node::new(0);
+    node.assess(0, &[ping(BACKEND, false), ping(OTHER, true)]);
+    node.assess(1, &[ping(BACKEND, true), ping(OTHER, true)]);
+    let added = TargetRef { vip: 0, backend: ip("192.0.2.9"), healthy: true };
+    std::sync::Arc::make_mut(&mut node.plan).balancers.parts[0].targets.push(added);
+    let findings = node.assess(2, &[ping(BACKEND, true), ping(OTHER, true)]);
+    assert_eq!(findings.detours[""].standby_sets[&ip(BACKEND)], [[ip(OTHER)]]);
 }

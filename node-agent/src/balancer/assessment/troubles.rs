@@ -24,6 +24,10 @@ pub struct Trouble {
 }
 
 impl Trouble {
+    pub fn recovered(now: Instant) -> Trouble {
+        Trouble { since: now, detour: Some(Detour { is_over: true, has_connections: true }) }
+    }
+
     pub fn may_return(&self, now: Instant) -> bool {
         self.detour.is_some_and(|detour| detour.has_connections) && now < self.since + SILENCE_LIMIT
     }

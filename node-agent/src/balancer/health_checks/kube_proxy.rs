@@ -24,6 +24,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_PER_CHECK: Duration = Duration::from_millis(10);
 /// kube-proxy's rules stay while it restarts, so a short absence must not count.
 const HEALTHZ_FALL: u32 = 10;
+/// kube-proxy answers before it has written its rules.
+const HEALTHZ_RISE: u32 = 3;
 /// A kube-proxy that has not answered since the agent's start may have no rules, so its absence counts after a second.
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 const POD_FALL: u32 = 2;
@@ -57,7 +59,11 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own: &[IpAddr]) -
     let mut checks: Checks =
         addresses.into_iter().map(|(id, address)| (id, get(address, interval, POD_FALL))).collect();
     if services().next().is_some() {
-        let healthz = |address| Check { pace: Some(INTERVAL), ..get(address, FIRST_INTERVAL, HEALTHZ_FALL) };
+        let healthz = |address| Check {
+            pace: Some(INTERVAL),
+            rise: HEALTHZ_RISE,
+            ..get(address, FIRST_INTERVAL, HEALTHZ_FALL)
+        };
         checks.extend([(healthz_id(), healthz(HEALTHZ)), (cilium_id(), healthz(CILIUM_HEALTHZ))]);
     }
     checks

@@ -17,13 +17,20 @@ use crate::balancer::next_hops::Path;
 const PING_PACE: Duration = Duration::from_millis(200);
 /// With many nodes, the pace grows by this for each one.
 const PACE_PER_PING: Duration = Duration::from_micros(1_500);
+/// The names of the pings that all Services share.
+const IPIP: &str = "IPIP";
+const GUE: &str = "GUE";
+
+pub fn is_ping(id: &CheckId) -> bool {
+    [IPIP, GUE].contains(&id.policy.as_str())
+}
 
 /// Returns the id of a backend's check. Services share the default check, because it concerns only the way to the node.
 pub fn check_id(part: &BalancerPart, backend: IpAddr) -> CheckId {
     let policy = match (&part.settings.probe, part.service.without_tunnel, part.settings.is_gue) {
         (_, true, _) => "no tunnel",
-        (Probe::Tunnel, _, false) => "IPIP",
-        (Probe::Tunnel, _, true) => "GUE",
+        (Probe::Tunnel, _, false) => IPIP,
+        (Probe::Tunnel, _, true) => GUE,
         _ => &part.policy.uid,
     };
     CheckId { policy: policy.to_owned(), backend }
