@@ -4,6 +4,7 @@ use super::super::history::Node;
 use super::super::journal::{Attempt, Entries, Interruption, Pod, Span, State, Target};
 use super::super::traffic::CONNECT_TIMEOUT;
 use super::{CHANGE_TIME, Fault, FaultKind};
+use crate::cluster::NODES;
 
 /// The time in which a VIP and its slots leave a silent node.
 const FAILOVER_TIME: f64 = 2.0;
@@ -76,6 +77,7 @@ fn may_fail(journal: &Entries, &Attempt { at, target, .. }: &Attempt) -> bool {
     !must_work(journal, &journal.targets[target], at)
         || (journal.targets[target].is_local && journal.pods.values().any(is_unnoticed))
         || journal.spans.iter().any(is_failing_over)
+        || lacks_agents(journal, at, at + CONNECT_TIMEOUT)
         || node_ports_fail(journal, target, at)
 }
 
@@ -128,9 +130,22 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
         target.is_local && one.answered > one.opened + 1.0 && one.from < one.opened + RECORD_TIME;
     (one.error.is_none() && one.until - one.from <= MAX_STALL)
         || has_stale_record
+        || lacks_agents(journal, one.from, one.until)
         || relies_on_outdated_node(journal, one.from)
         || journal.spans.iter().any(excuses)
         || journal.interruptions.iter().any(fails_alike)
+}
+
+/// Whether a node is silent while no other one has an agent that could lead around it.
+fn lacks_agents(journal: &Entries, from: f64, until: f64) -> bool {
+    let has_none = |at: f64| {
+        let states =
+            || journal.spans.iter().filter(|span| span.touches(at, at, FAILOVER_TIME)).map(|span| span.state);
+        states().any(|state| state.silent_node().is_some())
+            && NODES.into_iter().all(|node| states().any(|state| state.outdated_node() == Some(node)))
+    };
+    let starts = journal.spans.iter().map(|span| span.from).filter(|start| (from..until).contains(start));
+    starts.chain([from]).any(has_none)
 }
 
 /// Whether a rebooted node is still without its plan while one other node is silent, and the last one has no agent or no proxy.
