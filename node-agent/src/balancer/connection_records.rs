@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,10 +34,11 @@ pub async fn run(
     mut assessment: watch::Receiver<Arc<Assessment>>,
 ) -> anyhow::Result<()> {
     let (mut untracked, mut pause, mut last_failure) = (BTreeSet::new(), INTERVAL, LastFailure::default());
+    let mut silent = BTreeSet::new();
     loop {
         tokio::select! {
             () = sleep(pause) => {}
-            () = falls_silent(&mut assessment) => {}
+            () = falls_silent(&mut assessment, &mut silent) => {}
         }
         let before = std::mem::take(&mut untracked);
         // A replacement for kube-proxy may forward connections without conntrack.
@@ -60,11 +62,14 @@ pub async fn run(
     }
 }
 
-async fn falls_silent(assessment: &mut watch::Receiver<Arc<Assessment>>) {
-    let silent =
-        |states: &Assessment| BTreeSet::from_iter(states.values().flat_map(|state| state.silent.clone()));
-    let before = silent(&assessment.borrow());
-    if assessment.wait_for(|states| !silent(states).is_subset(&before)).await.is_err() {
+/// Waits for a silent backend that `known` lacks, and keeps `known` current.
+async fn falls_silent(assessment: &mut watch::Receiver<Arc<Assessment>>, known: &mut BTreeSet<IpAddr>) {
+    let has_new = |states: &Arc<Assessment>| {
+        let before =
+            std::mem::replace(known, states.values().flat_map(|state| state.silent.clone()).collect());
+        !known.is_subset(&before)
+    };
+    if assessment.wait_for(has_new).await.is_err() {
         std::future::pending().await
     }
 }
@@ -90,4 +95,26 @@ fn sweep(
     untracked.intersection(before).try_for_each(|fingerprint| records.remove(*fingerprint))?;
     unrecorded.into_iter().try_for_each(|fingerprint| records.add(fingerprint))?;
     Ok(&untracked - before)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::balancer::assessment::BalancerState;
+    use crate::balancer::node_view::fixtures::{BACKEND, ip};
+
+    #[test]
+    fn a_backend_that_falls_silent_again_starts_another_sweep() {
+        let states =
+            |silent| Arc::new([(String::new(), BalancerState { silent, ..Default::default() })].into());
+        let ((sender, mut assessment), mut known) = (watch::channel(states(vec![])), [ip(BACKEND)].into());
+        let mut waiting = pin!(falls_silent(&mut assessment, &mut known));
+        for (silent, expected) in [(vec![ip(BACKEND)], false), (vec![], false), (vec![ip(BACKEND)], true)] {
+            sender.send_replace(states(silent));
+            assert_eq!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(), expected);
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! Checks that a VIP does as well as the node port of a healthy node, and that Ready tells the truth.
 
+use std::collections::BTreeSet;
+
 use super::super::history::Node;
 use super::super::journal::{Attempt, Entries, Interruption, Pod, Span, State, Target};
 use super::super::traffic::CONNECT_TIMEOUT;
@@ -28,7 +30,10 @@ pub fn faults(journal: &Entries) -> Vec<Fault> {
     for attempt in journal.attempts.iter().filter(|attempt| attempt.node.is_none()) {
         if let Some(error) = attempt.error.as_ref().filter(|_| !may_fail(journal, attempt)) {
             let subject = format!("{}: {error}", name(attempt.target));
-            let example = format!(", first from port {}", attempt.port);
+            let is_near = |one: &&Attempt| one.target == attempt.target && (one.at - attempt.at).abs() < NEAR;
+            let failing = journal.attempts.iter().filter(is_near).filter(|one| one.error.is_some());
+            let failing: BTreeSet<Node> = failing.filter_map(|one| one.node).collect();
+            let example = format!(", first from port {}, failing node ports: {failing:?}", attempt.port);
             faults.push(Fault { example, ..Fault::at(attempt.at, FaultKind::NewConnectionFailed, subject) });
         }
     }
