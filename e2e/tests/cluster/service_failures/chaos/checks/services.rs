@@ -14,6 +14,8 @@ const FAILOVER_TIME: f64 = 2.0;
 const MAX_STALL: f64 = 4.0;
 /// The time that a node waits for its Service proxy to restart.
 const PROXY_RESTART_TIME: f64 = 10.0;
+/// The time for which a node keeps its VIPs while its agent restarts.
+const AGENT_RESTART_TIME: f64 = 10.0;
 /// A failure of the node ports this close to one of the VIP has the same cause.
 const NEAR: f64 = 2.0;
 /// The time for which a node remembers a SYN that its Service proxy has dropped.
@@ -141,13 +143,19 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
         || journal.interruptions.iter().any(fails_alike)
 }
 
-/// Whether a node is silent while no other one has an agent that could lead around it.
+/// Whether a node is silent while the one that attracts the traffic may have no agent to lead around it.
 fn lacks_agents(journal: &Entries, from: f64, until: f64) -> bool {
     let has_none = |at: f64| {
         let states =
             || journal.spans.iter().filter(|span| span.touches(at, at, FAILOVER_TIME)).map(|span| span.state);
+        let is_restarting = |span: &Span| {
+            let end = span.until.min(span.from + AGENT_RESTART_TIME) + FAILOVER_TIME;
+            matches!(span.state, State::AgentStopped(_)) && (span.from..end).contains(&at)
+        };
+        let are_all_out =
+            NODES.into_iter().all(|node| states().any(|state| state.outdated_node() == Some(node)));
         states().any(|state| state.silent_node().is_some())
-            && NODES.into_iter().all(|node| states().any(|state| state.outdated_node() == Some(node)))
+            && (are_all_out || journal.spans.iter().any(is_restarting))
     };
     let starts = journal.spans.iter().map(|span| span.from).filter(|start| (from..until).contains(start));
     starts.chain([from]).any(has_none)
