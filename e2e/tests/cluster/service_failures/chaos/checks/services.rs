@@ -135,7 +135,12 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
     };
     let has_stale_record =
         target.is_local && one.answered > one.opened + 1.0 && one.from < one.opened + RECORD_TIME;
+    let had_pod = |node: Node| {
+        journal.pods.values().any(|pod| pod.node == node && one.opened < pod.deleted + CHANGE_TIME)
+    };
+    let was_handed_off = target.service == "own" && one.carrier.is_some_and(|node| !had_pod(node));
     (one.error.is_none() && one.until - one.from <= MAX_STALL)
+        || was_handed_off
         || has_stale_record
         || lacks_agents(journal, one.from, one.until)
         || relies_on_outdated_node(journal, one.from)
