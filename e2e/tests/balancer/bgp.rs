@@ -33,7 +33,7 @@ protocol bgp from node { neighbor fd80:2::2 as 64513; ipv6 { import all; export 
 fn the_router_uses_exactly_the_nodes_that_can_serve() {
     let site = Site::start();
     let server = site.start_server();
-    site.wait_for_healthy_backends();
+    site.wait_for_backends("Healthy");
     site.expect_service("at the start", &[1, 2]);
 
     let change_route = |verb| {
@@ -53,7 +53,9 @@ fn the_router_uses_exactly_the_nodes_that_can_serve() {
 
     drop(server);
     site.wait_for_routes("no backend is healthy", &[]);
+    site.wait_for_backends("Unhealthy");
     let _server = site.start_server();
+    site.wait_for_backends("Healthy");
     site.expect_service("the backend has recovered", &[1, 2]);
 }
 
@@ -89,14 +91,14 @@ impl Site {
         Process::start("web", &self.fleet.options.directory, command).unwrap()
     }
 
-    /// A backend counts as healthy before its first check, so the first routes may precede the backend's setup.
-    fn wait_for_healthy_backends(&self) {
+    /// Routes can precede the operator's verdict on a backend, and its next plan can withdraw them for a moment.
+    fn wait_for_backends(&self, health: &str) {
         let checked = eventually(TIMEOUT, || {
             let status: Value = serde_saphyr::from_str(&self.status()).unwrap_or_default();
-            let is_healthy = |index: usize| status["status"]["backends"][index]["health"] == "Healthy";
-            Ok((0..BACKEND.len()).all(is_healthy).then_some(()))
+            let has_health = |index: usize| status["status"]["backends"][index]["health"] == health;
+            Ok((0..BACKEND.len()).all(has_health).then_some(()))
         });
-        assert!(checked.is_ok(), "the backends are not healthy{}", self.logs());
+        assert!(checked.is_ok(), "the backends are not {health}{}", self.logs());
     }
 
     /// Waits for the routes, then expects every request to succeed.
