@@ -37,7 +37,7 @@ pub struct BalancerState {
     pub proxy: Proxy,
     /// kube-proxy has answered on this node, and has not been removed since.
     pub has_kube_proxy: bool,
-    /// Cilium's agent runs on this node.
+    /// Cilium's agent and its programs run on this node.
     pub has_cilium: bool,
     /// The backend that is this node.
     pub own_backend: Option<IpAddr>,
@@ -90,6 +90,8 @@ pub struct Findings {
 pub struct Assessor {
     /// The agent has no connection to the operator.
     pub lacks_operator: bool,
+    /// A program of the CNI runs on the node's interfaces.
+    pub has_cni_program: bool,
     /// The node has booted, and has not assessed its stored plan yet.
     pub has_booted: bool,
     /// The checks that have ever passed.
@@ -169,7 +171,7 @@ impl Assessor {
             |id: &CheckId| is_ping(id) && working_tunnels.contains(&id.policy) && !own.contains(&id.backend);
         let answers = results.iter().filter(|(id, _)| is_remote_ping(id)).map(|(_, health)| health.healthy);
         let round = Round {
-            proxies: Proxies::of(&results, &self.passed),
+            proxies: Proxies::of(&results, &self.passed, self.has_cni_program),
             was_absent: std::mem::take(&mut self.has_booted) || answers.max() == Some(false),
             working_tunnels,
             troubles: std::mem::take(&mut self.troubles),
@@ -302,9 +304,9 @@ impl Assessor {
             return Proxy::Unknown;
         }
         match (results.get(&pod_check_id(part, THIS_NODE)), results.get(&healthz_id())) {
-            _ if proxies.lacks(CILIUM) => {
-                Proxy::Closed("Cilium's agent does not answer on its health port".to_owned())
-            }
+            _ if proxies.lacks(CILIUM) => Proxy::Closed(
+                "Cilium has not attached its programs, or does not answer on its health port".to_owned(),
+            ),
             (Some(pods), _) if pods.healthy => Proxy::Open,
             (Some(pods), _) if has_refused(pods) => {
                 Proxy::Closed(format!("kube-proxy has no ready pod here: {}", pods.detail))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sluice_client::LinkState;
-use sluice_datapath::Detours;
+use sluice_datapath::{Datapath, Detours};
 use sluice_health::{Checks, Health};
 use sluice_tunnel::ProbeSocket;
 use tokio::sync::watch;
@@ -71,10 +71,13 @@ impl Checker {
         let (mut is_outdated, mut has_news, mut proxies) = (true, false, 0);
         let (mut view, mut paths) = (Arc::<NodeView>::default(), Paths::default());
         loop {
+            let read =
+                |datapath: &mut Datapath| (datapath.attached_interfaces(), datapath.active_slots().is_some());
+            let (attached, has_cni_program) = self.kernel.call(read).await?;
+            has_news |= std::mem::replace(&mut assessor.has_cni_program, has_cni_program) != has_cni_program;
             if can_tunnel {
-                let now = self.kernel.call(|datapath| datapath.attached_interfaces()).await?;
-                is_outdated |= now != interfaces;
-                interfaces = now;
+                is_outdated |= attached != interfaces;
+                interfaces = attached;
             }
             if is_outdated {
                 view = self.view.borrow_and_update().clone();

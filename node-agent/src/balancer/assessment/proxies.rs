@@ -20,12 +20,14 @@ pub struct Proxies {
 
 impl Proxies {
     /// `passed` are the checks that have ever passed.
-    pub fn of(results: &Results, passed: &BTreeSet<CheckId>) -> Proxies {
+    pub fn of(results: &Results, passed: &BTreeSet<CheckId>, has_cni_program: bool) -> Proxies {
         let (kube_proxy, cilium) = (results.get(&healthz_id()), results.get(&cilium_id()));
+        // Cilium answers before it has attached its programs, and reports an error while the API server is down.
+        let runs_cilium =
+            passed.contains(&cilium_id()) && cilium.is_some_and(|health| !health.cannot_connect());
         let flags = [
             (KUBE_PROXY, kube_proxy.is_some_and(|health| health.healthy)),
-            // A running Cilium also reports an error while the API server is down.
-            (CILIUM, passed.contains(&cilium_id()) && cilium.is_some_and(|health| !health.cannot_connect())),
+            (CILIUM, runs_cilium && has_cni_program),
             (CHECKED, kube_proxy.and(cilium).is_some()),
         ];
         let own = flags.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (flag, _)| all | flag);

@@ -171,3 +171,12 @@ fn a_detour_remembers_its_standbys_when_the_plan_changes() {
     let findings = node.assess(2, &[ping(BACKEND, true), ping(OTHER, true)]);
     assert_eq!(findings.detours[""].standby_sets[&ip(BACKEND)], [[ip(OTHER)]]);
 }
+
+#[test]
+fn cilium_counts_only_once_it_has_attached_its_programs() {
+    let mut node = Node::new(0);
+    for (has_cni_program, expected) in [(false, 0), (true, CILIUM)] {
+        node.assessor.has_cni_program = has_cni_program;
+        assert_eq!(node.assess(0, &[result(cilium_id(), true)]).proxies, expected);
+    }
+}
