@@ -93,7 +93,7 @@ impl Checker {
                 let findings =
                     assessor.assess(&view.plan, &wanted.borrow(), &paths, &found, &own, Instant::now());
                 self.set_proxies(findings.proxies, &mut proxies).await?;
-                self.publish(findings, &mut installed).await?;
+                self.publish(findings, has_cni_program, &mut installed).await?;
             }
             let must_poll = !wanted.borrow().is_empty();
             let changed = tokio::select! {
@@ -123,12 +123,12 @@ impl Checker {
     async fn publish(
         &self,
         findings: Findings,
+        lacks_conntrack: bool,
         installed: &mut BTreeMap<String, Detours>,
     ) -> anyhow::Result<()> {
         let Findings { assessment, votes, mut detours, .. } = findings;
         if detours.values().any(|detours| !detours.silent.is_empty()) {
             // The nodes of a cluster have the same CNI.
-            let lacks_conntrack = self.kernel.call(|datapath| datapath.active_slots().is_some()).await?;
             detours.values_mut().for_each(|detours| detours.lacks_conntrack = lacks_conntrack);
         }
         if detours != *installed {
