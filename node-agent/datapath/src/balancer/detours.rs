@@ -169,6 +169,7 @@ mod tests {
         assert_eq!(receivers(false, true, "A", "B", false), "BA");
         assert_eq!(receivers(true, true, "A", "AB", false), "ABA");
         assert_eq!(receivers(false, true, "CA", "C", false), "CA");
+        assert_eq!(receivers(false, true, "CA", "BC", false), "CBA");
         assert_eq!(receivers(false, true, "ACDE", "B", false), "BACE");
     }
 
@@ -183,6 +184,7 @@ mod tests {
         assert_eq!(receivers(false, false, "A", "B", false), "BB");
         assert_eq!(receivers(true, false, "A", "AB", false), "ABA");
         assert_eq!(receivers(true, false, "CA", "AC", false), "CA");
+        assert_eq!(receivers(true, false, "CA", "ABC", false), "CBA");
     }
 
     #[test]
