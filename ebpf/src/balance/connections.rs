@@ -2,7 +2,8 @@
 //!
 //! Sockets answer that for servers on this node. Connections that kube-proxy forwards to pods have no socket here, and the
 //! conntrack kfuncs need `CAP_SYS_ADMIN` where conntrack is a module. Connections that begin in a draining slot are therefore
-//! recorded, in tables of fixed size.
+//! recorded, in tables of fixed size. The agent adds older connections from conntrack. Where a CNI may bypass conntrack, the program
+//! records the connections of all slots instead.
 
 use core::ptr::{read_volatile, write_volatile};
 
@@ -47,9 +48,39 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
         return 0;
     }
     let key = key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63);
-    // ICMP errors and later fragments have no flags.
-    let flags = if packet.tcp_flags & SPECIAL == 0 { packet.tcp_flags } else { 0 };
-    (track(key, flags) || (backend == THIS_NODE && packet.staged == 0 && has_socket(context, packet))) as u32
+    (track(key, flags(packet)) || (backend == THIS_NODE && packet.staged == 0 && has_socket(context, packet)))
+        as u32
+}
+
+/// Updates the record of a connection that this node serves, in any slot. The result is unused.
+///
+/// A closed connection leaves no entry. Nothing would remove it, and it would claim the next connection from the client's port.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn record_connection(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Deliveries)) else {
+        return 0;
+    };
+    let (key, flags) = (key(&Flow::of(packet), THIS_NODE), flags(packet));
+    if flags & (FIN | RST) == 0 {
+        return track(key, flags) as u32;
+    }
+    if let Some(handshake) = HANDSHAKES.get_ptr_mut((key >> 32) as u32 % MAX_HANDSHAKES) {
+        // SAFETY: an aligned word, which other CPUs may overwrite.
+        unsafe {
+            if read_volatile(handshake) == key {
+                write_volatile(handshake, 0);
+            }
+        }
+    }
+    CONNECTIONS.remove(&key).is_ok() as u32
+}
+
+/// ICMP errors and later fragments have no flags.
+#[inline(always)]
+fn flags(packet: &Packet) -> u32 {
+    if packet.tcp_flags & SPECIAL == 0 { packet.tcp_flags } else { 0 }
 }
 
 /// Returns whether a live connection is recorded for `backend`, or `None` if a packet with these flags changes the record.

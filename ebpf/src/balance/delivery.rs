@@ -1,8 +1,9 @@
-//! Records the packets that the balancer delivers to this node, for the MSS clamp and for the end of drains.
+//! Records the packets that the balancer delivers to this node, for the MSS clamp, for drains and for detours.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{ClientEnd, DELIVERY_TIME_SHIFT, Feature, Service, SlotOfVip};
 
+use super::connections::record_connection;
 use super::hash::Flow;
 use crate::constants::enabled;
 use crate::maps::{ACTIVE_SLOTS, VIP_SYNS};
@@ -15,8 +16,11 @@ const ACK: u32 = 0x10;
 pub fn record(packet: &Packet, service: &Service) {
     if enabled(Feature::Deliveries) && packet.staged == 0 {
         record_slot(packet, service.first, (Flow::of(packet).ring_hash(service) >> 32) as u32 & service.mask);
-        if packet.protocol == protocol::TCP && packet.tcp_flags & (SPECIAL | SYN | ACK) == SYN {
-            record_syn(packet);
+        if packet.protocol == protocol::TCP {
+            record_connection(packet);
+            if packet.tcp_flags & (SPECIAL | SYN | ACK) == SYN {
+                record_syn(packet);
+            }
         }
     }
 }

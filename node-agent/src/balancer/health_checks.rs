@@ -93,7 +93,7 @@ impl Checker {
                 let findings =
                     assessor.assess(&view.plan, &wanted.borrow(), &paths, &found, &own, Instant::now());
                 self.set_proxies(findings.proxies, &mut proxies).await?;
-                self.publish(findings, has_cni_program, &mut installed).await?;
+                self.publish(findings, &mut installed).await?;
             }
             let must_poll = !wanted.borrow().is_empty();
             let changed = tokio::select! {
@@ -123,14 +123,9 @@ impl Checker {
     async fn publish(
         &self,
         findings: Findings,
-        lacks_conntrack: bool,
         installed: &mut BTreeMap<String, Detours>,
     ) -> anyhow::Result<()> {
-        let Findings { assessment, votes, mut detours, .. } = findings;
-        if detours.values().any(|detours| !detours.silent.is_empty()) {
-            // The nodes of a cluster have the same CNI.
-            detours.values_mut().for_each(|detours| detours.lacks_conntrack = lacks_conntrack);
-        }
+        let Findings { assessment, votes, detours, .. } = findings;
         if detours != *installed {
             let wanted = detours.clone();
             match self.kernel.call(move |datapath| datapath.set_detours(wanted)).await? {

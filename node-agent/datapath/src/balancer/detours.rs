@@ -17,9 +17,6 @@ pub struct Detours {
     /// The backends that answer no ping, and so cannot return the packets of other backends' connections.
     #[serde(skip)]
     pub silent: BTreeSet<IpAddr>,
-    /// The last backend of a draining slot cannot be asked, because it has no conntrack from which to learn its connections.
-    #[serde(skip)]
-    pub lacks_conntrack: bool,
     /// By backend, each set of backends from which its standbys were chosen. A later plan may have other ones.
     #[serde(skip)]
     pub standby_sets: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
@@ -125,9 +122,8 @@ impl Detours {
         else {
             return;
         };
-        let takes_the_rest = !self.lacks_conntrack || receivers.last().is_some_and(is_silent);
         receivers.retain(|receiver| !is_silent(receiver));
-        receivers.extend(takes_the_rest.then_some(first));
+        receivers.push(first);
     }
 }
 
@@ -219,19 +215,9 @@ mod tests {
     fn a_silent_backend_is_never_asked() {
         let [silent, live] = [1, 2].map(|host| IpAddr::from([10, 0, 0, host]));
         let backends = BTreeMap::from([(silent, Detour { is_over: false, has_connections: true })]);
-        for (planned, lacks_conntrack, expected) in [
-            (vec![silent], true, vec![live, silent]),
-            (vec![silent, live], false, vec![live, silent]),
-            (vec![live, silent, live], false, vec![live, silent]),
-            (vec![silent, live], true, vec![live]),
-        ] {
-            let detours = Detours {
-                backends: backends.clone(),
-                silent: [silent].into(),
-                lacks_conntrack,
-                ..Detours::default()
-            };
-            let expected = Vec::from_iter(expected.into_iter().map(Receiver::Backend));
+        let detours = Detours { backends, silent: [silent].into(), ..Detours::default() };
+        for planned in [vec![silent], vec![silent, live], vec![live, silent, live]] {
+            let expected = [live, silent].map(Receiver::Backend);
             assert_eq!(detours.receivers(0, &planned, &standbys(&[live]), false), expected, "{planned:?}");
         }
     }

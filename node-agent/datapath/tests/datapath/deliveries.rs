@@ -86,3 +86,22 @@ fn the_slots_in_use_are_recorded_only_beside_another_program() {
         assert!(active.quiet_for.as_secs() < 60);
     });
 }
+
+#[test]
+fn beside_another_program_connections_are_recorded_in_slots_that_do_not_drain() {
+    world::run(|world| {
+        let eth = interface(world);
+        let (_cni, datapath) = (attach_last_at_egress(&eth[0]), node(world, &eth));
+        let recorded_after = |is_last| {
+            let mut frame = Vec::new();
+            let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(CLIENT, VIP.octets(), 64);
+            let header = header.tcp(5000, 80, 2, 1000).ack(1);
+            (if is_last { header.fin() } else { header }).write(&mut frame, &[]).unwrap();
+            assert!(passes("eth0", &frame));
+            datapath.own_connection_records().unwrap().fingerprints().unwrap().len()
+        };
+        assert_eq!(recorded_after(false), 0, "an ACK without a SYN");
+        connect_from(5000);
+        assert_eq!([false, true].map(recorded_after), [1, 0]);
+    });
+}
