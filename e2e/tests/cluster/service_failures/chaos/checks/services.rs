@@ -182,13 +182,26 @@ fn relies_on_outdated_node(journal: &Entries, at: f64) -> bool {
         && now(|state| matches!(state, State::ProxyStopped(_) | State::AgentStopped(_)))
 }
 
-/// A Service with the policy Cluster must not send new connections through a cordoned node.
+/// A Service with the policy Cluster must not send new connections through a cordoned node, while another one can serve.
 fn was_avoidable(journal: &Entries, one: &Interruption, node: Node) -> bool {
     let was_cordoned = |span: &Span| {
         span.state == State::Cordoned(node)
             && (journal.operator_reacts(span.from)..span.until).contains(&one.opened)
     };
-    journal.targets[one.target].service != "own" && journal.spans.iter().any(was_cordoned)
+    let can_serve = |other: Node| {
+        let impairs = |state: State| {
+            state.failed_node() == Some(other)
+                || state == State::ProxyStopped(other)
+                || state == State::AgentStopped(other)
+        };
+        !journal
+            .spans
+            .iter()
+            .any(|span| impairs(span.state) && span.touches(one.opened, one.opened, CHANGE_TIME))
+    };
+    journal.targets[one.target].service != "own"
+        && journal.spans.iter().any(was_cordoned)
+        && NODES.into_iter().any(|other| other != node && can_serve(other))
 }
 
 /// Returns the first time at which a VIP has been down for long, although the operator works and its Service is Ready.
