@@ -63,7 +63,12 @@ impl IndexState {
         }
         self.pools = pools;
         let current = self.address_pools();
-        let balancers = self.entries.values().filter_map(|entry| entry.active_balancer.as_ref());
+        // A load balancer that is not active yet may be the new name of one that was deleted in the same update.
+        let balancers = self
+            .entries
+            .values()
+            .filter_map(IndexEntry::claim)
+            .map(|claim| claim.active.unwrap_or(claim.newest));
         let used = balancers.flat_map(|one| one.addresses.iter().map(|vip| (*vip, &one.object.namespace)));
         let grants = |pool: &AddressPool, (vip, namespace): &(IpAddr, &String)| {
             pool.holds(*vip) && pool.is_granted_to(namespace)

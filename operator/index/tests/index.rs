@@ -511,3 +511,36 @@ fn a_newer_pool_gets_no_address_of_an_older_one() {
         assert_eq!(Vec::from_iter(snapshot.pool_overlaps.keys()).len(), pools.len() - 1);
     }
 }
+
+#[test]
+fn a_load_balancer_that_is_renamed_while_its_pool_is_mistyped_keeps_its_address() {
+    let with = |addresses: &str, generation: i64, name: &str| {
+        let pool = json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpAddressPool",
+            "metadata": {"name": "public", "uid": "public", "generation": generation},
+            "spec": {"addresses": [addresses]}
+        });
+        let balancer = json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpLoadBalancer",
+            "metadata": {"namespace": "shop", "name": name, "uid": name, "generation": 1},
+            "spec": {
+                "addresses": ["203.0.113.9"], "ports": [{"name": "http", "protocol": "TCP", "port": 80}],
+                "interfaces": {"names": ["eth0"]}, "backends": {"static": [{"address": "192.0.2.20"}]}
+            }
+        });
+        let mut desired = Desired::clone(&desired([]));
+        let pool = Object::AddressPool(serde_json::from_value(pool).expect("an XdpAddressPool"));
+        let balancer = Object::Balancer(serde_json::from_value(balancer).expect("an XdpLoadBalancer"));
+        desired.objects.insert(ObjectKey::new(Kind::XdpAddressPool, "", "public"), Arc::new(pool));
+        desired.objects.insert(ObjectKey::new(Kind::XdpLoadBalancer, "shop", name), Arc::new(balancer));
+        Arc::new(desired)
+    };
+    let mut index = Index::default();
+    for (addresses, generation, name) in [("203.0.113.8/30", 1, "old"), ("198.51.100.8/30", 2, "new")] {
+        index.update(with(addresses, generation, name));
+        assert_eq!(
+            Vec::from_iter(index.snapshot().balancers.iter().map(|one| one.object.name.clone())),
+            [name]
+        );
+    }
+}
