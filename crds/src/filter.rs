@@ -87,6 +87,10 @@ pub struct XdpFilterSpec {
     /// fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_cluster: bool,
+    /// Like allowCluster, but the cluster's traffic only skips this filter, and still meets the later ones. It has no effect
+    /// beside allowCluster. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_cluster: bool,
     /// The rules in evaluation order. The first match decides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_RULES"))]

@@ -38,6 +38,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         malformed,
         allow_established,
         allow_cluster,
+        skip_cluster,
         rules,
         steering,
         expires_at,
@@ -97,13 +98,15 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         upstream: None,
     };
     steering::check_placement(&filter, &mut validator);
-    validator.require(
-        filter.attach != AttachMode::Offload || !allow_cluster,
-        "spec.allowCluster",
-        "allowCluster cannot be offloaded: remove it, or use another attach.mode",
-    );
-    if *allow_cluster {
-        filter.rules.insert(0, Rule::allow_cluster(filter.hook));
+    let cluster =
+        [(allow_cluster, "allowCluster", Action::Pass), (skip_cluster, "skipCluster", Action::Next)];
+    if let Some((_, field, action)) = cluster.into_iter().find(|(is_set, ..)| **is_set) {
+        validator.require(
+            filter.attach != AttachMode::Offload,
+            &format!("spec.{field}"),
+            &format!("{field} cannot be offloaded: remove it, or use another attach.mode"),
+        );
+        filter.rules.insert(0, Rule { action, ..Rule::allow_cluster(filter.hook) });
     }
     filter.upstream = upstream.as_ref().map(|found| flow_spec::admit(found, &filter, &mut validator));
     validator.finish(filter)

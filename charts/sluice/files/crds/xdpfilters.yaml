@@ -1134,6 +1134,9 @@ spec:
                 x-kubernetes-validations:
                 - message: "rule names must be unique: rename one of the two"
                   rule: "self.transformMapEntry(i, r, {r.name: i}).size() == self.size()"
+              skipCluster:
+                description: "Like allowCluster, but the cluster's traffic only skips this filter, and still meets the later ones. It has no effect beside allowCluster. Default: false."
+                type: boolean
               steering:
                 description: >-
                   Experimental. Rules by which the NIC chooses a receive queue, before any filter
