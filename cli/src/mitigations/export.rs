@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use sluice_crds::{RuleAction, XdpFilter};
+use sluice_crds::XdpFilter;
 use sluice_proto::v1::Mitigation;
 
 use crate::args::{Export, Output};
@@ -20,14 +20,6 @@ pub fn run(mitigation: &Mitigation, args: &Export, output: Output) -> anyhow::Re
     let mut filter: XdpFilter = serde_json::from_str(&mitigation.filter)
         .context("cannot read the operator's answer: upgrade kubectl-sluice")?;
     filter.metadata.name = args.name.clone().or(filter.metadata.name);
-    let rules = filter.spec.rules.iter();
-    for rule in rules.filter(|rule| rule.action == RuleAction::Drop && rule.matches.connection.is_none()) {
-        eprintln!(
-            "warning: unlike the mitigation, rule {} also drops matching replies to the node's own requests; \
-             to spare them, add `connection: Unrequested` to its match",
-            rule.name
-        );
-    }
     print_structured(&filter, if output == Output::Json { Output::Json } else { Output::Yaml })
 }
 

@@ -19,12 +19,14 @@ const _: () = assert!(
         && limits::MAX_DNS_NAMES == api::MAX_DNS_NAMES
 );
 
-/// Returns a permanent XdpFilter with the rules of a mitigation, at the highest priority that users can write.
+/// Returns a permanent XdpFilter with the rules of a mitigation, at the highest priority that users can write. Like the
+/// mitigation, it spares the cluster's addresses and the flows on which the node has sent.
 pub fn export_mitigation(name: &str, protection: &Protection, rules: &[Rule]) -> api::XdpFilter {
     let spec = api::XdpFilterSpec {
         node_selector: label_selector(&protection.nodes),
         interfaces: interface_selector(&protection.interfaces),
         priority: i16::MAX.into(),
+        skip_cluster: true,
         rules: rules.iter().map(rule).collect(),
         ..api::XdpFilterSpec::default()
     };
@@ -32,21 +34,34 @@ pub fn export_mitigation(name: &str, protection: &Protection, rules: &[Rule]) ->
 }
 
 fn rule(rule: &Rule) -> api::FilterRule {
+    let mut matches = export_mined_match(&rule.matches);
+    if rule.action == Action::Drop {
+        matches.connection.get_or_insert(api::Connection::Unrequested);
+    }
+    let rate_limit = match rule.action {
+        Action::RateLimit(limit) => Some(api::RateLimit {
+            packets_per_second: Some(limit.rate.amount()),
+            burst: limit.burst,
+            ..Default::default()
+        }),
+        _ => None,
+    };
     api::FilterRule {
         name: rule.name.clone(),
         action: match rule.action {
             Action::Drop => api::RuleAction::Drop,
             Action::Challenge => api::RuleAction::Challenge,
+            Action::RateLimit(_) => api::RuleAction::RateLimit,
             // The other rules of a mitigation are exemptions.
             _ => api::RuleAction::Next,
         },
-        rate_limit: None,
+        rate_limit,
         mark: None,
         redirect: None,
         shape: None,
         mode: None,
         later_fragments: None,
-        matches: export_mined_match(&rule.matches),
+        matches,
         empty_fields: Default::default(),
     }
 }

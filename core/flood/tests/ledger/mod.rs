@@ -9,7 +9,7 @@ use sluice_flood::mine::{Options, Packet, mine};
 use sluice_flood::mitigation::MitigationPhase::{self, *};
 use sluice_flood::mitigation::{DecisionError, Ledger, Mitigation, Observation};
 use sluice_frames::floods::Flood;
-use sluice_policy::{Action, Filter, Mode, Protection, Rule, Sparing};
+use sluice_policy::{Action, Filter, Mode, Protection, Sparing};
 
 const FLOODING: Rate = Rate { packets_per_second: 100_000.0, bits_per_second: 4e8 };
 
@@ -147,9 +147,13 @@ fn the_export_validates_to_the_filter_that_nodes_load() {
     let direct = record.to_filter(&protection).unwrap();
     let export = sluice_admit::export_mitigation(&record.name, &protection, &record.rules(&protection));
     let admitted = sluice_admit::admit_filter(&export).unwrap();
-    assert_eq!(admitted.rules.len(), 4);
-    let rules =
-        direct.spec_rules().iter().map(|rule| Rule { sparing: Sparing::Nothing, ..rule.clone() }).collect();
+    assert_eq!(admitted.rules.len(), 5);
+    // A user's rule spares wanted flows through its `connection` field.
+    let mut rules = direct.rules.clone();
+    for rule in rules.iter_mut().filter(|rule| rule.sparing == Sparing::Wanted) {
+        rule.sparing = Sparing::Nothing;
+        rule.matches.patterns.connection = Some(sluice_policy::pattern::Connection::Unrequested);
+    }
     let (object, priority) = (admitted.object.clone(), i16::MAX.into());
     assert_eq!(admitted, Filter { object, priority, expires: None, rules, ..direct });
 }
