@@ -141,6 +141,7 @@ fn report(plan: &NodePlan, with_instructions: bool) -> Report {
         confirm_ms: _,
         sampling: _,
         bgp_peers: _,
+        standby: _,
     } = plan;
     let used = |index: usize| filters.tables.features & features::dimension(index) != 0;
     let mut tables = Vec::new();

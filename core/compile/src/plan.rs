@@ -2,6 +2,7 @@ use sluice_plan::{Balancers, FilterPart, Format, NodePlan, NodeSampling, Schema}
 use sluice_policy::Filter;
 
 use crate::error::CompileError;
+use crate::flatten::ordered;
 use crate::input::ClassInput;
 use crate::{balancers, bgp, filters, sets};
 
@@ -26,6 +27,10 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
         confirm_ms: confirm_ms(&input.filters),
         sampling,
         bgp_peers,
+        standby: ordered(&input.filters)
+            .iter()
+            .filter_map(|filter| filter.standby.as_deref().cloned())
+            .collect(),
     };
     Ok(NodePlan { schema: Format::NEWEST.for_plan(&plan).schema, ..plan })
 }

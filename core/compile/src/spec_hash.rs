@@ -21,6 +21,7 @@ pub fn filter_hash(filter: &Filter) -> Hash {
         expires: _,
         rollout: _,
         upstream: _,
+        standby: _,
         steering,
     } = filter;
     let how = (nodes, interfaces, attach, hook, mode, priority);

@@ -60,6 +60,7 @@ fn filter() -> Filter {
         rollout: None,
         steering: Vec::new(),
         upstream: None,
+        standby: None,
         rules: (0..RULES).map(rule).collect(),
     }
 }

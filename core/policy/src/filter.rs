@@ -41,6 +41,9 @@ pub struct Filter {
     pub steering: Vec<SteeringRule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<FilterUpstream>,
+    /// Only the filter of an XdpProtection has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Box<sluice_plan::Standby>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -341,9 +344,10 @@ impl Filter {
         self.expires.is_some_and(|at| at <= now)
     }
 
-    /// Returns the names of the address sets that the rules use, with duplicates.
+    /// Returns the names of the address sets that the rules and the standby defences use, with duplicates.
     pub fn sets(&self) -> impl Iterator<Item = &String> {
-        self.rules.iter().flat_map(|rule| rule.matches.sets())
+        let exempt = self.standby.iter().flat_map(|standby| &standby.exempt_sets);
+        self.rules.iter().flat_map(|rule| rule.matches.sets()).chain(exempt)
     }
 }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use sluice_plan::{Rejection, Standby, StandbyDefence};
 
+use crate::cluster::CLUSTER;
 use crate::filter::{Action, Filter, Malformed, Mode};
 use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};
 use crate::upstream::Upstream;
@@ -36,6 +38,20 @@ pub enum Defence {
     OutOfStateTcp,
     UnrequestedUdp,
     HeavySources,
+    NoReceiver,
+    EchoLimit,
+}
+
+impl From<StandbyDefence> for Defence {
+    fn from(defence: StandbyDefence) -> Defence {
+        match defence {
+            StandbyDefence::SynChallenge => Defence::SynChallenge,
+            StandbyDefence::OutOfStateTcp => Defence::OutOfStateTcp,
+            StandbyDefence::UnrequestedUdp => Defence::UnrequestedUdp,
+            StandbyDefence::NoReceiver => Defence::NoReceiver,
+            StandbyDefence::EchoLimit => Defence::EchoLimit,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +94,25 @@ impl Protection {
             rollout: None,
             steering: Vec::new(),
             upstream: None,
+            standby: None,
         }
+    }
+
+    /// Returns the defences that nodes may arm by themselves. Only the mode Auto has any.
+    pub fn standby(&self, samples_per_second: u32, rejections: Vec<Rejection>) -> Option<Standby> {
+        let is_on = |defence: &StandbyDefence| !self.disabled_defences.contains(&Defence::from(*defence));
+        let defences: Vec<_> = StandbyDefence::ALL.into_iter().filter(is_on).collect();
+        (self.mode == ProtectionMode::Auto && !defences.is_empty()).then(|| Standby {
+            protection: self.object.uid.clone(),
+            defences,
+            targets: self.targets.clone(),
+            packets_per_second: self.threshold.packets_per_second,
+            bits_per_second: self.threshold.bits_per_second,
+            hold_down_ms: u64::try_from(self.hold_down.as_millis()).unwrap_or(u64::MAX),
+            never_drop: self.never_drop.clone(),
+            exempt_sets: self.never_drop_sets.iter().cloned().chain([CLUSTER.to_owned()]).collect(),
+            rejections,
+            samples_per_second,
+        })
     }
 }

@@ -154,6 +154,7 @@ mod tests {
             rollout: None,
             steering: Vec::new(),
             upstream: None,
+            standby: None,
             rules: vec![Rule { action: Action::Drop, ..Rule::allow_cluster(Hook::Xdp) }],
         };
         let plan = sluice_compile::compile(&sluice_compile::ClassInput {

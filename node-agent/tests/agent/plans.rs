@@ -69,6 +69,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         rollout: None,
         steering: Vec::new(),
         upstream: None,
+        standby: None,
         rules: vec![rule],
     };
     compile(&ClassInput { filters: vec![&filter], ..ClassInput::default() }).expect("a sound class")

@@ -96,6 +96,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         rollout: rollout.as_ref().map(|found| rollout::admit(found, "spec.rollout", &mut validator)),
         steering: steering::rules(steering, &mut validator),
         upstream: None,
+        standby: None,
     };
     steering::check_placement(&filter, &mut validator);
     let cluster =

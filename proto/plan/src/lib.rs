@@ -24,6 +24,7 @@ mod sampling;
 mod schema;
 mod section;
 mod slots;
+mod standby;
 pub mod steering;
 
 pub use advertising::Advertising;
@@ -45,6 +46,7 @@ pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, 
 pub use schema::{Format, Schema};
 pub use section::{Part, Section, Sections};
 pub use slots::{SlotSet, standby};
+pub use standby::{Rejection, Standby, StandbyDefence};
 
 /// Everything for one class of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,4 +65,6 @@ pub struct NodePlan {
     pub sampling: NodeSampling,
     /// Sorted by name.
     pub bgp_peers: Vec<BgpPart>,
+    /// In the order of their protections among the filters.
+    pub standby: Vec<Standby>,
 }

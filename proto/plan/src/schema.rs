@@ -95,8 +95,17 @@ impl NodePlan {
 
     /// Returns the canonical bytes without the fields and sections that `format` lacks.
     pub fn encode_for(&self, format: Format) -> Vec<u8> {
-        let NodePlan { schema: _, filters, balancers, failsafe, sets, confirm_ms, sampling: _, bgp_peers: _ } =
-            self;
+        let NodePlan {
+            schema: _,
+            filters,
+            balancers,
+            failsafe,
+            sets,
+            confirm_ms,
+            sampling: _,
+            bgp_peers: _,
+            standby: _,
+        } = self;
         let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = failsafe;
         let body = (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets);
         match format.schema {

@@ -36,6 +36,8 @@ pub enum Section {
     Advertising,
     /// Each [`BgpPart::options`](crate::BgpPart::options) that is not the default, with the peer's position.
     BgpOptions,
+    /// [`NodePlan::standby`], unless it is empty.
+    Standby,
 }
 
 impl Section {
@@ -52,6 +54,7 @@ impl Section {
             Section::Bgp => ("bgp", 1),
             Section::Advertising => ("advertising", 1),
             Section::BgpOptions => ("bgp-options", 1),
+            Section::Standby => ("standby", 1),
         }
     }
 
@@ -70,6 +73,7 @@ impl Section {
             Section::Bgp => "the node opens no BGP session",
             Section::Advertising => "the layer2 and withoutEndpoints settings of pools do not apply",
             Section::BgpOptions => "sourceAddress and flowSpec.communities of its peers do not apply",
+            Section::Standby => "the node stops floods only with the operator",
         }
     }
 
@@ -79,7 +83,7 @@ impl Section {
             Section::FailsafeExceptions | Section::Patterns | Section::Steering | Section::Defences => {
                 part == Part::Filter
             }
-            Section::Sampling => part == Part::Protection,
+            Section::Sampling | Section::Standby => part == Part::Protection,
             Section::Balancing | Section::Services | Section::Advertising => part == Part::Balancer,
             Section::Bgp | Section::BgpOptions => part == Part::BgpPeer,
         }
@@ -99,6 +103,7 @@ impl Section {
                 (!steering.is_empty()).then(|| encode(steering))
             }
             Section::Defences => None,
+            Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
             Section::BgpOptions => encode_used(plan.bgp_peers.iter().map(|peer| &peer.options)),
             Section::Services => encode_used(plan.balancers.parts.iter().map(|part| &part.service)),
@@ -115,6 +120,7 @@ impl Section {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Defences => {}
+            Section::Standby => plan.standby = decode(bytes)?,
             Section::Bgp => plan.bgp_peers = decode(bytes)?,
             Section::BgpOptions => {
                 for (position, options) in decode::<Vec<(u32, BgpOptions)>>(bytes)? {

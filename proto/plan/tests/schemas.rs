@@ -398,3 +398,27 @@ fn the_advertising_section_has_these_bytes() {
     assert_eq!(with.encode(), [without.encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
+
+#[test]
+fn the_standby_section_has_these_bytes() {
+    use sluice_plan::{Rejection, Standby, StandbyDefence};
+    let net = "203.0.113.0/24".parse().unwrap();
+    let standby = Standby {
+        protection: "u".into(),
+        defences: StandbyDefence::ALL.into(),
+        targets: vec![net],
+        packets_per_second: 7,
+        bits_per_second: 8,
+        hold_down_ms: 9,
+        never_drop: Vec::new(),
+        exempt_sets: vec!["s".into()],
+        rejections: vec![Rejection { target: net, protocol: Some(6), destination_port: Some(80) }],
+        samples_per_second: 10,
+    };
+    let with = NodePlan { schema: Schema::V4, standby: vec![standby], ..plan() };
+    let settings = [1, 1, b'u', 5, 0, 1, 2, 3, 4, 1, 0, 203, 0, 113, 0, 24, 7, 8, 9, 0, 1, 1, b's'];
+    let rejection = [1, 0, 203, 0, 113, 0, 24, 1, 6, 1, 80];
+    let section = [&[1, 7][..], b"standby", &[1, 35], &settings, &rejection, &[10]].concat();
+    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}

@@ -38,6 +38,7 @@ fn filter(matches: impl IntoIterator<Item = Match>) -> Filter {
         rollout: None,
         steering: Vec::new(),
         upstream: None,
+        standby: None,
     }
 }
 

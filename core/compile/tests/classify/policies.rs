@@ -260,6 +260,7 @@ pub fn empty(name: &str) -> Filter {
         rollout: None,
         steering: Vec::new(),
         upstream: None,
+        standby: None,
         rules: Vec::new(),
     }
 }

@@ -115,6 +115,7 @@ pub fn filter(name: &str, rules: Vec<Rule>) -> Filter {
         rollout: None,
         steering: Vec::new(),
         upstream: None,
+        standby: None,
         rules,
     }
 }

@@ -80,6 +80,7 @@ fn passing(names: Vec<String>) -> Filter {
         rollout: None,
         steering: Vec::new(),
         upstream: None,
+        standby: None,
         rules: Vec::new(),
     }
 }

@@ -68,6 +68,7 @@ pub fn filter(name: &str, interfaces: &[&str], rules: Vec<Rule>) -> Filter {
         rollout: None,
         steering: Vec::new(),
         upstream: None,
+        standby: None,
         rules,
     }
 }
