@@ -10,7 +10,7 @@ mod trust;
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Counted, Feature, REPLIES_PER_NETWORK, kind};
 
-use crate::constants::enabled;
+use crate::constants::{enabled, may_challenge};
 use crate::count::count;
 use crate::frame::{Frame, OFFSET_MASK};
 use crate::maps::ENTRIES;
@@ -30,6 +30,18 @@ pub extern "C" fn challenge(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if !enabled(Feature::Challenge) {
         return 0;
     }
+    let is_dropped = challenge_syn(context, packet) != 0;
+    let slot = ENTRIES.get(packet.chosen.wrapping_sub(1)).slot;
+    count(packet, slot as u32, if is_dropped { Counted::Drop } else { Counted::Continue });
+    is_dropped as u32
+}
+
+/// Returns 1 if the packet is a SYN that must be dropped. Sets [`GETS_CHALLENGE`] if it gets a challenge.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| may_challenge()) else { return 0 };
     // A load balancer has already challenged what comes out of its tunnel.
     let is_syn = packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == SYN && packet.decapsulated == 0;
     let is_dropped =
@@ -39,8 +51,6 @@ pub extern "C" fn challenge(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if is_dropped && packet.fragment == kind::WHOLE && may_reply() {
         packet.connection |= GETS_CHALLENGE;
     }
-    let slot = ENTRIES.get(packet.chosen.wrapping_sub(1)).slot;
-    count(packet, slot as u32, if is_dropped { Counted::Drop } else { Counted::Continue });
     is_dropped as u32
 }
 
@@ -54,7 +64,7 @@ pub fn may_be_answer(packet: &Packet) -> bool {
 #[inline(never)]
 pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Challenge)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| may_challenge()) else { return 0 };
     let Some(answer) = sequence(context, packet) else { return 0 };
     let (segment, period) = (Segment::of(packet), period());
     // The cookie's lowest bit is that of its period.

@@ -204,3 +204,15 @@ pub fn slots() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.
     unsafe { read_volatile(&raw const (*config()).slots) }
 }
+
+/// Whether a rule of the plan or an armed rule may challenge SYNs.
+#[inline(always)]
+pub fn may_challenge() -> bool {
+    enabled(Feature::Challenge) || enabled(Feature::Standby)
+}
+
+/// Whether a rule of the plan or an armed rule may ask if a packet's flow is known.
+#[inline(always)]
+pub fn may_test_connection() -> bool {
+    enabled(Feature::Connections) || enabled(Feature::Standby)
+}

@@ -84,7 +84,7 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
 /// Whether a live packet goes to a failsafe port that every source may reach.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
-fn is_at_open_port(packet: &Packet) -> bool {
+pub fn is_at_open_port(packet: &Packet) -> bool {
     packet.staged == 0
         && packet.destination_port & SPECIAL == 0
         && matching_ports(packet) & failsafe_open() as u64 != 0

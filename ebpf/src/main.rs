@@ -73,6 +73,8 @@ mod retry;
 mod sets;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod source_bucket;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod standby;
 #[cfg(target_arch = "bpf")]
 mod table;
 #[cfg(target_arch = "bpf")]

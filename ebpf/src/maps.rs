@@ -1,16 +1,16 @@
 //! Defines the program's maps. The loader sizes the tables from the plan. A map that outlives the program also needs an entry in
 //! `ebpf/abi/src/shared_map.rs`.
 
-use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LruHashMap, PerCpuArray, RingBuf, XskMap};
+use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LpmTrie, LruHashMap, PerCpuArray, RingBuf, XskMap};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
-    Address, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ClientEnd, ControlPeer, Counter, Entry,
-    FAILSAFE_BUCKETS, FLOW_BUCKETS, FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, Limit,
-    MAX_ACTIVE_SLOTS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS,
-    MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey,
-    RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SET_BLOCK, SET_PLACES, SOURCE_BUCKETS,
-    STAGED_OFFSET, STATS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace,
-    TrustedSource, defence_word, table,
+    ARMED_BUCKETS, Address, ArmedRules, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ClientEnd,
+    ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS, FlowBucket, FullAt, LIMIT_BUCKETS,
+    LIMIT_GROUPS, LIMIT_REGIONS, Limit, MAX_ACTIVE_SLOTS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED,
+    MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node,
+    NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
+    SAMPLE_RING, SET_BLOCK, SET_PLACES, SOURCE_BUCKETS, STAGED_OFFSET, STATS, Sample, SlotOfVip,
+    TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, defence_word, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -134,6 +134,14 @@ pub static RETRIES: Array<u64, { RETRY_SLOTS as usize }> = Array::new();
 pub static TRUSTED: Array<TrustedSource, { TRUSTED_SLOTS as usize }> = Array::new();
 #[btf_map]
 pub static SOURCE_TOKENS: Array<FullAt, { SOURCE_BUCKETS as usize }> = Array::new();
+
+#[btf_map]
+pub static ARMED: Array<ArmedRules, 1> = Array::new();
+#[btf_map]
+pub static ARMED_TOKENS: Array<FullAt, { ARMED_BUCKETS as usize }> = Array::new();
+/// Its keys are `sluice_abi::Exemption`.
+#[btf_map]
+pub static EXEMPTIONS: LpmTrie<[u8; 20], u8, { MAX_EXEMPTIONS as usize }> = LpmTrie::new();
 
 /// The counters of the tracepoint programs, which share no map with the packet program.
 #[btf_map]

@@ -43,6 +43,9 @@ pub mod connection {
     /// The failsafe passes the packet unless a mitigation's defence drops it.
     #[cfg(not(feature = "tc"))]
     pub const DEFENDED_FAILSAFE: u32 = 1 << 10;
+    /// A rule would have dropped the packet, and lets it through to see the node's reaction.
+    #[cfg(not(feature = "tc"))]
+    pub const TRICKLED: u32 = 1 << 11;
     /// The packet satisfies the entry flag of the same name and value.
     #[cfg(not(feature = "tc"))]
     pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;

@@ -25,7 +25,8 @@ use crate::trace::Outcome;
 use crate::{
     balance::{balance, choice::Choice, forwarded::note_forwarding},
     challenge::{accept_answer, challenge, may_be_answer, reply::send_challenge},
-    constants::{defends_failsafe, sparing_entries},
+    constants::{defends_failsafe, may_challenge, sparing_entries},
+    failsafe::is_at_open_port,
     flow_table::unknown::note_unknown_flow,
     flow_table::wanted::{note_quoted_flow, reads_flows},
     mark,
@@ -34,6 +35,7 @@ use crate::{
         connection::{DEFENDED_FAILSAFE, GETS_CHALLENGE},
     },
     redirect::redirect,
+    standby::{is_armed, standby},
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
@@ -84,7 +86,7 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
         outcome.trace(packet);
     }
     // Samples and captures show a challenged SYN as dropped.
-    if enabled(Feature::Challenge) && packet.connection & GETS_CHALLENGE != 0 {
+    if may_challenge() && packet.connection & GETS_CHALLENGE != 0 {
         return send_challenge(context, packet);
     }
     outcome.verdict
@@ -135,12 +137,11 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         note_quoted_flow(context, packet);
     }
     #[cfg(not(feature = "tc"))]
-    if enabled(Feature::Challenge) && may_be_answer(packet) && accept_answer(context, packet) != 0 {
+    if may_challenge() && may_be_answer(packet) && accept_answer(context, packet) != 0 {
         return Outcome::of(XDP_DROP, Stage::None);
     }
     if enabled(Feature::Failsafe) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
-        count_stat(packet, Stat::FailsafePassed);
-        return Outcome::of(XDP_PASS, Stage::Failsafe);
+        return pass_failsafe(context, packet);
     }
     let mut outcome = Outcome::of(XDP_PASS, Stage::None);
     if enabled(Feature::Entries) {
@@ -182,8 +183,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
         #[cfg(not(feature = "tc"))]
         if defends_failsafe() && packet.connection & DEFENDED_FAILSAFE != 0 {
-            count_stat(packet, Stat::FailsafePassed);
-            return Outcome::of(XDP_PASS, Stage::Failsafe);
+            return pass_failsafe(context, packet);
         }
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Steering) {
@@ -194,6 +194,12 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
     }
     #[cfg(not(feature = "tc"))]
+    if is_armed()
+        && let Some(dropped) = dropped_by_standby(context, packet)
+    {
+        return dropped;
+    }
+    #[cfg(not(feature = "tc"))]
     if enabled(Feature::Balancer) {
         let choice = Choice(balance(context, packet));
         if choice.is_made() {
@@ -201,6 +207,28 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
     }
     outcome
+}
+
+/// Real clients pass the armed rules, so those also apply at the ports that the failsafe opens to all sources.
+#[inline(always)]
+#[cfg_attr(feature = "tc", allow(unused_variables, reason = "only XDP programs have armed rules"))]
+fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
+    #[cfg(not(feature = "tc"))]
+    if is_armed()
+        && is_at_open_port(packet)
+        && let Some(dropped) = dropped_by_standby(context, packet)
+    {
+        return dropped;
+    }
+    count_stat(packet, Stat::FailsafePassed);
+    Outcome::of(XDP_PASS, Stage::Failsafe)
+}
+
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+fn dropped_by_standby(context: *mut Context, packet: &mut Packet) -> Option<Outcome> {
+    let slot = standby(context, packet);
+    (slot != sluice_abi::NO_SLOT).then(|| Outcome::by_standby(slot))
 }
 
 #[panic_handler]

@@ -55,19 +55,19 @@ fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
 /// this function and the next by name.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn is_in_v4(place: u32, address: u32) -> u32 {
+pub extern "C" fn is_in_v4(place: u32, address: u32) -> u32 {
     bounds_up_to(place, V4(address)) & 1
 }
 
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn is_in_v6(place: u32, high: u64, low: u64) -> u32 {
+pub extern "C" fn is_in_v6(place: u32, high: u64, low: u64) -> u32 {
     bounds_up_to(place, V6([high, low])) & 1
 }
 
 #[inline(always)]
 fn bounds_up_to<A: Address>(place: u32, address: A) -> u32 {
-    if !enabled(Feature::Sets) {
+    if !enabled(Feature::Sets) && !enabled(Feature::Standby) {
         return 0;
     }
     // A set without an address of the family has no blocks.

@@ -44,6 +44,13 @@ impl Outcome {
         Outcome { verdict, target, slot, stage: Stage::Balancer, ..self }
     }
 
+    /// Returns the outcome of a packet that the armed rule with this counter slot has dropped.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    pub fn by_standby(slot: u32) -> Outcome {
+        Outcome { slot, ..Outcome::of(aya_ebpf::bindings::xdp_action::XDP_DROP, Stage::Filter) }
+    }
+
     /// Returns what decided the packet, for its sample.
     #[inline(always)]
     pub fn origin(&self) -> u64 {

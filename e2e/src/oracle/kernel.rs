@@ -132,7 +132,7 @@ impl Kernel {
             (AbiCounted::Continue, Counted::Continue),
             (AbiCounted::REDIRECT, Counted::Redirect),
         ];
-        let CounterNames { entries, vips, targets, addresses, limits: _, sets: _ } = &self.names;
+        let CounterNames { entries, vips, targets, addresses, limits: _, sets: _, standby: _ } = &self.names;
         let mut counts = Counts::default();
         for (slot, SlotKey { policy, name }) in
             (0..).zip(entries.iter().chain(vips).chain(targets).chain(addresses))

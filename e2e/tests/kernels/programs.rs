@@ -21,6 +21,7 @@ use sluice_e2e::oracle::{
 };
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
 use sluice_frames::patched;
+use sluice_plan::{Standby, StandbyDefence};
 use sluice_policy::pattern::Connection;
 use sluice_policy::{Action, CLUSTER, Filter, Hook, Match, Rule};
 
@@ -172,6 +173,12 @@ fn the_defences_load_and_decide_live_packets() {
         filter("protection", Action::Next, Vec::new()),
     ];
     filters[1].object.kind = "XdpProtection".to_owned();
+    filters[1].standby = Some(Box::new(Standby {
+        protection: filters[1].object.uid.clone(),
+        defences: StandbyDefence::ALL.into(),
+        exempt_sets: vec![CLUSTER.to_owned()],
+        ..Standby::default()
+    }));
     let sets =
         [(CLUSTER.to_owned(), ["10.80.0.0/16".parse::<ipnet::IpNet>().unwrap()].into_iter().collect())];
     let with_balancer =

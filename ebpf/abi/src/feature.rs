@@ -83,6 +83,8 @@ features! {
     RemoteEnds: Node 1 << 10, Handled, [Flows];
     /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
     Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
+    /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
+    Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, Retries, Defence, Trusted, SourceTokens];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

@@ -57,6 +57,8 @@ pub mod flow_state {
     pub const CONNECTED: u64 = 6;
     /// A FIN or a RST after the handshake.
     pub const CLOSING: u64 = 7;
+    /// A flag beside the state: the last datagram was a DNS answer with the code NXDOMAIN. Release 0.4.0 ignores it.
+    pub const NO_SUCH_NAME: u64 = 8;
 }
 
 use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, FORWARDED, REJECTED, SENT};
@@ -233,6 +235,8 @@ pub enum Reaction {
     Accepted,
     /// The node answered once.
     Answered,
+    /// The node answered that the DNS name does not exist.
+    NoSuchName,
     Unanswered,
     Rejected,
 }
@@ -246,11 +250,23 @@ impl SampledFlow {
     const PRESENT: u64 = 1 << 63;
     const WANTED: u64 = 1 << 62;
     const DECAPSULATED: u64 = 1 << 61;
+    const TRICKLED: u64 = 1 << 60;
 
     #[inline(always)]
     pub const fn new(key: FlowKey, now: u64, was_wanted: bool, was_decapsulated: bool) -> SampledFlow {
         let flags = was_wanted as u64 * Self::WANTED + was_decapsulated as u64 * Self::DECAPSULATED;
         SampledFlow(Self::PRESENT | flags | (now & TIME_MASK) << KEY_BITS | key.0)
+    }
+
+    #[inline(always)]
+    #[must_use]
+    pub const fn trickled(self, has_trickled: bool) -> SampledFlow {
+        SampledFlow(self.0 | (has_trickled as u64 * Self::TRICKLED))
+    }
+
+    /// Whether a rule would have dropped the packet, and let it through to see the node's reaction.
+    pub const fn has_trickled(self) -> bool {
+        self.0 & Self::TRICKLED != 0
     }
 
     #[inline(always)]
@@ -286,6 +302,7 @@ impl SampledFlow {
             FORWARDED => return None,
             EMPTY => Reaction::Unanswered,
             REJECTED => Reaction::Rejected,
+            _ if entry.is_some_and(|entry| entry.0 & flow_state::NO_SUCH_NAME != 0) => Reaction::NoSuchName,
             ACKNOWLEDGED | SENT => Reaction::Answered,
             _ => Reaction::Accepted,
         })

@@ -25,6 +25,7 @@ mod plan_rings;
 mod sample;
 mod set;
 mod shared_map;
+mod standby;
 mod steering;
 mod straight;
 pub mod table;
@@ -88,6 +89,10 @@ pub use set::{
     SET_PLACES, SET_SEARCH_STEPS, SetHead, SetNode, set_place,
 };
 pub use shared_map::{LIMIT_TABLE, MapShape, Pinning, PrivateSize, SET_BLOCKS, SET_FRONT_MAP, SharedMap};
+pub use standby::{
+    ARMED_BUCKETS, ArmedRule, ArmedRules, Exemption, MAX_ARMED, MAX_EXEMPT_SETS, MAX_EXEMPTIONS,
+    armed_action, armed_flags, packet_class, packet_signature,
+};
 pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect, SHAPER_HANDLE, TargetKey};
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};

@@ -12,6 +12,7 @@ use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_PLACES};
+use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
 use crate::tunnel::{MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey};
 
@@ -84,6 +85,9 @@ shared_maps! {
     Retries: "RETRIES", "retries", OnDemand, array::<u64>(RETRY_SLOTS), Full;
     Trusted: "TRUSTED", "trusted", OnDemand, array::<TrustedSource>(TRUSTED_SLOTS), Full;
     SourceTokens: "SOURCE_TOKENS", "source_tokens", OnDemand, array::<FullAt>(SOURCE_BUCKETS), Full;
+    Armed: "ARMED", "armed", OnDemand, array::<ArmedRules>(1), Full;
+    ArmedTokens: "ARMED_TOKENS", "armed_tokens", OnDemand, array::<FullAt>(ARMED_BUCKETS), Full;
+    Exemptions: "EXEMPTIONS", "exemptions", OnDemand, prefixes::<Exemption, u8>(MAX_EXEMPTIONS), Full;
 }
 
 /// When the agent creates and pins a map.
@@ -157,6 +161,10 @@ const fn per_cpu<Value>(entries: u32) -> MapShape<'static> {
 
 const fn lru<Key, Value>(entries: u32) -> MapShape<'static> {
     shape::<Key, Value>(9, entries)
+}
+
+const fn prefixes<Key, Value>(entries: u32) -> MapShape<'static> {
+    MapShape { flags: NO_PREALLOC, ..shape::<Key, Value>(11, entries) }
 }
 
 const fn of_maps(entries: u32, inner: &'static MapShape<'static>) -> MapShape<'static> {

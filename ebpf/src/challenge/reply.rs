@@ -3,10 +3,9 @@
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_xdp_adjust_tail;
-use sluice_abi::Feature;
 
 use super::segment::{ACK, Segment, period};
-use crate::constants::enabled;
+use crate::constants::may_challenge;
 use crate::frame::{Access, Frame};
 use crate::packet::{Packet, protocol};
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
@@ -24,7 +23,7 @@ pub extern "C" fn send_challenge(context: *mut xdp_md, packet: *const Packet) ->
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_DROP };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Challenge) {
+    if !may_challenge() {
         return XDP_DROP;
     }
     rewrite(Frame::new(context).by(Access::Helper), packet).map_or(XDP_DROP, |()| XDP_TX)

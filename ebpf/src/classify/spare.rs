@@ -6,7 +6,7 @@ use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, entry_flags, flow_request}
 use crate::flow_table::wanted::is_wanted;
 use crate::maps::TRICKLE;
 use crate::packet::Packet;
-use crate::packet::connection::FORWARDED;
+use crate::packet::connection::{FORWARDED, TRICKLED};
 use crate::tap::flows::was_chosen;
 use crate::token_bucket::take_packet;
 
@@ -17,14 +17,19 @@ use crate::token_bucket::take_packet;
 /// leaves sampled packets to the pipeline, needs no code for it.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn is_spared(packet: *const Packet, filter: u32, flags: u32) -> u32 {
+pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_mut() }).filter(|packet| packet.staged == 0) else { return 0 };
     let needs_flow = (flags / entry_flags::NEEDS_FLOW as u32) & 1;
     if needs_flow != 0 && packet.connection & FORWARDED != 0 {
         return 1;
     }
-    (is_wanted(packet, needs_flow * flow_request::OR_FORWARDED) || was_chosen() && trickles(filter)) as u32
+    if is_wanted(packet, needs_flow * flow_request::OR_FORWARDED) {
+        return 1;
+    }
+    let is_trickle = was_chosen() && trickles(filter);
+    packet.connection |= is_trickle as u32 * TRICKLED;
+    is_trickle as u32
 }
 
 #[inline(always)]

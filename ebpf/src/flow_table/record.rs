@@ -5,7 +5,9 @@ use core::mem::MaybeUninit;
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use sluice_abi::defence_word::RECORDED_INTERFACES;
-use sluice_abi::flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, REJECTED, SENT};
+use sluice_abi::flow_state::{
+    ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, NO_SUCH_NAME, REJECTED, SENT,
+};
 use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, FlowKey, REJECTION_REPLACES, kind};
 
 use super::{Bucket, Flow, now, remote_end};
@@ -21,6 +23,9 @@ use crate::parse::{Ipv4, Ipv6, parse};
 const CONTINUE: i32 = -1;
 const NETWORK: usize = 14;
 const TCP_FLAGS: usize = 13;
+const DNS_PORT: u16 = 53;
+/// Counted from the UDP header.
+const DNS_FLAGS: usize = 10;
 const FIN: u32 = 0x01;
 const SYN: u32 = 0x02;
 const RST: u32 = 0x04;
@@ -91,12 +96,20 @@ fn plain(frame: Frame) -> Option<(Flow, u64)> {
 #[inline(always)]
 fn transport<Network>(frame: Frame, remote: [u64; 2], protocol: u8) -> Option<(Flow, u64)> {
     let (at, protocol) = (NETWORK + size_of::<Network>(), protocol as u32);
+    let ports = u32::from_be(frame.read(at)?).rotate_left(16);
     let state = match protocol {
         protocol::TCP => state_of_segment(frame.read::<u8>(at + TCP_FLAGS)? as u32),
+        protocol::UDP if ports as u16 == DNS_PORT && is_nxdomain(frame, at) => SENT | NO_SUCH_NAME,
         protocol::UDP => SENT,
         _ => return None,
     };
-    Some((Flow { remote, ports: u32::from_be(frame.read(at)?).rotate_left(16), protocol }, state))
+    Some((Flow { remote, ports, protocol }, state))
+}
+
+/// Whether the datagram whose header begins at `at` is a DNS response with the code 3.
+#[inline(always)]
+fn is_nxdomain(frame: Frame, at: usize) -> bool {
+    frame.read::<u16>(at + DNS_FLAGS).is_some_and(|flags| u16::from_be(flags) & 0x800f == 0x8003)
 }
 
 #[inline(always)]
@@ -145,8 +158,8 @@ fn parsed(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
 fn record(flow: Flow, state: u64) {
     let (keys @ [_, peer], now) = (flow.keys(), now());
     refresh_flow(flow, keys, now, state);
-    if flow.protocol == protocol::UDP && state == SENT {
-        refresh(peer.peer_bucket(), FlowEntry::new(peer, (flow.ports >> 16) as u16, now, state));
+    if flow.protocol == protocol::UDP && state & !NO_SUCH_NAME == SENT {
+        refresh(peer.peer_bucket(), FlowEntry::new(peer, (flow.ports >> 16) as u16, now, SENT));
     }
 }
 

@@ -2,12 +2,12 @@
 
 use sluice_abi::defence_result::{KNOWN, UNDECIDED};
 use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED};
-use sluice_abi::{Feature, FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
+use sluice_abi::{FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
 use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
 use super::{Flow, now};
-use crate::constants::enabled;
+use crate::constants::may_test_connection;
 use crate::hash::mix;
 use crate::maps::DEFENCE;
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
@@ -23,7 +23,7 @@ pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Connections) || packet.family == kind::FAMILY_NONE {
+    if !may_test_connection() || packet.family == kind::FAMILY_NONE {
         return 0;
     }
     if packet.staged != 0 {
@@ -42,7 +42,7 @@ pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
 #[inline(never)]
 pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Connections)) else {
+    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| may_test_connection()) else {
         return 0;
     };
     packet.connection |= RETRY_TESTED;

@@ -9,7 +9,7 @@ use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::established::icmp_error;
 use crate::frame::{Context, Frame};
-use crate::packet::connection::QUOTES_WANTED;
+use crate::packet::connection::{QUOTES_WANTED, TRICKLED};
 use crate::packet::{Packet, protocol};
 
 /// Returns 1 if the node wants the packet. The arguments are the fields of a [`Flow`], with the `flow_request` flags beside the
@@ -83,5 +83,7 @@ pub fn sampled_flow(packet: &Packet) -> u64 {
     let flow = Flow::incoming(packet);
     let [own, peer] = flow.keys();
     let key = if enabled(Feature::RemoteEnds) { remote_end(peer, flow.protocol, flow.ports) } else { own };
-    SampledFlow::new(key, now(), was_wanted, packet.decapsulated != 0).to_word()
+    SampledFlow::new(key, now(), was_wanted, packet.decapsulated != 0)
+        .trickled(packet.connection & TRICKLED != 0)
+        .to_word()
 }

@@ -27,6 +27,8 @@ pub struct CounterNames {
     pub limits: Vec<SlotKey>,
     /// By the set's bit number.
     pub sets: Vec<SlotKey>,
+    /// Each standby defence of each protection.
+    pub standby: Vec<SlotKey>,
 }
 
 impl CounterNames {
@@ -42,6 +44,10 @@ impl CounterNames {
         limits.dedup_by_key(|(entry, _)| entry.setting);
         names.limits = limits.into_iter().map(|(_, name)| name.clone()).collect();
         names.sets = plan.sets.iter().map(|name| sets::key(name)).collect();
+        for standby in &plan.standby {
+            let counters = standby.defences.iter().map(|defence| defence.counter().to_owned());
+            names.standby.extend(counters.map(|name| key(&standby.protection, name)));
+        }
         for part in &plan.balancers.parts {
             names.vips.extend(part.vips.iter().map(|vip| key(&part.policy.uid, vip_name(vip))));
             names
@@ -55,7 +61,11 @@ impl CounterNames {
     }
 
     pub fn all(&self) -> BTreeSet<SlotKey> {
-        self.entries.iter().chain(&self.vips).chain(&self.targets).chain(&self.addresses).cloned().collect()
+        [&self.entries, &self.vips, &self.targets, &self.addresses, &self.standby]
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect()
     }
 
     /// Looks up the balancers' counters in a table that has all of them.

@@ -9,13 +9,16 @@ mod flow_evidence;
 mod flow_recording;
 mod images;
 mod loaded_program;
+mod pause;
 mod set_audit;
 mod stage;
+mod standby;
 mod swap;
 mod traffic_sampling;
 
 pub use drift::Drift;
 pub use stage::Staged;
+pub use standby::StandbyRule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -111,6 +114,7 @@ pub struct Datapath {
     capture: Option<Arc<Capture>>,
     /// See [`Datapath::set_traffic_watched`].
     is_traffic_watched: bool,
+    is_paused: bool,
 }
 
 /// The active plan.
@@ -170,6 +174,7 @@ impl Datapath {
             program_bounds: ProgramLimits::default(),
             capture: None,
             is_traffic_watched: false,
+            is_paused: false,
         })
     }
 

@@ -61,6 +61,8 @@ pub mod reason {
     pub const NO_FLOW_EVIDENCE: &str = "NoFlowEvidence";
     /// A warning: the filter's `connection` identifies flows by their remote end alone.
     pub const COARSE_FLOW_MATCHING: &str = "CoarseFlowMatching";
+    /// A user has paused automatic dropping on this node.
+    pub const PAUSED: &str = "Paused";
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -316,6 +318,7 @@ mod tests {
             reason::PACKETS_MERGED,
             reason::MARK_NOT_POSSIBLE,
             reason::NO_FLOW_EVIDENCE,
+            reason::PAUSED,
         ] {
             assert!(page.contains(&format!("| `…{reason}: ")), "{reason} has no row there");
         }

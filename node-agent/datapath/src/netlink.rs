@@ -33,6 +33,19 @@ pub fn dump<Message: NetlinkSerializable + NetlinkDeserializable>(
     }
 }
 
+/// Returns the one object that a request names.
+pub fn get<Message: NetlinkSerializable + NetlinkDeserializable>(
+    protocol: isize,
+    request: Message,
+) -> io::Result<Message> {
+    let (datagram, _) = send(protocol, request, 0)?.recv_from_full()?;
+    match NetlinkMessage::deserialize(&datagram).map(|message| message.payload) {
+        Ok(NetlinkPayload::InnerMessage(object)) => Ok(object),
+        Ok(NetlinkPayload::Error(error)) => Err(error.to_io()),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
 /// Returns the socket on which the replies arrive.
 pub fn send(protocol: isize, request: impl NetlinkSerializable, flags: u16) -> io::Result<Socket> {
     let mut message = NetlinkMessage::new(NetlinkHeader::default(), NetlinkPayload::InnerMessage(request));

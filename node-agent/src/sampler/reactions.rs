@@ -74,7 +74,8 @@ impl Waiting {
                 return true;
             }
             let reaction = packet.flow.and_then(|flow| look_up(flow, waited + packet.late));
-            let is_answered = matches!(reaction, Some(Reaction::Answered | Reaction::Accepted));
+            let is_answered =
+                matches!(reaction, Some(Reaction::Answered | Reaction::NoSuchName | Reaction::Accepted));
             if let Some(port) = packet.port.take_if(|_| is_answered) {
                 self.answer_times.add(port, packet.check, now);
             }
@@ -109,7 +110,7 @@ fn note(sample: &FlowSample, reaction: Option<Reaction>, late: Duration) -> Samp
         None => v1::Reaction::Unspecified,
         Some(Reaction::Wanted) => v1::Reaction::Wanted,
         Some(Reaction::Accepted) => v1::Reaction::Accepted,
-        Some(Reaction::Answered) => v1::Reaction::Answered,
+        Some(Reaction::Answered | Reaction::NoSuchName) => v1::Reaction::Answered,
         Some(Reaction::Unanswered) => v1::Reaction::Unanswered,
         Some(Reaction::Rejected) => v1::Reaction::Rejected,
     };

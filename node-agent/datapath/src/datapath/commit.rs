@@ -133,6 +133,7 @@ impl Datapath {
         if let Some(Current { plan, .. }) = &self.current {
             self.evidence(plan, &self.interfaces).warn(plan, &mut policies);
         }
+        self.warn_if_paused(&mut policies);
         self.keep_running(members)?;
         self.update_capture_coverage();
         self.free_slots(&staged.owners, &staged.limiting)?;
@@ -181,7 +182,7 @@ impl Datapath {
         let [mut slots, mut regions, mut places]: [BTreeSet<u32>; 3] = Default::default();
         for member in outdated {
             if let Some(LoadParams { spec, .. }) = &member.params {
-                slots.extend(&spec.entry_slots);
+                slots.extend(spec.entry_slots.iter().chain(&spec.standby_slots));
                 slots.extend(
                     member
                         .serving()

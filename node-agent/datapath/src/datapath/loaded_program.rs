@@ -36,6 +36,8 @@ pub fn code_hash(plan: &NodePlan) -> Hash {
         schema: Schema::NEWEST,
         balancers: Balancers::default(),
         bgp_peers: Vec::new(),
+        // The agent reads the settings. The program only has the stage or lacks it.
+        standby: vec![Default::default(); plan.standby.len().min(1)],
         ..plan.clone()
     }
     .hash()

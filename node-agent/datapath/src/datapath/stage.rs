@@ -115,6 +115,7 @@ impl Datapath {
         for selected in select(plan, interfaces, &self.node_maps.site) {
             match selected {
                 Ok(mut selection) => {
+                    self.exclude_paused(plan, &mut selection);
                     staged.evidence.adapt(plan, &mut selection);
                     self.handle_stripped_tags(plan, &mut selection);
                     let member = self.accepted_program(&mut staged, &names, &mut selection)?;
@@ -244,6 +245,7 @@ impl Datapath {
             mask: variant.entries,
             balancers: variant.balancers,
             entry_slots: of(allocations.slots, &names.entries),
+            standby_slots: of(allocations.slots, &names.standby),
             image: variant.has_image.then(|| {
                 let slots = names.balancer_slots(allocations.slots);
                 ImageNeeds::of(&self.image_bytes(plan, &variant.balancers, &slots), &slots)

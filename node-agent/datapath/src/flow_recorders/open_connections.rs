@@ -112,7 +112,7 @@ fn is_assured(attribute: &ConntrackAttribute) -> bool {
 }
 
 /// A tuple describes the packets that arrive from one side, before NAT.
-fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
+pub(crate) fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
     let (mut addresses, mut ports, mut protocol) = ([None; 2], [None; 2], None);
     for part in tuple {
         match part {

@@ -106,6 +106,7 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::VlanMetadata => spec.bound_to.is_some(),
         Feature::Sampling => spec.samples,
         Feature::FlowTable => has_flow_table,
+        Feature::Standby => has_flow_table && !plan.standby.is_empty(),
         Feature::Connections => has_connections,
         Feature::RemoteEnds => spec.has_later_program && (has_flow_table || has_connections || has_replies),
         Feature::Deliveries => spec.has_later_program && image(spec).is_some(),
@@ -183,6 +184,7 @@ fn slots(spec: &LoadSpec) -> u32 {
     let used = spec
         .entry_slots
         .iter()
+        .chain(&spec.standby_slots)
         .max()
         .map_or(1, |last| last + 1)
         .max(spec.image.map_or(0, |needs| needs.slots));

@@ -21,6 +21,8 @@ pub struct LoadSpec {
     pub balancers: BalancerMask,
     /// Counter slot of each entry.
     pub entry_slots: Vec<u32>,
+    /// The counter slots of the standby defences.
+    pub standby_slots: Vec<u32>,
     /// Set if the interface balances, or receives tunnels for a backend on this node.
     pub image: Option<ImageNeeds>,
     /// The bucket region of each rate limit in the plan.

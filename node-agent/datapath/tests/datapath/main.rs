@@ -30,6 +30,7 @@ mod plans;
 mod replace;
 mod sampling;
 mod sets;
+mod standby;
 mod swap;
 mod tamper;
 mod tc;

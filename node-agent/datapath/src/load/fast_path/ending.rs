@@ -19,10 +19,13 @@ const XDP_PASS: u32 = 2;
 /// Holds the verdict while the packet is counted.
 const VERDICT: u8 = SPARE;
 
-/// Sends a packet that the rules have passed to the balancer, if its destination may be a VIP.
+/// Defers a packet that the rules have passed if a rule is armed, or sends it to the balancer if its destination may be a VIP.
 pub fn leave_filters(emitter: &mut Emitter, shape: Shape) {
     let exits = emitter.exits;
     emitter.jump_if_test_run(exits.report);
+    if emitter.stages.has_standby {
+        emitter.jump_if_armed(exits.defer_passed);
+    }
     if emitter.stages.balances {
         emitter.look_up(emitter.symbols.image, 0, exits.pass);
         let (code, destination) = (&mut emitter.code, shape.destination());

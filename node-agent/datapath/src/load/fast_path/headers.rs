@@ -20,6 +20,7 @@ const TAG_LENGTH: u32 = 4;
 /// The end of the shortest IP header.
 const SHORTEST: i16 = NETWORK + 20;
 const ACK: u32 = 0x10;
+const RST: u8 = 0x04;
 
 /// Defers the packets that a capture or the flow sampler takes, before any rule has counted them.
 pub fn defer_observed(emitter: &mut Emitter) -> Option<()> {
@@ -90,6 +91,12 @@ pub fn check_shape(emitter: &mut Emitter, shape: Shape, other: Label) {
     check_lengths(emitter, shape);
     if shape.transport == Transport::Tcp && emitter.stages.defers_control_replies {
         defer_control_replies(emitter, shape);
+    }
+    if shape.transport == Transport::Tcp && emitter.stages.defers_resets_if_armed {
+        let other = emitter.code.label();
+        require(emitter, shape.transport() + 13, &[RST], &[RST], other);
+        emitter.jump_if_armed(emitter.exits.defer);
+        emitter.code.bind(other);
     }
 }
 

@@ -270,11 +270,11 @@ impl<'a> RuleWriter<'a, '_> {
         Some(())
     }
 
-    /// Notes the entry that passes the packet. It is counted last, because the balancer may still defer.
+    /// Notes the entry that passes the packet. It is counted last, because a later stage may still defer.
     fn decide(&mut self, entry: u16, counter: u32) {
         let Emitter { code, stack, stages, .. } = &mut *self.emitter;
         code.store(4, STACK, stack.counter, Constant(counter));
-        if stages.balances && stages.resumes {
+        if (stages.balances || stages.has_standby) && stages.resumes {
             code.store(2, STACK, stack.entry, Constant(entry.into()));
         }
     }

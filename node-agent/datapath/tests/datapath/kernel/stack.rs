@@ -15,10 +15,11 @@ fn largest_program() -> Program {
     Program { instructions: (0..VARIABLES).map(load).chain([Instruction::Return(1.into())]).collect() }
 }
 
-/// Has every dimension, a rate limit, a match program, a mitigation and a balancer.
+/// Has every dimension, a rate limit, a match program, a mitigation, standby defences and a balancer.
 fn plan(has_trees: bool) -> NodePlan {
     let mut plan = verifier::plan(if has_trees { MAX_BITS } else { 20 }, true, 3, |_| true);
     plan.filters.parts = compile(&[mitigation(Vec::new()), protection(&["eth0"])]).filters.parts;
+    plan.standby = vec![Default::default()];
     let tables = &mut plan.filters.tables;
     tables.features |= [Feature::Checks, Feature::Marks, Feature::Steering, Feature::Sets]
         .map(Feature::bits)

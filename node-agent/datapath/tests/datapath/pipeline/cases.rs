@@ -94,6 +94,8 @@ pub fn of(feature: Feature) -> Option<Case> {
         }
         // `crate::deliveries` sends real packets, and reads the records.
         Feature::Deliveries => return None,
+        // `crate::standby` arms rules in a running node, whose program has the fast path.
+        Feature::Standby => return None,
         Feature::Challenge => {
             (node(vec![on_ports(Action::Challenge)]), |seen| seen.counted(Counted::Continue) == REPEATS)
         }

@@ -1,0 +1,104 @@
+//! The rules that an agent has armed from its own samples. `docs/design/standby.md` explains their use.
+
+/// The rules that a node can have armed at one time. Each has one bit of [`ArmedRules::armed`].
+pub const MAX_ARMED: usize = 64;
+/// The most address sets that a rule exempts: those of `neverDrop`, and the cluster's.
+pub const MAX_EXEMPT_SETS: usize = 17;
+/// The prefixes that all rules together exempt.
+pub const MAX_EXEMPTIONS: u32 = 128 * MAX_ARMED as u32;
+/// Each rule has a token bucket for its trickle, and then one for its limit.
+pub const ARMED_BUCKETS: u32 = 2 * MAX_ARMED as u32;
+
+/// The one value of the map `ARMED`. The agent writes a rule before it sets the rule's bit.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct ArmedRules {
+    /// One bit for each rule in use. The fast path reads only this word.
+    pub armed: u64,
+    /// The program disarms all rules at this time, in nanoseconds of CLOCK_MONOTONIC. The agent keeps moving it.
+    pub until: u64,
+    pub rules: [ArmedRule; MAX_ARMED],
+    /// One bit for each UDP port that has a receiver.
+    pub open_ports: [u64; 1024],
+}
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct ArmedRule {
+    /// The target prefix, as the high and low half in host order. IPv4 is `::ffff:a.b.c.d`.
+    pub destination: [u64; 2],
+    pub destination_mask: [u64; 2],
+    /// A packet matches if its [`packet_signature`] has this value under the mask.
+    pub signature: u64,
+    pub signature_mask: u64,
+    /// The interfaces on which it applies, as bit `index % 64`.
+    pub interfaces: u64,
+    /// One bit for the node's index of each address set whose members it exempts.
+    pub exempt_sets: u64,
+    /// For [`armed_action::LIMIT`], the nanoseconds between two packets.
+    pub interval: u32,
+    /// The counter slot.
+    pub slot: u32,
+    pub action: u32,
+    pub flags: u32,
+}
+
+/// Of several matching rules, the one with the highest action decides.
+pub mod armed_action {
+    pub const LIMIT: u32 = 1;
+    pub const CHALLENGE: u32 = 2;
+    /// Drop as with `connection: Unknown`, which admits retries.
+    pub const DROP_UNKNOWN: u32 = 3;
+    /// Drop as with `connection: Unrequested`.
+    pub const DROP_UNREQUESTED: u32 = 4;
+}
+
+pub mod armed_flags {
+    /// The rule does not match the ports in [`ArmedRules::open_ports`](super::ArmedRules::open_ports).
+    pub const CLOSED_PORTS: u32 = 1;
+    /// The rule does not match a packet whose two ports are equal, as they are between the peers of many protocols.
+    pub const DIFFERENT_PORTS: u32 = 2;
+    /// The map `EXEMPTIONS` has prefixes for the rule.
+    pub const HAS_EXEMPTIONS: u32 = 4;
+}
+
+/// The kinds of packet that a signature tells apart.
+pub mod packet_class {
+    pub const SYN: u8 = 1;
+    pub const SYN_ACK: u8 = 2;
+    /// Any other TCP segment.
+    pub const SEGMENT: u8 = 3;
+    pub const LATER_FRAGMENT: u8 = 4;
+    pub const ECHO_REQUEST: u8 = 5;
+    pub const OTHER: u8 = 6;
+}
+
+/// Packs the fields that armed rules compare into one word. `family` is one of `kind::FAMILY_*`.
+#[inline(always)]
+pub const fn packet_signature(
+    family: u8,
+    class: u8,
+    protocol: u8,
+    source_port: u16,
+    destination_port: u16,
+) -> u64 {
+    (family as u64) << 48
+        | (class as u64) << 40
+        | (protocol as u64) << 32
+        | (source_port as u64) << 16
+        | destination_port as u64
+}
+
+/// The key of the prefix trie `EXEMPTIONS`.
+#[repr(C, align(8))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct Exemption {
+    /// Counts the bits of `rule` too.
+    pub prefix_length: u32,
+    /// The rule's position in [`ArmedRules::rules`].
+    pub rule: u32,
+    pub source: crate::Address,
+}

@@ -1,0 +1,232 @@
+//! Applies the rules that the agent has armed from its own samples. `docs/design/standby.md` explains them.
+
+use aya_ebpf::bindings::xdp_md;
+use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
+use sluice_abi::{
+    ArmedRule, ArmedRules, Counted, Exemption, Feature, MAX_ARMED, MAX_EXEMPT_SETS, NO_SLOT,
+    TRICKLE_PER_SECOND, UNITS_PER_NS, armed_action, armed_flags, kind, packet_class, packet_signature,
+    set_place,
+};
+
+use crate::balance::forwarded::note_forwarding;
+use crate::barrier::{computed, opaque};
+use crate::challenge::challenge_syn;
+use crate::classify::lowest;
+use crate::constants::enabled;
+use crate::count::count_live;
+use crate::flow_table::unknown::{note_unknown_flow, test_retry};
+use crate::maps::{ARMED, ARMED_TOKENS, EXEMPTIONS};
+use crate::packet::connection::{RETRY_TESTED, TRICKLED, UNKNOWN, UNREQUESTED};
+use crate::packet::{Packet, SPECIAL, address, protocol};
+use crate::sets::{is_in_v4, is_in_v6};
+use crate::tap::flows::was_chosen;
+use crate::token_bucket::{take, take_packet};
+
+const SYN: u32 = 0x02;
+const RST: u32 = 0x04;
+const ACK: u32 = 0x10;
+/// The bucket of a limit holds the packets of this many nanoseconds.
+const LIMIT_BURST: u64 = 100_000_000;
+
+#[inline(always)]
+pub fn is_armed() -> bool {
+    // SAFETY: an aligned word of the map, which the agent writes.
+    enabled(Feature::Standby)
+        && ARMED.get_ptr(0).is_some_and(|table| unsafe { (&raw const (*table).armed).read_volatile() } != 0)
+}
+
+/// Returns the counter slot of the rule that drops the packet, or `NO_SLOT`.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn standby(context: *mut xdp_md, packet: *mut Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return NO_SLOT };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) || packet.staged != 0 || packet.family == kind::FAMILY_NONE {
+        return NO_SLOT;
+    }
+    // A mitigation must see the node's reaction to its trickle.
+    if packet.connection & TRICKLED != 0 {
+        return NO_SLOT;
+    }
+    let best = find_armed(packet);
+    let number = opaque(best as u64) as u32 % MAX_ARMED as u32;
+    let Some(rule) = rule(number).filter(|_| best != 0) else { return NO_SLOT };
+    if !is_doubtful(packet, rule) || is_exempt(packet, number) != 0 {
+        return NO_SLOT;
+    }
+    if was_chosen() && trickles(number) {
+        packet.connection |= TRICKLED;
+        return NO_SLOT;
+    }
+    if !fails_test(context, packet, rule, number) {
+        return NO_SLOT;
+    }
+    count_live(rule.slot, Counted::Drop, packet.length);
+    rule.slot
+}
+
+#[inline(always)]
+fn table() -> Option<&'static ArmedRules> {
+    ARMED.get(0)
+}
+
+#[inline(always)]
+fn rule(number: u32) -> Option<&'static ArmedRule> {
+    table()?.rules.get(opaque(number as u64) as usize & (MAX_ARMED - 1))
+}
+
+/// Returns the highest [`rank_armed`] of all rules.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn find_armed(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(table) = ARMED.get_ptr_mut(0) else { return 0 };
+    // SAFETY: aligned words of the map. An agent that races with this write arms its rules again within a second.
+    let armed = unsafe {
+        if bpf_ktime_get_coarse_ns() > (*table).until {
+            (&raw mut (*table).armed).write_volatile(0);
+        }
+        (&raw const (*table).armed).read_volatile()
+    };
+    let (signature, mut left, mut best) = (computed(signature(packet)), armed, 0);
+    for _ in 0..MAX_ARMED {
+        if left == 0 {
+            break;
+        }
+        best = rank_armed(packet, signature, left, best);
+        left &= left - 1;
+    }
+    best
+}
+
+/// Ranks the rule of the lowest bit in `left`: by its action and then by its number if it matches, and as 0 otherwise. Returns the
+/// higher of that rank and `best`.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn rank_armed(packet: *const Packet, signature: u64, left: u64, best: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let number = lowest(left);
+    let (Some(table), Some(rule)) = (table(), rule(number)) else { return best };
+    let differs =
+        |half: usize| packet.destination[half] & rule.destination_mask[half] ^ rule.destination[half];
+    if (signature & rule.signature_mask ^ rule.signature) | differs(0) | differs(1) != 0
+        || rule.interfaces >> (packet.ingress % 64) & 1 == 0
+    {
+        return best;
+    }
+    let port = signature as u16;
+    let is_open = table.open_ports[opaque(port as u64 / 64) as usize & 1023] >> (port % 64) & 1 != 0;
+    let is_symmetric = port == (signature >> 16) as u16;
+    let excluded =
+        is_open as u32 * armed_flags::CLOSED_PORTS | is_symmetric as u32 * armed_flags::DIFFERENT_PORTS;
+    if rule.flags & excluded != 0 { best } else { best.max(rule.action * MAX_ARMED as u32 + number) }
+}
+
+#[inline(always)]
+fn signature(packet: &Packet) -> u64 {
+    let class = if packet.is_later() {
+        packet_class::LATER_FRAGMENT
+    } else if packet.protocol == protocol::TCP && packet.tcp_flags & SPECIAL == 0 {
+        match packet.tcp_flags & (SYN | RST | ACK) {
+            SYN => packet_class::SYN,
+            flags if flags == SYN | ACK => packet_class::SYN_ACK,
+            _ => packet_class::SEGMENT,
+        }
+    } else if matches!(packet.icmp >> 8, 8 | 0x180) {
+        packet_class::ECHO_REQUEST
+    } else {
+        packet_class::OTHER
+    };
+    let (source, destination) = (packet.source_port as u16, packet.destination_port as u16);
+    packet_signature(packet.family as u8, class, packet.protocol as u8, source, destination)
+}
+
+/// Whether the rule must test the packet.
+#[inline(always)]
+fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
+    match rule.action {
+        armed_action::LIMIT => true,
+        // A Challenge rule or a load balancer has already admitted any other SYN.
+        armed_action::CHALLENGE => packet.chosen == 0 && packet.decapsulated == 0,
+        _ => {
+            if packet.connection & UNREQUESTED == 0 {
+                if enabled(Feature::Balancer) {
+                    note_forwarding(packet);
+                }
+                note_unknown_flow(packet);
+            }
+            packet.connection & UNREQUESTED != 0
+        }
+    }
+}
+
+/// Returns 1 if the rule exempts the packet's source.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_exempt(packet: *const Packet, number: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(rule) = rule(number) else { return 0 };
+    if rule.flags & armed_flags::HAS_EXEMPTIONS != 0 {
+        let key = Exemption { prefix_length: 32 + 128, rule: number, source: address(packet.source) };
+        // SAFETY: both types are the trie's key, and the library's has a lower alignment.
+        if EXEMPTIONS.get(unsafe { &*(&raw const key).cast() }).is_some() {
+            return 1;
+        }
+    }
+    let mut left = rule.exempt_sets;
+    for _ in 0..MAX_EXEMPT_SETS {
+        if left == 0 {
+            break;
+        }
+        if is_from_set(packet, left) != 0 {
+            return 1;
+        }
+        left &= left - 1;
+    }
+    0
+}
+
+/// Returns 1 if the source is in the set whose index is the lowest bit of `sets`.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_from_set(packet: *const Packet, sets: u64) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let ([high, low], place) = (packet.source, lowest(sets));
+    if packet.is_v6() {
+        is_in_v6(set_place(place, true), high, low)
+    } else {
+        is_in_v4(set_place(place, false), low as u32)
+    }
+}
+
+#[inline(always)]
+fn trickles(number: u32) -> bool {
+    ARMED_TOKENS.get_ptr_mut(2 * number).is_some_and(|bucket| {
+        // SAFETY: a helper without arguments.
+        take_packet::<TRICKLE_PER_SECOND, 5>(bucket, unsafe { bpf_ktime_get_coarse_ns() })
+    })
+}
+
+#[inline(always)]
+fn fails_test(context: *mut xdp_md, packet: &mut Packet, rule: &ArmedRule, number: u32) -> bool {
+    match rule.action {
+        armed_action::LIMIT => ARMED_TOKENS.get_ptr_mut(2 * number + 1).is_some_and(|bucket| {
+            // SAFETY: a helper without arguments.
+            let (cost, now) = (rule.interval as u64, unsafe { bpf_ktime_get_coarse_ns() });
+            !take::<1>(bucket, (LIMIT_BURST + cost) * UNITS_PER_NS, cost * UNITS_PER_NS, now * UNITS_PER_NS)
+        }),
+        armed_action::CHALLENGE => challenge_syn(context, packet) != 0,
+        armed_action::DROP_UNKNOWN => {
+            if packet.connection & RETRY_TESTED == 0 {
+                test_retry(packet);
+            }
+            packet.connection & UNKNOWN != 0
+        }
+        _ => true,
+    }
+}

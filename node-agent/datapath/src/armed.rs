@@ -1,0 +1,91 @@
+//! Writes the armed rules and their exemptions to the kernel. `ebpf/abi/src/standby.rs` describes the maps.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use sluice_abi::{ArmedRule, ArmedRules, Exemption, MAX_ARMED, armed_flags};
+
+use crate::bpf;
+
+/// A rule in the program's terms, with the prefixes that it exempts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KernelRule {
+    pub rule: ArmedRule,
+    pub exemptions: Vec<IpNet>,
+}
+
+#[derive(Clone, Copy)]
+pub struct ArmedMaps<'a> {
+    pub rules: BorrowedFd<'a>,
+    pub exemptions: BorrowedFd<'a>,
+}
+
+impl ArmedMaps<'_> {
+    /// Replaces the rules. One that stays keeps its position, and has no gap. `until` is a time of CLOCK_MONOTONIC.
+    pub fn write(&self, rules: &[KernelRule], open_ports: &BTreeSet<u16>, until: Duration) -> io::Result<()> {
+        let mut table: Box<ArmedRules> = Box::new(bytemuck::Zeroable::zeroed());
+        bpf::lookup(self.rules, &0u32.to_ne_bytes(), bytemuck::bytes_of_mut(&mut *table))?;
+        let rules = &rules[..rules.len().min(MAX_ARMED)];
+        let (positions, kept) = positions(&table, rules);
+        (table.armed, table.until) = (kept, u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
+        table.open_ports = [0; 1024];
+        open_ports.iter().for_each(|port| table.open_ports[usize::from(port / 64)] |= 1 << (port % 64));
+        let mut exemptions = BTreeSet::new();
+        for (&position, KernelRule { rule, exemptions: prefixes }) in positions.iter().zip(rules) {
+            let flags = rule.flags | (u32::from(!prefixes.is_empty()) * armed_flags::HAS_EXEMPTIONS);
+            table.rules[position] = ArmedRule { flags, ..*rule };
+            exemptions.extend(prefixes.iter().map(|prefix| exemption(position, *prefix)));
+        }
+        // The kernel copies the value while packets read it, so a new rule gets its bit only with the second write.
+        let write =
+            |table: &ArmedRules| bpf::update(self.rules, &0u32.to_ne_bytes(), bytemuck::bytes_of(table));
+        write(&table)?;
+        self.replace_exemptions(&exemptions)?;
+        table.armed = positions.iter().fold(0, |armed, position| armed | 1 << position);
+        write(&table)
+    }
+
+    fn replace_exemptions(&self, wanted: &BTreeSet<Exemption>) -> io::Result<()> {
+        let found = bpf::read_all(self.exemptions)?;
+        let found: BTreeSet<Exemption> =
+            found.iter().map(|(key, _)| bytemuck::pod_read_unaligned(key)).collect();
+        wanted
+            .difference(&found)
+            .try_for_each(|key| bpf::update(self.exemptions, bytemuck::bytes_of(key), &[1]))?;
+        found.difference(wanted).try_for_each(|key| bpf::delete(self.exemptions, bytemuck::bytes_of(key)))
+    }
+}
+
+/// Returns the position of each rule, and the bits of those that are already armed.
+fn positions(table: &ArmedRules, rules: &[KernelRule]) -> (Vec<usize>, u64) {
+    let identity =
+        |rule: &ArmedRule| (rule.destination, rule.destination_mask, rule.signature, rule.signature_mask);
+    let mut kept = 0u64;
+    let mut keep = |wanted: &KernelRule| {
+        let is_same = |at: &usize| {
+            (table.armed & !kept) >> at & 1 == 1 && identity(&table.rules[*at]) == identity(&wanted.rule)
+        };
+        let position = (0..MAX_ARMED).find(is_same)?;
+        kept |= 1 << position;
+        Some(position)
+    };
+    let known: Vec<Option<usize>> = rules.iter().map(&mut keep).collect();
+    let mut free = (0..MAX_ARMED).filter(|at| kept >> at & 1 == 0);
+    (known.into_iter().filter_map(|position| position.or_else(|| free.next())).collect(), kept)
+}
+
+/// Returns a prefix in the form of the program's addresses: its first address and its length among 128 bits.
+pub fn widened(prefix: IpNet) -> (u128, u32) {
+    match prefix {
+        IpNet::V4(net) => (net.network().to_ipv6_mapped().into(), 96 + u32::from(net.prefix_len())),
+        IpNet::V6(net) => (net.network().into(), net.prefix_len().into()),
+    }
+}
+
+fn exemption(rule: usize, prefix: IpNet) -> Exemption {
+    let (address, length) = widened(prefix);
+    Exemption { prefix_length: u32::BITS + length, rule: rule as u32, source: address.to_be_bytes() }
+}

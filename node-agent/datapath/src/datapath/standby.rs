@@ -1,0 +1,105 @@
+//! Arms the standby defences of the active plan, and gives the agent the facts that it needs to choose them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use sluice_abi::{ArmedRule, SharedMap, armed_action, kind, packet_signature};
+use sluice_plan::{NodePlan, StandbyDefence};
+
+use super::Datapath;
+use crate::armed::{ArmedMaps, KernelRule, widened};
+use crate::error::{Context, Result};
+use crate::select::selects;
+use crate::sets;
+use crate::slots::SlotKey;
+use crate::tap::drops::since_boot;
+
+/// The program keeps the rules for this long after the agent's last write. That covers an upgrade of the agent.
+const LEASE: Duration = Duration::from_secs(60);
+
+/// A rule to arm. Its protection's settings in the active plan give its interfaces and exemptions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StandbyRule {
+    /// The protection's uid.
+    pub protection: String,
+    pub defence: StandbyDefence,
+    pub target: IpNet,
+    /// One of `sluice_abi::packet_class`.
+    pub class: u8,
+    pub protocol: u8,
+    pub source_port: Option<u16>,
+    pub destination_port: Option<u16>,
+    /// One of `sluice_abi::armed_action`, and bits of `sluice_abi::armed_flags`.
+    pub action: u32,
+    pub flags: u32,
+    /// The packets per second that a limit passes.
+    pub limit: u64,
+    /// Further sources that it leaves alone.
+    pub spared: Vec<IpAddr>,
+}
+
+impl Datapath {
+    /// Replaces the armed rules. It leaves out those that the active plan does not allow. The caller repeats it while a rule is
+    /// armed, and after each change of the plan.
+    pub fn arm(&self, rules: &[StandbyRule], open_ports: &BTreeSet<u16>) -> Result<()> {
+        let maps = [SharedMap::Armed, SharedMap::Exemptions].map(|map| self.pinned.on_demand(map));
+        let ([Some(table), Some(exemptions)], Some(current)) = (maps, &self.current) else { return Ok(()) };
+        let rules: Vec<_> = rules.iter().filter_map(|rule| self.kernel_rule(&current.plan, rule)).collect();
+        let maps = ArmedMaps { rules: table.as_fd(), exemptions: exemptions.as_fd() };
+        maps.write(&rules, open_ports, since_boot()? + LEASE).context(|| "arming the standby defences".into())
+    }
+
+    /// Whether the address is one of the node's own, and no VIP.
+    pub fn is_local(&self, address: IpAddr) -> bool {
+        self.node_maps.site.addresses.contains(&address)
+    }
+
+    /// Returns every index that a packet may have as its interface if the protection with this uid samples it.
+    pub fn interfaces_of(&self, protection: &str) -> BTreeSet<u32> {
+        let mut parts = self.current.iter().flat_map(|current| &current.plan.filters.parts);
+        let Some(part) = parts.find(|part| part.policy.uid == protection) else { return BTreeSet::new() };
+        let selected = self.interfaces.iter().filter(|interface| selects(&part.interfaces, interface));
+        selected.flat_map(|interface| interface.ingress_indexes()).collect()
+    }
+
+    fn kernel_rule(&self, plan: &NodePlan, rule: &StandbyRule) -> Option<KernelRule> {
+        let standby = plan.standby.iter().find(|standby| standby.protection == rule.protection)?;
+        let needs_flows = matches!(rule.action, armed_action::DROP_UNKNOWN | armed_action::DROP_UNREQUESTED);
+        (standby.defences.contains(&rule.defence) && (!needs_flows || self.has_flow_evidence()))
+            .then_some(())?;
+        let counter = SlotKey { policy: rule.protection.clone(), name: rule.defence.counter().to_owned() };
+        let set_bit = |name: &String| self.state.set_places.get(&sets::key(name)).map(|place| 1u64 << place);
+        let is_ipv4 = rule.target.addr().is_ipv4();
+        let family = if is_ipv4 { kind::FAMILY_V4 } else { kind::FAMILY_V6 } as u8;
+        let ((address, length), ports) = (widened(rule.target), [rule.source_port, rule.destination_port]);
+        let [source, destination] = ports.map(Option::unwrap_or_default);
+        let [source_mask, destination_mask] = ports.map(|port| port.map_or(0, |_| u16::MAX));
+        let halves = |address: u128| [(address >> 64) as u64, address as u64];
+        let exemptions =
+            standby.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
+        Some(KernelRule {
+            rule: ArmedRule {
+                destination: halves(address),
+                destination_mask: halves(u128::MAX.checked_shl(128 - length).unwrap_or(0)),
+                signature: packet_signature(family, rule.class, rule.protocol, source, destination),
+                signature_mask: packet_signature(u8::MAX, u8::MAX, u8::MAX, source_mask, destination_mask),
+                interfaces: self
+                    .interfaces_of(&rule.protection)
+                    .iter()
+                    .fold(0, |bits, index| bits | 1 << (index % 64)),
+                exempt_sets: standby
+                    .exempt_sets
+                    .iter()
+                    .try_fold(0, |bits, name| Some(bits | set_bit(name)?))?,
+                interval: (1_000_000_000 / rule.limit.max(1)) as u32,
+                slot: self.state.slots.get(&counter)?,
+                action: rule.action,
+                flags: rule.flags,
+            },
+            exemptions: exemptions.filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).collect(),
+        })
+    }
+}

@@ -1,0 +1,67 @@
+//! Finds out what could receive a packet in the calling thread's network namespace.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::{fs, io};
+
+use netlink_packet_netfilter::conntrack::{ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Tuple};
+use netlink_packet_netfilter::{
+    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
+};
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use sluice_plan::protocol::UDP;
+
+use crate::flow_recorders::open_connections::ends;
+use crate::netlink;
+
+/// Returns the ports of the UDP sockets, including those of the kernel's tunnel devices.
+pub fn udp_ports() -> io::Result<BTreeSet<u16>> {
+    local_ports("udp")
+}
+
+/// Returns the IP protocols for which a raw socket is open.
+pub fn raw_protocols() -> io::Result<BTreeSet<u16>> {
+    local_ports("raw")
+}
+
+/// Whether conntrack has this UDP flow with another destination, as it does for a node port or a host port.
+pub fn is_translated(source: SocketAddr, destination: SocketAddr) -> io::Result<bool> {
+    let family = match source.ip() {
+        IpAddr::V4(_) => NetfilterProtoFamily::IPv4,
+        IpAddr::V6(_) => NetfilterProtoFamily::IPv6,
+    };
+    let tuple = vec![
+        Tuple::Ip(vec![IPTuple::SourceAddress(source.ip()), IPTuple::DestinationAddress(destination.ip())]),
+        Tuple::Proto(vec![
+            ProtoTuple::Protocol(UDP.into()),
+            ProtoTuple::SourcePort(source.port()),
+            ProtoTuple::DestinationPort(destination.port()),
+        ]),
+    ];
+    let request = ConntrackMessage::Get(vec![ConntrackAttribute::CtaTupleOrig(tuple)]);
+    match netlink::get(NETLINK_NETFILTER, NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), request))
+    {
+        Ok(NetfilterMessage {
+            inner: NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)),
+            ..
+        }) => {
+            let reply = entry.iter().find_map(|attribute| match attribute {
+                ConntrackAttribute::CtaTupleReply(tuple) => ends(tuple),
+                _ => None,
+            });
+            Ok(reply.is_none_or(|reply| reply.client != destination))
+        }
+        Ok(_) => Err(io::ErrorKind::InvalidData.into()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads a socket table of procfs in both families. Unlike sock_diag, it needs no kernel module.
+fn local_ports(table: &str) -> io::Result<BTreeSet<u16>> {
+    let read = |suffix: &str| fs::read_to_string(format!("/proc/thread-self/net/{table}{suffix}"));
+    // A kernel without IPv6 has no second table.
+    let text = read("")? + &read("6").unwrap_or_default();
+    let port = |line: &str| u16::from_str_radix(line.split_whitespace().nth(1)?.split_once(':')?.1, 16).ok();
+    Ok(text.lines().filter_map(port).collect())
+}

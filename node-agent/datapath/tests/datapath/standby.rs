@@ -1,0 +1,146 @@
+//! Tests the armed rules in a running node.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::sync::Arc;
+use std::time::Instant;
+
+use sluice_abi::{armed_action, armed_flags, packet_class};
+use sluice_datapath::{Datapath, KernelSet, SlotKey, StandbyRule, receivers};
+use sluice_plan::{Hash, Standby, StandbyDefence};
+use sluice_policy::{Action, Filter, Match};
+
+use crate::plans::{compile, filter, protection, rule};
+use crate::traffic::{passes, udp_from};
+use crate::world::{self, World};
+
+const NODE: [u8; 4] = [198, 51, 100, 1];
+const STRANGER: [u8; 4] = [192, 0, 2, 1];
+
+/// Returns a node that exempts 192.0.2.16/28 and a set with 192.0.2.32/28, and a rule for UDP port 9.
+fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
+    let mut protection = protection(&["eth0"]);
+    let uid = protection.object.uid.clone();
+    protection.standby = Some(Box::new(Standby {
+        protection: uid.clone(),
+        defences: StandbyDefence::ALL.into(),
+        never_drop: vec!["192.0.2.16/28".parse().unwrap()],
+        exempt_sets: vec!["partners".into()],
+        ..Standby::default()
+    }));
+    let partners = ["192.0.2.32/28".parse::<ipnet::IpNet>().unwrap()].into_iter().collect();
+    let mut datapath = world.open();
+    datapath.offer_sets(
+        [("partners".to_owned(), Arc::new(KernelSet::make(Hash::default(), partners).unwrap()))].into(),
+    );
+    datapath.apply(&compile(&[&[protection], more].concat()), &[world.veth("eth0")]).unwrap();
+    datapath.seed_flow_table(Instant::now()).unwrap().join().unwrap();
+    let rule = StandbyRule {
+        protection: uid,
+        defence: StandbyDefence::NoReceiver,
+        target: "198.51.100.0/31".parse().unwrap(),
+        class: packet_class::OTHER,
+        protocol: 17,
+        source_port: None,
+        destination_port: Some(9),
+        action: armed_action::DROP_UNREQUESTED,
+        flags: 0,
+        limit: 1,
+        spared: vec![Ipv4Addr::new(192, 0, 2, 2).into()],
+    };
+    (datapath, rule)
+}
+
+fn arrives(source: [u8; 4], destination: [u8; 4], port: u16) -> bool {
+    passes("eth0", &udp_from(source, destination, port, b"incoming"))
+}
+
+#[test]
+fn a_rule_drops_only_its_traffic_and_only_while_it_is_armed() {
+    let counting = || {
+        filter(
+            "all",
+            &["eth0"],
+            vec![
+                rule("count", Action::Count, Match::default()),
+                rule("pass", Action::Pass, Match::default()),
+            ],
+        )
+    };
+    for more in [vec![], vec![counting()]] {
+        world::run(move |world| {
+            let (datapath, rule) = node(world, &more);
+            assert!(arrives(STRANGER, NODE, 9));
+            datapath.arm(std::slice::from_ref(&rule), &BTreeSet::new()).unwrap();
+            assert!(!arrives(STRANGER, NODE, 9));
+            assert!(arrives(STRANGER, NODE, 10) && arrives(STRANGER, [198, 51, 100, 2], 9));
+            for exempt in [2, 17, 33] {
+                assert!(arrives([192, 0, 2, exempt], NODE, 9), "{exempt}");
+            }
+            let counters = datapath.counters().unwrap();
+            assert_eq!(
+                counters[&SlotKey { policy: rule.protection.clone(), name: "no-receiver".into() }]
+                    .drop
+                    .packets,
+                1
+            );
+            let totals = counters.values().map(|counts| counts.continued.packets.max(counts.pass.packets));
+            assert!(
+                totals.filter(|total| *total > 0).collect::<BTreeSet<_>>().len() <= 1,
+                "a filter counts a packet twice: {counters:?}"
+            );
+
+            datapath.arm(&[StandbyRule { spared: Vec::new(), ..rule }], &BTreeSet::new()).unwrap();
+            assert!(!arrives([192, 0, 2, 2], NODE, 9));
+            datapath.arm(&[], &BTreeSet::new()).unwrap();
+            assert!(arrives(STRANGER, NODE, 9));
+        });
+    }
+}
+
+#[test]
+fn a_rule_for_closed_ports_leaves_out_the_open_ones() {
+    world::run(|world| {
+        let (datapath, rule) = node(world, &[]);
+        let closed = StandbyRule { destination_port: None, flags: armed_flags::CLOSED_PORTS, ..rule };
+        // The marker of `passes` goes to port 65000.
+        datapath.arm(&[closed], &[64, 65_000].into()).unwrap();
+        assert_eq!([63, 64, 65].map(|port| arrives(STRANGER, NODE, port)), [false, true, false]);
+    });
+}
+
+#[test]
+fn the_strictest_of_several_rules_decides() {
+    world::run(|world| {
+        let (datapath, strict) = node(world, &[]);
+        let limit = StandbyRule { source_port: Some(40_000), action: armed_action::LIMIT, ..strict.clone() };
+        datapath.arm(std::slice::from_ref(&limit), &BTreeSet::new()).unwrap();
+        datapath.arm(&[limit.clone(), strict], &BTreeSet::new()).unwrap();
+        assert!(!arrives(STRANGER, NODE, 9));
+        datapath.arm(&[limit], &BTreeSet::new()).unwrap();
+        assert_eq!([(); 2].map(|()| arrives(STRANGER, NODE, 9)), [true, false]);
+    });
+}
+
+#[test]
+fn sockets_and_translated_flows_are_receivers() {
+    world::run(|_| {
+        world::ip(&["link", "set", "lo", "up"]);
+        world::command(
+            "nft",
+            &[
+                "table ip t { chain out { type nat hook output priority 0; udp dport 7 dnat to 127.0.0.1:9; }; }",
+            ],
+        );
+        let (server, client) = (UdpSocket::bind("[::]:9").unwrap(), UdpSocket::bind("127.0.0.1:8").unwrap());
+        assert_eq!(receivers::udp_ports().unwrap(), [8, 9].into());
+        let is_translated = |port| {
+            receivers::is_translated(client.local_addr().unwrap(), ([127, 0, 0, 1], port).into()).unwrap()
+        };
+        for port in [7, 10] {
+            client.send_to(b"datagram", ("127.0.0.1", port)).unwrap();
+        }
+        server.recv(&mut [0; 8]).unwrap();
+        assert_eq!([7, 10, 11].map(is_translated), [true, false, false]);
+    });
+}
