@@ -10,7 +10,9 @@ use anyhow::Context;
 use comfy_table::Cell;
 use serde_json::json;
 use sluice_crds::{XdpMitigation, XdpMitigationStatus};
-use sluice_proto::v1::{DecideMitigationRequest, ListRequest, Mitigation};
+use sluice_proto::v1::{
+    DecideMitigationRequest, ListMitigationsResponse, ListRequest, Mitigation, PauseMitigationsRequest,
+};
 
 use crate::args::{Connection, MitigationCommand, Mitigations, Output};
 use crate::connect::{answer, connect};
@@ -21,8 +23,13 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
     let is_structured = matches!(args.output, Output::Json | Output::Yaml);
     match args.command.as_ref().unwrap_or(&MitigationCommand::List) {
         MitigationCommand::List => {
-            let mut objects =
-                fetch(connection, "").await?.iter().map(parse).collect::<anyhow::Result<Vec<_>>>()?;
+            let ListMitigationsResponse { mitigations, paused } = fetch(connection, "").await?;
+            if paused {
+                eprintln!(
+                    "warning: automatic dropping is paused; to end that, run: kubectl sluice mitigations resume"
+                );
+            }
+            let mut objects = mitigations.iter().map(parse).collect::<anyhow::Result<Vec<_>>>()?;
             objects.retain(|object| !args.active || status(object).ended_at.is_none());
             if is_structured {
                 print_structured(
@@ -43,6 +50,8 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
         }
         MitigationCommand::Approve(named) => decide(connection, &named.mitigation, true, args.output).await?,
         MitigationCommand::Reject(named) => decide(connection, &named.mitigation, false, args.output).await?,
+        MitigationCommand::Pause => pause(connection, true, args.output).await?,
+        MitigationCommand::Resume => pause(connection, false, args.output).await?,
         MitigationCommand::Export(export) => {
             export::run(&fetch_one(connection, &export.mitigation).await?, export, args.output)?;
         }
@@ -50,14 +59,14 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
     Ok(ExitCode::SUCCESS)
 }
 
-async fn fetch(connection: &Connection, name: &str) -> anyhow::Result<Vec<Mitigation>> {
+async fn fetch(connection: &Connection, name: &str) -> anyhow::Result<ListMitigationsResponse> {
     let request = ListRequest { name: name.to_owned() };
-    Ok(answer(connect(connection).await?.list_mitigations(request).await)?.mitigations)
+    answer(connect(connection).await?.list_mitigations(request).await)
 }
 
 async fn fetch_one(connection: &Connection, name: &str) -> anyhow::Result<Mitigation> {
     anyhow::ensure!(!name.is_empty(), "the name is empty: `kubectl sluice mitigations` lists the names");
-    fetch(connection, name).await?.pop().with_context(|| format!("there is no mitigation {name}"))
+    fetch(connection, name).await?.mitigations.pop().with_context(|| format!("there is no mitigation {name}"))
 }
 
 async fn decide(connection: &Connection, name: &str, approve: bool, output: Output) -> anyhow::Result<()> {
@@ -66,6 +75,23 @@ async fn decide(connection: &Connection, name: &str, approve: bool, output: Outp
     match output {
         Output::Json | Output::Yaml => print_structured(&json!({"name": name, "phase": phase}), output),
         Output::Table | Output::Wide => Ok(print_line(format_args!("{name}: {phase}"))?),
+    }
+}
+
+async fn pause(connection: &Connection, paused: bool, output: Output) -> anyhow::Result<()> {
+    let asked = async {
+        answer(connect(connection).await?.pause_mitigations(PauseMitigationsRequest { paused }).await)
+    };
+    let on_node = if paused { "pause" } else { "resume" };
+    asked.await.with_context(|| {
+        format!("cannot {on_node} the fleet (on a single node, run `sluice-agent {on_node}`)")
+    })?;
+    match output {
+        Output::Json | Output::Yaml => print_structured(&json!({"paused": paused}), output),
+        _ if paused => Ok(print_line(
+            "Automatic dropping is paused. On a node that `kubectl sluice nodes` shows as disconnected, run `sluice-agent pause`.",
+        )?),
+        _ => Ok(print_line("Automatic dropping is resumed.")?),
     }
 }
 
@@ -100,7 +126,11 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
             Cell::new(&status.target),
             Cell::new(&status.vector),
             phase_cell(&status),
-            Cell::new(status.nodes.as_ref().map_or("-", |nodes| &nodes.summary)),
+            Cell::new(match (&status.nodes, status.armed_by.len()) {
+                (Some(nodes), _) => nodes.summary.clone(),
+                (None, 0) => "-".to_owned(),
+                (None, armed) => format!("{armed} armed"),
+            }),
             Cell::new(short(status.peak.packets_per_second as f64)),
             Cell::new(short(status.dropped.as_ref().map_or(0, |dropped| dropped.packets) as f64)),
             Cell::new(age(&status.started_at)),

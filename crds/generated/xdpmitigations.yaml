@@ -67,6 +67,16 @@ spec:
               cannot be written.
             nullable: true
             properties:
+              armedBy:
+                description: >-
+                  Up to 16 nodes that have armed the rule from their own samples. The operator
+                  then only records it.
+                items:
+                  maxLength: 253
+                  type: string
+                maxItems: 16
+                type: array
+                x-kubernetes-list-type: atomic
               conditions:
                 description: >-
                   Accepted, Programmed and Ready. Reconciling and Stalled appear only while they

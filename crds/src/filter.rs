@@ -238,7 +238,7 @@ pub struct FilterWarning {
     /// A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or
     /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, NoFlowEvidence and
-    /// CoarseFlowMatching. More counts omitted warnings.
+    /// CoarseFlowMatching. Paused means that a protection drops nothing. More counts omitted warnings.
     #[schemars(length(max = 63))]
     pub reason: String,
     /// The problem and its fix.

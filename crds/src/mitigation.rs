@@ -75,6 +75,11 @@ pub struct XdpMitigationStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub only_node: Option<String>,
+    /// Up to 16 nodes that have armed the rule from their own samples. The operator then only records it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 253)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub armed_by: Vec<String>,
     /// The mitigation has ended because the node wanted the traffic that its rules matched.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lifted: bool,

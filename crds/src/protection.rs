@@ -71,7 +71,8 @@ pub struct XdpProtectionSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_MITIGATIONS"))]
     pub max_mitigations: Option<u32>,
-    /// The mitigations for floods that have no pattern. All are on by default.
+    /// The mitigations that need no pattern. In the mode Auto, nodes arm all but heavySources without the operator. All are on
+    /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defences: Option<Defences>,
     /// Experimental. Asks routers to drop floods that would fill the uplink.
@@ -94,6 +95,12 @@ pub struct Defences {
     /// Up to 16 sources that send most of a UDP flood, and are no known clients, are banned from the attacked port. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heavy_sources: Option<bool>,
+    /// During a flood at UDP ports or of a protocol that nothing on the node receives, the node drops it by itself. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_receiver: Option<bool>,
+    /// During a flood of echo requests, the node passes a fiftieth of threshold.packetsPerSecond. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub echo_limit: Option<bool>,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -120,7 +127,8 @@ pub enum ProtectionMode {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Threshold {
-    /// The lowest packet rate of a flood, for one target and summed over all nodes. Default: 20000.
+    /// The lowest packet rate of a flood, for one target and summed over all nodes. A node arms its own defences at the
+    /// same rate. Default: 20000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub packets_per_second: Option<u64>,
@@ -128,7 +136,8 @@ pub struct Threshold {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub bits_per_second: Option<u64>,
-    /// A flood must also exceed the target's usual rate by this factor. Default: 4.
+    /// A flood must also exceed the target's usual rate by this factor. It does not apply to the defences that nodes arm
+    /// by themselves. Default: 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 2, max = "MAX_BASELINE_FACTOR"))]
     pub baseline_factor: Option<u32>,

@@ -13,6 +13,7 @@ use crate::Config;
 const EXAMPLES: &str = "Examples:
   sluice-agent --node edge-1 --operator 192.0.2.1:9443 --ca ca.crt --token-file edge-1.token --label role=edge
   sluice-agent log-level debug --for 5m
+  sluice-agent pause
   sluice-agent detach --bpffs /sys/fs/bpf/sluice
 
 Policies stay enforced after the agent exits. Run `sluice-agent detach` to remove them.";
@@ -41,6 +42,14 @@ pub struct Cli {
 pub enum Command {
     /// Detach all Sluice programs from this node's interfaces, and delete the stored plan
     Detach(DetachArgs),
+    /// Stop all automatic dropping on this node, even if it cannot reach the operator; filters stay enforced
+    #[command(
+        after_help = "Example:\n  sluice-agent pause\n\nFor the whole fleet, run `kubectl sluice mitigations pause`."
+    )]
+    Pause(StateDirs),
+    /// Undo `pause`
+    #[command(after_help = "Example:\n  sluice-agent resume")]
+    Resume(StateDirs),
     /// Show or temporarily change the log level of the local agent
     #[command(after_help = LEVEL_EXAMPLES)]
     LogLevel {

@@ -171,7 +171,10 @@ impl Engine {
                 () = sleep_until(silence_ends.unwrap_or_else(Instant::now)), if silence_ends.is_some() => {
                     self.on_confirm_timeout().await?;
                 }
-                () = sleep_until(turn_at.unwrap_or_else(Instant::now)), if turn_at.is_some() => self.on_expiry().await?,
+                () = sleep_until(turn_at.unwrap_or_else(Instant::now)), if turn_at.is_some() => {
+                    let are_mitigations_needed = *inputs.are_mitigations_needed.borrow();
+                    self.on_expiry(are_mitigations_needed).await?;
+                }
                 Some(done) = inputs.reapply.recv() => {
                     self.verify().await?;
                     _ = done.send(());

@@ -19,9 +19,22 @@ async fn main() -> ExitCode {
 }
 
 async fn execute(cli: Cli) -> anyhow::Result<()> {
-    if let Some(Command::LogLevel { level, place: StateDirs { state, .. } }) = &cli.command {
-        println!("{}", give(level, state).await?);
-        return Ok(());
+    match &cli.command {
+        Some(Command::LogLevel { level, place: StateDirs { state, .. } }) => {
+            println!("{}", give(level, state).await?);
+            return Ok(());
+        }
+        Some(Command::Pause(StateDirs { state, .. })) => {
+            sluice_agent::set_paused(state, true)?;
+            println!("Automatic dropping is paused on this node, until you run: sluice-agent resume");
+            return Ok(());
+        }
+        Some(Command::Resume(StateDirs { state, .. })) => {
+            sluice_agent::set_paused(state, false)?;
+            println!("Automatic dropping is no longer paused on this node.");
+            return Ok(());
+        }
+        Some(Command::Detach(_)) | None => {}
     }
     let service = Service { name: "sluice-agent", instance: &cli.run.node, log_level: "info" };
     let telemetry = Telemetry::begin(&cli.telemetry, &service)?;
@@ -39,7 +52,9 @@ async fn run(cli: Cli, mut telemetry: Telemetry) -> anyhow::Result<()> {
             }
             Ok(())
         }
-        Some(Command::LogLevel { .. }) => unreachable!("seen to before logs were begun"),
+        Some(Command::LogLevel { .. } | Command::Pause(_) | Command::Resume(_)) => {
+            unreachable!("handled before logging starts")
+        }
         None => {
             telemetry.open_control_socket(&cli.run.dirs.state);
             let stop = CancellationToken::new();

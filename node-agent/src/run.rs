@@ -21,13 +21,13 @@ use crate::capture::Capturer;
 use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
-use crate::readiness;
 use crate::report::drop_samples;
-use crate::sampler::{Sampler, SamplerStats, TrafficLease};
+use crate::sampler::{Sampler, SamplerChannels, SamplerStats, TrafficLease};
 use crate::startup::start;
 use crate::steering::{Steering, sockets};
 use crate::storage::identity_store::DiskIdentityStore;
 use crate::storage::shard_store::DiskShardStore;
+use crate::{pause, readiness};
 
 /// Batches of samples that wait for the stream.
 const SAMPLE_BATCHES: usize = 8;
@@ -77,9 +77,13 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
     parts.spawn(registrations);
     let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store, has_booted)?;
     parts.spawn(wired.capturer.run(datapath.clone()));
-    parts.spawn(drop_samples::follow(datapath.clone(), wired.sampling, wired.samples.clone()));
-    let sampler =
-        Sampler::new(datapath.clone(), Netlink::open()?, wired.flows, wired.samples, wired.sampler_stats);
+    parts.spawn(drop_samples::follow(
+        datapath.clone(),
+        wired.sampling,
+        wired.sampler.traffic_batches.clone(),
+    ));
+    parts.spawn(pause::follow(config.state.clone(), datapath.clone(), wired.traffic_lease.reapply.clone()));
+    let sampler = Sampler::new(datapath.clone(), Netlink::open()?, wired.sampler);
     parts.spawn(sampler.run(plan, wired.traffic_lease.is_watched.subscribe()));
     parts.spawn(wired.traffic_lease.run(datapath));
     parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
@@ -105,9 +109,7 @@ struct Channels {
     capturer: Capturer,
     traffic_lease: TrafficLease,
     sampling: watch::Receiver<v1::SampleRequest>,
-    samples: mpsc::Sender<v1::SampleBatch>,
-    flows: mpsc::Sender<v1::FlowBatch>,
-    sampler_stats: watch::Sender<SamplerStats>,
+    sampler: SamplerChannels,
 }
 
 fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskShardStore>) -> Channels {
@@ -135,7 +137,15 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (capture, leases) = watch::channel(v1::CaptureLease::default());
     let (batches, captured) = mpsc::channel(1);
     let (reapply_port, reapply) = mpsc::channel(1);
+    let (are_mitigations_needed, mitigations_port) = watch::channel(false);
     Channels {
+        sampler: SamplerChannels {
+            batches: flows,
+            traffic_batches: samples,
+            stats: sampler_stats,
+            link: link_port.clone(),
+            are_mitigations_needed,
+        },
         traffic_lease: TrafficLease {
             requests: sampling.clone(),
             reapply: reapply_port.clone(),
@@ -160,6 +170,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             reapply,
             health: found,
             last_heartbeat,
+            are_mitigations_needed: mitigations_port,
             report_interval: config.report_interval,
             watchdog: watchdog.clone(),
         },
@@ -195,9 +206,6 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             captured,
         },
         sampling,
-        samples,
-        flows,
-        sampler_stats,
     }
 }
 

@@ -1,17 +1,20 @@
 //! Reads the kernel's flow samples. While the plan has an XdpProtection, they go to the operator and the collectors as sFlow.
-//! While a user watches the traffic, a few of them also go to that user.
+//! The node also arms its own defences from them. While a user watches the traffic, a few of them also go to that user.
 
 mod answer_times;
 mod budget;
 mod collectors;
 mod exporter;
+mod facts;
 mod lease;
 mod reactions;
+mod standby;
 mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_client::LinkState;
 use sluice_datapath::{Datapath, FlowSamples};
 use sluice_netdev::Netlink;
 use sluice_plan::{FilterPart, NodePlan};
@@ -25,6 +28,7 @@ use collectors::Collectors;
 use exporter::Exporter;
 pub use lease::TrafficLease;
 use reactions::Waiting;
+use standby::Defences;
 use traffic::TrafficBatcher;
 
 /// How often the ring is read and the rate adapted.
@@ -52,17 +56,25 @@ pub struct SamplerStats {
     pub collector_errors: u64,
 }
 
+pub struct SamplerChannels {
+    pub batches: mpsc::Sender<FlowBatch>,
+    pub traffic_batches: mpsc::Sender<SampleBatch>,
+    pub stats: watch::Sender<SamplerStats>,
+    pub link: watch::Receiver<LinkState>,
+    /// True while the plan's mitigations drop a flood that the node does not want.
+    pub are_mitigations_needed: watch::Sender<bool>,
+}
+
 pub struct Sampler {
     datapath: DatapathHandle,
     netlink: Netlink,
-    batches: mpsc::Sender<FlowBatch>,
-    traffic_batches: mpsc::Sender<SampleBatch>,
+    channels: SamplerChannels,
+    defences: Defences,
     /// Whether the plan has an XdpProtection.
     is_protecting: bool,
     /// Set while a user watches the traffic.
     traffic: Option<TrafficBatcher>,
     polled_at: Instant,
-    stats: watch::Sender<SamplerStats>,
     budget: Budget,
     exporter: Exporter,
     collectors: Collectors,
@@ -76,22 +88,15 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    pub fn new(
-        datapath: DatapathHandle,
-        netlink: Netlink,
-        batches: mpsc::Sender<FlowBatch>,
-        traffic_batches: mpsc::Sender<SampleBatch>,
-        stats: watch::Sender<SamplerStats>,
-    ) -> Sampler {
+    pub fn new(datapath: DatapathHandle, netlink: Netlink, channels: SamplerChannels) -> Sampler {
         Sampler {
             datapath,
             netlink,
-            batches,
-            traffic_batches,
+            channels,
+            defences: Defences::default(),
             is_protecting: false,
             traffic: None,
             polled_at: Instant::now(),
-            stats,
             budget: Budget::default(),
             exporter: Exporter::new(),
             collectors: Collectors::default(),
@@ -128,6 +133,10 @@ impl Sampler {
                     self.budget.set_limit(plan.sampling.samples_per_second);
                     self.collectors.set_addresses(&plan.sampling.collectors);
                     self.exporter.set_plan(&plan);
+                    self.defences.set_plan(&plan);
+                    if !self.is_protecting {
+                        self.defend(FlowSamples::default(), Duration::ZERO).await?;
+                    }
                     seeding.reset_immediately();
                     self.set_rate().await?;
                 }
@@ -153,14 +162,38 @@ impl Sampler {
         let elapsed = self.polled_at - before;
         if let Some(batch) = self.traffic.as_mut().and_then(|traffic| traffic.add(&flows, elapsed)) {
             // Each batch states the time that it covers, so a lost one does not distort the rates.
-            _ = self.traffic_batches.try_send(SampleBatch { traffic: Some(batch), ..SampleBatch::default() });
+            _ = self
+                .channels
+                .traffic_batches
+                .try_send(SampleBatch { traffic: Some(batch), ..SampleBatch::default() });
         }
+        // The samples were taken before the packet rate was known, so the start of a flood keeps all of them.
+        let leader_rate = self.budget.rate();
         self.budget.observe(flows.packets, elapsed);
         self.set_rate().await?;
         if self.is_protecting {
+            let mut flows = self.defend(flows, elapsed).await?;
+            self.budget.thin(&mut flows.samples, leader_rate);
             self.export(flows, elapsed).await?;
         }
         Ok(())
+    }
+
+    fn is_connected(&self) -> bool {
+        matches!(*self.channels.link.borrow(), LinkState::Connected(_))
+    }
+
+    /// Lends the samples to the guards.
+    async fn defend(&mut self, flows: FlowSamples, elapsed: Duration) -> anyhow::Result<FlowSamples> {
+        let (mut defences, has_leader) = (std::mem::take(&mut self.defences), self.is_connected());
+        let tick = move |datapath: &mut Datapath| {
+            defences.tick(datapath, &flows.samples, elapsed, has_leader);
+            (defences, flows)
+        };
+        let (defences, flows) = self.datapath.call(tick).await?;
+        self.channels.are_mitigations_needed.send_replace(defences.are_mitigations_needed);
+        self.defences = defences;
+        Ok(flows)
     }
 
     async fn read(&self) -> anyhow::Result<FlowSamples> {
@@ -170,9 +203,10 @@ impl Sampler {
 
     async fn set_rate(&self) -> anyhow::Result<()> {
         let for_watchers = self.traffic.as_ref().map_or(0, TrafficBatcher::rate);
-        let rate = if self.is_protecting { self.budget.rate() } else { for_watchers };
+        let for_protection = self.budget.rate_for(self.defences.samples_per_second().unwrap_or(0));
+        let rate = if self.is_protecting { for_protection } else { for_watchers };
         match self.datapath.call(move |datapath| datapath.set_sampling_rate(rate)).await? {
-            Ok(()) => self.stats.send_modify(|stats| stats.rate = rate),
+            Ok(()) => self.channels.stats.send_modify(|stats| stats.rate = rate),
             Err(error) => tracing::warn!(%error, "cannot set the sampling rate"),
         }
         Ok(())
@@ -180,26 +214,31 @@ impl Sampler {
 
     /// Takes the samples of the last `elapsed`, and exports those whose reaction is known by now.
     async fn export(&mut self, flows: FlowSamples, elapsed: Duration) -> anyhow::Result<()> {
-        let (FlowSamples { mut samples, lost, .. }, now) = (flows, Instant::now());
-        self.budget.thin(&mut samples);
+        let (FlowSamples { samples, lost, .. }, now) = (flows, Instant::now());
         self.waiting.add(samples, elapsed, now);
         let mut waiting = std::mem::take(&mut self.waiting);
         let observe = move |datapath: &mut Datapath| {
             (waiting.observe(now, |flow, age| datapath.reaction(flow, age)), waiting)
         };
-        let (observed, waiting) = self.datapath.call(observe).await?;
+        let (mut observed, waiting) = self.datapath.call(observe).await?;
         self.waiting = waiting;
+        observed.iter_mut().for_each(|(sample, note)| self.defences.annotate(sample, note));
         let (samples, notes): (Vec<_>, Vec<_>) = observed.into_iter().unzip();
         self.exporter.add_flows(&samples, lost);
         self.notes.extend(notes);
         self.unreported_losses += lost;
-        self.stats.send_modify(|stats| {
+        self.channels.stats.send_modify(|stats| {
             stats.exported += samples.len() as u64;
             stats.lost += lost;
         });
         let delay = if self.exporter.is_empty() { IDLE_INTERVAL } else { BATCH_DELAY };
-        if self.notes.len() >= BATCH_SAMPLES || self.sent_at.is_none_or(|at| at.elapsed() >= delay) {
-            self.send();
+        let can_report = self.is_connected() && self.channels.batches.capacity() > 0;
+        let reports = if can_report { self.defences.take_reports() } else { Vec::new() };
+        if self.notes.len() >= BATCH_SAMPLES
+            || !reports.is_empty()
+            || self.sent_at.is_none_or(|at| at.elapsed() >= delay)
+        {
+            self.send(reports);
         }
         Ok(())
     }
@@ -215,16 +254,19 @@ impl Sampler {
         Ok(())
     }
 
-    fn send(&mut self) {
+    fn send(&mut self, armed: Vec<String>) {
         self.sent_at = Some(Instant::now());
         let datagrams = self.exporter.finish(self.collectors.agent_address());
         let errors = self.collectors.send(&datagrams);
         let notes = std::mem::take(&mut self.notes);
         let samples = notes.len() as u64;
-        let is_queued =
-            self.batches.try_send(FlowBatch { datagrams, lost: self.unreported_losses, notes }).is_ok();
+        let is_queued = self
+            .channels
+            .batches
+            .try_send(FlowBatch { datagrams, lost: self.unreported_losses, notes, armed })
+            .is_ok();
         self.unreported_losses = if is_queued { 0 } else { self.unreported_losses + samples };
-        self.stats.send_modify(|stats| {
+        self.channels.stats.send_modify(|stats| {
             stats.collector_errors += errors;
             stats.unsent += if is_queued { 0 } else { samples };
         });

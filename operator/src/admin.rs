@@ -288,6 +288,19 @@ impl Admin for AdminService {
         mitigations::decide(&self.decide, request.into_inner(), ANSWER).await.map(Response::new)
     }
 
+    async fn pause_mitigations(
+        &self,
+        request: Request<v1::PauseMitigationsRequest>,
+    ) -> Result<Response<v1::PauseMitigationsResponse>, Status> {
+        // The same permission as for the mode of a protection.
+        self.authorizer
+            .recognise(&self.caller(&request))
+            .await?
+            .require("patch", Kind::XdpProtection)
+            .await?;
+        mitigations::pause(&self.decide, request.into_inner().paused, ANSWER).await.map(Response::new)
+    }
+
     async fn version(&self, request: Request<ListRequest>) -> Result<Response<VersionResponse>, Status> {
         self.authorizer.recognise(&self.caller(&request)).await?;
         Ok(Response::new(self.own_version()))

@@ -85,6 +85,8 @@ pub struct FleetStatus {
     pub changes: Vec<Arc<ChangeTrace>>,
     /// The last valid version of each protection, by uid.
     pub protections: BTreeMap<String, Protection>,
+    /// A user has paused automatic dropping in the whole fleet.
+    pub is_paused: bool,
     pub protection_counters: Arc<ProtectionCounters>,
     pub addresses: Arc<AddressFacts>,
 }
@@ -192,6 +194,7 @@ pub fn build(
         backends: BackendStates { services: services.backends(&votes.unhealthy), unhealthy: votes.unhealthy },
         changes: Vec::new(),
         protections: index.protections().map(|one| (one.object.uid.clone(), one.clone())).collect(),
+        is_paused: protection.is_paused,
         protection_counters: protection.counters.clone(),
         addresses: Arc::default(),
     }

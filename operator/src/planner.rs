@@ -25,6 +25,7 @@ mod reserved_hook;
 mod rings;
 #[cfg(test)]
 mod set_tests;
+mod standby;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

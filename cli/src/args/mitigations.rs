@@ -11,6 +11,7 @@ const HELP: &str = "Examples:
   kubectl sluice mitigations --active -o json
   kubectl sluice mitigations describe edge-ntp-amplification-3fa9c1
   kubectl sluice mitigations approve edge-ntp-amplification-3fa9c1
+  kubectl sluice mitigations pause
   kubectl sluice mitigations export edge-ntp-amplification-3fa9c1 | kubectl apply -f -
 
 An XdpProtection creates mitigations. Ended ones are kept for a week, 100 at most.";
@@ -39,12 +40,20 @@ pub enum MitigationCommand {
     /// Shows a mitigation's rules, with the share of each field in the attack and in the baseline
     #[command(after_help = "Example:\n  kubectl sluice mitigations describe edge-ntp-amplification-3fa9c1")]
     Describe(Named),
-    /// Enforces a mitigation that awaits approval
+    /// Enforces a mitigation that awaits approval, or undoes its rejection
     #[command(after_help = "Example:\n  kubectl sluice mitigations approve edge-ntp-amplification-3fa9c1")]
     Approve(Named),
     /// Removes a mitigation's rules; they are not proposed again while the flood lasts
     #[command(after_help = "Example:\n  kubectl sluice mitigations reject edge-ntp-amplification-3fa9c1")]
     Reject(Named),
+    /// Stops all automatic dropping on every node; floods are still reported, and filters stay enforced
+    #[command(
+        after_help = "Example:\n  kubectl sluice mitigations pause\n\nOn a node that cannot reach the operator, run `sluice-agent pause`."
+    )]
+    Pause,
+    /// Undoes `pause`
+    #[command(after_help = "Example:\n  kubectl sluice mitigations resume")]
+    Resume,
     /// Prints a mitigation as a permanent XdpFilter, or writes its sampled packets as pcapng
     Export(Export),
 }

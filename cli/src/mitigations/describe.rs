@@ -28,6 +28,7 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         ("Peak", Some(rate(status.peak))),
         ("Usual", Some(rate(status.usual))),
         ("Nodes", status.nodes.as_ref().map(|nodes| nodes.summary.clone())),
+        ("Armed by", Some(status.armed_by.join(", ")).filter(|nodes| !nodes.is_empty())),
         (
             "Only on",
             status

@@ -18,6 +18,9 @@ impl Dropping {
         if status.upstream.as_ref().is_some_and(|upstream| !upstream.announced_to.is_empty()) {
             return if status.message.is_none() { Dropping::Everywhere } else { Dropping::Partly };
         }
+        if status.phase == MitigationPhase::Enforced && !status.armed_by.is_empty() {
+            return Dropping::Everywhere;
+        }
         match status
             .nodes
             .as_ref()

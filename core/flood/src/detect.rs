@@ -12,6 +12,7 @@
 mod backends;
 mod baseline;
 mod capacity;
+mod captured;
 mod detector;
 mod flow_spec;
 mod known;
@@ -28,12 +29,16 @@ mod targets;
 
 pub use crate::mine::Reaction;
 pub use capacity::Capacity;
+pub use captured::CapturedPacket;
+pub(crate) use captured::hex_packets;
 pub use detector::Detector;
 pub use flow_spec::FlowSpecVerdict;
 pub use known::{FloodReport, KnownFlood, Mistake};
 pub use rate::Rate;
+pub(crate) use rate::{CONTINUES, FLOOR_UNDER_ATTACK, Interval, Meter};
+pub(crate) use regulars::Regulars;
 pub use sample::{Fate, Sample, Sender, Witness, reaction_after};
 pub use settings::Settings;
 pub use sources::{Group, Sources};
-pub use suspect::{CapturedPacket, Finding, Suspect};
+pub use suspect::{Finding, Suspect};
 pub use targets::UsualRates;

@@ -2,9 +2,13 @@
 //!
 //! ```text
 //! samples ─► monitor ─► detect ─► suspects ─► mine ─► patterns ─► mitigation ─► filters
+//! samples ─► standby ─► armed rules ─► reports ─► mitigation
 //! ```
+//!
+//! The leader runs the first path, and each agent the start of the second.
 
 pub mod detect;
 pub mod mine;
 pub mod mitigation;
 pub mod monitor;
+pub mod standby;

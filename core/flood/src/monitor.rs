@@ -52,6 +52,11 @@ impl Monitor {
         self.detectors.values().map(|(_, protection)| &**protection)
     }
 
+    /// Whether the protection with this uid selects the node.
+    pub fn selects(&self, uid: &str, node: &str) -> bool {
+        self.detectors.get(uid).is_some_and(|(_, protection)| protection.nodes.contains(node))
+    }
+
     pub fn observe(&mut self, sender: &Sender, samples: &[Sample], now: i64) {
         for (detector, protection) in self.detectors.values_mut() {
             if sender.is_switch || protection.nodes.contains(&*sender.name) {

@@ -4,3 +4,4 @@ mod detection;
 mod ledger;
 mod mining;
 mod monitor;
+mod standby;

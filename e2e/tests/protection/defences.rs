@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use sluice_e2e::harness::process::eventually;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{SERVER, SERVER6, Site, protection};
 
@@ -10,9 +11,14 @@ use super::{assert_mitigated, site};
 /// Sends the packet with this position in a client's visit, from forged sources.
 fn assert_defended(site: &Site, position: u64, server: IpAddr, vector: &str) {
     let imitation = move |number: u64| sluice_frames::clients::frame(number << 3 | position, 1 << 20, server);
-    assert_mitigated(site, &mut Flooding::start(&site.fleet, imitation).unwrap(), vector);
+    let (before, mut flooding) =
+        (site.mitigations().unwrap().len(), Flooding::start(&site.fleet, imitation).unwrap());
+    assert_mitigated(site, &mut flooding, vector);
+    // The nodes drop the flood before the leader has a record.
+    let found =
+        eventually(super::PATIENCE, || Ok(site.mitigations()?.into_iter().nth(before))).unwrap().1.vector;
+    drop(flooding);
     site.wait_until_all_ended().unwrap();
-    let found = site.mitigations().unwrap().pop().unwrap().1.vector;
     assert!(vector.split(" or ").any(|expected| found == expected), "{found}");
 }
 
@@ -40,7 +46,7 @@ fn clients_connect_by_retransmission_if_their_resets_are_filtered() {
     assert!(site.fleet.hub.command("nft").arg(firewall).status().unwrap().success());
     let imitation = |number: u64| sluice_frames::clients::frame(number << 3, 1 << 20, SERVER);
     let mut flooding = Flooding::start(&site.fleet, imitation).unwrap();
-    sluice_e2e::harness::process::eventually(super::PATIENCE, || Ok(flooding.outcome())).unwrap();
+    eventually(super::PATIENCE, || Ok(flooding.outcome())).unwrap();
     let connect = || {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
         socket.bind(&std::net::SocketAddr::from(([198, 18, 202, 1], 0)).into())?;

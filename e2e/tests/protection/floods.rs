@@ -56,7 +56,7 @@ fn a_flash_crowd_is_not_reported_and_a_flood_that_imitates_clients_gets_no_rule(
     // Real clients reach only a part of their rate on a slow machine, and the crowd must still exceed the threshold.
     let sensitive = protection_above(
         "{packetsPerSecond: 800, baselineFactor: 2}",
-        &["holdDown: 1s", "defences: {synChallenge: false}"],
+        &["holdDown: 1s", "defences: {synChallenge: false, echoLimit: false}"],
     );
     let Some((site, _directory)) = site("pc", 3, &[("protection.yaml", &sensitive)]) else {
         return;

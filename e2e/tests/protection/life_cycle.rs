@@ -8,23 +8,18 @@ use std::sync::mpsc;
 use serde_json::Value;
 use sluice_crds::MitigationPhase;
 use sluice_e2e::harness::cluster::output;
-use sluice_e2e::harness::process::{eventually, program};
+use sluice_e2e::harness::process::eventually;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{PATIENCE, SERVER, Site, protection};
 use sluice_frames::floods::Flood;
 
-use super::{SECOND, assert_mitigated, site};
+use super::{SECOND, assert_mitigated, cli, site};
 
 /// Nothing listens on the second port. The third webhook's address is not among the feedTargets.
 const FLEET: &str = "feedTargets: [{prefix: 127.0.0.1/32, ports: [8080, 8081]}]
 notifications:
   webhooks: [{url: 'http://127.0.0.1:8080/hook'}, {url: 'http://127.0.0.1:8081/secret'}, {url: 'http://127.0.0.1:8082/secret', format: Slack}]
 ";
-
-fn cli(site: &Site, line: &str) -> anyhow::Result<String> {
-    let mut command = site.fleet.hub.command(program("kubectl-sluice")?);
-    output(command.args(line.split(' ')).arg("--data").arg(site.fleet.data()))
-}
 
 /// Returns the bodies of the POSTs to port 8080 of the hub.
 fn webhook(site: &Site) -> mpsc::Receiver<Value> {
@@ -124,9 +119,12 @@ fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
 }
 
 #[test]
-fn a_mitigation_survives_a_restart_and_expires_on_the_node_without_an_operator() {
-    let Some((mut site, _directory)) = site("pr", 1, &[("protection.yaml", &protection(&["holdDown: 5s"]))])
-    else {
+fn a_mitigation_survives_a_restart_and_lasts_as_long_as_its_flood_without_an_operator() {
+    let Some((mut site, _directory)) = site(
+        "pr",
+        1,
+        &[("protection.yaml", &protection(&["holdDown: 5s", "defences: {synChallenge: false}"]))],
+    ) else {
         return;
     };
     let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
@@ -145,12 +143,15 @@ fn a_mitigation_survives_a_restart_and_expires_on_the_node_without_an_operator()
     );
 
     site.fleet.operator = None;
-    assert!(flooding.share_dropped_during(5 * SECOND) >= 0.95);
-    eventually(PATIENCE, || Ok((flooding.share_dropped_during(SECOND) == 0.0).then_some(()))).unwrap();
+    assert!(flooding.share_dropped_during(23 * SECOND) >= 0.95, "the rule has lapsed at its deadline");
+    drop(flooding);
+    std::thread::sleep(9 * SECOND);
+    let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
+    assert_eq!(flooding.share_dropped_during(SECOND), 0.0);
 }
 
 #[test]
-fn a_rejected_mitigation_leaves_the_nodes_and_is_not_proposed_again() {
+fn a_rejected_mitigation_leaves_the_nodes_until_the_rejection_is_undone() {
     let Some((site, _directory)) = site("pj", 1, &[("protection.yaml", &protection(&[]))]) else { return };
     let mut flooding = Flooding::of(&site.fleet, Flood::Ssdp, SERVER).unwrap();
     assert_mitigated(&site, &mut flooding, "SSDP");
@@ -158,4 +159,6 @@ fn a_rejected_mitigation_leaves_the_nodes_and_is_not_proposed_again() {
     cli(&site, &format!("mitigations reject {name}")).unwrap();
     eventually(PATIENCE, || Ok((flooding.share_dropped_during(3 * SECOND) == 0.0).then_some(()))).unwrap();
     assert_eq!(site.mitigations().unwrap().len(), 1);
+    cli(&site, &format!("mitigations approve {name}")).unwrap();
+    eventually(PATIENCE, || Ok((flooding.share_dropped_during(SECOND) >= 0.95).then_some(()))).unwrap();
 }

@@ -7,12 +7,14 @@ mod collectors;
 mod defences;
 mod floods;
 mod life_cycle;
+mod standby;
 mod surges;
 
 use std::time::Duration;
 
+use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::Options;
-use sluice_e2e::harness::process::eventually;
+use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::protection::flood::{Flooding, Outcome};
 use sluice_e2e::protection::{PATIENCE, Site};
 use tempfile::TempDir;
@@ -29,6 +31,11 @@ fn site(prefix: &str, edges: usize, files: &[(&str, &str)]) -> Option<(Site, Tem
         let directory = tempfile::tempdir().unwrap();
         (Site::start(Options::unique(prefix, edges, directory.path()), files).unwrap(), directory)
     })
+}
+
+fn cli(site: &Site, line: &str) -> anyhow::Result<String> {
+    let mut command = site.fleet.hub.command(program("kubectl-sluice")?);
+    output(command.args(line.split(' ')).arg("--data").arg(site.fleet.data()))
 }
 
 /// Waits until every edge drops the flood, and checks the flood and the clients for one more second.

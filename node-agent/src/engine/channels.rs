@@ -19,11 +19,13 @@ pub struct Inputs {
     pub updates: mpsc::Receiver<Update>,
     pub dialling: mpsc::Receiver<Dialling>,
     pub changes: mpsc::Receiver<Changes>,
-    /// Requests to apply the plan again because a capture has started or ended. Each is answered afterwards.
+    /// Requests to apply the plan again because a capture or a pause has started or ended. Each is answered afterwards.
     pub reapply: mpsc::Receiver<oneshot::Sender<()>>,
     pub health: watch::Receiver<Vec<Health>>,
     /// When the operator said something last.
     pub last_heartbeat: watch::Receiver<Instant>,
+    /// True while the plan's mitigations drop a flood that the node does not want.
+    pub are_mitigations_needed: watch::Receiver<bool>,
     pub report_interval: Duration,
     /// Beats with each turn.
     pub watchdog: Watchdog,

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_plan::NodePlan;
 use tokio::time::Instant;
 
 use super::{Engine, FACTS_EVERY};
@@ -35,8 +36,8 @@ impl Engine {
         Some((Instant::now() + left).max(self.expiry_retry_at))
     }
 
-    pub(super) async fn on_expiry(&mut self) -> anyhow::Result<()> {
-        self.switch_plan().await?;
+    pub(super) async fn on_expiry(&mut self, are_mitigations_needed: bool) -> anyhow::Result<()> {
+        self.switch_plan(are_mitigations_needed).await?;
         let now = now();
         if self.entry_expiry.at.is_some_and(|at| at <= now) {
             // Applying the plan again rebuilds its sets. A failure leaves the plan degraded, and is retried as such.
@@ -52,12 +53,18 @@ impl Engine {
             EntryExpiry { at: timetables::next_expiry(&self.store, &manifests, after), manifests };
     }
 
-    /// Activates the successor whose time has come, if there is one.
-    async fn switch_plan(&mut self) -> anyhow::Result<()> {
+    /// Activates the successor whose time has come, if there is one. Mitigations that still drop a flood outlast their deadline,
+    /// unless another filter expires too.
+    async fn switch_plan(&mut self, are_mitigations_needed: bool) -> anyhow::Result<()> {
         let schedule = self.applied.schedule.clone().at(now());
         let Some(provenance) = self.applied.provenance.clone() else { return Ok(()) };
         let (turns, hash) = (schedule.switches(), schedule.current().hash);
         if turns == self.applied.schedule.switches() {
+            return Ok(());
+        }
+        let others = |plan: &NodePlan| plan.filters.parts.iter().filter(|part| !part.spares_flows).count();
+        if are_mitigations_needed && others(&schedule.current().plan) == others(&self.applied.plan) {
+            self.expiry_retry_at = Instant::now() + CLOCK_CHECK_INTERVAL;
             return Ok(());
         }
         tracing::info!(%hash, "a filter has expired; switching to the next plan");

@@ -48,22 +48,31 @@ impl Budget {
 
     /// Returns the N of 1:N.
     pub fn rate(&self) -> u32 {
-        ((self.packets_per_second / self.samples_per_second).ceil() as u32).max(1)
+        self.rate_for(0)
     }
 
-    /// Samples the samples if there are too many, as there are before the rate has adapted. Those that remain get a higher rate, so
-    /// estimates stay unbiased.
-    pub fn thin(&mut self, samples: &mut Vec<FlowSample>) {
+    /// Returns the N of 1:N for this budget or that of `samples_per_second`, whichever is larger.
+    pub fn rate_for(&self, samples_per_second: u32) -> u32 {
+        ((self.packets_per_second / self.samples_per_second.max(samples_per_second.into())).ceil() as u32)
+            .max(1)
+    }
+
+    /// Samples the samples, so that each stands for about `rate` packets or more. It keeps even fewer if there are too many, as there
+    /// are before the rate has adapted. Those that remain get a higher rate, so estimates stay unbiased.
+    pub fn thin(&mut self, samples: &mut Vec<FlowSample>, rate: u32) {
+        self.keep_one_in(samples, |sample| rate / sample.rate.max(1));
         let allowed = (self.burst - self.debt).clamp(1.0, MAX_PER_POLL);
         let factor = (samples.len() as f64 / allowed).ceil() as u32;
-        if factor > 1 {
-            samples.retain_mut(|sample| {
-                self.seen += 1;
-                sample.rate = sample.rate.saturating_mul(factor);
-                sampling_hash(self.seen) < u64::MAX / u64::from(factor)
-            });
-        }
+        self.keep_one_in(samples, |_| factor);
         self.debt += samples.len() as f64;
+    }
+
+    fn keep_one_in(&mut self, samples: &mut Vec<FlowSample>, factor: impl Fn(&FlowSample) -> u32) {
+        samples.retain_mut(|sample| {
+            let factor = factor(sample).max(1);
+            (self.seen, sample.rate) = (self.seen + 1, sample.rate.saturating_mul(factor));
+            sampling_hash(self.seen) <= u64::MAX / u64::from(factor)
+        });
     }
 }
 
@@ -108,7 +117,7 @@ mod tests {
         for _ in 0..200 {
             let mut samples = vec![sample.clone(); 1_500];
             budget.observe(4_500, POLL);
-            budget.thin(&mut samples);
+            budget.thin(&mut samples, 1);
             sent += samples.len();
             estimate += samples.iter().map(|sample| sample.rate).sum::<u32>();
         }

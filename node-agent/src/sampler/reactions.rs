@@ -106,6 +106,7 @@ fn udp_port(sample: &FlowSample) -> Option<u16> {
 }
 
 fn note(sample: &FlowSample, reaction: Option<Reaction>, late: Duration) -> SampleNote {
+    let no_such_name = Some(reaction == Some(Reaction::NoSuchName));
     let reaction = match reaction {
         None => v1::Reaction::Unspecified,
         Some(Reaction::Wanted) => v1::Reaction::Wanted,
@@ -119,6 +120,8 @@ fn note(sample: &FlowSample, reaction: Option<Reaction>, late: Duration) -> Samp
         late_ms: u32::try_from(late.as_millis()).unwrap_or(u32::MAX),
         failsafe: sample.is_failsafe,
         decapsulated: sample.flow.is_some_and(|flow| flow.was_decapsulated()),
+        defended: false,
+        no_such_name,
     }
 }
 

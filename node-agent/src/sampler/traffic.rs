@@ -34,7 +34,7 @@ impl TrafficBatcher {
     pub fn add(&mut self, flows: &FlowSamples, elapsed: Duration) -> Option<TrafficBatch> {
         let mut samples = flows.samples.clone();
         self.budget.observe(flows.packets, elapsed);
-        self.budget.thin(&mut samples);
+        self.budget.thin(&mut samples, 1);
         self.samples.extend(samples.into_iter().map(message));
         self.covered += elapsed;
         (self.covered >= BATCH_DELAY).then(|| TrafficBatch {

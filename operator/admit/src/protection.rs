@@ -76,13 +76,15 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
 }
 
 fn disabled(
-    Defences { syn_challenge, out_of_state_tcp, unrequested_udp, heavy_sources }: Defences,
+    Defences { syn_challenge, out_of_state_tcp, unrequested_udp, heavy_sources, no_receiver, echo_limit }: Defences,
 ) -> Vec<Defence> {
     let settings = [
         (syn_challenge, Defence::SynChallenge),
         (out_of_state_tcp, Defence::OutOfStateTcp),
         (unrequested_udp, Defence::UnrequestedUdp),
         (heavy_sources, Defence::HeavySources),
+        (no_receiver, Defence::NoReceiver),
+        (echo_limit, Defence::EchoLimit),
     ];
     settings.into_iter().filter(|(setting, _)| *setting == Some(false)).map(|(_, defence)| defence).collect()
 }

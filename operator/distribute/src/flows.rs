@@ -11,6 +11,8 @@ use tokio::sync::broadcast;
 const CAPACITY: usize = 512;
 /// An agent's largest batch is smaller. Together with the capacity, this bounds the memory.
 const MAX_BATCH_BYTES: usize = 192 << 10;
+/// Room for the reports of armed defences beside a full batch.
+const MAX_REPORT_BYTES: usize = 96 << 10;
 /// A sample takes more than 64 bytes.
 const MAX_NOTES: usize = MAX_BATCH_BYTES / 64;
 /// Memory that an empty datagram takes.
@@ -44,6 +46,11 @@ impl Flows {
             bytes <= MAX_BATCH_BYTES
         });
         batch.datagrams.shrink_to_fit();
+        batch.armed.retain(|report| {
+            bytes += DATAGRAM_OVERHEAD + report.len();
+            bytes <= MAX_BATCH_BYTES + MAX_REPORT_BYTES
+        });
+        batch.armed.shrink_to_fit();
         batch.notes.truncate(MAX_NOTES);
         batch.notes.shrink_to_fit();
         batch.lost = batch.lost.saturating_add((received - batch.datagrams.len()) as u64);
@@ -66,7 +73,7 @@ mod tests {
         let mut reader = flows.subscribe();
         flows.publish(
             "edge-1",
-            FlowBatch { datagrams: vec![vec![0; 1400]; 1000], lost: 5, notes: Vec::new() },
+            FlowBatch { datagrams: vec![vec![0; 1400]; 1000], lost: 5, ..FlowBatch::default() },
         );
         let FlowBatch { datagrams, lost, .. } = &reader.try_recv().unwrap().batch;
         assert_eq!((datagrams.len(), *lost), (137, 5 + 863));

@@ -40,6 +40,10 @@ pub struct Index {
     escalations: Vec<UpstreamRequest>,
     /// By uid, the only node that gets a mitigation.
     confined_mitigations: BTreeMap<String, String>,
+    /// By protection uid, the traffic whose mitigations users have rejected.
+    rejections: BTreeMap<String, Vec<sluice_plan::Rejection>>,
+    /// A user has paused automatic dropping.
+    is_paused: bool,
     /// By balancer uid, the backends that the committed rings and drains hold.
     held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// By node, the uids of the load balancers that it keeps for a moment after it is deselected.

@@ -9,8 +9,9 @@ use sluice_proto::v1::{
     CaptureRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest, JoinResponse,
     ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
     ListReplicasResponse, ListRequest, ListRevisionsResponse, ListTrafficHistoryResponse,
-    LookUpAddressesRequest, LookUpAddressesResponse, RecoverRequest, RecoverResponse, RevokeRequest,
-    RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
+    LookUpAddressesRequest, LookUpAddressesResponse, PauseMitigationsRequest, PauseMitigationsResponse,
+    RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse, VersionResponse, WatchDropsRequest,
+    WhyRequest, WhyResponse,
 };
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -188,6 +189,16 @@ impl Admin for LeaderProxy {
         match self.route(&mut request).await? {
             Target::Local => self.local.decide_mitigation(request).await,
             Target::Leader(mut leader) => leader.decide_mitigation(request).await,
+        }
+    }
+
+    async fn pause_mitigations(
+        &self,
+        mut request: Request<PauseMitigationsRequest>,
+    ) -> Result<Response<PauseMitigationsResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.pause_mitigations(request).await,
+            Target::Leader(mut leader) => leader.pause_mitigations(request).await,
         }
     }
 

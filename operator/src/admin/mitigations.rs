@@ -48,7 +48,7 @@ pub fn list(
         }
         mitigation
     });
-    Ok(ListMitigationsResponse { mitigations: mitigations.collect() })
+    Ok(ListMitigationsResponse { mitigations: mitigations.collect(), paused: fleet_status.is_paused })
 }
 
 pub async fn decide(
@@ -58,7 +58,7 @@ pub async fn decide(
 ) -> Result<DecideMitigationResponse, Status> {
     let (reply, answer) = oneshot::channel();
     let decided = async {
-        reconciler.send(Decision { name, approve, reply }).await.ok()?;
+        reconciler.send(Decision::Mitigation { name, approve, reply }).await.ok()?;
         answer.await.ok()
     };
     match timeout(within, decided).await.ok().flatten() {
@@ -67,4 +67,20 @@ pub async fn decide(
         Some(Err(error)) => Err(Status::failed_precondition(error.to_string())),
         None => Err(Status::unavailable("the leader has not confirmed the decision: try again")),
     }
+}
+
+pub async fn pause(
+    reconciler: &mpsc::Sender<Decision>,
+    is_paused: bool,
+    within: Duration,
+) -> Result<v1::PauseMitigationsResponse, Status> {
+    let (reply, answer) = oneshot::channel();
+    let committed = async {
+        reconciler.send(Decision::Pause { is_paused, reply }).await.ok()?;
+        answer.await.ok()
+    };
+    let committed = timeout(within, committed).await.ok().flatten();
+    committed
+        .map(|()| v1::PauseMitigationsResponse {})
+        .ok_or_else(|| Status::unavailable("the leader has not confirmed the change: try again"))
 }

@@ -158,11 +158,15 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             let warnings = common.warnings.iter().cloned().chain(of_lists).collect();
             PolicyStatus { set: Some(set(info, state)), warnings, ..common }
         }
-        Detail::Protection(info) => PolicyStatus {
-            mode: info.mode.map(|mode| format!("{mode:?}")).unwrap_or_default(),
-            active_mitigations: info.active_mitigations,
-            ..common
-        },
+        Detail::Protection(info) => {
+            let paused = info.warning().map(|warning| format!("{}: {}", warning.reason, warning.message));
+            PolicyStatus {
+                mode: info.mode.map(|mode| format!("{mode:?}")).unwrap_or_default(),
+                active_mitigations: info.active_mitigations,
+                warnings: paused.into_iter().chain(common.warnings.iter().cloned()).collect(),
+                ..common
+            }
+        }
         Detail::AddressPool(info) => {
             let usage = info.families().map(|(family, usage)| v1::PoolUsage {
                 family: family.to_owned(),

@@ -30,6 +30,7 @@ pub struct ProtectionState<'a> {
     /// By protection uid.
     pub baseline_samples: &'a BTreeMap<String, u64>,
     pub counters: &'a Arc<ProtectionCounters>,
+    pub is_paused: bool,
 }
 
 pub struct InputBuilder<'a> {
@@ -178,6 +179,7 @@ impl<'a> InputBuilder<'a> {
             mode: active.map(|protection| protection.mode),
             active_mitigations: records.filter(|record| record.is_active()).count() as u32,
             baseline_samples: self.protection.baseline_samples.get(&entry.uid).copied().unwrap_or_default(),
+            is_paused: self.protection.is_paused,
         });
     }
 

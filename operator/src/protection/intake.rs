@@ -56,8 +56,13 @@ impl Intake {
             header,
             length: *length,
             rate: flow.rate,
-            fate: Fate::of(flow.output, note.failsafe, &sender),
-            reaction: reaction_after(flow.output, reaction(note)),
+            fate: if note.defended { Fate::Defended } else { Fate::of(flow.output, note.failsafe, &sender) },
+            reaction: if note.defended {
+                reaction(note)
+            } else {
+                reaction_after(flow.output, reaction(note))
+            },
+            no_such_name: note.no_such_name,
             is_at_backend: note.decapsulated,
             late_ms: late_ms.saturating_add(note.late_ms),
         });

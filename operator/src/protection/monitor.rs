@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_distribute::Flows;
+use sluice_distribute::{Flows, SenderFlows};
 use sluice_flood::detect::{Capacity, Finding};
 use sluice_flood::monitor::{Monitor, Report, Watched};
+use sluice_flood::standby;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -26,6 +27,11 @@ pub enum MonitorEvent {
     Found {
         protection_uid: String,
         finding: Box<Finding>,
+    },
+    /// A node has armed a defence by itself.
+    Armed {
+        node: String,
+        report: Box<standby::Report>,
     },
     /// Comes regularly while there is a protection.
     Report(Report),
@@ -71,10 +77,26 @@ pub async fn run(
                 Ok(batch) => {
                     let now = monotonic_ms();
                     intake.read(&batch, now, |sender, samples| monitor.observe(sender, samples, now));
+                    pass_on_armed(&batch, &monitor, &events);
                 }
                 Err(RecvError::Lagged(batches)) => counters.batches_skipped.add(batches),
                 Err(RecvError::Closed) => return,
             },
+        }
+    }
+}
+
+/// Skips the reports that this release cannot read, and those for a protection that does not select the node.
+fn pass_on_armed(
+    SenderFlows { sender, batch }: &SenderFlows,
+    monitor: &Monitor,
+    events: &mpsc::Sender<MonitorEvent>,
+) {
+    // Findings keep half of the queue, because a large fleet sends many reports and repeats them.
+    let reports = batch.armed.iter().take_while(|_| events.capacity() > events.max_capacity() / 2);
+    for report in reports.filter_map(|text| standby::Report::decode(text).ok()) {
+        if monitor.selects(&report.protection, sender) {
+            _ = events.try_send(MonitorEvent::Armed { node: sender.clone(), report: Box::new(report) });
         }
     }
 }

@@ -22,6 +22,7 @@ use crate::clock::now;
 use crate::fleet_status::{FleetStatus, ProtectionState};
 use crate::protection::counters::ProtectionCounters;
 use crate::protection::monitor::{self, MonitorEvent};
+use crate::protection::pause::Pause;
 use crate::protection::upstream::IndexedNetwork;
 use crate::protection::usual_rates::KeptRates;
 use crate::protection::webhooks::Webhooks;
@@ -30,11 +31,10 @@ use crate::protection::{store, switches};
 /// Events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 64;
 
-/// A request to approve or reject a mitigation. The reply follows the commit.
-pub struct Decision {
-    pub name: String,
-    pub approve: bool,
-    pub reply: DecisionReply,
+/// A user's request. The reply follows the commit.
+pub enum Decision {
+    Mitigation { name: String, approve: bool, reply: DecisionReply },
+    Pause { is_paused: bool, reply: oneshot::Sender<()> },
 }
 
 type DecisionReply = oneshot::Sender<Result<MitigationPhase, DecisionError>>;
@@ -47,9 +47,11 @@ pub struct Mitigations {
     counters: Arc<ProtectionCounters>,
     baseline_samples: BTreeMap<String, u64>,
     usual: KeptRates,
+    pause: Pause,
     /// What the plan that is being committed contains.
     committing: Changes,
     replies: Vec<(DecisionReply, MitigationPhase)>,
+    pause_replies: Vec<oneshot::Sender<()>>,
     tasks: JoinSet<()>,
 }
 
@@ -64,7 +66,9 @@ impl Mitigations {
             counters,
             baseline_samples: BTreeMap::new(),
             usual: KeptRates::read(committed, now),
+            pause: Pause::read(committed),
             committing: Changes::default(),
+            pause_replies: Vec::new(),
             replies: Vec::new(),
             tasks: JoinSet::new(),
         };
@@ -90,18 +94,25 @@ impl Mitigations {
             records: self.ledger.records(),
             baseline_samples: &self.baseline_samples,
             counters: &self.counters,
+            is_paused: self.pause.is_on(),
         }
     }
 
     /// Returns true if there is something to commit.
     pub fn on_event(&mut self, event: MonitorEvent, index: &Index, status: &FleetStatus) -> bool {
-        let protections: Vec<&Protection> = index.protections().collect();
+        let protections = self.pause.apply(index.protections());
+        let protections: Vec<&Protection> = protections.iter().collect();
         let find = |uid: &str| protections.iter().find(|protection| protection.object.uid == uid);
         match event {
             MonitorEvent::Found { protection_uid, mut finding } => {
                 finding.sources.locate(|address| status.addresses.origin(address));
                 if let Some(protection) = find(&protection_uid) {
                     self.ledger.add(protection, *finding, now());
+                }
+            }
+            MonitorEvent::Armed { node, report } => {
+                if let Some(protection) = find(&report.protection) {
+                    self.ledger.adopt(protection, &node, &report, now());
                 }
             }
             MonitorEvent::Report(report) => {
@@ -129,29 +140,42 @@ impl Mitigations {
     }
 
     /// Returns true if there is something to commit.
-    pub fn decide(&mut self, Decision { name, approve, reply }: Decision) -> bool {
-        match self.ledger.decide(&name, approve) {
-            Ok(phase) => self.replies.push((reply, phase)),
-            Err(error) => _ = reply.send(Err(error)),
+    pub fn decide(&mut self, decision: Decision) -> bool {
+        match decision {
+            Decision::Mitigation { name, approve, reply } => match self.ledger.decide(&name, approve) {
+                Ok(phase) => self.replies.push((reply, phase)),
+                Err(error) => _ = reply.send(Err(error)),
+            },
+            Decision::Pause { is_paused, reply } => {
+                tracing::warn!(
+                    "a user has {} automatic dropping",
+                    if is_paused { "paused" } else { "resumed" }
+                );
+                self.pause.set(is_paused);
+                self.pause_replies.push(reply);
+            }
         }
-        !self.replies.is_empty()
+        !self.replies.is_empty() || !self.pause_replies.is_empty()
     }
 
     /// Applies the approval annotations. Returns true if there is something to commit.
     pub fn apply_approvals(&mut self, approvals: &BTreeMap<String, bool>) -> bool {
-        // An annotation stays on its object after it has had its effect, so errors are expected.
-        approvals.iter().for_each(|(name, approve)| _ = self.ledger.decide(name, *approve));
+        approvals.iter().for_each(|(name, approve)| self.ledger.apply_annotation(name, *approve));
         self.ledger.has_changes()
     }
 
     /// Puts the current filters into the index, and returns the records to commit with the plans.
     pub fn prepare(&mut self, index: &mut Index) -> Vec<(String, Bytes)> {
-        self.ledger.advance(&index.protections().collect::<Vec<_>>(), now());
+        self.ledger.advance(&Vec::from_iter(&self.pause.apply(index.protections())), now());
         self.update_index(index);
         self.committing = self.ledger.take_changes();
         let changed =
             self.ledger.records().iter().filter(|record| self.committing.names.contains(&record.name));
-        changed.map(|record| store::entry(record)).chain(self.usual.take_entry()).collect()
+        changed
+            .map(|record| store::entry(record))
+            .chain(self.usual.take_entry())
+            .chain(self.pause.take_entry())
+            .collect()
     }
 
     /// Tells the monitor and the listener what to watch.
@@ -185,6 +209,7 @@ impl Mitigations {
     pub async fn committed(&mut self, leadership: &Leadership, index: &Index) -> Result<(), ProposeError> {
         let Changes { mut names, transitions } = std::mem::take(&mut self.committing);
         self.replies.drain(..).for_each(|(reply, phase)| _ = reply.send(Ok(phase)));
+        self.pause_replies.drain(..).for_each(|reply| _ = reply.send(()));
         let fleet = &index.state().fleet;
         for record in transitions {
             tracing::warn!(mitigation = record.name, phase = %record.phase, "{}", record.summary());
@@ -210,6 +235,11 @@ impl Mitigations {
         let filters =
             self.ledger.records().iter().filter(|record| record.is_on_nodes()).filter_map(filter).collect();
         index.set_mitigations(filters);
+        let mut rejections = BTreeMap::<String, Vec<_>>::new();
+        for record in self.ledger.records() {
+            rejections.entry(record.protection_uid.clone()).or_default().extend(record.rejections());
+        }
+        index.restrict_standby(rejections, self.pause.is_on());
         let requests =
             self.ledger.records().iter().filter_map(|record| IndexedNetwork(index).request(record)).collect();
         index.set_escalations(requests);

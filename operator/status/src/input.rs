@@ -79,6 +79,18 @@ pub struct ProtectionInfo {
     pub active_mitigations: u32,
     /// Samples of ordinary traffic that the leader's detector has.
     pub baseline_samples: u64,
+    /// A user has paused automatic dropping in the whole fleet.
+    pub is_paused: bool,
+}
+
+impl ProtectionInfo {
+    pub fn warning(&self) -> Option<sluice_crds::FilterWarning> {
+        self.is_paused.then(|| sluice_crds::FilterWarning {
+            rule: None,
+            reason: sluice_crds::reason::PAUSED.to_owned(),
+            message: "automatic dropping is paused: run `kubectl sluice mitigations resume`".to_owned(),
+        })
+    }
 }
 
 impl Default for Detail {

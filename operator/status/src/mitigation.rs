@@ -23,6 +23,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         phase: phase(record.phase),
         message: record.status_message().map(str::to_owned),
         only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
+        armed_by: record.armed_by.clone(),
         lifted: record.is_lifted,
         started_at: rfc3339(record.started),
         ended_at: record.ended.map(rfc3339),

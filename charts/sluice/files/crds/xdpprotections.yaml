@@ -48,11 +48,21 @@ spec:
               drops them on every selected node.
             properties:
               defences:
-                description: The mitigations for floods that have no pattern. All are on by default.
+                description: >-
+                  The mitigations that need no pattern. In the mode Auto, nodes arm all but
+                  heavySources without the operator. All are on by default.
                 nullable: true
                 properties:
+                  echoLimit:
+                    description: "During a flood of echo requests, the node passes a fiftieth of threshold.packetsPerSecond. Default: true."
+                    nullable: true
+                    type: boolean
                   heavySources:
                     description: "Up to 16 sources that send most of a UDP flood, and are no known clients, are banned from the attacked port. Default: true."
+                    nullable: true
+                    type: boolean
+                  noReceiver:
+                    description: "During a flood at UDP ports or of a protocol that nothing on the node receives, the node drops it by itself. Default: true."
                     nullable: true
                     type: boolean
                   outOfStateTcp:
@@ -239,7 +249,7 @@ spec:
                 nullable: true
                 properties:
                   baselineFactor:
-                    description: "A flood must also exceed the target's usual rate by this factor. Default: 4."
+                    description: "A flood must also exceed the target's usual rate by this factor. It does not apply to the defences that nodes arm by themselves. Default: 4."
                     maximum: 1000.0
                     minimum: 2.0
                     nullable: true
@@ -250,7 +260,7 @@ spec:
                     nullable: true
                     type: integer
                   packetsPerSecond:
-                    description: "The lowest packet rate of a flood, for one target and summed over all nodes. Default: 20000."
+                    description: "The lowest packet rate of a flood, for one target and summed over all nodes. A node arms its own defences at the same rate. Default: 20000."
                     minimum: 1.0
                     nullable: true
                     type: integer
@@ -517,7 +527,7 @@ spec:
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, NoFlowEvidence and CoarseFlowMatching. More counts omitted warnings."
+                      description: "A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, NoFlowEvidence and CoarseFlowMatching. Paused means that a protection drops nothing. More counts omitted warnings."
                       maxLength: 63
                       type: string
                     rule:

@@ -141,7 +141,7 @@ pub fn busy_fleet() -> Model {
         model.add_drops(now_ms, traffic("edge-1", &[("ip src=203.0.113.5 / udp", 1_000)]));
         let answers = Answers {
             policies: Ok(ListPoliciesResponse { policies, ..ListPoliciesResponse::default() }),
-            mitigations: Ok(ListMitigationsResponse { mitigations }),
+            mitigations: Ok(ListMitigationsResponse { mitigations, paused: false }),
             ..answers(now_ms, Some(5_000 * second), counters)
         };
         model.update(now_ms, answers);

@@ -128,7 +128,10 @@ fn a_denial_removes_its_part_and_a_failure_keeps_it() {
 fn an_unreadable_mitigation_is_reported() {
     let mut model = Model::default();
     let mitigations = vec![Mitigation::default(), mitigation("ntp", None)];
-    model.update(0, Answers { mitigations: Ok(ListMitigationsResponse { mitigations }), ..steady(0) });
+    model.update(
+        0,
+        Answers { mitigations: Ok(ListMitigationsResponse { mitigations, paused: false }), ..steady(0) },
+    );
     assert_eq!(model.view().attacks.len(), 1);
     assert!(model.view().notices[0].message.contains("cannot read 1 of the mitigations"));
 }

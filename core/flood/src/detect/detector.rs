@@ -11,7 +11,7 @@ use crate::detect::baseline::{Baseline, Standing};
 use crate::detect::capacity::Capacity;
 use crate::detect::flow_spec;
 use crate::detect::known::{FloodReport, FloodWatch};
-use crate::detect::rate::{Interval, Rate};
+use crate::detect::rate::{FLOOR_UNDER_ATTACK, Interval, Rate};
 use crate::detect::recent::{Recent, RecentSample};
 use crate::detect::sample::{Fate, Sample, Sender, Witness};
 use crate::detect::senders::{Senders, WARM_UP_MS};
@@ -22,8 +22,6 @@ use crate::mine::{Packet, Reaction, may_be_clients};
 
 /// A network with this many attacked hosts or prefixes is analysed instead of them.
 const CARPET_PARTS: usize = 4;
-/// While a target has a mitigation, this share of the threshold is enough for another. A flood's lesser vectors are found so.
-const FLOOR_UNDER_ATTACK: f64 = 0.25;
 /// An anomaly is analysed once it has this many samples. After a second, the smaller number is enough.
 const ENOUGH_SAMPLES: usize = 300;
 const MIN_SAMPLES: usize = 50;
@@ -107,8 +105,10 @@ impl Detector {
 
     fn observe_one(&mut self, sample: &Sample, witness: &Witness, warm_at: Option<i64>, now: i64) {
         let Some(packet) = Packet::parse(sample.header, sample.length) else { return };
-        let (packet, is_wanted) =
-            (packet.with_reaction(sample.reaction), sample.reaction == Reaction::Wanted);
+        let (packet, is_wanted) = (
+            packet.with_reaction(sample.reaction).with_dns_answer(sample.no_such_name),
+            sample.reaction == Reaction::Wanted,
+        );
         let Some(nets) = self.settings.nets_of(packet.destination()) else { return };
         let is_replaced = self.backends.replace(sample, packet.destination(), now);
         let flood = self.settings.flood_of(&packet);
@@ -260,6 +260,7 @@ impl Detector {
             never_drop: self.settings.never_drop.clone(),
             is_lasting,
             may_defend: lasted >= DEFENCE_MS,
+            guards_uplink: self.settings.guards_uplink,
             disabled_defences: self.settings.disabled_defences.clone(),
             has_enough_samples: has_enough,
         })

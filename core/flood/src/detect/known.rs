@@ -1,5 +1,6 @@
 //! Follows the floods that already have patterns: their rates, their witnesses, and the node's reaction to what gets through.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -9,7 +10,7 @@ use crate::detect::flow_spec::FlowSpecVerdict;
 use crate::detect::rate::{Interval, Meter, Rate};
 use crate::detect::regulars::Regulars;
 use crate::detect::sample::{Fate, Sample, Witness};
-use crate::mine::{Packet, Pattern, Reaction};
+use crate::mine::{MAX_EXCEPTIONS, Name, Packet, Pattern, Reaction};
 
 /// Other witnesses confirm a flood when they see this share of the threshold.
 pub(crate) const CONFIRMING: f64 = 0.05;
@@ -57,6 +58,8 @@ pub struct FloodReport {
     pub mistake: Option<Mistake>,
     /// Real senders that its defence holds back.
     pub regulars: Vec<IpAddr>,
+    /// Names that its rules match although the server knows them.
+    pub existing_names: BTreeSet<Name>,
     /// One for each pattern.
     pub flow_spec: Vec<FlowSpecVerdict>,
 }
@@ -84,6 +87,7 @@ pub(crate) struct FloodWatch {
     has_new_reactions: bool,
     defence: Option<Defence>,
     regulars: Regulars,
+    existing_names: BTreeSet<Name>,
     /// One bit for each of the last packets that got through.
     accepted: u32,
     no_longer_rejected: u32,
@@ -101,9 +105,14 @@ impl FloodWatch {
         let is_challenge = self.defence == Some(Defence::SynChallenge);
         // A SYN-ACK goes to forged sources too.
         let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected) && !is_challenge;
-        let is_accepted =
-            sample.reaction == Reaction::Accepted || (was_ignored && sample.reaction == Reaction::Answered);
-        let has_passed = sample.fate != Fate::Dropped;
+        let existing = pattern.existing_name(packet);
+        let is_accepted = existing.is_some()
+            || (packet.name_exists != Some(false)
+                && (sample.reaction == Reaction::Accepted
+                    || (was_ignored && sample.reaction == Reaction::Answered)));
+        let has_room = self.existing_names.len() < MAX_EXCEPTIONS;
+        self.existing_names.extend(existing.filter(|_| has_room));
+        let has_passed = !matches!(sample.fate, Fate::Dropped | Fate::Defended);
         let meters = [
             (&mut self.all, true),
             (&mut self.of_nodes, *witness != Witness::Switches),
@@ -169,6 +178,7 @@ impl FloodWatch {
             is_overridden: self.of_failsafe.rate.packets_per_second
                 > rate.packets_per_second * FAILSAFE_SHARE,
             mistake,
+            existing_names: self.existing_names.clone(),
             flow_spec: self.flow_spec.clone(),
             regulars: self.regulars.found(self.all.rate.packets_per_second),
         }

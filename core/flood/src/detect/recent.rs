@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
+use crate::detect::captured::CapturedPacket;
 use crate::detect::sample::{Fate, Sample, Witness};
-use crate::detect::suspect::{AttackSample, CapturedPacket};
+use crate::detect::suspect::AttackSample;
 use crate::detect::targets::Class;
 use crate::mine::{Packet, Reaction};
 
@@ -29,8 +30,9 @@ pub(crate) struct RecentSample {
     pub class: Class,
     witness: Witness,
     is_early: bool,
-    is_at_failsafe: bool,
+    fate: Fate,
     reaction: Reaction,
+    no_such_name: Option<bool>,
     rate: u32,
     length: u32,
     captured: u8,
@@ -44,15 +46,15 @@ impl RecentSample {
         let (captured, mut bytes) = (header.len().min(HEADER_BYTES), [0; HEADER_BYTES]);
         bytes[..captured].copy_from_slice(&header[..captured]);
         let (destination, class, captured) = (packet.destination(), Class::of(packet), captured as u8);
-        let is_at_failsafe = sample.fate == Fate::Failsafe;
         RecentSample {
             at,
             destination,
             class,
             witness,
             is_early,
-            is_at_failsafe,
+            fate: sample.fate,
             reaction,
+            no_such_name: sample.no_such_name,
             rate,
             length,
             captured,
@@ -63,9 +65,19 @@ impl RecentSample {
     fn to_attack_sample(&self) -> Option<AttackSample> {
         let captured =
             CapturedPacket { length: self.length, bytes: self.bytes[..usize::from(self.captured)].to_vec() };
-        let packet = Packet::parse(&captured.bytes, captured.length)?.with_reaction(self.reaction);
-        let RecentSample { is_early, is_at_failsafe, .. } = *self;
-        Some(AttackSample { packet, captured, witness: self.witness.clone(), is_early, is_at_failsafe })
+        let packet = Packet::parse(&captured.bytes, captured.length)?
+            .with_reaction(self.reaction)
+            .with_dns_answer(self.no_such_name);
+        let RecentSample { is_early, fate, .. } = *self;
+        let (is_at_failsafe, is_defended) = (fate == Fate::Failsafe, fate == Fate::Defended);
+        Some(AttackSample {
+            packet,
+            captured,
+            witness: self.witness.clone(),
+            is_early,
+            is_at_failsafe,
+            is_defended,
+        })
     }
 }
 

@@ -17,6 +17,8 @@ pub struct Sample<'a> {
     pub rate: u32,
     pub fate: Fate,
     pub reaction: Reaction,
+    /// Whether the node's answer was NXDOMAIN. `None` if the sender cannot tell.
+    pub no_such_name: Option<bool>,
     /// The packet came out of a load balancer's tunnel.
     pub is_at_backend: bool,
     /// How much longer than usual the sample took to arrive, by its sender's clock.
@@ -31,6 +33,8 @@ pub enum Fate {
     /// The failsafe passed it before any rule.
     Failsafe,
     Dropped,
+    /// A defence that the node has armed dropped it. The detector treats it as passed, so that it still finds a pattern.
+    Defended,
     /// A load balancer sent it to a backend.
     Balanced,
 }

@@ -10,6 +10,7 @@ use sluice_plan::protocol::TCP;
 use sluice_policy::Defence;
 
 use crate::detect::baseline::Snapshot;
+use crate::detect::captured::CapturedPacket;
 use crate::detect::known::{CONFIRMING, FAILSAFE_SHARE};
 use crate::detect::rate::Rate;
 use crate::detect::sample::Witness;
@@ -29,14 +30,6 @@ const CONFIRMING_SAMPLES: usize = 10;
 /// without a pattern is therefore reported only if it exceeds the growth of the wanted traffic by this factor.
 const BEYOND_SURGE: f64 = 1.5;
 
-/// The start of a sampled frame.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CapturedPacket {
-    /// Length of the whole frame.
-    pub length: u32,
-    pub bytes: Vec<u8>,
-}
-
 pub(crate) struct AttackSample {
     pub packet: Packet,
     pub captured: CapturedPacket,
@@ -44,6 +37,8 @@ pub(crate) struct AttackSample {
     /// Its sender was still warming up.
     pub is_early: bool,
     pub is_at_failsafe: bool,
+    /// A defence that its node has armed dropped it.
+    pub is_defended: bool,
 }
 
 /// A target with unusually much traffic that it does not want, and the samples that are needed to describe it.
@@ -69,6 +64,7 @@ pub struct Suspect {
     /// Whether the anomaly has lasted long enough to be reported without a pattern.
     pub(crate) is_lasting: bool,
     pub(crate) may_defend: bool,
+    pub(crate) guards_uplink: bool,
     pub(crate) disabled_defences: Vec<Defence>,
     pub(crate) has_enough_samples: bool,
 }
@@ -96,6 +92,8 @@ impl Suspect {
         self.discount_silence();
         let (patterns, mut remainder) = self.mine();
         let is_flood = |sample: &&AttackSample| match &patterns[..] {
+            // The node reports what it drops by itself.
+            [] if sample.is_defended && !self.guards_uplink => false,
             // A datagram that was answered may as well come from a crowd. A handshake that never completes does not.
             [] => sample.packet.reaction() != Reaction::Answered || sample.packet.protocol() == TCP,
             patterns => patterns.iter().any(|pattern| pattern.matches(&sample.packet)),

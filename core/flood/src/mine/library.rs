@@ -2,6 +2,7 @@
 
 use crate::mine::condition::{Condition, MAX_U16, gaps};
 use crate::mine::field::{Bytes, Field};
+use crate::mine::packet::Packet;
 
 pub(crate) struct Vector {
     name: &'static str,
@@ -71,6 +72,19 @@ const VECTORS: [Vector; 28] = [
 
 pub(crate) fn find(port: u32) -> Option<&'static Vector> {
     VECTORS.iter().find(|vector| u32::from(vector.port) == port)
+}
+
+/// Returns the source port of a UDP packet if it is that of a reflection vector, and differs from the destination port.
+pub(crate) fn reflector_port(packet: &Packet) -> Option<u16> {
+    let vector = find(Field::SourcePort.read(packet)?)?;
+    (packet.destination_port() != Some(vector.port)).then_some(vector.port)
+}
+
+/// Whether a UDP packet is the kind of reply that attackers ask a reflector for.
+pub(crate) fn is_amplified(packet: &Packet) -> bool {
+    let ip_header = if packet.source.is_ipv4() { 20 } else { 40 };
+    let vector = Field::SourcePort.read(packet).and_then(find);
+    vector.is_some_and(|vector| vector.guards(ip_header).any(|guard| guard.holds(packet)))
 }
 
 impl Vector {

@@ -1,5 +1,7 @@
 //! A set of DNS names: arbitrary labels in front of a fixed zone.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use sluice_policy::pattern::{DnsLabel, DnsName};
 
@@ -10,6 +12,9 @@ pub(crate) type Lengths = (u8, u8);
 
 pub(crate) const ANY_LENGTH: Lengths = (1, DnsLabel::MAX_LENGTH);
 
+/// The most names that a set leaves out.
+pub(crate) const MAX_EXCEPTIONS: usize = 32;
+
 /// A name matches if it has one of the depths, and the label next to the zone has one of the lengths.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Names {
@@ -18,6 +23,36 @@ pub(crate) struct Names {
     /// The numbers of labels in front of the zone. Empty means one or more.
     pub depths: Vec<usize>,
     pub lengths: Vec<Lengths>,
+    /// Names that exist, and so do not match.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub except: BTreeSet<Name>,
+}
+
+/// The labels of a whole name, from the left and in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Name(Vec<Vec<u8>>);
+
+impl Name {
+    pub(crate) fn of(question: &Question) -> Name {
+        Name(question.labels().map(|(_, label)| label.to_vec()).collect())
+    }
+
+    fn is_asked(&self, question: &Question) -> bool {
+        question.labels().map(|(_, label)| label).eq(self.0.iter().map(Vec::as_slice))
+    }
+
+    /// Returns it as a name of a `dns` match.
+    pub(crate) fn pattern(&self) -> DnsName {
+        DnsName {
+            any_prefix: false,
+            labels: self.0.iter().map(|label| literal(label)).collect(),
+            any_suffix: false,
+        }
+    }
+}
+
+fn literal(label: &[u8]) -> DnsLabel {
+    DnsLabel::Bytes(label.iter().copied().map(Some).collect())
 }
 
 impl Names {
@@ -26,6 +61,7 @@ impl Names {
             zone: labels.iter().map(|label| label.to_vec()).collect(),
             depths: vec![0],
             lengths: vec![ANY_LENGTH],
+            except: BTreeSet::new(),
         }
     }
 
@@ -38,7 +74,9 @@ impl Names {
 
     pub fn matches(&self, question: &Question) -> bool {
         let depth = question.labels().count().checked_sub(self.zone.len());
-        question.is_whole() && depth.is_some_and(|depth| self.fits_at(question, depth))
+        question.is_whole()
+            && depth.is_some_and(|depth| self.fits_at(question, depth))
+            && !self.except.iter().any(|name| name.is_asked(question))
     }
 
     /// Also true if the question is truncated and its missing part could make it match.
@@ -62,11 +100,10 @@ impl Names {
             && question.labels().enumerate().all(fits)
     }
 
-    /// Returns the same set as the names of a `dns` match.
+    /// Returns the same set as the names of a `dns` match, without its exceptions.
     pub fn patterns(&self) -> Vec<DnsName> {
         let name = |any_prefix: bool, front: Vec<DnsLabel>| {
-            let zone =
-                self.zone.iter().map(|label| DnsLabel::Bytes(label.iter().copied().map(Some).collect()));
+            let zone = self.zone.iter().map(|label| literal(label));
             DnsName { any_prefix, labels: front.into_iter().chain(zone).collect(), any_suffix: false }
         };
         let mut names = Vec::new();

@@ -21,6 +21,8 @@ pub(crate) const ACK: u8 = 0x10;
 /// All TCP flags except the two of ECN, which routers and clients set independently of the others.
 pub(crate) const CONTROL_FLAGS: u8 = 0x3f;
 
+pub(crate) const DNS_PORT: u16 = 53;
+
 /// Protocols whose header starts with two ports: TCP, UDP, DCCP, SCTP and UDP-Lite.
 pub(crate) const PORTED: [u8; 5] = [TCP, UDP, 33, 132, 136];
 /// IPv6 extension headers. The position in this list is the bit in [`Packet::extensions`].
@@ -57,6 +59,8 @@ pub struct Packet {
     pub(crate) has_data: bool,
     pub(crate) content: Option<Arc<Content>>,
     pub(crate) reaction: Reaction,
+    /// Whether the node's answer to this DNS question says that the name exists.
+    pub(crate) name_exists: Option<bool>,
 }
 
 /// What `dns` and `p0f` matches read. Most packets have neither, so it is kept outside of [`Packet`].
@@ -128,6 +132,10 @@ impl Packet {
         self.protocol
     }
 
+    pub fn source_port(&self) -> Option<u16> {
+        self.destination_port().and(self.transport.number(0, 2)).map(|port| port as u16)
+    }
+
     pub fn destination_port(&self) -> Option<u16> {
         let has_ports = self.has_header && PORTED.contains(&self.protocol);
         self.transport.number(2, 2).filter(|_| has_ports).map(|port| port as u16)
@@ -153,6 +161,13 @@ impl Packet {
     #[must_use]
     pub fn with_reaction(self, reaction: Reaction) -> Packet {
         Packet { reaction, ..self }
+    }
+
+    /// Adds whether the node's answer was NXDOMAIN. Nodes read that only from answers at port 53.
+    #[must_use]
+    pub fn with_dns_answer(self, no_such_name: Option<bool>) -> Packet {
+        let is_known = self.reaction.is_reply() && self.destination_port() == Some(DNS_PORT);
+        Packet { name_exists: no_such_name.filter(|_| is_known).map(|is_missing| !is_missing), ..self }
     }
 
     pub(crate) fn question(&self) -> Option<&Question> {

@@ -5,15 +5,16 @@ mod upstream;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_policy::pattern::Connection;
+use sluice_policy::pattern::{Connection, DnsName};
 use sluice_policy::{Defence, Match};
 
-use crate::mine::candidate::{Candidate, Origin};
-use crate::mine::condition::Conditions;
+use crate::mine::candidate::{Candidate, Origin, Seed};
+use crate::mine::condition::{Condition, Conditions, Form};
 use crate::mine::evidence::{Evidence, FieldEvidence, Measurement};
 use crate::mine::field::Field;
+use crate::mine::names::{MAX_EXCEPTIONS, Name};
 use crate::mine::packet::{Chain, Packet, UDP};
-use crate::mine::reaction::Reaction;
+use crate::mine::reaction::{Reaction, ReactionCounts};
 use crate::mine::render::{self, FlowSpec};
 use crate::mine::{clients, counts, naming, one_way};
 
@@ -80,6 +81,26 @@ impl Pattern {
             connection: None,
             spared: Vec::new(),
         }
+    }
+
+    /// Describes a rule that a node has armed. It has no baseline.
+    pub(crate) fn of_standby(
+        name: &str,
+        conditions: Conditions,
+        defence: Defence,
+        connection: Option<Connection>,
+        attack: &[Packet],
+        reactions: ReactionCounts,
+    ) -> Pattern {
+        let seed = Seed { origin: Origin::Frequent, conditions, name: Some(name.to_owned()) };
+        let mut pattern = Pattern::new(&Candidate::new(seed, &Vec::from_iter(attack)), attack, &[], false);
+        pattern.evidence.reactions = Some(reactions);
+        pattern.into_defence(defence, connection, Vec::new())
+    }
+
+    /// Returns its protocol and its destination port, each if it has only one.
+    pub fn service(&self) -> (Option<u8>, Option<u16>) {
+        (self.conditions.protocol(), self.conditions.value(Field::DestinationPort).map(|port| port as u16))
     }
 
     /// Only a ban has `sources`. Any other defence applies to all, because forged ones can change at any time.
@@ -150,6 +171,25 @@ impl Pattern {
     pub fn also_sparing(&self, source: IpAddr) -> Option<Pattern> {
         (!self.spared.contains(&source) && self.spared.len() < one_way::MAX_SPARED).then_some(())?;
         Some(self.clone().sparing(self.spared.iter().copied().chain([source]).collect()))
+    }
+
+    /// Leaves out a name that has turned out to exist. Returns `None` if the pattern has no names, has this one already, or has no
+    /// room.
+    pub fn also_passing(&self, name: &Name) -> Option<Pattern> {
+        let mut names = self.conditions.names()?.clone();
+        (names.except.len() < MAX_EXCEPTIONS && names.except.insert(name.clone())).then_some(())?;
+        Some(Pattern { conditions: self.conditions.with(Condition::of(Form::Names(names))), ..self.clone() })
+    }
+
+    /// Returns the DNS names that must not meet the rule with [`Pattern::to_match`].
+    pub fn passed_names(&self) -> impl Iterator<Item = DnsName> {
+        self.conditions.names().into_iter().flat_map(|names| &names.except).map(Name::pattern)
+    }
+
+    /// Returns the name that a matching packet asks for, if the pattern is for names and the server knows this one.
+    pub(crate) fn existing_name(&self, packet: &Packet) -> Option<Name> {
+        let is_for_random_names = self.conditions.names().is_some_and(|names| names.on_the_wire().is_none());
+        packet.question().filter(|_| is_for_random_names && packet.name_exists == Some(true)).map(Name::of)
     }
 
     /// Whether it is for UDP to many ports, among which a new one-way stream can begin.

@@ -1,11 +1,13 @@
 //! Finds the zones of random-subdomain floods, and the widest set of names in each that spares the real names.
 
+use std::collections::BTreeSet;
+
 use crate::mine::baseline::Baseline;
 use crate::mine::candidate::Candidate;
 use crate::mine::condition::{Condition, Conditions, Form, gaps};
 use crate::mine::counts;
 use crate::mine::field::Field;
-use crate::mine::names::{ANY_LENGTH, Lengths, Names};
+use crate::mine::names::{ANY_LENGTH, Lengths, MAX_EXCEPTIONS, Name, Names};
 use crate::mine::packet::{Packet, Question};
 use crate::mine::tolerances::MIN_SERVICE_SAMPLES;
 
@@ -33,13 +35,14 @@ pub(crate) fn splits(candidate: &Candidate, baseline: &Baseline, min_support: us
     let once = counts::ranked(flood.iter().copied()).into_iter().filter(|(_, count)| *count == 1);
     let unique: Vec<Labels> = once.map(|(question, _)| from_right(question)).collect();
 
+    let has_codes = asking.iter().any(|packet| packet.name_exists.is_some());
     let (fewest, _) = ZONE_LABELS;
     let domains = unique.iter().filter(|name| name.len() > fewest).map(|name| &name[..fewest]);
     // Reverse lookups are ordinary although each has another name.
     let domains = counts::ranked(domains.filter(|domain| domain[0] != b"arpa"));
     let attacked = domains.into_iter().take(MAX_ZONES).filter(|(_, count)| *count >= min_support);
     let conditions = |(domain, _): (&[&[u8]], usize)| {
-        let zone = Zone::below(domain, &unique);
+        let zone = Zone::below(domain, &unique, has_codes);
         let by_name =
             zone.widest_safe(&real).map(|names| vec![port.clone(), Condition::of(Form::Names(names))]);
         by_name.or_else(|| {
@@ -59,8 +62,8 @@ pub(crate) fn splits(candidate: &Candidate, baseline: &Baseline, min_support: us
     attacked.filter_map(conditions).collect()
 }
 
-/// True if the baseline shows which names the service's clients ask for, none of them may match, and the candidate's
-/// names hardly repeat. A crowd asks for the same names again and again.
+/// True if the baseline shows which names the service's clients ask for, none of them may match, and the candidate's names do not
+/// exist. They must hardly repeat, and the server must have answered NXDOMAIN wherever its response code is known.
 pub(crate) fn are_random(conditions: &Conditions, members: &[&Packet], service: &[&Packet]) -> bool {
     let Some(names) = conditions.names() else { return false };
     let real: Vec<&Question> = service.iter().filter_map(|packet| packet.question()).collect();
@@ -68,10 +71,17 @@ pub(crate) fn are_random(conditions: &Conditions, members: &[&Packet], service: 
     let may_match = |question: &&Question| {
         names.may_match(question) && question.kind.zip(kind).is_none_or(|(own, kind)| u32::from(own) == kind)
     };
+    let with_code = |exists| members.iter().filter(|packet| packet.name_exists == Some(exists)).count();
     let distinct = counts::ranked(members.iter().filter_map(|packet| packet.question())).len();
     real.iter().filter(|question| question.is_whole()).count() >= MIN_SERVICE_SAMPLES
         && !real.iter().any(may_match)
         && distinct * 5 >= members.len() * 4
+        && with_code(true) * 20 <= with_code(false)
+}
+
+/// The names that occur once estimate the share of queries for names that the baseline lacks (Good-Turing).
+fn is_complete(real: &[&Question]) -> bool {
+    counts::ranked(real.iter().copied()).iter().filter(|(_, count)| *count == 1).count() * 10 <= real.len()
 }
 
 fn from_right(question: &Question) -> Labels<'_> {
@@ -86,11 +96,13 @@ struct Zone<'a> {
     size: usize,
     /// Not empty. Each has more than `size` labels.
     names: Vec<&'a Labels<'a>>,
+    /// The nodes report the server's response codes, so a rule can learn further names that exist.
+    has_codes: bool,
 }
 
 impl<'a> Zone<'a> {
     /// Extends a domain by each label that a quarter of its names share.
-    fn below(domain: &[&[u8]], unique: &'a [Labels<'a>]) -> Zone<'a> {
+    fn below(domain: &[&[u8]], unique: &'a [Labels<'a>], has_codes: bool) -> Zone<'a> {
         let mut size = domain.len();
         let mut names: Vec<&Labels> =
             unique.iter().filter(|name| name.len() > size && name[..size] == *domain).collect();
@@ -101,16 +113,17 @@ impl<'a> Zone<'a> {
             names.retain(|name| name.len() > size + 1 && name[size] == label);
             size += 1;
         }
-        Zone { size, names }
+        Zone { size, names, has_codes }
     }
 
     /// Returns all names in the zone.
     fn whole(&self) -> Names {
         let zone = self.names[0][..self.size].iter().rev().map(|label| label.to_vec()).collect();
-        Names { zone, depths: Vec::new(), lengths: vec![ANY_LENGTH] }
+        Names { zone, depths: Vec::new(), lengths: vec![ANY_LENGTH], except: BTreeSet::new() }
     }
 
-    /// Tries the names with any label next to the zone, and then those with the lengths that no real name has there.
+    /// Tries the names with any label next to the zone. It then tries the flood's lengths without the real names, and last the
+    /// lengths that no real name has.
     fn widest_safe(&self, real: &[&Question]) -> Option<Names> {
         let depths = counts::ranked(self.names.iter().map(|name| name.len() - self.size));
         let frequent = depths.into_iter().filter(|(_, count)| count * 50 >= self.names.len());
@@ -125,16 +138,29 @@ impl<'a> Zone<'a> {
         let is_safe = |names: &Names| {
             !names.lengths.is_empty() && !real.iter().any(|question| names.may_match(question))
         };
-        wide.iter().cloned().chain(narrow).find(is_safe)
+        let excepting = wide.iter().filter_map(|names| self.without_real_names(names, real));
+        wide.iter().cloned().chain(excepting).chain(narrow).find(is_safe)
+    }
+
+    /// Returns `None` if the real names are too many, or if the baseline probably lacks some.
+    fn without_real_names(&self, wide: &Names, real: &[&Question]) -> Option<Names> {
+        let in_zone: Vec<&Question> =
+            real.iter().copied().filter(|question| wide.matches(question)).collect();
+        let names = Names { lengths: self.unused_lengths(wide, &[]), ..wide.clone() };
+        let except: BTreeSet<Name> = in_zone
+            .iter()
+            .filter(|question| names.matches(question))
+            .map(|question| Name::of(question))
+            .collect();
+        (self.has_codes && is_complete(&in_zone) && except.len() <= MAX_EXCEPTIONS / 2)
+            .then_some(Names { except, ..names })
     }
 
     /// Returns the lengths that the label next to the zone has in the flood, and in no real name that `wide` matches.
     fn unused_lengths(&self, wide: &Names, real: &[&Question]) -> Vec<Lengths> {
         let real: Vec<&Question> = real.iter().copied().filter(|question| wide.matches(question)).collect();
         let real_names = counts::ranked(real.iter().copied());
-        // The names that occur once estimate the share of queries for names that the baseline lacks (Good-Turing).
-        let is_complete = real_names.iter().filter(|(_, count)| *count == 1).count() * 10 <= real.len();
-        let margin = if is_complete { 0 } else { LENGTH_MARGIN };
+        let margin = if is_complete(&real) { 0 } else { LENGTH_MARGIN };
         let used = real_names.iter().map(|(question, _)| from_right(question)[self.size].len() as u32);
         let used = used.map(|length| (length.saturating_sub(margin), length + margin)).collect();
         let seen = counts::ranked(self.names.iter().map(|name| name[self.size].len() as u8));

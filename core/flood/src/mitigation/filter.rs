@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 
 use sluice_pattern::{dns, p0f};
+use sluice_plan::protocol::UDP;
 use sluice_policy::limits::MAX_ENTRIES;
+use sluice_policy::pattern::DnsMatch;
 use sluice_policy::{
-    Action, Defence, Filter, Hook, LaterFragments, Match, Mode, ObjectRef, PrefixSet, Protection, Rule,
-    Sparing,
+    Action, Defence, Filter, Hook, LaterFragments, LimitKey, Match, Mode, ObjectRef, Patterns, PortRange,
+    PrefixSet, Protection, Rate, RateLimit, Rule, Sparing,
 };
 
-use crate::mine::Pattern;
+use crate::mine::{DNS_PORT, Pattern};
 use crate::mitigation::record::{Mitigation, MitigationPhase};
+use crate::standby::echo_limit;
 
 /// Above every priority that users can write, so that no Pass rule exempts a flood.
 const PRIORITY: i32 = i16::MAX as i32 + 1;
@@ -38,7 +41,7 @@ impl Mitigation {
         })
     }
 
-    /// Returns the exemptions for `neverDrop` and known senders, then one rule for each pattern.
+    /// Returns the exemptions for `neverDrop`, known senders and existing DNS names, then one rule for each pattern.
     pub fn rules(&self, protection: &Protection) -> Vec<Rule> {
         // `except` cannot name a set, so packets from the sets leave the filter first.
         let sets = PrefixSet { sets: protection.never_drop_sets.clone(), ..PrefixSet::default() };
@@ -48,17 +51,38 @@ impl Mitigation {
         let known_senders = spared.chunks(MAX_ENTRIES).zip(1..).map(|(senders, number)| {
             exemption(format!("known-senders-{number}"), senders.iter().copied().collect())
         });
+        let names: Vec<_> = self.patterns.iter().flat_map(Pattern::passed_names).collect();
+        let existing_names = (!names.is_empty()).then(|| {
+            let dns = Some(DnsMatch { names, types: Vec::new(), ignore_case: true, malformed: false });
+            let destination_ports = vec![PortRange { first: DNS_PORT, last: DNS_PORT }];
+            let patterns = Patterns { dns, ..Patterns::default() };
+            rule(
+                "existing-names".to_owned(),
+                Action::Next,
+                Match { protocols: vec![UDP], destination_ports, patterns, ..Match::default() },
+            )
+        });
         let is_ipv4 = self.target.addr().is_ipv4();
         let drops = self.matches().zip(&self.patterns).map(|((name, mut matches), pattern)| {
             for net in protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == is_ipv4) {
                 matches.sources.get_or_insert_default().push_exception(*net);
             }
-            let is_challenge = pattern.defence() == Some(Defence::SynChallenge);
-            let action = if is_challenge { Action::Challenge } else { Action::Drop };
+            let action = match pattern.defence() {
+                Some(Defence::SynChallenge) => Action::Challenge,
+                Some(Defence::EchoLimit) => {
+                    let limit = echo_limit(protection.threshold.packets_per_second);
+                    Action::RateLimit(RateLimit {
+                        rate: Rate::PacketsPerSecond(limit),
+                        burst: limit,
+                        per: LimitKey::Rule,
+                    })
+                }
+                _ => Action::Drop,
+            };
             let sparing = if pattern.needs_flow() { Sparing::WantedAndForwarded } else { Sparing::Wanted };
             Rule { sparing, ..rule(name, action, matches) }
         });
-        never_drop.into_iter().chain(known_senders).chain(drops).collect()
+        never_drop.into_iter().chain(known_senders).chain(existing_names).chain(drops).collect()
     }
 
     /// Returns the filter that nodes load. It spares the cluster's own addresses, and only counts while the mitigation awaits approval.

@@ -2,21 +2,19 @@
 
 mod escalate;
 mod escalations;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_policy::{Protection, ProtectionMode};
 
-use crate::detect::{Finding, FloodReport, Mistake, Rate};
+use crate::detect::{CONTINUES, Finding, FloodReport, Mistake, Rate};
 use crate::mine::Pattern;
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 pub use escalate::Network;
 use escalations::Reading;
 
-/// A flood continues while its rate is above this share of the threshold. That is just below the rate at which a second vector gets a
-/// mitigation.
-const CONTINUES: f64 = 0.2;
 /// The shortest deadline. Half of it is left when it is renewed, which outlasts a leader election.
 const MIN_LEASE_MS: i64 = 20_000;
 /// At `maxMitigations`, a mitigation whose flood has paused for this long makes room for a new one.
@@ -37,6 +35,8 @@ pub struct Ledger {
     last_seen: BTreeMap<String, i64>,
     /// By the name of an active mitigation.
     readings: BTreeMap<String, Reading>,
+    /// The rules that nodes have recently reported.
+    armed: standby::ArmedRules,
     /// The time of the last [`Ledger::advance`].
     now: i64,
     changes: Changes,
@@ -62,7 +62,9 @@ pub struct Observation {
 pub enum DecisionError {
     #[error("there is no mitigation {0}: `kubectl sluice mitigations` lists them")]
     NotFound(String),
-    #[error("{name} has the phase {phase}: only a mitigation in AwaitingApproval can be approved")]
+    #[error(
+        "{name} has the phase {phase}: only a mitigation in AwaitingApproval can be approved, or a rejected one while its flood lasts"
+    )]
     NotAwaiting { name: String, phase: MitigationPhase },
     #[error("{0} has ended or has no rules, so there is nothing to reject")]
     NothingToReject(String),
@@ -97,8 +99,9 @@ impl Ledger {
     /// Starts a mitigation, unless an active one already describes the finding.
     pub fn add(&mut self, protection: &Protection, mut finding: Finding, now: i64) {
         let uid = &protection.object.uid;
-        let covering =
-            self.active(|record| record.protection_uid == *uid && record.target.contains(&finding.target));
+        let covering = self.active(|record| {
+            record.protection_uid == *uid && record.target.contains(&finding.target) && !record.is_standby()
+        });
         let rule_of = |pattern: &Pattern| (pattern.to_match(), pattern.spared().to_vec());
         let known: Vec<_> =
             covering.iter().flat_map(|at| self.records[*at].patterns.iter().map(rule_of)).collect();
@@ -152,7 +155,7 @@ impl Ledger {
         }
     }
 
-    /// Applies what the samples say about a mitigation's rules: it lifts wrong ones, spares real senders, and extends confirmed rules to
+    /// Applies what the samples say about a mitigation's rules: it lifts wrong ones, spares real senders and names, and extends confirmed rules to
     /// all nodes.
     pub fn review(&mut self, name: &str, report: &FloodReport, now: i64) {
         for at in self.active(|record| record.name == name && record.phase != MitigationPhase::Rejected) {
@@ -172,6 +175,17 @@ impl Ledger {
                 {
                     let record = self.edit(at);
                     (record.patterns, record.revision) = (vec![sparing], record.revision + 1);
+                }
+            }
+            for name in &report.existing_names {
+                let patterns = &self.records[at].patterns;
+                if let Some((position, passing)) = patterns
+                    .iter()
+                    .enumerate()
+                    .find_map(|(position, one)| Some((position, one.also_passing(name)?)))
+                {
+                    let record = self.edit(at);
+                    (record.patterns[position], record.revision) = (passing, record.revision + 1);
                 }
             }
             if let Some(mistake) = report.mistake {
@@ -206,28 +220,39 @@ impl Ledger {
         }
     }
 
-    /// Approves or rejects a mitigation, and returns its phase. Repeating a decision changes nothing.
+    /// Approves or rejects a mitigation, and returns its phase. Repeating a decision changes nothing, and an approval undoes a
+    /// rejection.
     pub fn decide(&mut self, name: &str, approve: bool) -> Result<MitigationPhase, DecisionError> {
+        use MitigationPhase::{Announced, AwaitingApproval, Enforced, Rejected};
         let at = self.records.iter().position(|record| record.name == name);
         let at = at.ok_or_else(|| DecisionError::NotFound(name.to_owned()))?;
         let record = &self.records[at];
         match (approve, record.phase) {
-            (true, MitigationPhase::Enforced | MitigationPhase::Announced)
-            | (false, MitigationPhase::Rejected) => {}
-            (true, MitigationPhase::AwaitingApproval) | (false, _)
+            (true, Enforced | Announced) | (false, Rejected) => {}
+            (true, AwaitingApproval | Rejected) | (false, _)
                 if record.escalation.is_some() && record.is_active() =>
             {
                 self.decide_escalation(at, approve)
             }
-            (true, MitigationPhase::AwaitingApproval) => {
+            (true, AwaitingApproval | Rejected) if record.is_active() => {
                 self.edit(at).is_approved = true;
-                self.set_phase(at, MitigationPhase::Enforced);
+                self.last_seen.insert(name.to_owned(), self.now);
+                self.set_phase(at, Enforced);
             }
             (true, phase) => return Err(DecisionError::NotAwaiting { name: name.to_owned(), phase }),
-            (false, _) if record.known_flood().is_some() => self.set_phase(at, MitigationPhase::Rejected),
+            (false, _) if record.is_active() && !record.patterns.is_empty() => self.set_phase(at, Rejected),
             (false, _) => return Err(DecisionError::NothingToReject(name.to_owned())),
         }
         Ok(self.records[at].phase)
+    }
+
+    /// Applies the value of an approval annotation once. The annotation stays on its object, and must not undo a later command.
+    pub fn apply_annotation(&mut self, name: &str, approve: bool) {
+        let at =
+            self.records.iter().position(|record| record.name == name && record.annotation != Some(approve));
+        if let Some(at) = at.filter(|_| self.decide(name, approve).is_ok()) {
+            self.edit(at).annotation = Some(approve);
+        }
     }
 
     /// Follows the time and the protections: ends, renews and forgets mitigations, and applies a changed mode.
@@ -235,13 +260,18 @@ impl Ledger {
         let find = |uid: &str| protections.iter().find(|protection| protection.object.uid == uid);
         self.now = now;
         self.advance_escalations(protections, now);
+        self.armed.forget_silent(now);
         for at in self.active(|_| true) {
             let record = self.records[at].clone();
             let is_wanted = |protection: &&&Protection| {
                 let least = if record.patterns.is_empty() { MIN_UNMITIGATED_MS } else { 0 };
                 let mut defences = record.patterns.iter().filter_map(Pattern::defence);
                 let is_allowed = !defences.any(|defence| protection.disabled_defences.contains(&defence));
-                let is_recent = self.idle_for(at, now) < hold_down(protection).max(least);
+                let is_recent = if record.is_standby() {
+                    self.is_still_armed(at, protection, now)
+                } else {
+                    self.idle_for(at, now) < hold_down(protection).max(least)
+                };
                 is_target(protection, &record)
                     && is_allowed
                     && (is_recent || self.is_hidden(&record, now - hold_down(protection)))
@@ -298,8 +328,11 @@ impl Ledger {
 
     /// Returns whether the protection can have another mitigation with rules.
     fn make_room(&mut self, protection: &Protection, now: i64) -> bool {
-        let with_rules = self
-            .active(|record| record.protection_uid == protection.object.uid && !record.patterns.is_empty());
+        let with_rules = self.active(|record| {
+            record.protection_uid == protection.object.uid
+                && !record.patterns.is_empty()
+                && !record.is_standby()
+        });
         if with_rules.len() < protection.max_mitigations as usize {
             return true;
         }

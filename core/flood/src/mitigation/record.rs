@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{FlowRule, Hash};
+use sluice_plan::{FlowRule, Hash, Rejection};
 use sluice_policy::Protection;
 
-use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, Sources, Witness};
+use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, Sources, Witness, hex_packets};
 use crate::mine::Pattern;
 
 /// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
@@ -65,6 +65,12 @@ pub struct Mitigation {
     /// Empty in the records of releases before 0.5.0.
     #[serde(default, skip_serializing_if = "Sources::is_empty")]
     pub sources: Sources,
+    /// Some of the nodes that have armed the rule by themselves. If there are any, the leader sends no filter to the nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub armed_by: Vec<String>,
+    /// The last value of the approval annotation that has had its effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotation: Option<bool>,
 }
 
 /// Records, metrics and the admin API contain the names of the variants.
@@ -149,6 +155,8 @@ impl Mitigation {
             unsafe_upstream: BTreeMap::new(),
             not_announced: None,
             sources,
+            armed_by: Vec::new(),
+            annotation: None,
         }
     }
 
@@ -187,16 +195,34 @@ impl Mitigation {
         self.ended.is_none()
     }
 
+    /// Whether it records a rule that nodes have armed by themselves.
+    pub fn is_standby(&self) -> bool {
+        !self.armed_by.is_empty()
+    }
+
+    /// Returns the traffic against which nodes must arm no defence, because a user has rejected this mitigation.
+    pub fn rejections(&self) -> impl Iterator<Item = Rejection> {
+        let is_rejected = self.is_active() && self.phase == MitigationPhase::Rejected;
+        let services = self.patterns.iter().filter(move |_| is_rejected).map(Pattern::service);
+        services.map(|(protocol, destination_port)| Rejection {
+            target: self.target,
+            protocol,
+            destination_port,
+        })
+    }
+
     /// Whether nodes should have its filter.
     pub fn is_on_nodes(&self) -> bool {
         self.escalation.is_none()
+            && !self.is_standby()
             && matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::AwaitingApproval)
     }
 
     /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
-    /// again.
+    /// again. A flood that some nodes drop by themselves is not known, because the others may still need a rule.
     pub fn known_flood(&self) -> Option<KnownFlood> {
-        (self.is_active() && !self.patterns.is_empty()).then(|| KnownFlood {
+        let is_left_to_nodes = self.is_standby() && self.phase != MitigationPhase::Rejected;
+        (self.is_active() && !self.patterns.is_empty() && !is_left_to_nodes).then(|| KnownFlood {
             name: self.name.clone(),
             target: self.target,
             patterns: self.patterns.clone(),
@@ -234,25 +260,4 @@ fn name_and_uid(protection: &Protection, vector: &str, identity: &str) -> (Strin
     let part =
         |text: &str| text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned();
     (format!("{}-{}-{}", part(&protection.object.name), part(vector), &uid[..6]), uid)
-}
-
-/// Stores each packet as its length and its bytes in hexadecimal.
-mod hex_packets {
-    use serde::de::Error;
-    use serde::{Deserializer, Serializer};
-
-    use super::{Arc, CapturedPacket, Deserialize};
-
-    pub fn serialize<S: Serializer>(packets: &[CapturedPacket], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(packets.iter().map(|packet| (packet.length, hex::encode(&packet.bytes))))
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Arc<[CapturedPacket]>, D::Error> {
-        let packet = |(length, text)| {
-            Ok(CapturedPacket { length, bytes: hex::decode::<String>(text).map_err(D::Error::custom)? })
-        };
-        Vec::deserialize(deserializer)?.into_iter().map(packet).collect()
-    }
 }

@@ -29,13 +29,18 @@ impl Mitigation {
         match self.phase {
             MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
+                None if self.is_standby() => {
+                    format!("Dropping {flood}, as armed by {}", self.armed_by.join(", "))
+                }
                 None => format!("Dropping {flood}"),
             },
             MitigationPhase::AwaitingApproval => {
                 format!("Detected {flood}; to drop it, run: kubectl sluice mitigations approve {name}")
             }
             MitigationPhase::Observed => {
-                format!("Detected {flood}; it is not dropped, because the mode is Observe")
+                format!(
+                    "Detected {flood}; it is not dropped, because the mode is Observe or mitigations are paused"
+                )
             }
             MitigationPhase::Unmitigated => {
                 format!("Cannot drop {flood}: {}", self.message.as_deref().unwrap_or("no pattern is safe"))

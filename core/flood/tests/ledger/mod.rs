@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod escalations;
+mod standby;
 
 use serde_json::{Value, json};
 use sluice_flood::detect::{CapturedPacket, Finding, FloodReport, Mistake, Rate, Witness};
@@ -235,4 +236,16 @@ fn the_status_names_what_keeps_the_rules_from_dropping() {
         message_after(FloodReport { is_overridden: true, ..FloodReport::default() })
             .starts_with("the failsafe")
     );
+}
+
+#[test]
+fn an_approval_undoes_a_rejection_and_an_old_annotation_does_not() {
+    let (mut ledger, name) = started(&protection(json!({"mode": "Approve"})));
+    ledger.apply_annotation(&name, true);
+    assert_eq!(ledger.decide(&name, false), Ok(Rejected));
+    assert_eq!(ledger.records()[0].rejections().count(), 1);
+    ledger.apply_annotation(&name, true);
+    assert_eq!(phases(&ledger), [Rejected]);
+    assert_eq!(ledger.decide(&name, true), Ok(Enforced));
+    assert!(ledger.records()[0].is_on_nodes() && ledger.records()[0].rejections().count() == 0);
 }

@@ -123,3 +123,33 @@ fn a_real_name_that_the_sample_cuts_off_is_spared() {
     let names = export_mined_match(&patterns[0].to_match()).dns.unwrap().names;
     assert_eq!(names, ["*{6}.victim.example".into(), "*.*{6}.victim.example".into()]);
 }
+
+/// Mines 12-letter names that the server answers with this code, beside real names of which one has 12 letters too.
+fn mined_on_a_node(no_such_name: bool) -> (Vec<Pattern>, Vec<sluice_flood::mine::Packet>) {
+    let mut random = StdRng::seed_from_u64(7);
+    let mut answered = |names: &[&str], count, no_such_name| {
+        let packets = sample(&queries(&mut random, names, &[A, 28], count)).into_iter();
+        Vec::from_iter(packets.map(|one| {
+            one.with_reaction(sluice_flood::mine::Reaction::Answered).with_dns_answer(Some(no_such_name))
+        }))
+    };
+    let baseline = answered(&["www.victim.example", "autodiscover.victim.example"], 1000, false);
+    let attack = answered(&["############.victim.example"], 500, no_such_name);
+    (mine(&attack, &baseline, &Options { uses_reactions: true, ..Options::default() }).patterns, baseline)
+}
+
+#[test]
+fn many_names_that_exist_get_no_rule() {
+    assert_eq!(mined_on_a_node(false).0, []);
+}
+
+#[test]
+fn a_real_name_of_the_same_length_becomes_an_exception() {
+    let (patterns, baseline) = mined_on_a_node(true);
+    let [pattern] = &patterns[..] else { panic!("{patterns:?}") };
+    assert_eq!(
+        Vec::from_iter(pattern.passed_names().map(|name| name.to_string())),
+        ["autodiscover.victim.example"]
+    );
+    assert!(!baseline.iter().any(|packet| pattern.matches(packet)));
+}

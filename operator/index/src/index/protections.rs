@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
+use sluice_plan::{Rejection, Standby};
 use sluice_policy::{Filter, Protection};
 
 use super::Index;
@@ -38,8 +39,26 @@ impl Index {
         cluster_addresses::addresses(&self.state.fleet, &self.desired, &self.nodes().collect::<Vec<_>>())
     }
 
+    /// Sets the traffic against which nodes must not arm a defence, by protection uid. During a pause, they arm none.
+    pub fn restrict_standby(&mut self, rejections: BTreeMap<String, Vec<Rejection>>, is_paused: bool) {
+        (self.rejections, self.is_paused) = (rejections, is_paused);
+    }
+
+    /// Nodes drop nothing while a `neverDrop` set is missing.
+    pub(super) fn standby(&self, protection: &Protection) -> Option<Standby> {
+        let has_contents = |name: &String| self.sets.contents().any(|(known, _)| known == name);
+        (!self.is_paused && protection.never_drop_sets.iter().all(has_contents)).then_some(())?;
+        let rejections = self.rejections.get(&protection.object.uid).cloned().unwrap_or_default();
+        protection.standby(self.state.fleet.sampling.max_samples_per_second, rejections)
+    }
+
     pub(super) fn derived_filters(&self) -> impl Iterator<Item = Versions<'_>> {
-        let sampling = self.protections().map(|protection| Arc::new(protection.sampling_filter()));
+        let sampling = self.protections().map(|protection| {
+            Arc::new(Filter {
+                standby: self.standby(protection).map(Box::new),
+                ..protection.sampling_filter()
+            })
+        });
         let mitigations = self.mitigations.iter().cloned().map(|filter| {
             match self.confined_mitigations.get(&filter.object.uid) {
                 Some(node) => Versions::OnNode(filter, node),

@@ -124,11 +124,13 @@ impl Index {
         (peers.into_iter().map(complete).collect(), [of_filters.as_slice(), &self.escalations].concat())
     }
 
-    /// Returns the built-in set if a mitigation, a filter or the failsafe uses it. Until the source has been read, the committed contents stay: without the
-    /// Node objects the set would lose its pod ranges.
+    /// Returns the built-in set if a protection, a filter or the failsafe uses it. Until the source has been read, the committed
+    /// contents stay: without the Node objects the set would lose its pod ranges.
     fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
         let mut filters = self.state.entries.values().flat_map(IndexEntry::filters);
-        let is_built_in = !self.mitigations.is_empty() || self.state.fleet.restrict_failsafe_ports;
+        let is_built_in = !self.mitigations.is_empty()
+            || self.protections().any(|protection| self.standby(protection).is_some())
+            || self.state.fleet.restrict_failsafe_ports;
         (is_built_in || filters.any(Filter::allows_cluster)).then(|| {
             let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
             let addresses = restored

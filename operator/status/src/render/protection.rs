@@ -1,7 +1,7 @@
 //! Renders the statuses of an XdpProtection and its XdpMitigations.
 
 use sluice_crds::{
-    Condition, DroppedSummary, XdpMitigationStatus, XdpProtectionStatus, condition_type, reason,
+    Condition, DroppedSummary, MAX_WARNINGS, XdpMitigationStatus, XdpProtectionStatus, condition_type, reason,
 };
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 
@@ -26,7 +26,7 @@ pub fn protection_status(
         nodes: Some(node_summary(state)),
         interfaces: interface_summary(state),
         active_mitigations: Some(info.active_mitigations),
-        warnings: warnings(&[], &state.notes),
+        warnings: info.warning().into_iter().chain(warnings(&[], &state.notes)).take(MAX_WARNINGS).collect(),
     }
 }
 

@@ -167,6 +167,7 @@ fn bare(source: IpAddr, destination: IpAddr, protocol: u8, ttl: u8, length: u16)
         has_data: false,
         content: None,
         reaction: Reaction::Unknown,
+        name_exists: None,
     }
 }
 

@@ -17,7 +17,10 @@ pub(crate) fn describe(condition: &Condition) -> String {
         Field::Extension(number) => protocol(number.into()),
         Field::DnsType => sluice_pattern::dns::type_name(value as u16),
         Field::DnsName | Field::Signature => match condition.form() {
-            Some(Form::Names(names)) => list(names.patterns().iter().map(ToString::to_string).collect()),
+            Some(Form::Names(names)) => {
+                let except = names.except.iter().map(|name| format!("except {}", name.pattern()));
+                list(names.patterns().iter().map(ToString::to_string).chain(except).collect())
+            }
             Some(Form::Signature(signature)) => signature.to_p0f().to_string(),
             _ => String::new(),
         },

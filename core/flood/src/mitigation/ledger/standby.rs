@@ -1,0 +1,167 @@
+//! Records the rules that nodes have armed by themselves. The nodes keep control of those rules.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sluice_policy::{Protection, ProtectionMode};
+
+use super::{Ledger, hold_down};
+use crate::detect::{Finding, Rate, Sources};
+use crate::mine::{Packet, Pattern};
+use crate::mitigation::record::{Mitigation, MitigationPhase};
+use crate::standby::{Report, Rule};
+
+/// The leader gets this much time to find a rule of its own, which the node then prefers. It is also the longest gap between the
+/// reports of a node that is connected.
+const GRACE_MS: i64 = 3_000;
+/// A rule is forgotten after this time without a report.
+const SILENT_MS: i64 = 60_000;
+/// Active records of one protection.
+const MAX_RECORDS: usize = 32;
+/// The nodes that a record names.
+const MAX_NAMED: usize = 16;
+/// The rules that the ledger follows, over all nodes.
+const MAX_FOLLOWED: usize = 65_536;
+const MAX_EVIDENCE: usize = 64;
+
+/// By node, rule and the id of the report.
+#[derive(Debug, Default)]
+pub(super) struct ArmedRules(BTreeMap<(String, Rule, i64), ArmedRule>);
+
+#[derive(Debug)]
+struct ArmedRule {
+    /// The name of its record.
+    record: String,
+    dropped: u64,
+    has_ended: bool,
+    reported_at: i64,
+}
+
+impl ArmedRules {
+    pub fn forget_silent(&mut self, now: i64) {
+        self.0.retain(|_, armed| now - armed.reported_at < SILENT_MS);
+    }
+
+    fn of(&self, record: &str) -> impl Iterator<Item = &ArmedRule> {
+        self.0.values().filter(move |armed| armed.record == record)
+    }
+}
+
+impl Ledger {
+    /// Takes a node's report. It gets a record unless a mitigation already describes its flood.
+    pub fn adopt(&mut self, protection: &Protection, node: &str, report: &Report, now: i64) {
+        let key = (node.to_owned(), report.rule, report.id);
+        if let Some(armed) = self.armed.0.get_mut(&key).filter(|armed| armed.has_ended) {
+            armed.reported_at = now;
+            return;
+        }
+        let dropped_before = self.armed.0.get(&key).map(|armed| armed.dropped);
+        let is_allowed = protection.mode == ProtectionMode::Auto
+            && !protection.disabled_defences.contains(&report.rule.traffic.defence().into())
+            && (protection.targets.is_empty()
+                || protection.targets.iter().any(|net| net.contains(&report.rule.target)))
+            && (dropped_before.is_some() || self.armed.0.len() < MAX_FOLLOWED);
+        let Some(at) = is_allowed.then(|| self.record_of(protection, node, report, now)).flatten() else {
+            return;
+        };
+        let (name, has_ended) = (self.records[at].name.clone(), report.ended_ms_ago.is_some());
+        let armed = ArmedRule { record: name.clone(), dropped: report.dropped, has_ended, reported_at: now };
+        self.armed.0.insert(key, armed);
+        let record = &self.records[at];
+        if record.armed_by.len() < MAX_NAMED && !record.armed_by.iter().any(|named| named == node) {
+            self.edit(at).armed_by.push(node.to_owned());
+        }
+        // The figures are committed with the next renewal.
+        let record = Arc::make_mut(&mut self.records[at]);
+        record.peak = record.peak.max(report.peak);
+        record.dropped = match dropped_before {
+            Some(before) => record.dropped.saturating_add(report.dropped.saturating_sub(before)),
+            // An earlier leader may have counted a part of it.
+            None => record
+                .dropped
+                .max(self.armed.of(&name).map(|armed| armed.dropped).fold(0, u64::saturating_add)),
+        };
+        if !has_ended {
+            self.last_seen.insert(name, now);
+        } else if report.is_lifted && self.armed.of(&name).all(|armed| armed.has_ended) {
+            let message = "lifted, because the node receives the packets that the rule lets through";
+            let record = self.edit(at);
+            (record.is_lifted, record.message) = (true, Some(message.to_owned()));
+        }
+        // The flood was over before the leader heard of it.
+        if let Some(ago) = report
+            .ended_ms_ago
+            .filter(|_| !self.last_seen.contains_key(&self.records[at].name) && self.records[at].is_active())
+        {
+            self.end(at, now - i64::from(ago));
+        }
+    }
+
+    /// Returns the position of the report's record, which it starts if that is due.
+    fn record_of(&mut self, protection: &Protection, node: &str, report: &Report, now: i64) -> Option<usize> {
+        let evidence = &report.evidence[..report.evidence.len().min(MAX_EVIDENCE)];
+        let packets: Vec<Packet> =
+            evidence.iter().filter_map(|one| Packet::parse(&one.bytes, one.length)).collect();
+        let (pattern, target) = (report.rule.pattern(&packets, report.reactions), report.rule.target.trunc());
+        let (started, ended) =
+            (now - i64::from(report.armed_ms_ago), report.ended_ms_ago.map(|ago| now - i64::from(ago)));
+        let is_concurrent = |record: &Mitigation| {
+            record.protection_uid == protection.object.uid
+                && match ended {
+                    None => record.is_active(),
+                    Some(ended) => {
+                        record.started <= ended + GRACE_MS && record.ended.is_none_or(|own| own >= started)
+                    }
+                }
+        };
+        let is_own = |record: &Mitigation| {
+            record.is_standby()
+                && record.target == target
+                && record.patterns.iter().map(Pattern::to_match).eq([pattern.to_match()])
+        };
+        let is_described = |record: &Mitigation| {
+            let matches = |packet: &&Packet| {
+                record.target.contains(&packet.destination())
+                    && record.patterns.iter().any(|one| one.matches(packet))
+            };
+            !record.is_standby() && packets.iter().filter(matches).count() * 2 > packets.len()
+        };
+        if let Some(at) = self.records.iter().rposition(|record| is_concurrent(record) && is_own(record)) {
+            return Some(at);
+        }
+        let has_room =
+            self.active(|record| record.is_standby() && record.protection_uid == protection.object.uid).len()
+                < MAX_RECORDS;
+        let is_due = ended.is_some() || now - started >= GRACE_MS;
+        (has_room
+            && is_due
+            && !self.records.iter().any(|record| is_concurrent(record) && is_described(record)))
+        .then_some(())?;
+        let patterns = vec![pattern];
+        let finding = Finding {
+            target,
+            sources: Sources::of(&Vec::from_iter(&packets), &patterns),
+            patterns,
+            remainder: None,
+            rate: report.peak,
+            usual: Rate::default(),
+            evidence: evidence.to_vec(),
+            sole_witness: None,
+        };
+        let record =
+            Mitigation { armed_by: vec![node.to_owned()], ..Mitigation::new(protection, finding, started) };
+        self.records.push(Arc::new(record));
+        self.renew(protection, now);
+        self.set_phase(self.records.len() - 1, MitigationPhase::Enforced);
+        Some(self.records.len() - 1)
+    }
+
+    /// A node that is cut off may still have the rule, so its silence ends the record only after `holdDown`.
+    pub(super) fn is_still_armed(&self, at: usize, protection: &Protection, now: i64) -> bool {
+        let record = &self.records[at];
+        let have_all_ended = self.armed.of(&record.name).map(|armed| armed.has_ended).min() == Some(true);
+        let is_over = have_all_ended && record.phase == MitigationPhase::Enforced;
+        protection.mode == ProtectionMode::Auto
+            && self.idle_for(at, now) < if is_over { GRACE_MS } else { hold_down(protection).max(GRACE_MS) }
+    }
+}

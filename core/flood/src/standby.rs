@@ -1,0 +1,28 @@
+//! Decides on one node which defences to arm, from its own samples. The module does no I/O. All times are milliseconds of a monotonic
+//! clock.
+//!
+//! ```text
+//! sample ─► Guard ─┬─ matches an armed rule ─► its rate, and whether it is wrong
+//!                  └─ waits for the node's reaction ─► Excess of its kind ─► propose ─► armed rule
+//! ```
+//!
+//! `docs/design/standby.md` explains the method.
+
+mod armed;
+mod excess;
+mod guard;
+mod leader_rules;
+mod node;
+mod propose;
+mod report;
+mod rule;
+mod senders;
+mod signs;
+mod trickle;
+mod waiting;
+
+pub use guard::Guard;
+pub use leader_rules::LeaderRules;
+pub use node::{Node, NodeSample, Treatment};
+pub use report::Report;
+pub use rule::{Rule, Traffic, echo_limit};

@@ -1,0 +1,72 @@
+//! Sums up by how much one kind of unwanted traffic exceeds the threshold.
+//!
+//! This is a CUSUM test. A large flood trips it at once and a small one later, while the noise of sparse samples does not.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::net::IpAddr;
+
+use super::node::NodeSample;
+
+/// The excess at which a flood begins, in seconds of traffic at the threshold.
+const TRIPS_AT: f64 = 0.1;
+/// The excess must also amount to this many samples.
+const MIN_SAMPLES: f64 = 12.0;
+const KEPT_SAMPLES: usize = 64;
+/// The history of handshakes counts for this long.
+const FRESH: i64 = 1_000;
+
+#[derive(Default)]
+pub(super) struct Excess {
+    seconds: f64,
+    /// The load of the last sample.
+    step: f64,
+    /// The last samples that added to it, each with its time of arrival.
+    pub samples: VecDeque<(NodeSample, i64)>,
+    /// One-way senders that have been here before. Their traffic is no flood.
+    pub known_senders: BTreeSet<IpAddr>,
+    /// One bit for each of the last SYNs with a known outcome, set if it completed no handshake, and the time of the last.
+    handshakes: Option<(u16, i64)>,
+    pub used_at: i64,
+    /// No rule is proposed before this time.
+    pub not_before: i64,
+}
+
+impl Excess {
+    pub fn add(&mut self, sample: NodeSample, arrived: i64, load: f64) {
+        if load > 0.0 && !self.known_senders.contains(&sample.packet.source()) {
+            (self.seconds, self.step) = (self.seconds + load, load);
+            self.samples.push_back((sample, arrived));
+            self.samples.drain(..self.samples.len().saturating_sub(KEPT_SAMPLES));
+        }
+    }
+
+    pub fn subtract(&mut self, load: f64) {
+        self.seconds -= load;
+    }
+
+    /// Subtracts the traffic that the threshold allows. Returns true if there is a flood.
+    pub fn trips_after(&mut self, allowed: f64) -> bool {
+        self.seconds = (self.seconds - allowed).max(0.0);
+        self.seconds > TRIPS_AT.max(MIN_SAMPLES * self.step)
+    }
+
+    pub fn is_positive(&self) -> bool {
+        self.seconds > 0.0
+    }
+
+    pub fn reset(&mut self) {
+        self.seconds = 0.0;
+        self.samples.clear();
+    }
+
+    pub fn note_handshake(&mut self, has_failed: bool, now: i64) {
+        let before = self.handshakes.filter(|(_, at)| now - at < FRESH).map_or(0, |(history, _)| history);
+        self.handshakes = Some((before << 1 | u16::from(has_failed), now));
+    }
+
+    /// Returns the share of failed handshakes, if the node has lately seen the outcome of any.
+    pub fn failed_share(&self, now: i64) -> Option<f64> {
+        let (history, _) = self.handshakes.filter(|(_, at)| now - at < FRESH)?;
+        Some(f64::from(history.count_ones()) / f64::from(u16::BITS))
+    }
+}

@@ -1,0 +1,229 @@
+//! Sorts a guard's samples by their kind, and later by the node's reaction.
+
+use std::net::IpAddr;
+
+use sluice_plan::protocol::UDP;
+
+use super::{Guard, PAUSE_AFTER_MISTAKE};
+use crate::mine::{Packet, Reaction, is_amplified, reflector_port};
+use crate::standby::armed::Armed;
+use crate::standby::excess::Excess;
+use crate::standby::node::{Node, NodeSample, Treatment};
+use crate::standby::rule::{Rule, Traffic};
+use crate::standby::signs::Sign;
+use crate::standby::waiting::{Wait, Waiter};
+
+pub(super) const MAX_EXCESSES: usize = 256;
+/// An answered datagram offsets this many ignored ones. An overloaded server thus keeps its crowd, as long as it answers an eighth.
+const ANSWER_WEIGHT: f64 = 7.0;
+/// A load balancer sees no answers. Each real connection sends it at least this many segments of at most this length.
+const SMALL_SEGMENTS: f64 = 2.0;
+const SMALL_SEGMENT: u32 = 200;
+
+const SYNS: Traffic = Traffic::Syns { port: None };
+
+impl Guard {
+    pub(super) fn receive(&mut self, sample: &NodeSample, node: &impl Node, now: i64) {
+        let (packet, threshold) = (&sample.packet, self.threshold());
+        let Some(kind) = Traffic::of(packet).filter(|_| self.targets.nets_of(packet.destination()).is_some())
+        else {
+            return;
+        };
+        if sample.treatment == Treatment::Wanted {
+            return self.learn(packet, Reaction::Wanted, now);
+        }
+        let mut is_armed = false;
+        if let Some(armed) = self.rule_of(packet) {
+            armed.add(sample, threshold);
+            is_armed = true;
+        }
+        let (traffic, wait) = match (sample.treatment, kind) {
+            (Treatment::Trickled, Traffic::ClosedPorts { .. }) => (None, Wait::Kernel),
+            (Treatment::Passed, _) if is_armed => (None, Wait::Application),
+            (Treatment::Passed, Traffic::ClosedPorts { .. }) => self.sort_datagram(packet, node),
+            (Treatment::Passed | Treatment::Balanced, SYNS) => (Some(kind), Wait::Handshake),
+            (Treatment::Passed, _) | (Treatment::Balanced, Traffic::EchoRequests) => {
+                (Some(kind), Wait::Kernel)
+            }
+            (Treatment::Balanced, Traffic::Segments { .. }) if sample.captured.length <= SMALL_SEGMENT => {
+                let excess = self.excess(packet, SYNS, Wait::Handshake, now);
+                if let Some(excess) = excess.filter(|excess| excess.failed_share(now).is_none()) {
+                    excess.subtract(sample.load(threshold) / SMALL_SEGMENTS);
+                }
+                return;
+            }
+            _ => return,
+        };
+        let is_blind = sample.treatment == Treatment::Balanced || kind == Traffic::EchoRequests;
+        if (sample.flow.is_some() || is_blind) && !self.is_exempt(packet, node) {
+            let (traffic, wait) = match self
+                .mistakes
+                .iter()
+                .filter(|(rule, _)| rule.matches(packet))
+                .map(|(_, at)| *at)
+                .max()
+            {
+                Some(at) if now - at < PAUSE_AFTER_MISTAKE => (None, wait),
+                Some(_) if !is_blind => (traffic, Wait::SlowApplication),
+                _ => (traffic, wait),
+            };
+            self.waiting.add(wait, now, Waiter { sample: sample.clone(), traffic });
+        }
+    }
+
+    fn sort_datagram(&self, packet: &Packet, node: &impl Node) -> (Option<Traffic>, Wait) {
+        let (address, port) = (packet.destination(), packet.destination_port().unwrap_or_default());
+        let has_receiver = self.has_receiver(address, port);
+        if reflector_port(packet).is_some() && (!has_receiver || is_amplified(packet)) {
+            (Some(Traffic::Replies { source_port: None }), Wait::Kernel)
+        } else if self.signs.has(Sign::Serves(address, port)) {
+            // The retry test delays every new client. The leader may find a pattern that delays none.
+            let waits_longer = node.has_leader() || self.signs.has(Sign::IsSlow(address, port));
+            (
+                Some(Traffic::Junk { port }),
+                if waits_longer { Wait::SlowApplication } else { Wait::Application },
+            )
+        } else if has_receiver {
+            (None, Wait::Application)
+        } else {
+            (Some(Traffic::ClosedPorts { port: None }), Wait::Kernel)
+        }
+    }
+
+    pub(super) fn has_receiver(&self, address: IpAddr, port: u16) -> bool {
+        self.signs.has(Sign::Serves(address, port)) || self.signs.has(Sign::Receives(address, port))
+    }
+
+    /// Exempt are the sources that no rule drops, and the traffic whose mitigation a user has rejected.
+    fn is_exempt(&self, packet: &Packet, node: &impl Node) -> bool {
+        let (source, settings) = (packet.source(), &self.settings);
+        settings.never_drop.iter().any(|net| net.contains(&source))
+            || settings.exempt_sets.iter().any(|set| node.is_in_set(set, source))
+            || settings.rejections.iter().any(|rejection| {
+                rejection.target.contains(&packet.destination())
+                    && rejection.protocol.is_none_or(|protocol| protocol == packet.protocol())
+                    && rejection.destination_port.is_none_or(|port| packet.destination_port() == Some(port))
+            })
+    }
+
+    /// Returns the rule that decides the packet in the data plane, where a rule that admits no retry comes first.
+    fn rule_of(&mut self, packet: &Packet) -> Option<&mut Armed> {
+        let is_open = packet.destination_port().is_some_and(|port| self.open_ports.contains(&port));
+        let matching = self.armed.iter_mut().filter(|Armed { rule, .. }| {
+            rule.matches(packet) && !(is_open && rule.traffic == Traffic::ClosedPorts { port: None })
+        });
+        matching.max_by_key(|armed| {
+            armed.rule.traffic.connection() == Some(sluice_policy::pattern::Connection::Unrequested)
+        })
+    }
+
+    /// Takes a sample that was read at `arrived`, and has now had its wait.
+    pub(super) fn judge(&mut self, waiter: Waiter, wait: Wait, arrived: i64, node: &impl Node, now: i64) {
+        let Waiter { mut sample, traffic } = waiter;
+        let reaction = sample.flow.map_or(Reaction::Unknown, |flow| node.reaction(flow, now - arrived));
+        sample.packet = sample.packet.with_reaction(reaction);
+        self.learn(&sample.packet, reaction, now);
+        let is_udp = sample.packet.protocol() == UDP;
+        if let Some(port) = sample.packet.destination_port().filter(|_| is_udp) {
+            self.learn_port(&sample, port, traffic.is_none(), wait, node, now);
+            if reaction == Reaction::Unanswered
+                && wait < Wait::SlowApplication
+                && self.has_receiver(sample.packet.destination(), port)
+            {
+                self.waiting.add(
+                    Wait::SlowApplication,
+                    arrived,
+                    Waiter { sample: sample.clone(), traffic: None },
+                );
+            }
+        }
+        if let Some(armed) = self.rule_of(&sample.packet) {
+            if sample.treatment == Treatment::Passed
+                && (reaction == Reaction::Accepted || (is_udp && reaction.is_reply()))
+            {
+                armed.add_client(&sample);
+            }
+            return;
+        }
+        if is_udp || traffic == Some(SYNS) {
+            self.senders.add(&sample, reaction, now);
+        }
+        if let Some(traffic) = traffic {
+            self.count(sample, traffic, wait, arrived, now);
+        }
+    }
+
+    fn count(&mut self, sample: NodeSample, traffic: Traffic, wait: Wait, arrived: i64, now: i64) {
+        let (load, reaction) = (sample.load(self.threshold()), sample.packet.reaction());
+        let Some(excess) = self.excess(&sample.packet, traffic, wait, now) else { return };
+        let share = match (traffic, reaction) {
+            (Traffic::EchoRequests, _) => 1.0,
+            // The node's own share of a load balancer's connections stands for the others.
+            (SYNS, Reaction::Unknown) if sample.treatment == Treatment::Balanced => {
+                excess.failed_share(now).unwrap_or(1.0)
+            }
+            // The node has only forwarded the packet.
+            (_, Reaction::Unknown) => 0.0,
+            (SYNS, _) => {
+                excess.note_handshake(!reaction.is_welcome(), now);
+                // Only the load balancer can challenge a SYN that comes out of its tunnel.
+                f64::from(!reaction.is_welcome() && !sample.is_at_backend)
+            }
+            (Traffic::Junk { .. }, _) if reaction.is_reply() => return excess.subtract(ANSWER_WEIGHT * load),
+            _ => f64::from(!reaction.is_reply()),
+        };
+        excess.add(sample, arrived, share * load);
+    }
+
+    fn excess(&mut self, packet: &Packet, traffic: Traffic, wait: Wait, now: i64) -> Option<&mut Excess> {
+        let nets = self.targets.nets_of(packet.destination())?;
+        // Another address may receive a one-way stream at the same port.
+        let target = if matches!(traffic, Traffic::Junk { .. }) { nets.host } else { nets.whole };
+        let key = (Rule { target, traffic }, wait);
+        (self.excesses.len() < MAX_EXCESSES || self.excesses.contains_key(&key)).then_some(())?;
+        let excess = self.excesses.entry(key).or_default();
+        excess.used_at = now;
+        Some(excess)
+    }
+
+    fn learn(&mut self, packet: &Packet, reaction: Reaction, now: i64) {
+        if reaction.is_visible() {
+            self.signs.see(Sign::Sends(packet.destination()), now);
+        }
+        match (reaction, packet.destination_port()) {
+            (Reaction::Rejected, _) if packet.protocol() != sluice_plan::protocol::TCP => {
+                self.signs.see(Sign::rejects(packet), now)
+            }
+            (_, Some(port)) if packet.protocol() == UDP && reaction.is_reply() => {
+                self.signs.see(Sign::Serves(packet.destination(), port), now);
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes how fast a UDP port answers, whether it has closed, and whether the node has begun to translate it.
+    fn learn_port(
+        &mut self,
+        sample: &NodeSample,
+        port: u16,
+        is_second_look: bool,
+        wait: Wait,
+        node: &impl Node,
+        now: i64,
+    ) {
+        let (address, reaction) = (sample.packet.destination(), sample.packet.reaction());
+        match (reaction.is_reply(), wait) {
+            (true, Wait::SlowApplication) if is_second_look => {
+                self.signs.see(Sign::IsSlow(address, port), now)
+            }
+            (true, Wait::Application) => self.signs.forget(Sign::IsSlow(address, port)),
+            _ => {}
+        }
+        if sample.treatment == Treatment::Trickled && node.is_translated(&sample.packet) == Some(true) {
+            self.signs.confirm(Sign::Receives(address, port), now);
+        }
+        if reaction == Reaction::Rejected && self.signs.has(Sign::rejects(&sample.packet)) {
+            self.signs.forget(Sign::Receives(address, port));
+        }
+    }
+}

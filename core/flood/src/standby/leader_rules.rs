@@ -1,0 +1,44 @@
+//! Tells a node without a leader whether to keep the rules of mitigations beyond their deadline.
+
+use super::node::{Node, NodeSample, Treatment};
+use super::trickle::Trickle;
+use crate::detect::{CONTINUES, Interval, Meter, Rate};
+
+/// The rules stay while their flood pauses for at most this long.
+const PAUSE: i64 = 5_000;
+
+/// It covers all mitigations of the node, because they share their deadline.
+#[derive(Default)]
+pub struct LeaderRules {
+    dropped: Meter,
+    flooded_at: Option<i64>,
+    trickle: Trickle,
+}
+
+impl LeaderRules {
+    /// Takes the samples of the last `elapsed`. Returns true if the rules drop a flood, and the node does not want it.
+    pub fn tick(
+        &mut self,
+        samples: &[NodeSample],
+        node: &impl Node,
+        threshold: Rate,
+        elapsed: i64,
+        now: i64,
+    ) -> bool {
+        let with = |treatment| samples.iter().filter(move |sample| sample.treatment == treatment);
+        let (interval, mut load) = (Interval::of(elapsed), 0.0);
+        for sample in with(Treatment::DroppedByMitigation) {
+            self.dropped.add(sample.rate.into(), sample.captured.length);
+            load += sample.load(threshold);
+        }
+        self.dropped.tick(interval);
+        if load > CONTINUES * interval.seconds {
+            with(Treatment::Trickled).for_each(|sample| self.trickle.add(sample, now));
+        }
+        self.trickle.poll(node, now);
+        if self.dropped.rate.exceeds(threshold.scaled(CONTINUES)) {
+            self.flooded_at = Some(now);
+        }
+        self.flooded_at.is_some_and(|at| now - at <= PAUSE) && !self.trickle.is_taken_up()
+    }
+}

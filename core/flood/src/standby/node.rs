@@ -1,0 +1,69 @@
+//! The guard's input: samples, and the facts that only the node has.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::detect::{CapturedPacket, Rate};
+use crate::mine::{Packet, Reaction};
+
+pub trait Node {
+    /// Returns the node's reaction so far to a packet of this flow that arrived `age` ago.
+    fn reaction(&self, flow: u64, age: i64) -> Reaction;
+
+    /// Whether that reaction was the DNS answer NXDOMAIN.
+    fn lacks_name(&self, flow: u64, age: i64) -> bool;
+
+    /// Whether the node is connected to the leader.
+    fn has_leader(&self) -> bool;
+
+    fn is_in_set(&self, set: &str, source: IpAddr) -> bool;
+
+    /// Whether the node's own network stack receives the packets for this address.
+    fn is_local(&self, address: IpAddr) -> bool;
+
+    /// Returns the ports of the node's UDP sockets, or `None` if they cannot be read.
+    fn udp_ports(&self) -> Option<BTreeSet<u16>>;
+
+    fn may_have_raw_socket(&self, protocol: u8) -> bool;
+
+    /// Whether the node has given this UDP packet another destination. Returns `None` if it cannot know.
+    fn is_translated(&self, packet: &Packet) -> Option<bool>;
+}
+
+#[derive(Clone, Debug)]
+pub struct NodeSample {
+    pub packet: Packet,
+    pub captured: CapturedPacket,
+    /// The sample stands for this many packets.
+    pub rate: u32,
+    /// Identifies the packet's flow to the [`Node`]. `None` if the node's reaction cannot be known.
+    pub flow: Option<u64>,
+    pub treatment: Treatment,
+    /// The packet came out of a load balancer's tunnel.
+    pub is_at_backend: bool,
+}
+
+/// The data plane's treatment of a sampled packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Treatment {
+    /// It passed, and the node had sent on its flow before.
+    Wanted,
+    Passed,
+    /// A rule let it through to see the node's reaction.
+    Trickled,
+    /// A load balancer sent it on.
+    Balanced,
+    DroppedByStandby,
+    DroppedByMitigation,
+    /// A user's filter or a load balancer dropped it.
+    Dropped,
+}
+
+impl NodeSample {
+    /// Returns the seconds of traffic at the threshold that the sample stands for.
+    pub(super) fn load(&self, threshold: Rate) -> f64 {
+        let own = Rate::of(self.rate.into(), self.captured.length);
+        (own.packets_per_second / threshold.packets_per_second)
+            .max(own.bits_per_second / threshold.bits_per_second)
+    }
+}

@@ -1,0 +1,42 @@
+//! The description of an armed rule that an agent sends to the leader. Its JSON is a transmitted format.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::rule::Rule;
+use crate::detect::{CapturedPacket, Rate, hex_packets};
+use crate::mine::ReactionCounts;
+
+/// Its times are relative, so the two clocks need not agree.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    /// The protection's uid.
+    pub protection: String,
+    pub rule: Rule,
+    /// Tells apart the times at which the node has armed the same rule.
+    pub id: i64,
+    pub armed_ms_ago: u32,
+    pub ended_ms_ago: Option<u32>,
+    /// The node has ended the rule because it was wrong.
+    pub is_lifted: bool,
+    pub peak: Rate,
+    /// Estimated from samples.
+    pub dropped: u64,
+    pub reactions: ReactionCounts,
+    #[serde(with = "hex_packets")]
+    pub evidence: Arc<[CapturedPacket]>,
+}
+
+impl Report {
+    pub fn encode(&self) -> String {
+        serde_json::to_string(self).expect("a report has string keys only")
+    }
+
+    /// # Errors
+    /// The text is not a report of this release.
+    pub fn decode(text: &str) -> serde_json::Result<Report> {
+        serde_json::from_str(text)
+    }
+}

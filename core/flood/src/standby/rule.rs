@@ -1,0 +1,197 @@
+//! The rules that a node can arm.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
+use sluice_plan::{Rejection, StandbyDefence};
+use sluice_policy::pattern::Connection;
+
+use crate::mine::{ACK, Condition, Conditions, Field, Fragment, Packet, Pattern, RST, ReactionCounts, SYN};
+
+/// Returns the echo requests per second that pass during a flood, for a threshold in packets per second.
+pub fn echo_limit(threshold: u64) -> u64 {
+    (threshold / 50).max(1)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rule {
+    pub target: IpNet,
+    pub traffic: Traffic,
+}
+
+/// A `port` is a destination port, and `None` means any. Reports contain the names of the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Traffic {
+    Syns {
+        port: Option<u16>,
+    },
+    SynAcks,
+    /// Any other TCP segments.
+    Segments {
+        port: Option<u16>,
+    },
+    /// UDP from the port of a reflector.
+    Replies {
+        source_port: Option<u16>,
+    },
+    /// The later fragments of UDP datagrams.
+    Fragments,
+    /// UDP at a port that answers its clients.
+    Junk {
+        port: u16,
+    },
+    /// UDP at ports without a receiver.
+    ClosedPorts {
+        port: Option<u16>,
+    },
+    EchoRequests,
+    /// An IP protocol without a receiver.
+    Protocol(u8),
+}
+
+impl Traffic {
+    pub fn defence(self) -> StandbyDefence {
+        match self {
+            Traffic::Syns { .. } => StandbyDefence::SynChallenge,
+            Traffic::SynAcks | Traffic::Segments { .. } => StandbyDefence::OutOfStateTcp,
+            Traffic::Replies { .. } | Traffic::Fragments | Traffic::Junk { .. } => {
+                StandbyDefence::UnrequestedUdp
+            }
+            Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => StandbyDefence::NoReceiver,
+            Traffic::EchoRequests => StandbyDefence::EchoLimit,
+        }
+    }
+
+    /// Returns which flows the rule drops. The challenge and the limit drop by other means.
+    pub fn connection(self) -> Option<Connection> {
+        match self {
+            Traffic::Syns { .. } | Traffic::EchoRequests => None,
+            // Among many ports, the node may overlook a receiver. Its clients then get in with their retry.
+            Traffic::Segments { .. } | Traffic::Junk { .. } | Traffic::ClosedPorts { port: None } => {
+                Some(Connection::Unknown)
+            }
+            _ => Some(Connection::Unrequested),
+        }
+    }
+
+    pub fn port(self) -> Option<u16> {
+        match self {
+            Traffic::Syns { port } | Traffic::Segments { port } | Traffic::ClosedPorts { port } => port,
+            Traffic::Junk { port } => Some(port),
+            _ => None,
+        }
+    }
+
+    pub fn source_port(self) -> Option<u16> {
+        if let Traffic::Replies { source_port } = self { source_port } else { None }
+    }
+
+    /// Returns the kind of a packet, without ports. All UDP with ports counts as [`Traffic::ClosedPorts`].
+    pub(super) fn of(packet: &Packet) -> Option<Traffic> {
+        let is_echo = || {
+            matches!(
+                Field::Icmp.read(packet).map(|both| (packet.protocol(), both >> 8)),
+                Some((ICMP, 8) | (ICMPV6, 128))
+            )
+        };
+        match packet.protocol() {
+            UDP if packet.fragment == Fragment::Later => Some(Traffic::Fragments),
+            _ if packet.fragment == Fragment::Later || !packet.has_protocol => None,
+            UDP => packet.destination_port().map(|_| Traffic::ClosedPorts { port: None }),
+            TCP => Field::TcpFlags(SYN | RST | ACK).read(packet).map(|flags| match flags as u8 {
+                SYN => Traffic::Syns { port: None },
+                flags if flags == SYN | ACK => Traffic::SynAcks,
+                _ => Traffic::Segments { port: None },
+            }),
+            ICMP | ICMPV6 => is_echo().then_some(Traffic::EchoRequests),
+            other => Some(Traffic::Protocol(other)),
+        }
+    }
+
+    fn vector(self) -> &'static str {
+        match self {
+            Traffic::Syns { .. } => "syn-challenge",
+            Traffic::SynAcks => "unrequested-syn-ack",
+            Traffic::Segments { .. } => "out-of-state-tcp",
+            Traffic::Replies { .. } => "unrequested-udp",
+            Traffic::Fragments => "unrequested-fragments",
+            Traffic::Junk { .. } => "unknown-udp",
+            Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => "no-receiver",
+            Traffic::EchoRequests => "echo-limit",
+        }
+    }
+}
+
+impl Rule {
+    pub fn protocol(&self) -> u8 {
+        match self.traffic {
+            Traffic::Syns { .. } | Traffic::SynAcks | Traffic::Segments { .. } => TCP,
+            Traffic::EchoRequests if self.target.addr().is_ipv4() => ICMP,
+            Traffic::EchoRequests => ICMPV6,
+            Traffic::Protocol(number) => number,
+            _ => UDP,
+        }
+    }
+
+    /// Whether the rule tests the packet, if its flow is unknown. A rule for closed ports also leaves out the open ones.
+    pub(super) fn matches(&self, packet: &Packet) -> bool {
+        let kind = match self.traffic {
+            Traffic::Syns { .. } => Traffic::Syns { port: None },
+            Traffic::Segments { .. } => Traffic::Segments { port: None },
+            Traffic::Replies { .. } | Traffic::Junk { .. } | Traffic::ClosedPorts { .. } => {
+                Traffic::ClosedPorts { port: None }
+            }
+            other => other,
+        };
+        let (source_port, port) = (packet.source_port(), packet.destination_port());
+        self.target.contains(&packet.destination())
+            && Traffic::of(packet) == Some(kind)
+            && self.traffic.port().is_none_or(|own| port == Some(own))
+            && self.traffic.source_port().is_none_or(|own| source_port == Some(own) && port != source_port)
+    }
+
+    pub(super) fn overlaps(&self, net: &IpNet) -> bool {
+        self.target.contains(net) || net.contains(&self.target)
+    }
+
+    /// Whether the rule could drop traffic that a user has let through.
+    pub(super) fn is_rejected(&self, rejection: &Rejection) -> bool {
+        self.overlaps(&rejection.target)
+            && rejection.protocol.is_none_or(|protocol| protocol == self.protocol())
+            && rejection
+                .destination_port
+                .zip(self.traffic.port())
+                .is_none_or(|(rejected, own)| rejected == own)
+    }
+
+    /// Describes the rule in the terms of a mitigation.
+    pub fn pattern(&self, attack: &[Packet], reactions: ReactionCounts) -> Pattern {
+        let is_ipv4 = self.target.addr().is_ipv4();
+        let own = match self.traffic {
+            Traffic::Syns { .. } => Some(Condition::equal(Field::TcpFlags(SYN | ACK | RST), SYN)),
+            Traffic::SynAcks => Some(Condition::equal(Field::TcpFlags(SYN | ACK), SYN | ACK)),
+            Traffic::Segments { .. } => Some(Condition::equal(Field::TcpFlags(SYN), 0u8)),
+            Traffic::Fragments => Some(Condition::equal(Field::Fragment, Fragment::Later as u8)),
+            Traffic::EchoRequests => {
+                Some(Condition::equal(Field::Icmp, if is_ipv4 { 8u16 << 8 } else { 128 << 8 }))
+            }
+            _ => self.traffic.source_port().map(|port| Condition::equal(Field::SourcePort, port)),
+        };
+        let family = Condition::equal(Field::Family, if is_ipv4 { 4u8 } else { 6 });
+        let port = self.traffic.port().map(|port| Condition::equal(Field::DestinationPort, port));
+        let conditions: Conditions = [family, Condition::equal(Field::Protocol, self.protocol())]
+            .into_iter()
+            .chain(own)
+            .chain(port)
+            .collect();
+        let Rule { traffic, .. } = self;
+        Pattern::of_standby(
+            traffic.vector(),
+            conditions,
+            traffic.defence().into(),
+            traffic.connection(),
+            attack,
+            reactions,
+        )
+    }
+}

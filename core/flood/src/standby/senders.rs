@@ -1,0 +1,110 @@
+//! Finds the senders that a defence would hold back, before any flood: one-way streams, proxies and resolvers.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+
+use sluice_plan::protocol::UDP;
+
+use super::node::NodeSample;
+use super::rule::{Rule, Traffic};
+use crate::mine::{MAX_SPARED, Reaction};
+
+const CAPACITY: usize = 8_192;
+/// A sender is known after this time. That is longer than a node needs to arm a rule against it.
+const KNOWN_AFTER: i64 = 5_000;
+/// A sender is forgotten after a silence between these two. It is shorter in a crowded table, and for a sender that no rule would
+/// spare.
+const PAUSE: i64 = 3_000;
+const PAUSE_OF_KNOWN: i64 = 600_000;
+/// A client that opens this many flows per second would come near the data plane's limit for one source.
+const BUSY: f64 = 50.0;
+
+/// A source, with the destination, protocol and port to which it sends.
+type Key = (IpAddr, IpAddr, u8, u16);
+
+#[derive(Default)]
+pub(super) struct Senders(HashMap<Key, Sender>);
+
+struct Sender {
+    first: i64,
+    last: i64,
+    /// Estimates of its new flows that the node has served, and of its other packets.
+    served: f64,
+    ignored: f64,
+}
+
+impl Sender {
+    fn is_known(&self) -> bool {
+        self.last - self.first >= KNOWN_AFTER
+    }
+
+    fn is_busy(&self) -> bool {
+        self.served * 1e3 >= BUSY * (self.last - self.first) as f64
+    }
+
+    /// A few answers do not count, because another client may share its address.
+    fn is_one_way(&self) -> bool {
+        self.served * 8.0 < self.ignored
+    }
+}
+
+impl Senders {
+    /// Takes a SYN or a datagram of a new flow.
+    pub fn add(&mut self, sample: &NodeSample, reaction: Reaction, now: i64) {
+        let packet = &sample.packet;
+        let Some(port) = packet.destination_port() else { return };
+        let key = (packet.source(), packet.destination(), packet.protocol(), port);
+        if self.0.len() < CAPACITY || self.0.contains_key(&key) {
+            let sender =
+                self.0.entry(key).or_insert(Sender { first: now, last: now, served: 0.0, ignored: 0.0 });
+            sender.last = now;
+            match (packet.protocol(), reaction) {
+                (_, Reaction::Accepted) | (UDP, Reaction::Answered) => {
+                    sender.served += f64::from(sample.rate)
+                }
+                (UDP, Reaction::Unanswered) => sender.ignored += f64::from(sample.rate),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the known one-way senders whose packets the rule could drop. Too many of them are no exception but the flood.
+    pub fn one_way(&self, rule: &Rule) -> BTreeSet<IpAddr> {
+        // The node has established that these ports receive nothing, or that these packets are a reflector's.
+        let is_certain =
+            matches!(rule.traffic, Traffic::ClosedPorts { port: Some(_) } | Traffic::Replies { .. });
+        let found = self.known(rule, |sender| !is_certain && sender.is_one_way());
+        if found.len() <= MAX_SPARED { found } else { BTreeSet::new() }
+    }
+
+    /// Returns the known proxies and resolvers that the rule could hold back.
+    pub fn busy(&self, rule: &Rule) -> BTreeSet<IpAddr> {
+        self.known(rule, |sender| {
+            matches!(rule.traffic, Traffic::Syns { .. } | Traffic::Junk { .. }) && sender.is_busy()
+        })
+    }
+
+    fn known(&self, rule: &Rule, is_wanted: impl Fn(&Sender) -> bool) -> BTreeSet<IpAddr> {
+        let is_affected = |&(_, destination, protocol, port): &Key| {
+            rule.target.contains(&destination)
+                && protocol == rule.protocol()
+                && rule.traffic.port().is_none_or(|own| own == port)
+        };
+        let found =
+            self.0.iter().filter(|(key, sender)| is_affected(key) && sender.is_known() && is_wanted(sender));
+        found.map(|(key, _)| key.0).collect()
+    }
+
+    pub fn expire(&mut self, now: i64) {
+        let is_crowded = self.0.len() > CAPACITY / 2;
+        self.0.retain(|_, sender| {
+            let matters = sender.is_known() && (sender.is_busy() || sender.is_one_way());
+            let pause = match (matters, is_crowded) {
+                (true, false) => PAUSE_OF_KNOWN,
+                (true, true) | (false, false) => 10 * PAUSE,
+                (false, true) => PAUSE,
+            };
+            now - sender.last < pause
+        });
+    }
+}

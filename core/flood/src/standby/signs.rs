@@ -1,0 +1,82 @@
+//! Remembers how the node has recently treated its addresses and ports.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use crate::mine::Packet;
+
+const CAPACITY: usize = 16_384;
+/// One sighting may be a collision in the flow table.
+const ENOUGH: u8 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Sign {
+    /// The node sends from this address, so its silence there means something.
+    Sends(IpAddr),
+    /// The UDP port answers its clients.
+    Serves(IpAddr, u16),
+    /// The UDP port's last answers were all late.
+    IsSlow(IpAddr, u16),
+    /// The UDP port has a receiver, or may have one.
+    Receives(IpAddr, u16),
+    /// The node rejects this protocol and port.
+    Rejects(IpAddr, u8, Option<u16>),
+}
+
+impl Sign {
+    pub fn rejects(packet: &Packet) -> Sign {
+        Sign::Rejects(packet.destination(), packet.protocol(), packet.destination_port())
+    }
+
+    fn lifetime(self) -> i64 {
+        match self {
+            Sign::Sends(_) | Sign::Serves(..) | Sign::IsSlow(..) => 600_000,
+            Sign::Receives(..) => 10_000,
+            Sign::Rejects(..) => 3_000,
+        }
+    }
+}
+
+/// The number of sightings of each sign, and the time of the last.
+#[derive(Default)]
+pub(super) struct Signs(HashMap<Sign, (u8, i64)>);
+
+impl Signs {
+    pub fn see(&mut self, sign: Sign, now: i64) {
+        if self.0.len() < CAPACITY || self.0.contains_key(&sign) {
+            let (sightings, at) = self.0.entry(sign).or_default();
+            (*sightings, *at) = (sightings.saturating_add(1), now);
+        }
+    }
+
+    /// Notes a sign that needs no further sighting.
+    pub fn confirm(&mut self, sign: Sign, now: i64) {
+        (0..ENOUGH).for_each(|_| self.see(sign, now));
+    }
+
+    pub fn forget(&mut self, sign: Sign) {
+        self.0.remove(&sign);
+    }
+
+    pub fn has(&self, sign: Sign) -> bool {
+        self.0.get(&sign).is_some_and(|(sightings, _)| *sightings >= ENOUGH)
+    }
+
+    /// Yields the UDP ports that have a receiver at any address.
+    pub fn open_ports(&self) -> impl Iterator<Item = u16> {
+        self.0.keys().filter_map(|sign| match *sign {
+            Sign::Serves(_, port) | Sign::Receives(_, port) => self.has(*sign).then_some(port),
+            _ => None,
+        })
+    }
+
+    /// A resolver's own requests leave a sign at every port. In a crowded table, the rarely seen ones therefore make room.
+    pub fn expire(&mut self, now: i64) {
+        let is_crowded = self.0.len() > CAPACITY / 2;
+        self.0.retain(|sign, (sightings, at)| {
+            let is_rare = *sightings < ENOUGH || now - *at > sign.lifetime() / 10;
+            now - *at < sign.lifetime()
+                && !(is_crowded && is_rare && matches!(sign, Sign::Serves(..) | Sign::Sends(_)))
+        });
+    }
+}

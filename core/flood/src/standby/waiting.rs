@@ -1,0 +1,75 @@
+//! Holds the samples of new flows until the node has had time to react.
+
+use std::collections::VecDeque;
+
+use super::node::NodeSample;
+use super::rule::Traffic;
+
+/// The time that the node gets for its reaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Wait {
+    /// The kernel reacts at once.
+    Kernel,
+    /// Most handshakes are complete.
+    Handshake,
+    Application,
+    SlowApplication,
+}
+
+impl Wait {
+    pub const ALL: [Wait; 4] = [Wait::Kernel, Wait::Handshake, Wait::Application, Wait::SlowApplication];
+
+    /// The times are a little below multiples of the agent's interval, so that jitter does not add another.
+    pub const fn milliseconds(self) -> i64 {
+        match self {
+            Wait::Kernel => 30,
+            Wait::Handshake => 130,
+            Wait::Application => 480,
+            Wait::SlowApplication => 1_980,
+        }
+    }
+}
+
+pub(super) struct Waiter {
+    pub sample: NodeSample,
+    /// The excess to which it adds if the node ignores it. `None` if the guard only learns from it.
+    pub traffic: Option<Traffic>,
+}
+
+/// The samples of one interval.
+pub(super) struct Batch {
+    pub read_at: i64,
+    /// The length of the interval.
+    pub elapsed: i64,
+    pub waiters: Vec<Waiter>,
+}
+
+/// One queue for each [`Wait`]. The sampling budget bounds their lengths.
+#[derive(Default)]
+pub(super) struct Waiting([VecDeque<Batch>; Wait::ALL.len()]);
+
+impl Waiting {
+    /// Starts the batches of an interval. An empty batch still accounts for its time.
+    pub fn begin(&mut self, elapsed: i64, now: i64) {
+        self.0
+            .iter_mut()
+            .for_each(|queue| queue.push_back(Batch { read_at: now, elapsed, waiters: Vec::new() }));
+    }
+
+    /// Adds a sample to the batch that was read at this time.
+    pub fn add(&mut self, wait: Wait, read_at: i64, waiter: Waiter) {
+        if let Some(batch) = self.0[wait as usize].iter_mut().rfind(|batch| batch.read_at == read_at) {
+            batch.waiters.push(waiter);
+        }
+    }
+
+    /// Keeps the samples that wait for an application only to learn from them.
+    pub fn discount_slow(&mut self) {
+        let batches = self.0[Wait::Application as usize..].iter_mut().flatten();
+        batches.flat_map(|batch| &mut batch.waiters).for_each(|waiter| waiter.traffic = None);
+    }
+
+    pub fn next_due(&mut self, wait: Wait, now: i64) -> Option<Batch> {
+        self.0[wait as usize].pop_front_if(|batch| now - batch.read_at >= wait.milliseconds())
+    }
+}

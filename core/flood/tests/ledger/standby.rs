@@ -1,0 +1,70 @@
+//! Tests the records of the rules that nodes arm by themselves.
+
+use serde_json::json;
+use sluice_flood::mitigation::Ledger;
+use sluice_flood::mitigation::MitigationPhase::*;
+use sluice_flood::standby::Report;
+
+use super::{phases, protection, started};
+use crate::standby::world::{NTP_REPLIES, SYNS, Stream, World};
+
+fn report(flood: Stream, armed_ms_ago: u32, ended_ms_ago: Option<u32>) -> Report {
+    let mut world = World::new();
+    world.run(&[flood], 500);
+    Report { armed_ms_ago, ended_ms_ago, dropped: 1_000, ..world.guard.take_reports(1, world.now).remove(0) }
+}
+
+#[test]
+fn the_nodes_that_arm_one_rule_share_a_record_that_ends_with_the_last() {
+    let (protection, mut ledger) = (protection(json!({})), Ledger::default());
+    ledger.adopt(&protection, "a", &report(SYNS, 1_000, None), 1_000);
+    assert_eq!(phases(&ledger), [], "the leader may still find a rule");
+    for node in ["a", "b", "a"] {
+        ledger.adopt(&protection, node, &report(SYNS, 3_000, None), 3_000);
+    }
+    let record = ledger.records()[0].clone();
+    assert_eq!((record.armed_by.join(" "), record.dropped, record.started), ("a b".into(), 2_000, 0));
+    assert!(record.vector() == "syn-challenge" && !record.is_on_nodes() && record.known_flood().is_none());
+    for (node, now, expected) in [("a", 7_000, Enforced), ("b", 8_000, Expired)] {
+        ledger.adopt(&protection, node, &report(SYNS, now, Some(0)), now.into());
+        ledger.advance(&[&protection], now.into());
+        assert_eq!(phases(&ledger), [expected]);
+    }
+}
+
+#[test]
+fn a_flood_during_an_outage_is_recorded_once_even_by_the_next_leader() {
+    let (protection, mut ledger) = (protection(json!({})), Ledger::default());
+    for _ in 0..2 {
+        ledger.adopt(&protection, "a", &report(SYNS, 90_000, Some(30_000)), 100_000);
+        let [record] = ledger.records() else { panic!("not one record") };
+        assert_eq!(
+            (record.phase, record.started, record.ended, record.dropped),
+            (Expired, 10_000, Some(70_000), 1_000)
+        );
+        ledger = Ledger::restore([(**record).clone()], 100_000);
+    }
+}
+
+#[test]
+fn a_flood_that_a_mitigation_describes_gets_no_second_record() {
+    let protection = protection(json!({}));
+    let (mut ledger, _) = started(&protection);
+    let replies = report(NTP_REPLIES, 4_000, Some(3_000));
+    let evidence = ledger.records()[0].evidence.clone();
+    ledger.adopt(&protection, "a", &Report { evidence, ..replies }, 3_500);
+    assert_eq!(phases(&ledger), [Enforced]);
+}
+
+#[test]
+fn a_rejected_record_outlasts_the_rule_that_its_node_ends() {
+    let (protection, mut ledger) = (protection(json!({})), Ledger::default());
+    ledger.adopt(&protection, "a", &report(SYNS, 3_000, None), 3_000);
+    let name = ledger.records()[0].name.clone();
+    assert_eq!(ledger.decide(&name, false), Ok(Rejected));
+    ledger.adopt(&protection, "a", &report(SYNS, 4_000, Some(0)), 4_000);
+    ledger.advance(&[&protection], 20_000);
+    let record = &ledger.records()[0];
+    assert!(record.known_flood().is_some());
+    assert_eq!(Vec::from_iter(record.rejections().map(|one| one.destination_port)), [Some(443)]);
+}

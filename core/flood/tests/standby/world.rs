@@ -1,0 +1,183 @@
+//! A simulated node with one guard. It applies the armed rules roughly as the data plane does.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use sluice_flood::detect::CapturedPacket;
+use sluice_flood::mine::{Packet, Reaction};
+use sluice_flood::standby::{Guard, Node, NodeSample, Traffic, Treatment};
+use sluice_frames::{Ipv4, tcp, udp_of};
+use sluice_plan::{Standby, StandbyDefence};
+
+pub const NODE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
+pub const POD: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 77);
+pub const THRESHOLD: u32 = 20_000;
+const INTERVAL: i64 = 50;
+/// Samples of each stream in one interval.
+const SAMPLES: u32 = 50;
+
+/// Packets of one kind. Each is the first of its flow.
+#[derive(Clone, Copy)]
+pub struct Stream {
+    pub to: Ipv4Addr,
+    pub protocol: u8,
+    /// Makes the transport header from the packet's number.
+    pub header: fn(u32) -> Vec<u8>,
+    pub is_later_fragment: bool,
+    pub sources: u32,
+    pub per_second: u32,
+    /// The node's reaction, and the milliseconds after which it comes. A SYN is answered at once.
+    pub reaction: (Reaction, i64),
+    pub treatment: Treatment,
+}
+
+pub const SYNS: Stream = Stream {
+    to: NODE,
+    protocol: 6,
+    header: |number| tcp(number as u16 | 0x8000, 443, 0x02),
+    is_later_fragment: false,
+    sources: 1 << 20,
+    per_second: 3 * THRESHOLD,
+    reaction: (Reaction::Answered, 0),
+    treatment: Treatment::Passed,
+};
+pub const ACKS: Stream = Stream {
+    header: |number| tcp(number as u16 | 0x8000, 443, 0x10),
+    reaction: (Reaction::Rejected, 0),
+    ..SYNS
+};
+pub const DATAGRAMS: Stream = Stream {
+    protocol: 17,
+    header: |number| udp_of(number as u16 % 8 + 50_000, 7777, 100),
+    reaction: (Reaction::Unanswered, 0),
+    ..SYNS
+};
+pub const PLAYERS: Stream = Stream { per_second: 1_000, reaction: (Reaction::Answered, 0), ..DATAGRAMS };
+pub const NTP_REPLIES: Stream = Stream { header: |_| udp_of(123, 7777, 440), ..DATAGRAMS };
+
+#[derive(Default)]
+pub struct Facts {
+    pub sockets: BTreeSet<u16>,
+    pub host_ports: BTreeSet<u16>,
+    pub has_cni_program: bool,
+    pub has_leader: bool,
+    /// By flow.
+    reactions: Vec<(Reaction, i64, bool)>,
+}
+
+impl Node for Facts {
+    fn reaction(&self, flow: u64, age: i64) -> Reaction {
+        match self.reactions[flow as usize] {
+            (reaction, delay, _) if age >= delay => reaction,
+            (_, _, true) => Reaction::Answered,
+            _ => Reaction::Unanswered,
+        }
+    }
+
+    fn lacks_name(&self, _: u64, _: i64) -> bool {
+        false
+    }
+
+    fn has_leader(&self) -> bool {
+        self.has_leader
+    }
+
+    fn is_in_set(&self, _: &str, _: IpAddr) -> bool {
+        false
+    }
+
+    fn is_local(&self, address: IpAddr) -> bool {
+        address == NODE
+    }
+
+    fn udp_ports(&self) -> Option<BTreeSet<u16>> {
+        Some(self.sockets.clone())
+    }
+
+    fn may_have_raw_socket(&self, _: u8) -> bool {
+        false
+    }
+
+    fn is_translated(&self, packet: &Packet) -> Option<bool> {
+        (!self.has_cni_program).then(|| self.host_ports.contains(&packet.destination_port().unwrap()))
+    }
+}
+
+pub fn settings() -> Standby {
+    Standby {
+        protection: "uid-of-edge".into(),
+        defences: StandbyDefence::ALL.into(),
+        packets_per_second: THRESHOLD.into(),
+        bits_per_second: 500_000_000,
+        hold_down_ms: 10_000,
+        ..Standby::default()
+    }
+}
+
+pub struct World {
+    pub guard: Guard,
+    pub facts: Facts,
+    pub now: i64,
+}
+
+impl World {
+    pub fn with(settings: &Standby) -> World {
+        let mut guard = Guard::default();
+        guard.configure(settings, 0);
+        World { guard, facts: Facts::default(), now: 0 }
+    }
+
+    pub fn new() -> World {
+        World::with(&settings())
+    }
+
+    pub fn armed(&self) -> Vec<Traffic> {
+        self.guard.rules().map(|(rule, _)| rule.traffic).collect()
+    }
+
+    /// Runs the streams. Returns the milliseconds at which a rule was armed, from the first to the last.
+    pub fn run(&mut self, streams: &[Stream], milliseconds: i64) -> Option<(i64, i64)> {
+        let mut armed = None;
+        for elapsed in (INTERVAL..=milliseconds).step_by(INTERVAL as usize) {
+            self.now += INTERVAL;
+            let mut samples = Vec::new();
+            for stream in streams {
+                samples.extend((0..SAMPLES).map(|position| self.sample(stream, position)));
+            }
+            self.guard.tick(samples.iter(), &self.facts, INTERVAL, self.now);
+            if !self.armed().is_empty() {
+                armed = Some((armed.map_or(elapsed, |(first, _)| first), elapsed));
+            }
+        }
+        armed
+    }
+
+    fn sample(&mut self, stream: &Stream, position: u32) -> NodeSample {
+        let number = self.facts.reactions.len() as u32;
+        let source = Ipv4Addr::from((198 << 24) + number.wrapping_mul(2_654_435_761) % stream.sources);
+        let frame = Ipv4 {
+            source,
+            destination: stream.to,
+            fragment: stream.is_later_fragment.into(),
+            ..Ipv4::default()
+        }
+        .frame(stream.protocol, &(stream.header)(number));
+        let captured =
+            CapturedPacket { length: frame.len() as u32, bytes: frame[..frame.len().min(128)].to_vec() };
+        let packet = Packet::parse(&captured.bytes, captured.length).unwrap();
+        self.facts.reactions.push((stream.reaction.0, stream.reaction.1, packet.is_syn()));
+        let is_tested = self.guard.rules().any(|(rule, spared)| {
+            rule.target.contains(&packet.destination())
+                && rule.pattern(&[], Default::default()).matches(&packet)
+                && !spared.contains(&packet.source())
+        });
+        let treatment = match stream.treatment {
+            Treatment::Passed if is_tested && position < 3 => Treatment::Trickled,
+            Treatment::Passed | Treatment::Balanced if is_tested => Treatment::DroppedByStandby,
+            treatment => treatment,
+        };
+        let flow = (stream.treatment != Treatment::Balanced).then_some(number.into());
+        let rate = stream.per_second * INTERVAL as u32 / 1_000 / SAMPLES;
+        NodeSample { packet, captured, rate, flow, treatment, is_at_backend: false }
+    }
+}

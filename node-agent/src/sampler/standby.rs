@@ -1,0 +1,240 @@
+//! Runs the guards of the plan's protections on the node's samples, and arms their rules in the data plane.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use sluice_abi::{armed_action, armed_flags, packet_class};
+use sluice_datapath::{Datapath, FlowSample, SampleVerdict, StandbyRule};
+use sluice_flood::detect::{CapturedPacket, Rate};
+use sluice_flood::mine::{Packet, Reaction};
+use sluice_flood::standby::{Guard, LeaderRules, NodeSample, Rule, Traffic, Treatment, echo_limit};
+use sluice_plan::{NodePlan, Standby};
+use sluice_policy::Threshold;
+use sluice_policy::pattern::Connection;
+use sluice_proto::v1::{self, SampleNote};
+
+use super::facts::Facts;
+
+/// Reports of one guard in one batch.
+const REPORTS_PER_BATCH: usize = 4;
+
+pub struct Defences {
+    started: Instant,
+    settings: Vec<Standby>,
+    /// One for each of the settings.
+    guards: Vec<Guard>,
+    /// The uids of the plan's mitigations.
+    mitigations: BTreeSet<String>,
+    has_new_mitigation: bool,
+    leader_rules: LeaderRules,
+    /// The mitigations drop a flood, so they outlast their deadline.
+    pub are_mitigations_needed: bool,
+    /// The guards have the settings, without their defences if this is true.
+    configured_as_paused: Option<bool>,
+    /// The armed rules as last logged, each with its protection's uid.
+    logged: BTreeSet<(String, Rule)>,
+}
+
+impl Default for Defences {
+    fn default() -> Defences {
+        Defences {
+            started: Instant::now(),
+            settings: Vec::new(),
+            guards: Vec::new(),
+            mitigations: BTreeSet::new(),
+            has_new_mitigation: false,
+            leader_rules: LeaderRules::default(),
+            are_mitigations_needed: false,
+            configured_as_paused: None,
+            logged: BTreeSet::new(),
+        }
+    }
+}
+
+impl Defences {
+    /// The guards get the settings with the next tick.
+    pub fn set_plan(&mut self, plan: &NodePlan) {
+        let mitigations = plan.filters.parts.iter().filter(|part| part.spares_flows);
+        let mitigations: BTreeSet<String> = mitigations.map(|part| part.policy.uid.clone()).collect();
+        self.has_new_mitigation |= !mitigations.is_subset(&self.mitigations);
+        if mitigations != self.mitigations {
+            (self.mitigations, self.leader_rules) = (mitigations, LeaderRules::default());
+        }
+        (self.settings, self.configured_as_paused) = (plan.standby.clone(), None);
+    }
+
+    /// Returns the samples per second that the guards need.
+    pub fn samples_per_second(&self) -> Option<u32> {
+        self.settings.iter().map(|standby| standby.samples_per_second).max()
+    }
+
+    /// Takes the samples of the last `elapsed`. It runs on the data plane's thread.
+    pub fn tick(&mut self, datapath: &Datapath, samples: &[FlowSample], elapsed: Duration, has_leader: bool) {
+        let (now, elapsed, node) = (self.now(), elapsed.as_millis() as i64, Facts { datapath, has_leader });
+        let mut has_changed = self.configure(datapath.is_paused(), now);
+        let is_used = !self.guards.is_empty() || !self.mitigations.is_empty();
+        let parsed = samples
+            .iter()
+            .filter(|_| is_used)
+            .filter_map(|sample| Some((sample.ifindex, self.parse(sample)?)));
+        let (interfaces, samples): (Vec<u32>, Vec<NodeSample>) = parsed.unzip();
+        for guard in &mut self.guards {
+            let selected = datapath.interfaces_of(&guard.settings().protection);
+            let own = samples.iter().zip(&interfaces).filter(|(_, interface)| selected.contains(interface));
+            has_changed |= guard.tick(own.map(|(sample, _)| sample), &node, elapsed, now);
+        }
+        if std::mem::take(&mut self.has_new_mitigation) {
+            self.guards.iter_mut().for_each(Guard::discount_waiting_samples);
+        }
+        self.are_mitigations_needed =
+            self.leader_rules.tick(&samples, &node, self.lowest_threshold(), elapsed, now);
+        if has_changed {
+            self.arm(datapath);
+        }
+    }
+
+    /// Tells the leader that an armed rule has dropped the packet, and how the node had reacted to such packets.
+    pub fn annotate(&mut self, sample: &FlowSample, note: &mut SampleNote) {
+        if self.treatment(sample) != Treatment::DroppedByStandby {
+            return;
+        }
+        let packet = Packet::parse(&sample.bytes, sample.length);
+        let assumed = packet
+            .and_then(|packet| self.guards.iter_mut().find_map(|guard| guard.assumed_reaction(&packet)));
+        (note.defended, note.no_such_name) = (true, None);
+        // A client's first packet is dropped too. The node has reacted to its retry by now.
+        if note.reaction() == v1::Reaction::Unanswered {
+            note.set_reaction(match assumed {
+                Some(Reaction::Unanswered) => v1::Reaction::Unanswered,
+                Some(Reaction::Rejected) => v1::Reaction::Rejected,
+                Some(Reaction::Answered) => v1::Reaction::Answered,
+                _ => v1::Reaction::Unspecified,
+            });
+        }
+    }
+
+    pub fn take_reports(&mut self) -> Vec<String> {
+        let now = self.now();
+        self.guards
+            .iter_mut()
+            .flat_map(|guard| guard.take_reports(REPORTS_PER_BATCH, now))
+            .map(|report| report.encode())
+            .collect()
+    }
+
+    fn now(&self) -> i64 {
+        self.started.elapsed().as_millis() as i64
+    }
+
+    /// Returns true if the guards have got new settings.
+    fn configure(&mut self, is_paused: bool, now: i64) -> bool {
+        if self.configured_as_paused.replace(is_paused) == Some(is_paused) {
+            return false;
+        }
+        let mut known = std::mem::take(&mut self.guards);
+        for settings in &self.settings {
+            let position = known.iter().position(|guard| guard.settings().protection == settings.protection);
+            let mut guard = position.map_or_else(Guard::default, |at| known.swap_remove(at));
+            let defences = if is_paused { Vec::new() } else { settings.defences.clone() };
+            guard.configure(&Standby { defences, ..settings.clone() }, now);
+            self.guards.push(guard);
+        }
+        true
+    }
+
+    fn lowest_threshold(&self) -> Rate {
+        let lowest = |rate: fn(&Standby) -> u64, default: u64| {
+            self.settings.iter().map(rate).min().unwrap_or(default) as f64
+        };
+        let default = Threshold::default();
+        Rate {
+            packets_per_second: lowest(|standby| standby.packets_per_second, default.packets_per_second),
+            bits_per_second: lowest(|standby| standby.bits_per_second, default.bits_per_second),
+        }
+    }
+
+    fn parse(&self, sample: &FlowSample) -> Option<NodeSample> {
+        Some(NodeSample {
+            packet: Packet::parse(&sample.bytes, sample.length)?,
+            captured: CapturedPacket { length: sample.length, bytes: sample.bytes.clone() },
+            rate: sample.rate,
+            flow: sample.flow.map(|flow| flow.to_word()),
+            treatment: self.treatment(sample),
+            is_at_backend: sample.flow.is_some_and(|flow| flow.was_decapsulated()),
+        })
+    }
+
+    fn treatment(&self, sample: &FlowSample) -> Treatment {
+        let owner = sample.owner.as_ref().map(|owner| &owner.policy);
+        match (sample.verdict, sample.flow) {
+            (SampleVerdict::Drop, _) if self.settings.iter().any(|one| Some(&one.protection) == owner) => {
+                Treatment::DroppedByStandby
+            }
+            (SampleVerdict::Drop, _) if owner.is_some_and(|uid| self.mitigations.contains(uid)) => {
+                Treatment::DroppedByMitigation
+            }
+            (SampleVerdict::Drop, _) => Treatment::Dropped,
+            (SampleVerdict::Forward, _) => Treatment::Balanced,
+            (SampleVerdict::Pass, Some(flow)) if flow.was_wanted() => Treatment::Wanted,
+            (SampleVerdict::Pass, Some(flow)) if flow.has_trickled() => Treatment::Trickled,
+            (SampleVerdict::Pass, _) => Treatment::Passed,
+        }
+    }
+
+    fn arm(&mut self, datapath: &Datapath) {
+        let (mut rules, mut open_ports, mut armed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        for guard in &self.guards {
+            for (rule, spared) in guard.rules() {
+                rules.push(StandbyRule {
+                    spared: spared.iter().copied().collect(),
+                    ..standby_rule(rule, guard.settings())
+                });
+                armed.insert((guard.settings().protection.clone(), rule));
+            }
+            open_ports.extend(guard.open_ports());
+        }
+        if let Err(error) = datapath.arm(&rules, &open_ports) {
+            tracing::error!(%error, "cannot arm the standby defences");
+        }
+        for (_, Rule { target, traffic }) in armed.difference(&self.logged) {
+            tracing::warn!(%target, ?traffic, "armed a defence against a flood");
+        }
+        for (_, Rule { target, traffic }) in self.logged.difference(&armed) {
+            tracing::info!(%target, ?traffic, "disarmed a defence");
+        }
+        self.logged = armed;
+    }
+}
+
+fn standby_rule(rule: Rule, settings: &Standby) -> StandbyRule {
+    let Rule { target, traffic } = rule;
+    let (class, flags) = match traffic {
+        Traffic::Syns { .. } => (packet_class::SYN, 0),
+        Traffic::SynAcks => (packet_class::SYN_ACK, 0),
+        Traffic::Segments { .. } => (packet_class::SEGMENT, 0),
+        Traffic::Fragments => (packet_class::LATER_FRAGMENT, 0),
+        Traffic::EchoRequests => (packet_class::ECHO_REQUEST, 0),
+        Traffic::Replies { .. } => (packet_class::OTHER, armed_flags::DIFFERENT_PORTS),
+        Traffic::ClosedPorts { port: None } => (packet_class::OTHER, armed_flags::CLOSED_PORTS),
+        Traffic::ClosedPorts { .. } | Traffic::Junk { .. } | Traffic::Protocol(_) => (packet_class::OTHER, 0),
+    };
+    let action = match traffic.connection() {
+        Some(Connection::Unknown) => armed_action::DROP_UNKNOWN,
+        Some(Connection::Unrequested) => armed_action::DROP_UNREQUESTED,
+        None if traffic == Traffic::EchoRequests => armed_action::LIMIT,
+        None => armed_action::CHALLENGE,
+    };
+    StandbyRule {
+        protection: settings.protection.clone(),
+        defence: traffic.defence(),
+        target,
+        class,
+        protocol: rule.protocol(),
+        source_port: traffic.source_port(),
+        destination_port: traffic.port(),
+        action,
+        flags,
+        limit: echo_limit(settings.packets_per_second),
+        spared: Vec::new(),
+    }
+}
