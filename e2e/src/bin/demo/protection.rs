@@ -1,4 +1,5 @@
-//! First part of the demo, in which Sluice detects a flood, drops it and removes its rule afterwards.
+//! First part of the demo, in which Sluice detects a flood, drops it and removes its rule afterwards. The nodes then stop
+//! another flood without the operator.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,8 @@ pub fn act(stop: &Stop) -> anyhow::Result<()> {
         "{EDGES} nodes answer {REQUEST_RATE} HTTP, DNS and UDP requests per second, under one policy"
     ));
     print_indented(&policy);
-    let site = Site::start(Options::unique("dp", EDGES, directory.path()), &[("protection.yaml", &policy)])?;
+    let mut site =
+        Site::start(Options::unique("dp", EDGES, directory.path()), &[("protection.yaml", &policy)])?;
     stop.pause(SECOND)?;
 
     step(&format!("a memcached reflection flood of {FLOOD_RATE} packets per second starts"));
@@ -47,6 +49,26 @@ pub fn act(stop: &Stop) -> anyhow::Result<()> {
     step("the flood ends, and the rule expires");
     drop(flooding);
     site.wait_until_all_ended()?;
+
+    step("the operator stops, and a SYN flood from forged addresses starts");
+    site.fleet.route_between_edges()?;
+    site.fleet.operator = None;
+    let (started, mut flooding) = (Instant::now(), Flooding::of(&site.fleet, Flood::Syn, SERVER)?);
+    let outcome = eventually(PATIENCE, || Ok(flooding.outcome()))?;
+    println!("    every node drops it by itself after {} ms", outcome.took.as_millis());
+    stop.pause(2 * SECOND)?;
+    let (dropped, requests) =
+        (flooding.share_dropped(outcome.dropped_since) * 100.0, site.clients.since(started));
+    println!(
+        "    {dropped:.1} % of the flood dropped; {} of {} requests failed",
+        requests.failures.len(),
+        requests.sent
+    );
+    drop(flooding);
+
+    step("the operator returns, and the nodes report the flood");
+    site.fleet.start_operator()?;
+    site.wait_for(|status| !status.armed_by.is_empty())?;
     run_cli(&site, &["mitigations"])?;
     stop.pause(SECOND)
 }
