@@ -107,6 +107,24 @@ pub fn measure() -> anyhow::Result<Vec<FloodFigures>> {
     Ok(figures)
 }
 
+/// Measures the defences that the nodes arm by themselves.
+pub fn measure_without_operator() -> anyhow::Result<Vec<FloodFigures>> {
+    let directory = tempfile::tempdir()?;
+    let files = [("protection.yaml", &*protection(&["holdDown: 1s"]))];
+    let mut site = Site::start(Options::unique("bn", 3, directory.path()), &files)?;
+    site.fleet.route_between_edges()?;
+    site.fleet.operator = None;
+    // These floods have a pattern that only the leader finds.
+    let has_defence = |flood: &Flood| !matches!(flood, Flood::RandomSubdomains | Flood::ThreeAtOnce);
+    let measure = |(name, flood, target)| {
+        let figures = one(&site, name, flood, target, |_| OBSERVED);
+        // The rule outlasts `holdDown` while its measured rate decays.
+        std::thread::sleep(OBSERVED);
+        figures
+    };
+    FLOODS.into_iter().filter(|(_, flood, _)| has_defence(flood)).map(measure).collect()
+}
+
 /// `rest` returns how long the flood continues, given how long it has run when every node drops it.
 fn one(
     site: &Site,
@@ -131,7 +149,7 @@ fn one(
     })
 }
 
-pub fn table(floods: &[FloodFigures]) -> Table {
+pub fn table(title: &'static str, floods: &[FloodFigures]) -> Table {
     let row = |figures: &FloodFigures| {
         vec![
             figures.flood.clone(),
@@ -147,6 +165,6 @@ pub fn table(floods: &[FloodFigures]) -> Table {
         requests: floods.iter().map(|figures| figures.requests).sum(),
         requests_lost: floods.iter().map(|figures| figures.requests_lost).sum(),
     };
-    let heads = vec!["flood", "seconds until every node drops it", "dropped from then on", "requests lost"];
+    let heads = vec![title, "seconds until every node drops it", "dropped from then on", "requests lost"];
     Table { heads, rows: floods.iter().chain([&summary]).map(row).collect() }
 }

@@ -25,10 +25,15 @@ struct Arguments {
     /// Measure only that flood.
     #[arg(long, conflicts_with_all = ["write", "json"])]
     only_overload: bool,
+    /// Measure only the floods without an operator.
+    #[arg(long, conflicts_with_all = ["write", "json", "only_overload"])]
+    only_standby: bool,
     /// Write the results into protection.md in this directory.
     #[arg(long)]
     write: Option<PathBuf>,
 }
+
+const STANDBY: &str = "flood without an operator";
 
 /// Removes a last column of targets. They are for developers, who see them in the terminal.
 fn without_targets(table: &Table) -> Table {
@@ -39,6 +44,10 @@ fn without_targets(table: &Table) -> Table {
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
+    if arguments.only_standby {
+        println!("{}", floods::table(STANDBY, &floods::measure_without_operator()?).aligned());
+        return Ok(());
+    }
     let overload = overload::measure(arguments.syn_rate)?;
     if arguments.only_overload {
         println!("{}", overload::table(&overload).aligned());
@@ -47,12 +56,14 @@ fn main() -> anyhow::Result<()> {
     eprintln!("detector");
     let detector = detector::measure()?;
     let (floods, surges) = (floods::measure()?, floods::measure_surges()?);
+    let standby = floods::measure_without_operator()?;
     eprintln!("sample traffic of {} agents", arguments.agents);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
     let traffic = runtime.block_on(scale::samples::measure(arguments.agents))?;
     let tables = [
         overload::table(&overload),
-        floods::table(&floods),
+        floods::table("flood", &floods),
+        floods::table(STANDBY, &standby),
         floods::surge_table(&surges),
         detector.table(),
         traffic.table(),
@@ -66,7 +77,7 @@ fn main() -> anyhow::Result<()> {
         replace_measured(&directory.join("protection.md"), MARKS, &format!("{conditions}\n{measured}"))?;
     }
     if arguments.json {
-        let report = serde_json::json!({"conditions": conditions, "overload": overload, "floods": floods, "surges": surges, "detector": detector, "traffic": traffic});
+        let report = serde_json::json!({"conditions": conditions, "overload": overload, "floods": floods, "standby": standby, "surges": surges, "detector": detector, "traffic": traffic});
         println!("{report:#}");
     } else {
         println!("{conditions}");
