@@ -88,7 +88,7 @@ impl Ledger {
             let record = self.edit(at);
             (record.is_lifted, record.message) = (true, Some(message.to_owned()));
         }
-        // The flood was over before the leader heard of it.
+        // The flood ended before the leader received the first report.
         if let Some(ago) = report
             .ended_ms_ago
             .filter(|_| !self.last_seen.contains_key(&self.records[at].name) && self.records[at].is_active())

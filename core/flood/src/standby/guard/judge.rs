@@ -106,7 +106,7 @@ impl Guard {
             })
     }
 
-    /// Returns the rule that decides the packet in the data plane, where a rule that admits no retry comes first.
+    /// Returns the rule that the data plane applies to the packet. A rule that admits no retry has precedence.
     fn rule_of(&mut self, packet: &Packet) -> Option<&mut Armed> {
         let is_open = packet.destination_port().is_some_and(|port| self.open_ports.contains(&port));
         let matching = self.armed.iter_mut().filter(|Armed { rule, .. }| {
