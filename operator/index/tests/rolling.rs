@@ -260,6 +260,24 @@ fn every_node_has_a_renamed_filter_in_every_wave() {
 }
 
 #[test]
+fn a_renamed_filter_passes_to_the_new_filter_that_resembles_it_most() {
+    let named = |name: &str, port: u16| {
+        let mut filter = filter(port, 1);
+        (filter["metadata"]["name"], filter["metadata"]["uid"]) = (json!(name), json!(name));
+        filter
+    };
+    for other in ["before", "later"] {
+        let mut world = World::new();
+        world.save([named("old", 1)]);
+        world.index.assume_rolled_out();
+        world.save([named(other, 2), filter(1, 1)]);
+        let snapshot = world.index.snapshot();
+        let mut classes = snapshot.classes.values();
+        assert!(classes.all(|class| class.filters.iter().any(|filter| filter.object.uid == UID)), "{other}");
+    }
+}
+
+#[test]
 fn confirmed_deletion_skips_the_waves() {
     let mut world = World::new();
     world.save([filter(1, 1)]);

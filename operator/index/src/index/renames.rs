@@ -14,10 +14,9 @@ impl Index {
         let absent: Vec<_> =
             absent.filter_map(|(key, entry)| Some((key.clone(), entry.settled()?.clone()))).collect();
         for (key, old) in absent {
-            let mut present = self.state.entries.iter_mut().filter(|(key, _)| desired.names(key));
-            if let Some((_, heir)) =
-                present.find(|(_, entry)| arriving(entry).is_some_and(|new| continues(new, &old)))
-            {
+            let present = self.state.entries.iter_mut().filter(|(key, _)| desired.names(key));
+            let heirs = present.filter_map(|(_, entry)| Some((resemblance(arriving(entry)?, &old)?, entry)));
+            if let Some((_, heir)) = heirs.max_by_key(|(resemblance, _)| *resemblance) {
                 heir.roll_out_from(&old);
                 self.state.retain(|other, _| *other != key);
             }
@@ -32,14 +31,18 @@ fn arriving(entry: &IndexEntry) -> Option<&Filter> {
         .then_some(filter)
 }
 
-/// The filters must share a rule or a default drop. A shared rule name is enough if the deletion would take its time anyway.
-fn continues(new: &Filter, old: &Filter) -> bool {
-    let is_same = |one: &Rule, other: &Rule| {
-        one.action == other.action
-            && (one.matches == other.matches || (one.name == other.name && old.rollout.is_some()))
+/// Returns the number of equal rules, and then that of weaker similarities. Returns `None` if `new` does not continue `old`.
+///
+/// A shared default drop is a weaker similarity. So is a shared rule name, if the deletion would take its time anyway.
+fn resemblance(new: &Filter, old: &Filter) -> Option<(usize, usize)> {
+    let shared = |is_same: fn(&Rule, &Rule) -> bool| {
+        let is_kept = |one: &&Rule| {
+            new.spec_rules().iter().any(|other| one.action == other.action && is_same(one, other))
+        };
+        old.spec_rules().iter().filter(is_kept).count()
     };
-    let shares_rule =
-        old.spec_rules().iter().any(|one| new.spec_rules().iter().any(|other| is_same(one, other)));
+    let names = if old.rollout.is_some() { shared(|one, other| one.name == other.name) } else { 0 };
     let both_drop = [old, new].iter().all(|filter| filter.default_action == Action::Drop);
-    (&new.nodes, new.hook) == (&old.nodes, old.hook) && (shares_rule || both_drop)
+    let counts = (shared(|one, other| one.matches == other.matches), names + usize::from(both_drop));
+    ((&new.nodes, new.hook) == (&old.nodes, old.hook) && counts != (0, 0)).then_some(counts)
 }
