@@ -124,7 +124,9 @@ impl Index {
                 self.state.entries.insert(key.clone(), entry);
             }
         }
+        let services = std::mem::replace(&mut self.services, resolve_services(&desired));
         if desired.shows_deletions() {
+            let desired = self.with_renamed_balancers(&desired, &self.services);
             self.follow_renames(&desired);
             self.remove_absent(&desired);
         }
@@ -156,7 +158,6 @@ impl Index {
         if nodes_changed {
             self.state.labels = desired.labels();
         }
-        let services = std::mem::replace(&mut self.services, resolve_services(&desired));
         if !self.services.is_empty() {
             let facts =
                 self.services.iter().filter_map(|(key, service)| Some((key, service.as_ref()?.facts)));

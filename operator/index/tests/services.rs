@@ -154,6 +154,16 @@ fn the_last_backends_stay_while_the_service_is_unread_or_missing() {
 }
 
 #[test]
+fn a_renamed_balancer_stays_until_the_service_of_its_successor_is_read() {
+    let mut index = Index::default();
+    let good = plan(&mut index, cluster(&[front()], Some(shop()), &[(1, 2, 0)]));
+    let renamed = || cluster(&[balancer("entrance", 1, VIP, 80)], Some(shop()), &[(1, 2, 0)]);
+    assert_eq!(plan(&mut index, Desired { endpoints: Default::default(), ..renamed() }).0, good.0);
+    assert_eq!(plan(&mut index, renamed()), good);
+    assert_eq!(index.snapshot().balancers[0].object.name, "entrance");
+}
+
+#[test]
 fn the_active_version_follows_the_endpoints_while_an_edit_is_rejected() {
     let mut index = Index::default();
     plan(&mut index, cluster(&[front()], Some(shop()), &[(1, 1, 0)]));

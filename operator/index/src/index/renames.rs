@@ -1,14 +1,43 @@
-//! Treats a deleted filter as the previous version of a new one that continues it.
+//! Lets a deleted object stand in for a new one that continues it.
 //!
-//! Two independent rollouts would leave some nodes with neither filter.
+//! A deleted filter becomes the previous version of the new one. Two independent rollouts would leave some nodes with neither.
 
-use sluice_policy::{Action, Filter, Rule};
+use std::borrow::Cow;
+
+use sluice_policy::{Action, Balancer, Filter, Rule};
 
 use super::Index;
 use crate::desired::Desired;
 use crate::entry::{IndexEntry, Policy};
+use crate::resolved_service::ResolvedServices;
+use crate::service::ServiceKey;
 
 impl Index {
+    /// Returns `desired` without the deletion of a load balancer whose successor waits for its Service to be read.
+    pub(super) fn with_renamed_balancers<'a>(
+        &self,
+        desired: &'a Desired,
+        services: &ResolvedServices,
+    ) -> Cow<'a, Desired> {
+        let waits = |new: &Balancer, old: &Balancer| {
+            let service =
+                new.options.service.as_ref().map(|name| ServiceKey::new(&new.object.namespace, name));
+            service.is_some_and(|service| !services.contains_key(&service))
+                && new.object.namespace == old.object.namespace
+                && new.addresses.iter().any(|vip| old.addresses.contains(vip))
+        };
+        let claims = self.state.entries.iter().filter_map(|(key, entry)| Some((key, entry.claim()?)));
+        let (present, absent): (Vec<_>, Vec<_>) = claims.partition(|(key, _)| desired.names(key));
+        let new = Vec::from_iter(present.iter().filter(|(_, claim)| claim.active.is_none()));
+        let mut shown = Cow::Borrowed(desired);
+        for (key, claim) in absent {
+            if claim.active.is_some_and(|old| new.iter().any(|(_, new)| waits(new.newest, old))) {
+                shown.to_mut().unread.insert(key.clone());
+            }
+        }
+        shown
+    }
+
     pub(super) fn follow_renames(&mut self, desired: &Desired) {
         let absent = self.state.entries.iter().filter(|(key, _)| !desired.names(key));
         let absent: Vec<_> =
