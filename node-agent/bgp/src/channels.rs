@@ -60,6 +60,10 @@ impl Reporter {
             before.as_ref() != Some(status)
         })
     }
+
+    pub async fn wait_for(&self, holds: impl Fn(&SessionStatus) -> bool) {
+        _ = self.status.subscribe().wait_for(|all| all.get(&self.name).is_some_and(&holds)).await;
+    }
 }
 
 pub fn set_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {

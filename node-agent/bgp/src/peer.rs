@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sluice_plan::FlowRule;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::channels::{Assignment, Assignments, Reporter, set_if_changed};
@@ -18,6 +18,8 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// A session must last this long to reset the backoff.
 const STABLE_SESSION: Duration = Duration::from_secs(10);
+/// A new session waits this long for BFD before it announces. Until BFD is up, the router would miss a failure of the node.
+const BFD_WAIT: Duration = Duration::from_millis(1_500);
 
 /// Returns once the peer is removed and its session is closed.
 pub async fn run(assignments: Assignments, reporter: Reporter, listeners: bfd::Listeners) {
@@ -136,6 +138,7 @@ impl Driver<'_> {
         config: &PeerConfig,
     ) -> Result<(), Failure> {
         let (reporter, bfd_failures) = (self.reporter, self.bfd_failed);
+        _ = timeout(BFD_WAIT, reporter.wait_for(|status| status.bfd_is_up != Some(false))).await;
         let mut bfd_failed = std::pin::pin!(bfd_failures.notified());
         let first = self.assignments.current();
         let mut next = self.accept(first, config);

@@ -140,6 +140,14 @@ fn bfd_survives_a_restart_and_detects_silence() {
 }
 
 #[test]
+fn bfd_guards_the_routes_from_their_first_moment() {
+    let Some(bird) = Bird::start(&format!("{EXTERNAL}; bfd on")) else { return };
+    let speaker = Speaker::start(wanted(IPV4, |peer| peer.config.bfd = Some(SLOW_BFD)));
+    assert_eq!(speaker.wait(|status| status.is_established).bfd_is_up, Some(true));
+    bird.wait_for_routes(2);
+}
+
+#[test]
 fn taken_bfd_port_does_not_stop_bgp() {
     let Some(bird) = Bird::start("neighbor 2001:db8::2 as 4200000000; bfd on") else { return };
     let other_daemon = UdpSocket::bind("[::]:3784").unwrap();
