@@ -12,7 +12,7 @@ use sluice_datapath::test_run::XdpAction;
 use sluice_flood::mine::{Options, mine};
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
-use sluice_plan::NodePlan;
+use sluice_plan::{NodePlan, Standby, StandbyDefence};
 use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
 use super::sluice::{miss, one_port, port};
@@ -37,8 +37,18 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             one_port(port(0))?,
             miss().at_most_rows(1.05, "1 rule, UDP port, no match"),
         ),
+        sampled(
+            "1 rule and idle standby defences",
+            with_standby(one_port(port(0))?),
+            miss().at_most_above(0.15, &format!("1 rule, UDP port, sampling 1:{SAMPLING_RATE}, no match")),
+        ),
         sampled("NTP mitigation", mitigating(ntp_rules())?, flood.at_most_rows(1.3, "1 rule, hit")),
     ])
+}
+
+fn with_standby(mut node: Node) -> Node {
+    node.plan.standby.push(Standby { defences: StandbyDefence::ALL.into(), ..Standby::default() });
+    node
 }
 
 /// Adds the part without rules that an XdpProtection compiles to.
