@@ -158,6 +158,28 @@ spec:
                   The mitigation has ended because the node wanted the traffic that its rules
                   matched.
                 type: boolean
+              limit:
+                description: >-
+                  The limit that each node applies to new flows. In the phase Doubtful, an
+                  approval enforces it.
+                nullable: true
+                properties:
+                  newFlowsPerSecond:
+                    description: The new flows per second of all sources, for each address and port.
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    type: integer
+                  newFlowsPerSecondPerSource:
+                    description: >-
+                      The same for one IPv4 address or IPv6 /64, on each node. By default, the
+                      busiest sources get what the others leave of the total.
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                required:
+                - newFlowsPerSecond
+                type: object
               message:
                 description: Why a part of the flood is not dropped, or why the rules were lifted.
                 maxLength: 4096
@@ -254,7 +276,7 @@ spec:
                 - packetsPerSecond
                 type: object
               phase:
-                description: "Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe. Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over. Announced: the nodes ask routers to drop it."
+                description: "Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe. Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over. Announced: the nodes ask routers to drop it. Doubtful: the traffic may be real clients, so it passes."
                 enum:
                 - AwaitingApproval
                 - Enforced
@@ -263,6 +285,7 @@ spec:
                 - Rejected
                 - Expired
                 - Announced
+                - Doubtful
                 type: string
               protection:
                 description: The name of the XdpProtection that detected the flood.

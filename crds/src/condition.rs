@@ -64,6 +64,8 @@ pub mod reason {
     pub const PROGRAMMED: &str = "Programmed";
     /// Programmed or Ready is False: nodes have not confirmed this generation yet.
     pub const PENDING: &str = "Pending";
+    /// A Service's sluice.dev/Protected is False: no XdpProtection enforces its capacity.
+    pub const NO_PROTECTION: &str = "NoProtection";
     /// Programmed or Ready is False: this generation has not come to all nodes yet, as its rollout wants it.
     pub const ROLLING_OUT: &str = "RollingOut";
     /// Programmed or Ready is False: somebody wants the rollout to wait.

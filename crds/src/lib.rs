@@ -19,6 +19,7 @@ mod address_set_status;
 mod backends;
 mod balancer_status;
 mod bgp_peer;
+mod capacity;
 mod cidr;
 mod condition;
 mod duration;
@@ -74,6 +75,7 @@ pub use bgp_peer::{
     Bfd, BgpSessionStatus, GracefulRestart, MAX_COMMUNITIES, MAX_PEER_NAMES, MAX_STATUS_SESSIONS,
     PasswordSecret, PeerFlowSpec, RouteKind, XdpBgpPeer, XdpBgpPeerSpec, XdpBgpPeerStatus,
 };
+pub use capacity::{Capacity, MAX_NEW_FLOWS, ProtectedService};
 pub use cidr::{Cidr, IpAddress, PrefixOrSet, RouterAddress};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
 pub use duration::Duration;

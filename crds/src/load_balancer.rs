@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::selector::node_selector_schema;
 use crate::{
-    Backends, Draining, Forwarding, Hashing, HealthCheck, InterfaceSelector, IpAddress, LabelSelector,
-    MAX_ADDRESSES, MAX_PORTS, XdpLoadBalancerStatus,
+    Backends, Capacity, Draining, Forwarding, Hashing, HealthCheck, InterfaceSelector, IpAddress,
+    LabelSelector, MAX_ADDRESSES, MAX_PORTS, XdpLoadBalancerStatus,
 };
 
 /// An XdpLoadBalancer distributes connections to virtual IPs across backends, in the NIC driver of the selected interfaces.
@@ -83,6 +83,10 @@ pub struct XdpLoadBalancerSpec {
     /// tunnel probe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
+    /// The load that all backends together can take. Backends that have an XdpProtection in the mode Auto limit the new flows above
+    /// their share of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
 }
 
 /// A port or a port range of the VIPs.

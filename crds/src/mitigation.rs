@@ -65,7 +65,7 @@ pub struct XdpMitigationStatus {
     pub vector: String,
     /// Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe.
     /// Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over.
-    /// Announced: the nodes ask routers to drop it.
+    /// Announced: the nodes ask routers to drop it. Doubtful: the traffic may be real clients, so it passes.
     pub phase: MitigationPhase,
     /// Why a part of the flood is not dropped, or why the rules were lifted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,6 +80,9 @@ pub struct XdpMitigationStatus {
     #[schemars(length(max = 16), inner(length(max = 253)))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub armed_by: Vec<String>,
+    /// The limit that each node applies to new flows. In the phase Doubtful, an approval enforces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<crate::Capacity>,
     /// The mitigation has ended because the node wanted the traffic that its rules matched.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lifted: bool,
@@ -131,6 +134,7 @@ pub enum MitigationPhase {
     Rejected,
     Expired,
     Announced,
+    Doubtful,
 }
 
 impl fmt::Display for MitigationPhase {

@@ -8,7 +8,7 @@ use crate::condition::conditions_schema;
 use crate::selector::node_selector_schema;
 use crate::{
     Cidr, Condition, Duration, FilterWarning, InterfaceSelector, InterfaceSummary, LabelSelector,
-    MAX_ENTRIES, MAX_SET_NAMES, MAX_WARNINGS, NodeSummary, SetName, Upstream,
+    MAX_ENTRIES, MAX_SET_NAMES, MAX_WARNINGS, NodeSummary, ProtectedService, SetName, Upstream,
 };
 
 /// Upper limit of `maxMitigations`. Each mitigation takes one of a node's 64 filters.
@@ -75,6 +75,11 @@ pub struct XdpProtectionSpec {
     /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defences: Option<Defences>,
+    /// The capacities of services. In the mode Auto, each node limits the new flows above them, also without the operator.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_ENTRIES"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub services: Vec<ProtectedService>,
     /// Experimental. Asks routers to drop floods that would fill the uplink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,

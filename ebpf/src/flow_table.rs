@@ -1,6 +1,8 @@
 //! Finds flows in the flow table. `ebpf/abi/src/flow.rs` describes the table, and `flow_table/record.rs` fills it.
 
 mod lookup;
+#[cfg(not(feature = "tc"))]
+pub mod newcomer;
 #[cfg(feature = "tc")]
 mod record;
 pub mod reply;

@@ -35,7 +35,7 @@ use crate::{
         connection::{DEFENDED_FAILSAFE, GETS_CHALLENGE},
     },
     redirect::redirect,
-    standby::{is_armed, standby},
+    standby::{capacity::limit_new_flows, is_armed, standby},
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
@@ -195,7 +195,8 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     }
     #[cfg(not(feature = "tc"))]
     if is_armed()
-        && let Some(dropped) = dropped_by_standby(context, packet)
+        && let Some(dropped) =
+            dropped_by(standby(context, packet)).or_else(|| dropped_by(limit_new_flows(packet)))
     {
         return dropped;
     }
@@ -209,14 +210,14 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     outcome
 }
 
-/// Real clients pass the armed rules, so those also apply at the ports that the failsafe opens to all sources.
+/// Real clients pass the armed rules, so those also apply at the ports that the failsafe opens to all sources. Capacities do not.
 #[inline(always)]
 #[cfg_attr(feature = "tc", allow(unused_variables, reason = "only XDP programs have armed rules"))]
 fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if is_armed()
         && is_at_open_port(packet)
-        && let Some(dropped) = dropped_by_standby(context, packet)
+        && let Some(dropped) = dropped_by(standby(context, packet))
     {
         return dropped;
     }
@@ -226,8 +227,7 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
 
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
-fn dropped_by_standby(context: *mut Context, packet: &mut Packet) -> Option<Outcome> {
-    let slot = standby(context, packet);
+fn dropped_by(slot: u32) -> Option<Outcome> {
     (slot != sluice_abi::NO_SLOT).then(|| Outcome::by_standby(slot))
 }
 

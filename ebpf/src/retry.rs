@@ -57,6 +57,13 @@ impl Slot {
         Some(Slot { word, found, tag: hash as u32, now: (jiffies_ns() >> Retry::TICK_SHIFT) as u32 })
     }
 
+    /// Chooses between the slot and its neighbour, so that a flood's first packets rarely displace a client's.
+    #[inline(always)]
+    pub fn of_two(hash: u64) -> Option<Slot> {
+        let (one, other) = (Slot::of(hash)?, Slot::of(hash ^ 1 << 32)?);
+        Some(if one.found.suits_better(other.found, one.tag, other.now) { one } else { other })
+    }
+
     /// Whether the same packet has come before.
     #[inline(always)]
     pub fn is_repeat(self) -> bool {
@@ -67,6 +74,14 @@ impl Slot {
     #[inline(always)]
     pub fn may_admit(self, is_syn: u32) -> bool {
         !matches!(self.step(is_syn), RetryStep::Remember | RetryStep::Wait)
+    }
+
+    /// Returns the packet's [`sluice_abi::flow_rank`], and remembers the attempt.
+    #[inline(always)]
+    pub fn rank(self) -> u32 {
+        let (rank, next) = self.found.rank(self.tag, self.now);
+        self.store(|_, _| next);
+        rank
     }
 
     /// Also stores a first packet.

@@ -7,7 +7,7 @@ use sluice_abi::SOURCE_BUCKETS;
 use crate::clock::jiffies_ns;
 use crate::maps::SOURCE_TOKENS;
 
-const SECOND: u64 = 1_000_000_000;
+pub const SECOND: u64 = 1_000_000_000;
 
 /// It reads its word at once, so that the cache miss can overlap with others.
 pub struct SourceBucket {
@@ -30,9 +30,25 @@ impl SourceBucket {
         let full_at = self.full_at.max(now) + SECOND / PER_SECOND;
         let is_within = full_at <= now + SECOND;
         if is_within {
-            // SAFETY: an aligned word of the map.
-            unsafe { self.word.write_volatile(full_at) };
+            self.store(full_at);
         }
         is_within
+    }
+
+    /// Returns the nanoseconds until the bucket is full.
+    #[inline(always)]
+    pub fn debt(&self) -> u64 {
+        self.full_at.saturating_sub(jiffies_ns()).min(SECOND)
+    }
+
+    #[inline(always)]
+    pub fn charge(self, cost: u64) {
+        self.store(self.full_at.max(jiffies_ns()) + cost);
+    }
+
+    #[inline(always)]
+    fn store(&self, full_at: u64) {
+        // SAFETY: an aligned word of the map.
+        unsafe { self.word.write_volatile(full_at) };
     }
 }

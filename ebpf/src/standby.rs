@@ -1,5 +1,7 @@
 //! Applies the rules that the agent has armed from its own samples. `docs/design/standby.md` explains them.
 
+pub mod capacity;
+
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{
@@ -49,7 +51,7 @@ pub extern "C" fn standby(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if packet.connection & TRICKLED != 0 {
         return NO_SLOT;
     }
-    let best = find_armed(packet);
+    let best = find_armed(packet, u64::MAX);
     let number = opaque(best as u64) as u32 % MAX_ARMED as u32;
     let Some(rule) = rule(number).filter(|_| best != 0) else { return NO_SLOT };
     if !is_doubtful(packet, rule) || is_exempt(packet, number) != 0 {
@@ -76,10 +78,10 @@ fn rule(number: u32) -> Option<&'static ArmedRule> {
     table()?.rules.get(opaque(number as u64) as usize & (MAX_ARMED - 1))
 }
 
-/// Returns the highest [`rank_armed`] of all rules.
+/// Returns the highest [`rank_armed`] of the capacities if `others` is 0, and of all other rules if it has every bit.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn find_armed(packet: *const Packet) -> u32 {
+pub extern "C" fn find_armed(packet: *const Packet, others: u64) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     let Some(table) = ARMED.get_ptr_mut(0) else { return 0 };
@@ -88,7 +90,7 @@ pub extern "C" fn find_armed(packet: *const Packet) -> u32 {
         if bpf_ktime_get_coarse_ns() > (*table).until {
             (&raw mut (*table).armed).write_volatile(0);
         }
-        (&raw const (*table).armed).read_volatile()
+        (&raw const (*table).armed).read_volatile() & ((*table).capacities ^ others)
     };
     let (signature, mut left, mut best) = (computed(signature(packet)), armed, 0);
     for _ in 0..MAX_ARMED {

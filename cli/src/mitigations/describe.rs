@@ -1,8 +1,8 @@
 //! Explains one mitigation: what is dropped, and why that is safe.
 
 use sluice_crds::{
-    Connection, Match, MitigationPhase, MitigationRule, NodeReactions, TrafficRate, XdpMitigationStatus,
-    printable,
+    Capacity, Connection, Match, MitigationPhase, MitigationRule, NodeReactions, TrafficRate,
+    XdpMitigationStatus, printable,
 };
 
 use crate::output::{Head, print_line, short, wide_table};
@@ -27,6 +27,7 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         ("Ended", status.ended_at.clone()),
         ("Peak", Some(rate(status.peak))),
         ("Usual", Some(rate(status.usual))),
+        ("Limit", status.limit.map(limit)),
         ("Nodes", status.nodes.as_ref().map(|nodes| nodes.summary.clone())),
         ("Armed by", Some(status.armed_by.join(", ")).filter(|nodes| !nodes.is_empty())),
         (
@@ -69,7 +70,18 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         };
         print_line(format_args!("\n{advice}: kubectl sluice mitigations approve {name}"))?;
     }
+    if status.phase == MitigationPhase::Doubtful && status.limit.is_some() {
+        print_line(format_args!(
+            "\nThe traffic passes. To limit it: kubectl sluice mitigations approve {name}"
+        ))?;
+    }
     Ok(())
+}
+
+fn limit(limit: Capacity) -> String {
+    let per_source =
+        limit.new_flows_per_second_per_source.map(|rate| format!(", and {rate} from one source"));
+    format!("{} new flows/s on each node{}", limit.new_flows_per_second, per_source.unwrap_or_default())
 }
 
 fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
@@ -112,7 +124,7 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
             field.field.clone(),
             field.value.clone(),
             percent(field.attack_share),
-            percent(field.baseline_share),
+            if *baseline_samples == 0 { "-".to_owned() } else { percent(field.baseline_share) },
         ]);
     }
     for line in rows.lines() {
@@ -127,6 +139,9 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
 /// Explains a rule that matches ordinary packets too.
 fn defence(name: &str, matches: &Match) -> Option<&'static str> {
     match matches.connection {
+        _ if name == "new-flows" => {
+            Some("It drops only the new flows above the limit. Known sources and retries get in first.")
+        }
         Some(Connection::Unrequested) => Some("It drops only packets of flows that the node has not sent on."),
         Some(Connection::Unknown) => {
             Some("It drops only packets of flows that the node has not sent on. A new client gets in with its first retry.")

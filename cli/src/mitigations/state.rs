@@ -44,7 +44,10 @@ impl Dropping {
             }
             (MitigationPhase::Enforced, Dropping::Nowhere) => (" (on no node)", Some(Tone::Bad)),
             (MitigationPhase::Unmitigated | MitigationPhase::Rejected, _) => ("", Some(Tone::Bad)),
-            (MitigationPhase::AwaitingApproval | MitigationPhase::Observed, _) => ("", Some(Tone::Doubtful)),
+            (
+                MitigationPhase::AwaitingApproval | MitigationPhase::Observed | MitigationPhase::Doubtful,
+                _,
+            ) => ("", Some(Tone::Doubtful)),
             (MitigationPhase::Expired, _) => ("", None),
         };
         (format!("{phase}{remark}"), tone)

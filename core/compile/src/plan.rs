@@ -2,9 +2,8 @@ use sluice_plan::{Balancers, FilterPart, Format, NodePlan, NodeSampling, Schema}
 use sluice_policy::Filter;
 
 use crate::error::CompileError;
-use crate::flatten::ordered;
 use crate::input::ClassInput;
-use crate::{balancers, bgp, filters, sets};
+use crate::{balancers, bgp, filters, sets, standby};
 
 /// Compiles the plan of one node class, in the schema in which a current agent receives it.
 ///
@@ -27,10 +26,7 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
         confirm_ms: confirm_ms(&input.filters),
         sampling,
         bgp_peers,
-        standby: ordered(&input.filters)
-            .iter()
-            .filter_map(|filter| filter.standby.as_deref().cloned())
-            .collect(),
+        standby: standby::settings(input),
     };
     Ok(NodePlan { schema: Format::NEWEST.for_plan(&plan).schema, ..plan })
 }

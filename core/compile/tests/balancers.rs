@@ -9,8 +9,8 @@ use bytemuck::pod_read_unaligned;
 use sluice_abi::{Address, NO_TARGET, Vip as VipEntry, VipKey};
 use sluice_compile::balance::{Drains, Rings, advance, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, CompileError, balancer_hash, compile};
-use sluice_plan::{Balancers, Drain, NodePlan, Probe, Schema, Sections};
-use sluice_policy::{Backend, Balancer, Interfaces, NodeSelector, ObjectRef, Tunnel, VipPort};
+use sluice_plan::{Balancers, Drain, FlowLimit, NodePlan, Probe, Schema, Sections};
+use sluice_policy::{Backend, Balancer, Filter, Interfaces, NodeSelector, ObjectRef, Tunnel, VipPort};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -272,4 +272,26 @@ fn a_pool_withdraws_only_its_own_addresses_and_only_without_endpoints() {
         let expected = sluice_plan::Advertising { layer2: vec![(vip, false)], withdrawn };
         assert_eq!(plan.balancers.parts[0].advertising, expected);
     }
+}
+
+#[test]
+fn a_capacity_is_shared_among_the_healthy_backends_of_each_family() {
+    let backends = [("10.0.0.1", 1), ("10.0.0.2", 3), ("10.0.0.3", 4), ("fd00::1", 1)];
+    let mut web = balancer("web", &["203.0.113.1", "2001:db8::1"], &backends);
+    web.options.capacity = Some(FlowLimit { per_second: 1_000, per_source: Some(7) });
+    let unhealthy = BTreeSet::from([ip("10.0.0.3")]);
+    let rings = repair_all(&Rings::new(), &web, &unhealthy);
+    let filter = Filter { standby: Some(Box::default()), ..crate::classify::policies::empty("protection") };
+    let balancers = vec![BalancerInput { unhealthy, ..BalancerInput::steady(&web, false, &rings) }];
+    let plan = compile(&ClassInput { filters: vec![&filter], balancers, ..ClassInput::default() }).unwrap();
+    let limit = |address, protocol, port| {
+        plan.standby[0]
+            .limit_of(ip(address), protocol, port)
+            .map(|limit| (limit.per_second, limit.per_source))
+    };
+    assert_eq!(limit("203.0.113.1", 6, 80), Some((750, Some(7))));
+    let lighter = plan.standby[0].clone().for_node(|address| address == ip("10.0.0.1"));
+    assert_eq!(lighter.limit_of(ip("203.0.113.1"), 6, 80).unwrap().per_second, 250);
+    assert_eq!(limit("2001:db8::1", 17, 443), Some((1_000, Some(7))));
+    assert_eq!([limit("203.0.113.1", 17, 80), limit("203.0.113.2", 6, 80)], [None; 2]);
 }

@@ -9,6 +9,7 @@
 //! `docs/design/standby.md` explains the method.
 
 mod armed;
+mod crowds;
 mod excess;
 mod guard;
 mod leader_rules;

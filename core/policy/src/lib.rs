@@ -36,7 +36,7 @@ pub use mac::MacMatch;
 pub use origin::{Origin, parse_asn};
 pub use pattern::Patterns;
 pub use payload::{Layer, PayloadMatch};
-pub use protection::{Defence, Protection, ProtectionMode, Threshold};
+pub use protection::{Defence, Protection, ProtectionMode, StandbyDecisions, Threshold};
 pub use rollout::{Gates, Rollout, Share, Step};
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};
 pub use sparing::Sparing;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Rejection, Standby, StandbyDefence};
+use sluice_plan::{Capacity, Rejection, Standby, StandbyDefence};
 
 use crate::cluster::CLUSTER;
 use crate::filter::{Action, Filter, Malformed, Mode};
@@ -29,6 +29,17 @@ pub struct Protection {
     pub disabled_defences: Vec<Defence>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capacities: Vec<Capacity>,
+}
+
+/// The effects of users' decisions on the standby defences of one protection.
+#[derive(Clone, Debug, Default)]
+pub struct StandbyDecisions {
+    pub rejections: Vec<Rejection>,
+    /// The limits of approved records.
+    pub capacities: Vec<Capacity>,
+    pub is_paused: bool,
 }
 
 /// A mitigation that needs no pattern, because it tells clients from a flood by their behaviour.
@@ -40,6 +51,7 @@ pub enum Defence {
     HeavySources,
     NoReceiver,
     EchoLimit,
+    Capacity,
 }
 
 impl From<StandbyDefence> for Defence {
@@ -50,6 +62,7 @@ impl From<StandbyDefence> for Defence {
             StandbyDefence::UnrequestedUdp => Defence::UnrequestedUdp,
             StandbyDefence::NoReceiver => Defence::NoReceiver,
             StandbyDefence::EchoLimit => Defence::EchoLimit,
+            StandbyDefence::Capacity => Defence::Capacity,
         }
     }
 }
@@ -98,11 +111,16 @@ impl Protection {
         }
     }
 
-    /// Returns the defences that nodes may arm by themselves. Only the mode Auto has any.
-    pub fn standby(&self, samples_per_second: u32, rejections: Vec<Rejection>) -> Option<Standby> {
-        let is_on = |defence: &StandbyDefence| !self.disabled_defences.contains(&Defence::from(*defence));
+    /// Returns the settings of the nodes' guards. Outside the mode Auto, they report crowds and arm only approved limits.
+    pub fn standby(&self, samples_per_second: u32, decisions: StandbyDecisions) -> Standby {
+        let is_on = |defence: &StandbyDefence| match self.mode {
+            _ if decisions.is_paused => false,
+            ProtectionMode::Auto => !self.disabled_defences.contains(&Defence::from(*defence)),
+            ProtectionMode::Approve => *defence == StandbyDefence::Capacity,
+            ProtectionMode::Observe => false,
+        };
         let defences: Vec<_> = StandbyDefence::ALL.into_iter().filter(is_on).collect();
-        (self.mode == ProtectionMode::Auto && !defences.is_empty()).then(|| Standby {
+        Standby {
             protection: self.object.uid.clone(),
             defences,
             targets: self.targets.clone(),
@@ -111,8 +129,11 @@ impl Protection {
             hold_down_ms: u64::try_from(self.hold_down.as_millis()).unwrap_or(u64::MAX),
             never_drop: self.never_drop.clone(),
             exempt_sets: self.never_drop_sets.iter().cloned().chain([CLUSTER.to_owned()]).collect(),
-            rejections,
+            rejections: decisions.rejections,
             samples_per_second,
-        })
+            capacities: self.capacities.clone(),
+            needs_approval: self.mode != ProtectionMode::Auto,
+            approved: decisions.capacities,
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! Needs root.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod capacity;
 mod collectors;
 mod defences;
 mod floods;
@@ -50,4 +51,9 @@ fn assert_mitigated(site: &Site, flooding: &mut Flooding, name: &str) -> Outcome
     assert!(outcome.share_dropped >= 0.95, "{name}: {outcome:?}: {}", describe());
     assert!(requests.sent > 0 && requests.failures.is_empty(), "{name}: {requests:?}: {}", describe());
     outcome
+}
+
+/// Waits for a second in which the dropped share of the flood is as wanted.
+fn wait_until(flooding: &mut Flooding, holds: fn(f64) -> bool) {
+    eventually(PATIENCE / 4, || Ok(holds(flooding.share_dropped_during(SECOND)).then_some(()))).unwrap();
 }

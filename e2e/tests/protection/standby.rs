@@ -13,7 +13,7 @@ use sluice_frames::clients::ECHO_PORT;
 use sluice_frames::floods::Flood;
 use tempfile::TempDir;
 
-use super::{SECOND, assert_mitigated, cli, site};
+use super::{SECOND, assert_mitigated, cli, site, wait_until};
 
 fn without_operator(prefix: &str, hold_down: &str) -> Option<(Site, TempDir)> {
     let (mut site, directory) =
@@ -21,10 +21,6 @@ fn without_operator(prefix: &str, hold_down: &str) -> Option<(Site, TempDir)> {
     site.fleet.route_between_edges().unwrap();
     site.fleet.operator = None;
     Some((site, directory))
-}
-
-fn wait_until(flooding: &mut Flooding, holds: fn(f64) -> bool) {
-    eventually(PATIENCE / 4, || Ok(holds(flooding.share_dropped_during(SECOND)).then_some(()))).unwrap();
 }
 
 /// Sends a datagram from a new address, and repeats it up to three times.
@@ -74,6 +70,18 @@ fn every_surge_arrives_without_the_operator() {
         std::thread::sleep(3 * SECOND);
         let (sent, lost) = surging.finish();
         assert!(sent > 9_000 && lost == 0, "{}: {lost} of {sent} lost{}", surge.name, site.fleet.log_tails());
+    }
+}
+
+#[test]
+fn a_rebooted_node_stops_floods_without_the_operator() {
+    let Some((mut site, _directory)) = without_operator("pe", "1s") else { return };
+    site.fleet.edges[0].agent = None;
+    std::fs::remove_dir_all(site.fleet.bpffs(0)).unwrap();
+    eventually(PATIENCE, || Ok((!site.fleet.is_attached(0)?).then_some(()))).unwrap();
+    site.fleet.start_agent(0).unwrap();
+    for (flood, vector) in [(Flood::Syn, "syn-challenge"), (Flood::Ntp, "unrequested-udp")] {
+        assert_mitigated(&site, &mut Flooding::of(&site.fleet, flood, SERVER).unwrap(), vector);
     }
 }
 

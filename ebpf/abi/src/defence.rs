@@ -72,6 +72,21 @@ pub enum RetryStep {
     Repeat,
 }
 
+/// The ranks of the new flows at a service that is at its capacity. The higher one gets in first.
+pub mod flow_rank {
+    pub const FIRST: u32 = 1;
+    /// A late retry, or one from another port. A flood that replays its packets has this rank.
+    pub const REPEAT: u32 = 2;
+    /// The third and fourth attempts in a row. The sources of a flood rarely make them by chance, and those that keep sending make
+    /// them once.
+    pub const THIRD: u32 = 3;
+    pub const FOURTH: u32 = 4;
+    /// The first retry, if it is prompt and comes from the same port.
+    pub const RETRY: u32 = 5;
+    /// The node has sent UDP to the source in different seconds.
+    pub const KNOWN: u32 = 6;
+}
+
 impl Retry {
     /// Times are in ticks of 2^26 ns, about 67 ms.
     pub const TICK_SHIFT: u32 = 26;
@@ -118,7 +133,7 @@ impl Retry {
     /// budget to new clients.
     #[inline(always)]
     pub const fn step(self, tag: u32, now: u32, soonest: u32) -> RetryStep {
-        let (age, phase) = ((now << 2).wrapping_sub(self.0 as u32 & !3) >> 2, self.0 as u32 & 3);
+        let (age, phase) = self.age_and_phase(now);
         let difference = (self.0 >> 32) as u32 ^ tag;
         match phase {
             _ if difference >> 16 != 0 || age > Retry::LATEST => RetryStep::Remember,
@@ -130,6 +145,39 @@ impl Retry {
             _ if age >= Retry::PAUSE => RetryStep::Repeat,
             _ => RetryStep::Wait,
         }
+    }
+
+    /// Returns the [`flow_rank`] of an attempt, and the slot's next value. Here the phase counts the retries, up to three.
+    #[inline(always)]
+    pub const fn rank(self, tag: u32, now: u32) -> (u32, Retry) {
+        let (age, retries) = self.age_and_phase(now);
+        match (self.step(tag, now, Retry::SOONEST), retries) {
+            // Its owner would have to start over.
+            (_, 1 | 2) if !self.has_owner_of(tag) && age <= Retry::PROMPT => (flow_rank::FIRST, self),
+            (RetryStep::Remember, _) => (flow_rank::FIRST, Retry::first(tag, now)),
+            (RetryStep::Admit, _) => (flow_rank::RETRY, Retry::new(tag, now, 1)),
+            (RetryStep::Wait, 0) => (flow_rank::FIRST, self),
+            _ if age < Retry::SOONEST => (flow_rank::REPEAT, self),
+            (_, 0..=2) => (flow_rank::REPEAT + retries, Retry::new(tag, now, retries + 1)),
+            _ => (flow_rank::REPEAT, Retry::new(tag, now, retries)),
+        }
+    }
+
+    /// Whether this slot suits a packet better than the other one: it has the packet's owner, or else has been idle for longer.
+    #[inline(always)]
+    pub const fn suits_better(self, other: Retry, tag: u32, now: u32) -> bool {
+        self.has_owner_of(tag)
+            || (!other.has_owner_of(tag) && self.age_and_phase(now).0 >= other.age_and_phase(now).0)
+    }
+
+    #[inline(always)]
+    const fn has_owner_of(self, tag: u32) -> bool {
+        ((self.0 >> 32) as u32 ^ tag) >> 16 == 0
+    }
+
+    #[inline(always)]
+    const fn age_and_phase(self, now: u32) -> (u32, u32) {
+        ((now << 2).wrapping_sub(self.0 as u32 & !3) >> 2, self.0 as u32 & 3)
     }
 }
 
@@ -185,6 +233,35 @@ mod tests {
     fn siphash_agrees_with_the_test_vector_of_its_paper() {
         let hash = SipHash::<2, 4>::new([0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908]);
         assert_eq!(hash.with(0x0706_0504_0302_0100).finish(0x000e_0d0c_0b0a_0908, 15), 0xa129_ca61_49be_45e5);
+    }
+
+    #[test]
+    fn three_retries_outrank_a_source_that_keeps_sending() {
+        use flow_rank::*;
+        let ranks = |tags: [u32; 5], pause: u32| {
+            let (mut slot, mut now) = (Retry(0), 1_000);
+            tags.map(|tag| {
+                let (rank, next) = slot.rank(tag, now);
+                (slot, now) = (next, now + pause);
+                rank
+            })
+        };
+        assert_eq!(ranks([7; 5], 15), [FIRST, RETRY, THIRD, FOURTH, REPEAT]);
+        assert_eq!(ranks([1, 2, 3, 4, 5], 6), [FIRST, REPEAT, THIRD, FOURTH, REPEAT]);
+        assert_eq!(ranks([1, 2, 1 << 16, 3, 4], 6), [FIRST, REPEAT, FIRST, THIRD, FOURTH]);
+        assert_eq!(ranks([1, 2, 3, 4, 5], 33), [FIRST; 5]);
+        assert_eq!(ranks([7; 5], 0), [FIRST; 5]);
+    }
+
+    #[test]
+    fn a_packet_takes_the_slot_of_its_owner_or_else_the_older_one() {
+        let (young, old) = (Retry::first(1 << 16, 990), Retry::first(2 << 16, 900));
+        for (tag, is_young) in [(1 << 16 | 7, true), (2 << 16, false), (3 << 16, false)] {
+            assert_eq!(
+                [young.suits_better(old, tag, 1_000), old.suits_better(young, tag, 1_000)],
+                [is_young, !is_young]
+            );
+        }
     }
 
     #[test]

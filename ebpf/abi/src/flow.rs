@@ -32,6 +32,8 @@ pub const TRICKLE_BUCKETS: u32 = 64;
 const KEY_BITS: u32 = 40;
 const TAG_BITS: u32 = KEY_BITS - FLOW_BUCKETS.ilog2();
 const TAG_SHIFT: u32 = u64::BITS - TAG_BITS;
+/// Set while only incoming packets keep the entry alive. Release 0.4.0 ignores it.
+const ONE_SIDED: u64 = 1 << 40;
 const PORT_SHIFT: u32 = 24;
 const TIME_SHIFT: u32 = 4;
 const TIME_BITS: u32 = 20;
@@ -89,6 +91,8 @@ pub mod flow_request {
     pub const OR_FORWARDED: u32 = 1 << 17;
     /// The rule admits retries. Only `sluice_connection` reads this flag.
     pub const ADMITS_RETRIES: u32 = 1 << 18;
+    /// A flow on which the node has stopped sending does not count as wanted.
+    pub const TWO_SIDED: u32 = 1 << 19;
 }
 
 /// The keyed hash of a flow or a peer. It selects a bucket, and a tag within the bucket.
@@ -176,7 +180,8 @@ impl FlowEntry {
     #[inline(always)]
     pub const fn wants(self, request: u32, now: u64) -> bool {
         let least = ACKNOWLEDGED - ((request / flow_request::OR_FORWARDED) & 1) as u64;
-        self.state_at(now) >= if request & flow_request::SYN != 0 { SENT } else { least }
+        let is_refused = (self.0 / ONE_SIDED) & (request / flow_request::TWO_SIDED) as u64 & 1 != 0;
+        self.state_at(now) >= if request & flow_request::SYN != 0 { SENT } else { least } && !is_refused
     }
 
     /// Returns a renewed entry if this one, which has not expired, would do so soon. A stream that the node has requested with one
@@ -186,7 +191,7 @@ impl FlowEntry {
         if self.remaining(now) >= RENEW_BELOW {
             return None;
         }
-        Some(FlowEntry(self.0 & !(TIME_MASK << TIME_SHIFT) | (now & TIME_MASK) << TIME_SHIFT))
+        Some(FlowEntry(self.0 & !(TIME_MASK << TIME_SHIFT) | (now & TIME_MASK) << TIME_SHIFT | ONE_SIDED))
     }
 
     /// Returns the flow's entry after an outgoing packet. `packet` is the entry that this packet would make on its own.
@@ -231,6 +236,8 @@ impl FlowEntry {
 pub enum Reaction {
     /// The node had sent on the flow before the packet arrived.
     Wanted,
+    /// The same, but the node has stopped sending on the flow.
+    Tolerated,
     /// The packet began a connection or a conversation.
     Accepted,
     /// The node answered once.
@@ -298,6 +305,9 @@ impl SampledFlow {
         let entry =
             bucket.iter().map(|word| FlowEntry(*word)).find(|entry| entry.has_tag_of(self.key().tag()));
         Some(match entry.map_or(EMPTY, |entry| entry.state_at(now)) {
+            _ if self.was_wanted() && entry.is_some_and(|entry| entry.0 & ONE_SIDED != 0) => {
+                Reaction::Tolerated
+            }
             _ if self.was_wanted() => Reaction::Wanted,
             FORWARDED => return None,
             EMPTY => Reaction::Unanswered,

@@ -52,7 +52,7 @@ pub use count::{Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICT
 pub use defence::{
     NEW_FLOWS_PER_PEER, REPEATS_PER_SECOND, REPLIES_PER_NETWORK, RETRIES_PER_SECOND, RETRY_SLOTS, Retry,
     RetryStep, SOURCE_BUCKETS, SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
-    defence_result, defence_word,
+    defence_result, defence_word, flow_rank,
 };
 pub use delivery::{ClientEnd, DELIVERY_TIME_SHIFT, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 pub use exception::{

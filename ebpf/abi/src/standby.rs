@@ -6,7 +6,7 @@ pub const MAX_ARMED: usize = 64;
 pub const MAX_EXEMPT_SETS: usize = 17;
 /// The prefixes that all rules together exempt.
 pub const MAX_EXEMPTIONS: u32 = 128 * MAX_ARMED as u32;
-/// Each rule has a token bucket for its trickle, and then one for its limit.
+/// Each rule has a token bucket for its trickle or its retries, and then one for its limit.
 pub const ARMED_BUCKETS: u32 = 2 * MAX_ARMED as u32;
 
 /// The one value of the map `ARMED`. The agent writes a rule before it sets the rule's bit.
@@ -18,6 +18,8 @@ pub struct ArmedRules {
     pub armed: u64,
     /// The program disarms all rules at this time, in nanoseconds of CLOCK_MONOTONIC. The agent keeps moving it.
     pub until: u64,
+    /// One bit for each rule with [`armed_action::CAPACITY`]. These apply to the packets that the other rules admit.
+    pub capacities: u64,
     pub rules: [ArmedRule; MAX_ARMED],
     /// One bit for each UDP port that has a receiver.
     pub open_ports: [u64; 1024],
@@ -37,8 +39,11 @@ pub struct ArmedRule {
     pub interfaces: u64,
     /// One bit for the node's index of each address set whose members it exempts.
     pub exempt_sets: u64,
-    /// For [`armed_action::LIMIT`], the nanoseconds between two packets.
+    /// For [`armed_action::LIMIT`] and [`armed_action::CAPACITY`], the nanoseconds between two packets.
     pub interval: u32,
+    /// For [`armed_action::CAPACITY`], the same for a source at its share, and at the most that it can get.
+    pub share_interval: u32,
+    pub ceiling_interval: u32,
     /// The counter slot.
     pub slot: u32,
     pub action: u32,
@@ -53,6 +58,8 @@ pub mod armed_action {
     pub const DROP_UNKNOWN: u32 = 3;
     /// Drop as with `connection: Unrequested`.
     pub const DROP_UNREQUESTED: u32 = 4;
+    /// Limit the new flows.
+    pub const CAPACITY: u32 = 5;
 }
 
 pub mod armed_flags {

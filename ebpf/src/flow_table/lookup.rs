@@ -38,7 +38,7 @@ pub(super) fn live_peer(peer: FlowKey, request: u32, now: u64) -> Option<FlowEnt
 
 /// Returns the key's entry, and its address in the table.
 #[inline(always)]
-fn find(index: u32, key: FlowKey) -> Option<(*mut u64, FlowEntry)> {
+pub(super) fn find(index: u32, key: FlowKey) -> Option<(*mut u64, FlowEntry)> {
     let bucket = Bucket::at(index)?;
     let (way, entry) = bucket.find(|entry| entry.has_tag_of(key.tag()))?;
     Some((bucket.0.wrapping_add(way), entry))

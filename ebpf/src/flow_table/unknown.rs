@@ -78,13 +78,13 @@ pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u3
 
 /// A UDP client may retry from another port, so its address and the service own the slot. Any other flow owns one itself.
 #[inline(always)]
-fn retry_hash([flow, peer]: [FlowKey; 2], ports: u32, protocol: u32) -> u64 {
+pub(super) fn retry_hash([flow, peer]: [FlowKey; 2], ports: u32, protocol: u32) -> u64 {
     let owner = if protocol == protocol::UDP { peer } else { flow };
     mix(owner.bits(), (ports as u64) << 48) & !0xffff | flow.bits() & 0xffff
 }
 
 #[inline(always)]
-fn is_complete() -> bool {
+pub(super) fn is_complete() -> bool {
     // SAFETY: an aligned word of the map, which the agent writes.
     DEFENCE.get_ptr(defence_word::FLOWS_COMPLETE).is_some_and(|word| unsafe { word.read_volatile() } != 0)
 }

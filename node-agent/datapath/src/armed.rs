@@ -6,7 +6,7 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use sluice_abi::{ArmedRule, ArmedRules, Exemption, MAX_ARMED, armed_flags};
+use sluice_abi::{ArmedRule, ArmedRules, Exemption, MAX_ARMED, armed_action, armed_flags};
 
 use crate::bpf;
 
@@ -31,12 +31,13 @@ impl ArmedMaps<'_> {
         let rules = &rules[..rules.len().min(MAX_ARMED)];
         let (positions, kept) = positions(&table, rules);
         (table.armed, table.until) = (kept, u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
-        table.open_ports = [0; 1024];
+        (table.capacities, table.open_ports) = (0, [0; 1024]);
         open_ports.iter().for_each(|port| table.open_ports[usize::from(port / 64)] |= 1 << (port % 64));
         let mut exemptions = BTreeSet::new();
         for (&position, KernelRule { rule, exemptions: prefixes }) in positions.iter().zip(rules) {
             let flags = rule.flags | (u32::from(!prefixes.is_empty()) * armed_flags::HAS_EXEMPTIONS);
             table.rules[position] = ArmedRule { flags, ..*rule };
+            table.capacities |= u64::from(rule.action == armed_action::CAPACITY) << position;
             exemptions.extend(prefixes.iter().map(|prefix| exemption(position, *prefix)));
         }
         // The kernel copies the value while packets read it, so a new rule gets its bit only with the second write.
@@ -61,8 +62,9 @@ impl ArmedMaps<'_> {
 
 /// Returns the position of each rule, and the bits of those that are already armed.
 fn positions(table: &ArmedRules, rules: &[KernelRule]) -> (Vec<usize>, u64) {
-    let identity =
-        |rule: &ArmedRule| (rule.destination, rule.destination_mask, rule.signature, rule.signature_mask);
+    let identity = |rule: &ArmedRule| {
+        (rule.destination, rule.destination_mask, rule.signature, rule.signature_mask, rule.action)
+    };
     let mut kept = 0u64;
     let mut keep = |wanted: &KernelRule| {
         let is_same = |at: &usize| {

@@ -25,7 +25,7 @@ impl Node for Facts<'_> {
         use sluice_abi::Reaction as Recorded;
         match self.recorded(flow, age) {
             None => Reaction::Unknown,
-            Some(Recorded::Wanted) => Reaction::Wanted,
+            Some(Recorded::Wanted | Recorded::Tolerated) => Reaction::Wanted,
             Some(Recorded::Accepted) => Reaction::Accepted,
             Some(Recorded::Answered | Recorded::NoSuchName) => Reaction::Answered,
             Some(Recorded::Unanswered) => Reaction::Unanswered,
@@ -35,6 +35,10 @@ impl Node for Facts<'_> {
 
     fn lacks_name(&self, flow: u64, age: i64) -> bool {
         self.recorded(flow, age) == Some(sluice_abi::Reaction::NoSuchName)
+    }
+
+    fn is_one_sided(&self, flow: u64) -> bool {
+        self.recorded(flow, 0) == Some(sluice_abi::Reaction::Tolerated)
     }
 
     fn has_leader(&self) -> bool {

@@ -8,7 +8,7 @@ use sluice_datapath::{Datapath, FlowSample, SampleVerdict, StandbyRule};
 use sluice_flood::detect::{CapturedPacket, Rate};
 use sluice_flood::mine::{Packet, Reaction};
 use sluice_flood::standby::{Guard, LeaderRules, NodeSample, Rule, Traffic, Treatment, echo_limit};
-use sluice_plan::{NodePlan, Standby};
+use sluice_plan::{FlowLimit, NodePlan, Standby, StandbyDefence, protocol};
 use sluice_policy::Threshold;
 use sluice_policy::pattern::Connection;
 use sluice_proto::v1::{self, SampleNote};
@@ -71,7 +71,7 @@ impl Defences {
     /// Takes the samples of the last `elapsed`. It runs on the data plane's thread.
     pub fn tick(&mut self, datapath: &Datapath, samples: &[FlowSample], elapsed: Duration, has_leader: bool) {
         let (now, elapsed, node) = (self.now(), elapsed.as_millis() as i64, Facts { datapath, has_leader });
-        let mut has_changed = self.configure(datapath.is_paused(), now);
+        let mut has_changed = self.configure(datapath, now);
         let is_used = !self.guards.is_empty() || !self.mitigations.is_empty();
         let parsed = samples
             .iter()
@@ -95,10 +95,11 @@ impl Defences {
 
     /// Tells the leader that an armed rule has dropped the packet, and how the node had reacted to such packets.
     pub fn annotate(&mut self, sample: &FlowSample, note: &mut SampleNote) {
-        if self.treatment(sample) != Treatment::DroppedByStandby {
-            return;
-        }
-        let packet = Packet::parse(&sample.bytes, sample.length);
+        let packet = match self.treatment(sample) {
+            Treatment::DroppedByStandby => Packet::parse(&sample.bytes, sample.length),
+            Treatment::OverCapacity => None,
+            _ => return,
+        };
         let assumed = packet
             .and_then(|packet| self.guards.iter_mut().find_map(|guard| guard.assumed_reaction(&packet)));
         (note.defended, note.no_such_name) = (true, None);
@@ -127,7 +128,8 @@ impl Defences {
     }
 
     /// Returns true if the guards have got new settings.
-    fn configure(&mut self, is_paused: bool, now: i64) -> bool {
+    fn configure(&mut self, datapath: &Datapath, now: i64) -> bool {
+        let is_paused = datapath.is_paused();
         if self.configured_as_paused.replace(is_paused) == Some(is_paused) {
             return false;
         }
@@ -136,7 +138,8 @@ impl Defences {
             let position = known.iter().position(|guard| guard.settings().protection == settings.protection);
             let mut guard = position.map_or_else(Guard::default, |at| known.swap_remove(at));
             let defences = if is_paused { Vec::new() } else { settings.defences.clone() };
-            guard.configure(&Standby { defences, ..settings.clone() }, now);
+            let settings = settings.clone().for_node(|address| datapath.is_local(address));
+            guard.configure(&Standby { defences, ..settings }, now);
             self.guards.push(guard);
         }
         true
@@ -168,7 +171,14 @@ impl Defences {
         let owner = sample.owner.as_ref().map(|owner| &owner.policy);
         match (sample.verdict, sample.flow) {
             (SampleVerdict::Drop, _) if self.settings.iter().any(|one| Some(&one.protection) == owner) => {
-                Treatment::DroppedByStandby
+                match sample
+                    .owner
+                    .as_ref()
+                    .is_some_and(|owner| owner.name == StandbyDefence::Capacity.counter())
+                {
+                    true => Treatment::OverCapacity,
+                    false => Treatment::DroppedByStandby,
+                }
             }
             (SampleVerdict::Drop, _) if owner.is_some_and(|uid| self.mitigations.contains(uid)) => {
                 Treatment::DroppedByMitigation
@@ -209,16 +219,21 @@ impl Defences {
 fn standby_rule(rule: Rule, settings: &Standby) -> StandbyRule {
     let Rule { target, traffic } = rule;
     let (class, flags) = match traffic {
-        Traffic::Syns { .. } => (packet_class::SYN, 0),
+        Traffic::Syns { .. } | Traffic::NewFlows { protocol: protocol::TCP, .. } => (packet_class::SYN, 0),
         Traffic::SynAcks => (packet_class::SYN_ACK, 0),
         Traffic::Segments { .. } => (packet_class::SEGMENT, 0),
         Traffic::Fragments => (packet_class::LATER_FRAGMENT, 0),
         Traffic::EchoRequests => (packet_class::ECHO_REQUEST, 0),
         Traffic::Replies { .. } => (packet_class::OTHER, armed_flags::DIFFERENT_PORTS),
         Traffic::ClosedPorts { port: None } => (packet_class::OTHER, armed_flags::CLOSED_PORTS),
-        Traffic::ClosedPorts { .. } | Traffic::Junk { .. } | Traffic::Protocol(_) => (packet_class::OTHER, 0),
+        Traffic::ClosedPorts { .. }
+        | Traffic::Junk { .. }
+        | Traffic::Protocol(_)
+        | Traffic::NewFlows { .. } => (packet_class::OTHER, 0),
     };
+    let capacity = rule.limit(settings);
     let action = match traffic.connection() {
+        _ if capacity.is_some() => armed_action::CAPACITY,
         Some(Connection::Unknown) => armed_action::DROP_UNKNOWN,
         Some(Connection::Unrequested) => armed_action::DROP_UNREQUESTED,
         None if traffic == Traffic::EchoRequests => armed_action::LIMIT,
@@ -234,7 +249,9 @@ fn standby_rule(rule: Rule, settings: &Standby) -> StandbyRule {
         destination_port: traffic.port(),
         action,
         flags,
-        limit: echo_limit(settings.packets_per_second),
+        limit: capacity.map_or(echo_limit(settings.packets_per_second), |limit| limit.per_second.into()),
+        source_share: capacity.map_or(0, FlowLimit::share_of_source).into(),
+        source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),
         spared: Vec::new(),
     }
 }

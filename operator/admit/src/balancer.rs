@@ -42,6 +42,7 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         hashing,
         draining,
         health_check,
+        capacity,
     } = &found.spec;
     validator.require(!addresses.is_empty(), "spec.addresses", "is empty: write at least one address");
     validator.at_most(addresses.len(), MAX_ADDRESSES, "spec.addresses");
@@ -66,6 +67,7 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         },
         client_affinity: hashing.affinity == Some(Affinity::ClientIp),
         draining: draining.as_ref().map(|found| admit_draining(found, &mut validator)).unwrap_or_default(),
+        capacity: capacity.map(|found| crate::capacity::limit(found, "spec.capacity", &mut validator)),
     };
     validator.require(
         options.tunnel != Tunnel::None || options.service.is_some(),

@@ -48,6 +48,15 @@ impl Validator {
         }
     }
 
+    pub fn within(&mut self, value: u32, range: std::ops::RangeInclusive<u32>, path: &str) {
+        if !range.contains(&value) {
+            self.reject(
+                path,
+                format!("{value} is out of range: write a number from {} to {}", range.start(), range.end()),
+            );
+        }
+    }
+
     pub fn at_most(&mut self, found: usize, limit: usize, path: &str) {
         if found > limit {
             self.reject(path, format!("has {found} entries: write at most {limit}"));

@@ -3,7 +3,6 @@
 use sluice_plan::{Fleet, SamplingBudget, Sflow, Webhook};
 
 use crate::error::Validator;
-use crate::protection::check_range;
 
 /// What an agent reads from the kernel's ring without loss.
 const MAX_NODE_SAMPLES: u32 = 10_000;
@@ -14,8 +13,8 @@ const MAX_WEBHOOKS: usize = 8;
 
 pub(crate) fn check(fleet: &Fleet, validator: &mut Validator) {
     let SamplingBudget { max_samples_per_second: node, max_fleet_samples_per_second: all } = fleet.sampling;
-    check_range(node, 1, MAX_NODE_SAMPLES, "sampling.maxSamplesPerSecond", validator);
-    check_range(all, 1, MAX_FLEET_SAMPLES, "sampling.maxFleetSamplesPerSecond", validator);
+    validator.within(node, 1..=MAX_NODE_SAMPLES, "sampling.maxSamplesPerSecond");
+    validator.within(all, 1..=MAX_FLEET_SAMPLES, "sampling.maxFleetSamplesPerSecond");
     check_sflow(&fleet.sflow, validator);
     validator.at_most(fleet.notifications.webhooks.len(), MAX_WEBHOOKS, "notifications.webhooks");
     for (index, webhook) in fleet.notifications.webhooks.iter().enumerate() {

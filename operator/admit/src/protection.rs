@@ -14,7 +14,7 @@ use crate::addresses::prefixes;
 use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
 use crate::names::{check_name, set_names};
-use crate::selection;
+use crate::{capacity, selection};
 
 const DEFAULT_HOLD_DOWN: Duration = Duration::from_secs(60);
 const DEFAULT_MAX_MITIGATIONS: u32 = 16;
@@ -41,6 +41,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         hold_down,
         max_mitigations,
         defences,
+        services,
         upstream,
     } = &found.spec;
     validator.require(
@@ -52,7 +53,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
     let hold_down = hold_down.unwrap_or(DEFAULT_HOLD_DOWN);
     validator.require(hold_down.as_secs() >= 1, "spec.holdDown", "holdDown is too short: write 1s or more");
     let max_mitigations = max_mitigations.unwrap_or(DEFAULT_MAX_MITIGATIONS);
-    check_range(max_mitigations, 1, MAX_MITIGATIONS, "spec.maxMitigations", &mut validator);
+    validator.within(max_mitigations, 1..=MAX_MITIGATIONS, "spec.maxMitigations");
     let NeverDrop { cidrs, sets } = never_drop.clone().unwrap_or_default();
     let protection = Protection {
         object,
@@ -71,6 +72,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         max_mitigations,
         disabled_defences: disabled(defences.unwrap_or_default()),
         upstream: upstream.as_ref().map(|found| upstream::admit(found, &mut validator)),
+        capacities: capacity::services(services, &mut validator),
     };
     validator.finish(protection)
 }
@@ -100,16 +102,10 @@ fn admit_threshold(found: ApiThreshold, validator: &mut Validator) -> Threshold 
         );
     }
     let baseline_factor = baseline_factor.unwrap_or(default.baseline_factor);
-    check_range(baseline_factor, 2, MAX_BASELINE_FACTOR, "spec.threshold.baselineFactor", validator);
+    validator.within(baseline_factor, 2..=MAX_BASELINE_FACTOR, "spec.threshold.baselineFactor");
     Threshold {
         packets_per_second: packets_per_second.unwrap_or(default.packets_per_second),
         bits_per_second: bits_per_second.unwrap_or(default.bits_per_second),
         baseline_factor,
-    }
-}
-
-pub(crate) fn check_range(value: u32, least: u32, most: u32, path: &str, validator: &mut Validator) {
-    if !(least..=most).contains(&value) {
-        validator.reject(path, format!("{value} is out of range: write a number from {least} to {most}"));
     }
 }

@@ -40,8 +40,8 @@ pub struct Index {
     escalations: Vec<UpstreamRequest>,
     /// By uid, the only node that gets a mitigation.
     confined_mitigations: BTreeMap<String, String>,
-    /// By protection uid, the traffic whose mitigations users have rejected.
-    rejections: BTreeMap<String, Vec<sluice_plan::Rejection>>,
+    /// By protection uid.
+    standby_decisions: BTreeMap<String, sluice_policy::StandbyDecisions>,
     /// A user has paused automatic dropping.
     is_paused: bool,
     /// By balancer uid, the backends that the committed rings and drains hold.

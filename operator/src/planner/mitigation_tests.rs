@@ -130,13 +130,13 @@ fn a_protection_keeps_its_never_drop_set_and_reports_a_missing_one() {
 fn a_protection_leaves_plans_and_the_index_readable_by_the_first_release() {
     let mut operator = Operator::with(&[("new", ALL), ("old", RELEASE_0_2)]);
     let mut guard = protection(json!({}));
-    // Only the mode Auto has standby defences, and only agents that can read them get them.
-    for (mode, for_new) in [("Approve", (Schema::V3, 0)), ("Auto", (Schema::V4, 1))] {
+    // Only agents that can read the standby settings get them.
+    for mode in ["Approve", "Auto"] {
         guard["spec"]["mode"] = json!(mode);
         operator.save(&[filter("users", "Xdp", 1), guard.clone()]);
         let plans =
             ["new", "old"].map(|node| operator.plan_of(node).map(|plan| (plan.schema, plan.standby.len())));
-        assert_eq!(plans, [Some(for_new), Some((Schema::V3, 0))], "{mode}");
+        assert_eq!(plans, [Some((Schema::V4, 1)), Some((Schema::V3, 0))], "{mode}");
     }
     let bytes = operator.index.state().encode();
     let stored: Value = serde_json::from_slice(&bytes).expect("JSON");

@@ -12,7 +12,7 @@ use sluice_flood::mitigation::{Changes, DecisionError, Ledger, Mitigation, Mitig
 use sluice_flood::monitor::{Watched, WatchedProtection};
 use sluice_index::{Index, ObjectKey, Snapshot};
 use sluice_plan::Sflow;
-use sluice_policy::Protection;
+use sluice_policy::{Protection, StandbyDecisions};
 use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
 use sluice_status::NodeCounts;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -212,6 +212,11 @@ impl Mitigations {
         self.pause_replies.drain(..).for_each(|reply| _ = reply.send(()));
         let fleet = &index.state().fleet;
         for record in transitions {
+            if record.is_in_doubt() {
+                // A webhook may page someone.
+                tracing::info!(mitigation = record.name, phase = %record.phase, "{}", record.summary());
+                continue;
+            }
             tracing::warn!(mitigation = record.name, phase = %record.phase, "{}", record.summary());
             let targets =
                 Arc::new(Targets { allowed: fleet.feed_targets.clone(), own: index.own_addresses() });
@@ -235,11 +240,13 @@ impl Mitigations {
         let filters =
             self.ledger.records().iter().filter(|record| record.is_on_nodes()).filter_map(filter).collect();
         index.set_mitigations(filters);
-        let mut rejections = BTreeMap::<String, Vec<_>>::new();
+        let mut decisions = BTreeMap::<String, StandbyDecisions>::new();
         for record in self.ledger.records() {
-            rejections.entry(record.protection_uid.clone()).or_default().extend(record.rejections());
+            let own = decisions.entry(record.protection_uid.clone()).or_default();
+            own.rejections.extend(record.rejections());
+            own.capacities.extend(record.approved_capacity());
         }
-        index.restrict_standby(rejections, self.pause.is_on());
+        index.steer_standby(decisions, self.pause.is_on());
         let requests =
             self.ledger.records().iter().filter_map(|record| IndexedNetwork(index).request(record)).collect();
         index.set_escalations(requests);

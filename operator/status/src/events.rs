@@ -62,7 +62,7 @@ impl<'a> EventBuilder<'a> {
             let flood = format!("{vector} to {target}, peak {peak} packets/s");
             let note = now["message"].as_str().map_or(flood.clone(), |message| format!("{flood}; {message}"));
             let reason = if now["lifted"] == true { "Lifted" } else { phase };
-            self.add(!["Expired", "Rejected"].contains(&reason), reason, "Mitigate", note);
+            self.add(!["Expired", "Rejected", "Doubtful"].contains(&reason), reason, "Mitigate", note);
         }
         if Condition::of(now, condition_type::STALLED).status == "True" {
             self.of_conditions(before, now);

@@ -2,8 +2,8 @@
 
 use sluice_admit::export_mined_match;
 use sluice_crds::{
-    DroppedSummary, FieldShare, FloodSources, MitigationPhase as ApiPhase, MitigationRule, NodeReactions,
-    SourceShare, TrafficRate, UpstreamStatus, XdpMitigationStatus,
+    Capacity, DroppedSummary, FieldShare, FloodSources, MitigationPhase as ApiPhase, MitigationRule,
+    NodeReactions, SourceShare, TrafficRate, UpstreamStatus, XdpMitigationStatus,
 };
 use sluice_flood::detect::{Group, Rate, Sources};
 use sluice_flood::mine::{Evidence, FieldEvidence, ReactionCounts};
@@ -16,14 +16,22 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         per_second: 0,
         observed_at: rfc3339(record.ended.unwrap_or(record.started)),
     };
+    let proposal = || {
+        let limit = record.limit.filter(|_| record.phase == MitigationPhase::Doubtful)?.per_second;
+        Some(format!("it may be real clients; an approval limits each node to {limit} new flows per second"))
+    };
     XdpMitigationStatus {
         protection: record.protection.clone(),
         target: record.target.to_string(),
         vector: record.vector(),
         phase: phase(record.phase),
-        message: record.status_message().map(str::to_owned),
+        message: record.status_message().map(str::to_owned).or_else(proposal),
         only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
-        armed_by: record.armed_by.clone(),
+        armed_by: if record.is_in_doubt() { Vec::new() } else { record.armed_by.clone() },
+        limit: record.limit.map(|limit| Capacity {
+            new_flows_per_second: limit.per_second,
+            new_flows_per_second_per_source: limit.per_source,
+        }),
         lifted: record.is_lifted,
         started_at: rfc3339(record.started),
         ended_at: record.ended.map(rfc3339),
@@ -129,5 +137,6 @@ fn phase(phase: MitigationPhase) -> ApiPhase {
         MitigationPhase::Rejected => ApiPhase::Rejected,
         MitigationPhase::Expired => ApiPhase::Expired,
         MitigationPhase::Announced => ApiPhase::Announced,
+        MitigationPhase::Doubtful => ApiPhase::Doubtful,
     }
 }

@@ -1,5 +1,8 @@
 //! The defences that a node may arm by itself. The fields are encoded by position in the plan section `standby/1`.
 
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +24,73 @@ pub struct Standby {
     pub rejections: Vec<Rejection>,
     /// The node's own budget. The leader may get fewer of these samples.
     pub samples_per_second: u32,
+    pub capacities: Vec<Capacity>,
+    /// The node only reports an excess over `capacities`.
+    pub needs_approval: bool,
+    /// The limits of the records that users have approved.
+    pub approved: Vec<Capacity>,
+}
+
+impl Standby {
+    /// Returns the lowest limits of the capacities that cover this service.
+    pub fn limit_of(&self, address: IpAddr, protocol: u8, port: u16) -> Option<FlowLimit> {
+        let covering =
+            self.capacities.iter().chain(&self.approved).filter(|one| one.covers(address, protocol, port));
+        covering.map(|one| one.limit).reduce(|one, other| FlowLimit {
+            per_second: one.per_second.min(other.per_second),
+            per_source: one.per_source.into_iter().chain(other.per_source).min(),
+        })
+    }
+
+    /// Whether the node may enforce the limit of this service.
+    pub fn enforces_limit(&self, address: IpAddr, protocol: u8, port: u16) -> bool {
+        let stated = self.capacities.iter().filter(|_| !self.needs_approval);
+        self.defences.contains(&StandbyDefence::Capacity)
+            && stated.chain(&self.approved).any(|one| one.covers(address, protocol, port))
+    }
+
+    /// Gives each capacity the share of the backend that has this node's address.
+    #[must_use]
+    pub fn for_node(mut self, is_own: impl Fn(IpAddr) -> bool) -> Standby {
+        for Capacity { limit, smaller_shares, .. } in &mut self.capacities {
+            let own = std::mem::take(smaller_shares).into_iter().find(|(backend, _)| is_own(*backend));
+            limit.per_second = own.map_or(limit.per_second, |(_, share)| share);
+        }
+        self
+    }
+}
+
+/// The limit applies to each address and port separately, and to the flows that this node serves.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capacity {
+    pub target: IpNet,
+    pub protocol: u8,
+    pub ports: RangeInclusive<u16>,
+    pub limit: FlowLimit,
+    /// The backends of a load balancer that get fewer flows per second than `limit`, because their weight is lower.
+    pub smaller_shares: Vec<(IpAddr, u32)>,
+}
+
+impl Capacity {
+    fn covers(&self, address: IpAddr, protocol: u8, port: u16) -> bool {
+        self.protocol == protocol && self.ports.contains(&port) && self.target.contains(&address)
+    }
+}
+
+/// New flows per second. Reports and records contain its JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FlowLimit {
+    pub per_second: u32,
+    /// For one IPv4 address or one IPv6 /64.
+    pub per_source: Option<u32>,
+}
+
+impl FlowLimit {
+    /// Returns the rate above which a source yields to the others. The default is a tenth of the total.
+    pub fn share_of_source(self) -> u32 {
+        self.per_source.unwrap_or(self.per_second.div_ceil(10))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,15 +100,17 @@ pub enum StandbyDefence {
     UnrequestedUdp,
     NoReceiver,
     EchoLimit,
+    Capacity,
 }
 
 impl StandbyDefence {
-    pub const ALL: [StandbyDefence; 5] = [
+    pub const ALL: [StandbyDefence; 6] = [
         StandbyDefence::SynChallenge,
         StandbyDefence::OutOfStateTcp,
         StandbyDefence::UnrequestedUdp,
         StandbyDefence::NoReceiver,
         StandbyDefence::EchoLimit,
+        StandbyDefence::Capacity,
     ];
 
     /// Returns the name of the protection's counter for the packets that this defence drops.
@@ -49,6 +121,7 @@ impl StandbyDefence {
             StandbyDefence::UnrequestedUdp => "unrequested-udp",
             StandbyDefence::NoReceiver => "no-receiver",
             StandbyDefence::EchoLimit => "echo-limit",
+            StandbyDefence::Capacity => "capacity",
         }
     }
 }

@@ -403,7 +403,17 @@ fn the_advertising_section_has_these_bytes() {
 fn the_standby_section_has_these_bytes() {
     use sluice_plan::{Rejection, Standby, StandbyDefence};
     let net = "203.0.113.0/24".parse().unwrap();
+    let limit = sluice_plan::FlowLimit { per_second: 500, per_source: Some(20) };
     let standby = Standby {
+        capacities: vec![sluice_plan::Capacity {
+            target: "203.0.113.10/32".parse().unwrap(),
+            protocol: 17,
+            ports: 53..=54,
+            limit,
+            smaller_shares: vec![([192, 0, 2, 1].into(), 5)],
+        }],
+        needs_approval: true,
+        approved: Vec::new(),
         protection: "u".into(),
         defences: StandbyDefence::ALL.into(),
         targets: vec![net],
@@ -416,9 +426,11 @@ fn the_standby_section_has_these_bytes() {
         samples_per_second: 10,
     };
     let with = NodePlan { schema: Schema::V4, standby: vec![standby], ..plan() };
-    let settings = [1, 1, b'u', 5, 0, 1, 2, 3, 4, 1, 0, 203, 0, 113, 0, 24, 7, 8, 9, 0, 1, 1, b's'];
+    let settings = [1, 1, b'u', 6, 0, 1, 2, 3, 4, 5, 1, 0, 203, 0, 113, 0, 24, 7, 8, 9, 0, 1, 1, b's'];
     let rejection = [1, 0, 203, 0, 113, 0, 24, 1, 6, 1, 80];
-    let section = [&[1, 7][..], b"standby", &[1, 35], &settings, &rejection, &[10]].concat();
+    let capacity = [1, 0, 203, 0, 113, 10, 32, 17, 53, 54, 0xf4, 3, 1, 20, 1, 0, 192, 0, 2, 1, 5];
+    let section =
+        [&[1, 7][..], b"standby", &[1, 59], &settings, &rejection, &[10], &capacity, &[1, 0]].concat();
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

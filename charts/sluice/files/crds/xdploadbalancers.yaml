@@ -129,6 +129,28 @@ spec:
                 x-kubernetes-validations:
                 - message: "needs exactly one source: write static or service"
                   rule: has(self.static) != has(self.service)
+              capacity:
+                description: >-
+                  The load that all backends together can take. Backends that have an
+                  XdpProtection in the mode Auto limit the new flows above their share of it.
+                nullable: true
+                properties:
+                  newFlowsPerSecond:
+                    description: The new flows per second of all sources, for each address and port.
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    type: integer
+                  newFlowsPerSecondPerSource:
+                    description: >-
+                      The same for one IPv4 address or IPv6 /64, on each node. By default, the
+                      busiest sources get what the others leave of the total.
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                required:
+                - newFlowsPerSecond
+                type: object
               draining:
                 description: >-
                   How long a backend keeps its flows after a change has moved their ring slots to

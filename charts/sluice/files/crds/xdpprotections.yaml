@@ -223,6 +223,68 @@ spec:
                     maxProperties: 16
                     type: object
                 type: object
+              services:
+                description: >-
+                  The capacities of services. In the mode Auto, each node limits the new flows
+                  above them, also without the operator.
+                items:
+                  description: A service on the nodes or their pods.
+                  properties:
+                    capacity:
+                      description: The load that the service can take on one node.
+                      properties:
+                        newFlowsPerSecond:
+                          description: The new flows per second of all sources, for each address and port.
+                          maximum: 10000000.0
+                          minimum: 1.0
+                          type: integer
+                        newFlowsPerSecondPerSource:
+                          description: >-
+                            The same for one IPv4 address or IPv6 /64, on each node. By default, the
+                            busiest sources get what the others leave of the total.
+                          maximum: 10000000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                      required:
+                      - newFlowsPerSecond
+                      type: object
+                    cidrs:
+                      description: "The service's addresses. Default: every target of the protection."
+                      items:
+                        maxLength: 43
+                        type: string
+                        x-kubernetes-validations:
+                        - messageExpression: "'\"' + self + '\" is not a prefix: write an address and a length, such as 192.0.2.0/24'"
+                          rule: isCIDR(self) || isIP(self)
+                        - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
+                          rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
+                      maxItems: 16
+                      type: array
+                      x-kubernetes-list-type: atomic
+                    port:
+                      description: The port number, 1 to 65535.
+                      maximum: 65535.0
+                      minimum: 1.0
+                      type: integer
+                    protocol:
+                      description: TCP or UDP.
+                      enum:
+                      - TCP
+                      - UDP
+                      - tcp
+                      - udp
+                      - Tcp
+                      - Udp
+                      type: string
+                  required:
+                  - capacity
+                  - port
+                  - protocol
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
               targets:
                 description: "The destinations to protect. Default: every destination that is seen."
                 nullable: true

@@ -19,6 +19,7 @@ const BY_REACH = { Enforced: ENFORCED, Announced: ANNOUNCED };
 const PHASES = {
   AwaitingApproval: ["Awaiting approval", "warn"],
   Observed: ["Observing only", "warn"],
+  Doubtful: ["May be real clients", "warn"],
   Unmitigated: ["Not mitigated", "bad"],
   Rejected: ["Rejected", "bad"],
 };

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use sluice_crds::MitigationPhase;
 
 use super::keys::Key;
 use super::sections::{self, Detail, number};
@@ -144,7 +145,9 @@ fn summary(view: &View) -> Line {
         Span::toned(format!("  {good}/{all} {what}"), (good < all).then_some(Tone::Bad))
     };
     let mut spans = vec![Span::new(format!("Sluice {}", clock(view.time_ms))).bold()];
-    spans.push(match view.active_attacks().count() {
+    let doubts = view.active_attacks().filter(|attack| attack.phase == MitigationPhase::Doubtful).count();
+    spans.push(match view.active_attacks().count() - doubts {
+        0 if doubts > 0 => Span::toned("  unusual traffic", Tone::Doubtful),
         0 if is_known(Part::Attacks) => Span::new("  no active attack"),
         0 => Span::toned("  attacks unknown", Tone::Doubtful),
         1 => Span::toned("  1 active attack", Tone::Bad).bold(),

@@ -7,7 +7,7 @@ mod judge;
 mod limits;
 mod many;
 mod packet;
-mod policies;
+pub mod policies;
 mod probes;
 mod straight;
 mod tables;

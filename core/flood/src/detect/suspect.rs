@@ -83,6 +83,8 @@ pub struct Finding {
     /// Set if no second witness confirms the flood.
     pub sole_witness: Option<Witness>,
     pub sources: Sources,
+    /// It has no pattern, and real senders could cause the same traffic.
+    pub is_doubtful: bool,
 }
 
 impl Suspect {
@@ -122,7 +124,14 @@ impl Suspect {
         let (evidence, sole_witness) =
             (spread.map(|sample| sample.captured.clone()).collect(), self.sole_witness(&flood));
         let sources = Sources::of(&flood.iter().map(|sample| &sample.packet).collect::<Vec<_>>(), &patterns);
+        let may_be_real = |sample: &&&AttackSample| {
+            sample.packet.protocol() != TCP && sample.packet.reaction() != Reaction::Rejected
+        };
+        let is_doubtful = patterns.is_empty()
+            && !self.guards_uplink
+            && flood.iter().filter(may_be_real).count() * 2 > flood.len();
         Some(Finding {
+            is_doubtful,
             target,
             patterns,
             remainder,

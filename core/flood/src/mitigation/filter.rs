@@ -77,6 +77,14 @@ impl Mitigation {
                         per: LimitKey::Rule,
                     })
                 }
+                Some(Defence::Capacity) => {
+                    let limit = self.limit.map_or(1, |limit| limit.per_second.into());
+                    Action::RateLimit(RateLimit {
+                        rate: Rate::PacketsPerSecond(limit),
+                        burst: limit,
+                        per: LimitKey::Rule,
+                    })
+                }
                 _ => Action::Drop,
             };
             let sparing = if pattern.needs_flow() { Sparing::WantedAndForwarded } else { Sparing::Wanted };

@@ -63,11 +63,13 @@ pub enum DecisionError {
     #[error("there is no mitigation {0}: `kubectl sluice mitigations` lists them")]
     NotFound(String),
     #[error(
-        "{name} has the phase {phase}: only a mitigation in AwaitingApproval can be approved, or a rejected one while its flood lasts"
+        "{name} has the phase {phase}: only a mitigation in AwaitingApproval can be approved, a doubtful one that has a limit, or a rejected one while its flood lasts"
     )]
     NotAwaiting { name: String, phase: MitigationPhase },
     #[error("{0} has ended or has no rules, so there is nothing to reject")]
     NothingToReject(String),
+    #[error("{0} enforces a capacity that a policy or a Service states: raise or remove that capacity")]
+    StatedCapacity(String),
 }
 
 impl Ledger {
@@ -122,6 +124,9 @@ impl Ledger {
             let unmitigated =
                 self.active(|record| record.protection_uid == *uid && record.patterns.is_empty());
             if let Some(&at) = unmitigated.iter().find(|at| covering.contains(at)) {
+                if self.records[at].is_doubtful && !finding.is_doubtful {
+                    self.edit(at).is_doubtful = false;
+                }
                 self.read(at, finding.rate, now);
                 return self.update(at, Observation { rate: finding.rate, dropped: 0 }, true, now);
             }
@@ -223,7 +228,7 @@ impl Ledger {
     /// Approves or rejects a mitigation, and returns its phase. Repeating a decision changes nothing, and an approval undoes a
     /// rejection.
     pub fn decide(&mut self, name: &str, approve: bool) -> Result<MitigationPhase, DecisionError> {
-        use MitigationPhase::{Announced, AwaitingApproval, Enforced, Rejected};
+        use MitigationPhase::{Announced, AwaitingApproval, Doubtful, Enforced, Rejected};
         let at = self.records.iter().position(|record| record.name == name);
         let at = at.ok_or_else(|| DecisionError::NotFound(name.to_owned()))?;
         let record = &self.records[at];
@@ -234,12 +239,17 @@ impl Ledger {
             {
                 self.decide_escalation(at, approve)
             }
-            (true, AwaitingApproval | Rejected) if record.is_active() => {
+            (true, AwaitingApproval | Rejected | Doubtful)
+                if record.is_active() && !record.patterns.is_empty() =>
+            {
                 self.edit(at).is_approved = true;
                 self.last_seen.insert(name.to_owned(), self.now);
                 self.set_phase(at, Enforced);
             }
             (true, phase) => return Err(DecisionError::NotAwaiting { name: name.to_owned(), phase }),
+            (false, Enforced) if record.limit.is_some() && !record.is_doubtful => {
+                return Err(DecisionError::StatedCapacity(name.to_owned()));
+            }
             (false, _) if record.is_active() && !record.patterns.is_empty() => self.set_phase(at, Rejected),
             (false, _) => return Err(DecisionError::NothingToReject(name.to_owned())),
         }
@@ -372,8 +382,10 @@ impl Ledger {
 
 fn phase_of(record: &Mitigation, mode: ProtectionMode) -> MitigationPhase {
     match mode {
-        _ if record.patterns.is_empty() => MitigationPhase::Unmitigated,
         _ if record.phase == MitigationPhase::Rejected => MitigationPhase::Rejected,
+        ProtectionMode::Observe if record.limit.is_some() => MitigationPhase::Observed,
+        _ if record.is_in_doubt() => MitigationPhase::Doubtful,
+        _ if record.patterns.is_empty() => MitigationPhase::Unmitigated,
         ProtectionMode::Observe => MitigationPhase::Observed,
         ProtectionMode::Approve if !record.is_approved => MitigationPhase::AwaitingApproval,
         ProtectionMode::Approve | ProtectionMode::Auto => MitigationPhase::Enforced,

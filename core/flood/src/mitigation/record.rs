@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{FlowRule, Hash, Rejection};
+use sluice_plan::{Capacity, FlowLimit, FlowRule, Hash, Rejection};
 use sluice_policy::Protection;
 
 use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, Sources, Witness, hex_packets};
@@ -71,6 +71,12 @@ pub struct Mitigation {
     /// The last value of the approval annotation that has had its effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotation: Option<bool>,
+    /// The traffic may be real clients. Only an approval limits it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_doubtful: bool,
+    /// The limit for new flows that the nodes have armed or propose.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<FlowLimit>,
 }
 
 /// Records, metrics and the admin API contain the names of the variants.
@@ -83,6 +89,7 @@ pub enum MitigationPhase {
     Rejected,
     Expired,
     Announced,
+    Doubtful,
 }
 
 impl fmt::Display for MitigationPhase {
@@ -121,7 +128,17 @@ impl Route {
 impl Mitigation {
     /// The ledger sets the phase and the deadline.
     pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
-        let Finding { target, patterns, remainder, rate, usual, evidence, sole_witness, sources } = finding;
+        let Finding {
+            target,
+            patterns,
+            remainder,
+            rate,
+            usual,
+            evidence,
+            sole_witness,
+            sources,
+            is_doubtful,
+        } = finding;
         let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).map(|witness| match witness {
             Witness::Node(name) => name.to_string(),
             Witness::Switches => String::new(),
@@ -157,6 +174,8 @@ impl Mitigation {
             sources,
             armed_by: Vec::new(),
             annotation: None,
+            is_doubtful,
+            limit: None,
         }
     }
 
@@ -180,6 +199,7 @@ impl Mitigation {
             evidence,
             sole_witness: None,
             sources: self.sources.clone(),
+            is_doubtful: false,
         };
         let escalation = Some(Escalation { parent: self.name.clone(), route, hold_ms });
         Mitigation {
@@ -202,12 +222,30 @@ impl Mitigation {
 
     /// Returns the traffic against which nodes must arm no defence, because a user has rejected this mitigation.
     pub fn rejections(&self) -> impl Iterator<Item = Rejection> {
-        let is_rejected = self.is_active() && self.phase == MitigationPhase::Rejected;
+        let is_rejected = self.is_active() && self.phase == MitigationPhase::Rejected && self.limit.is_none();
         let services = self.patterns.iter().filter(move |_| is_rejected).map(Pattern::service);
         services.map(|(protocol, destination_port)| Rejection {
             target: self.target,
             protocol,
             destination_port,
+        })
+    }
+
+    /// Whether it describes traffic that may be real clients, and nobody has approved a limit.
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_doubtful && !self.is_approved
+    }
+
+    /// Returns the capacity that nodes must enforce because a user has approved this record.
+    pub fn approved_capacity(&self) -> Option<Capacity> {
+        (self.is_doubtful && self.phase == MitigationPhase::Enforced).then_some(())?;
+        let (protocol, port) = self.patterns.first()?.service();
+        Some(Capacity {
+            target: self.target,
+            protocol: protocol?,
+            ports: port?..=port?,
+            limit: self.limit?,
+            smaller_shares: Vec::new(),
         })
     }
 
@@ -221,7 +259,7 @@ impl Mitigation {
     /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
     /// again. A flood that some nodes drop by themselves is not known, because the others may still need a rule.
     pub fn known_flood(&self) -> Option<KnownFlood> {
-        let is_left_to_nodes = self.is_standby() && self.phase != MitigationPhase::Rejected;
+        let is_left_to_nodes = self.is_standby() && self.rejections().next().is_none();
         (self.is_active() && !self.patterns.is_empty() && !is_left_to_nodes).then(|| KnownFlood {
             name: self.name.clone(),
             target: self.target,

@@ -29,6 +29,12 @@ impl Mitigation {
         match self.phase {
             MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
+                None if self.limit.is_some() => {
+                    format!(
+                        "Limiting {flood} to {} per second on each node",
+                        self.limit.map_or(0, |limit| limit.per_second)
+                    )
+                }
                 None if self.is_standby() => {
                     format!("Dropping {flood}, as armed by {}", self.armed_by.join(", "))
                 }
@@ -42,6 +48,16 @@ impl Mitigation {
                     "Detected {flood}; it is not dropped, because the mode is Observe or mitigations are paused"
                 )
             }
+            MitigationPhase::Doubtful => match self.limit {
+                Some(limit) => format!(
+                    "Passing {flood}, which may be real clients; to limit each node to {} new flows per second, run: kubectl sluice mitigations approve {name}",
+                    limit.per_second
+                ),
+                None => format!(
+                    "Passing {flood}, which may be real clients: {}",
+                    self.message.as_deref().unwrap_or("no pattern is safe")
+                ),
+            },
             MitigationPhase::Unmitigated => {
                 format!("Cannot drop {flood}: {}", self.message.as_deref().unwrap_or("no pattern is safe"))
             }

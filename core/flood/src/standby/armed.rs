@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sluice_plan::Standby;
+
 use super::node::{Node, NodeSample, Treatment};
 use super::propose::Proposal;
 use super::report::Report;
@@ -12,7 +14,7 @@ use super::trickle::Trickle;
 use crate::detect::{CONTINUES, CapturedPacket, Interval, Meter, Rate, Regulars};
 use crate::mine::{MAX_SPARED, Pattern, Reaction};
 
-const EVIDENCE: usize = 32;
+pub(super) const EVIDENCE: usize = 32;
 /// A load balancer sees no reactions. Its challenge is wrong if it admits this many SYNs for each that it drops.
 const ADMITTED_SHARE: f64 = 0.75;
 
@@ -85,11 +87,16 @@ impl Armed {
         }
     }
 
+    pub fn with_peak(self, peak: Rate) -> Armed {
+        Armed { peak, ..self }
+    }
+
     /// Takes a matching sample of a flow that the node does not want yet.
     pub fn add(&mut self, sample: &NodeSample, threshold: Rate) {
         let (packets, length) = (f64::from(sample.rate), sample.captured.length);
         match sample.treatment {
-            Treatment::DroppedByStandby => {
+            Treatment::OverCapacity if !self.rule.is_capacity() => {}
+            Treatment::DroppedByStandby | Treatment::OverCapacity => {
                 self.dropped.add(packets, length);
                 self.regulars.add(&sample.packet, packets, false, &self.pattern);
                 (self.total, self.load) =
@@ -150,8 +157,11 @@ impl Armed {
             || (is_blind && is_flooded && admits_most)
     }
 
-    /// Spares the real senders that it has held back.
+    /// Spares the real senders that it has held back. A capacity is meant to hold them back.
     pub fn spare_regulars(&mut self) {
+        if self.rule.is_capacity() {
+            return;
+        }
         let found = self.regulars.found(self.dropped.rate.packets_per_second);
         let new: Vec<IpAddr> = found.into_iter().filter(|source| !self.spared.contains(source)).collect();
         self.spared.extend(new.into_iter().take(MAX_SPARED - self.spared.len()));
@@ -167,10 +177,10 @@ impl Armed {
         self.reactions.get(self.next_reaction % self.reactions.len().max(1)).copied().unwrap_or_default()
     }
 
-    pub fn report(&self, protection: &str, now: i64) -> Report {
+    pub fn report(&self, settings: &Standby, now: i64) -> Report {
         let ago = |at: i64| u32::try_from(now - at).unwrap_or(u32::MAX);
         Report {
-            protection: protection.to_owned(),
+            protection: settings.protection.clone(),
             rule: self.rule,
             id: self.armed_at,
             armed_ms_ago: ago(self.armed_at),
@@ -179,6 +189,8 @@ impl Armed {
             peak: self.peak,
             dropped: self.total,
             reactions: self.reactions.iter().copied().collect(),
+            limit: self.rule.limit(settings),
+            usual: None,
             evidence: self.evidence.clone(),
         }
     }

@@ -1,5 +1,6 @@
 //! The standby defences of one XdpProtection on one node.
 
+mod capacity;
 mod judge;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +9,7 @@ use std::net::IpAddr;
 use sluice_plan::Standby;
 
 use super::armed::{Armed, Ending};
+use super::crowds::Crowds;
 use super::excess::Excess;
 use super::node::{Node, NodeSample};
 use super::propose::Proposer;
@@ -19,7 +21,7 @@ use super::waiting::{Wait, Waiting};
 use crate::detect::{FLOOR_UNDER_ATTACK, Rate, Settings};
 use crate::mine::{Packet, Reaction};
 
-/// Armed rules of one protection. As many ended ones wait for their reports.
+/// Armed rules of one protection, besides its capacities. As many ended ones wait for their reports.
 const MAX_RULES: usize = 32;
 /// The interval of reports and of other work that need not be prompt.
 const SECOND: i64 = 1_000;
@@ -45,6 +47,7 @@ pub struct Guard {
     ended: Vec<Armed>,
     /// When each rule was last lifted.
     mistakes: BTreeMap<Rule, i64>,
+    crowds: Crowds,
     signs: Signs,
     senders: Senders,
     open_ports: BTreeSet<u16>,
@@ -76,10 +79,11 @@ impl Guard {
     ) -> bool {
         self.waiting.begin(elapsed, now);
         samples.for_each(|sample| self.receive(sample, node, now));
-        let (threshold, hold_down) =
-            (self.threshold(), i64::try_from(self.settings.hold_down_ms).unwrap_or(i64::MAX));
+        let hold_down = i64::try_from(self.settings.hold_down_ms).unwrap_or(i64::MAX);
+        let thresholds: Vec<Rate> = self.armed.iter().map(|armed| self.threshold_of(&armed.rule)).collect();
+        let rules = self.armed.iter_mut().zip(thresholds);
         let endings =
-            self.armed.iter_mut().map(|armed| armed.tick(node, threshold, hold_down, elapsed, now)).collect();
+            rules.map(|(armed, threshold)| armed.tick(node, threshold, hold_down, elapsed, now)).collect();
         self.end(endings, now);
         for wait in Wait::ALL {
             let mut covered = 0;
@@ -92,6 +96,7 @@ impl Guard {
             }
             self.arm_tripped(wait, covered, node, now);
         }
+        self.arm_capacities(elapsed, now);
         if now - self.tidied_at >= SECOND {
             self.tidy(node, now);
         }
@@ -126,8 +131,9 @@ impl Guard {
         for armed in self.ended.iter_mut().chain(&mut self.armed).filter(is_due).take(limit) {
             armed.reported_at = Some(now);
             armed.final_reports += u32::from(armed.ended.is_some());
-            reports.push(armed.report(&self.settings.protection, now));
+            reports.push(armed.report(&self.settings, now));
         }
+        reports.extend(self.crowds.take_reports(&self.settings, now).take(limit - reports.len()));
         self.ended.retain(|armed| armed.final_reports < FINAL_REPORTS);
         reports
     }
@@ -143,7 +149,10 @@ impl Guard {
         defences.contains(&rule.traffic.defence())
             && (!needs_retries || defences.contains(&Traffic::Junk { port: 0 }.defence()))
             && (targets.is_empty() || targets.iter().any(|net| net.contains(&rule.target)))
-            && !rejections.iter().any(|rejection| rule.is_rejected(rejection))
+            && match rule.is_capacity() {
+                true => rule.is_enforced(&self.settings),
+                false => !rejections.iter().any(|rejection| rule.is_rejected(rejection)),
+            }
     }
 
     /// `covered` is the time in which the samples arrived that have just been judged.
@@ -155,7 +164,8 @@ impl Guard {
             .filter(|((rule, _), excess)| rule.traffic == Traffic::Fragments && excess.is_positive());
         let fragments: Vec<Rule> = fragments.map(|((rule, _), _)| *rule).collect();
         for (&(wide, _), excess) in excesses.iter_mut().filter(|((_, own), _)| *own == wait) {
-            let armed: Vec<Rule> = self.armed.iter().map(|armed| armed.rule).collect();
+            let armed: Vec<Rule> =
+                self.armed.iter().map(|armed| armed.rule).filter(|rule| !rule.is_capacity()).collect();
             let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| **rule != wide));
             let share =
                 if attacks.any(|rule| rule.overlaps(&wide.target)) { FLOOR_UNDER_ATTACK } else { 1.0 };
@@ -170,7 +180,8 @@ impl Guard {
                 .filter(|one| self.allows(&one.rule) && !armed.contains(&one.rule) && armed.len() < MAX_RULES)
             {
                 Some(proposal) => {
-                    self.armed.push(Armed::new(proposal, self.threshold(), now));
+                    let threshold = self.threshold_of(&proposal.rule);
+                    self.armed.push(Armed::new(proposal, threshold, now));
                     self.find_open_ports(node, now);
                     self.has_changed = true;
                 }

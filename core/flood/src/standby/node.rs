@@ -13,6 +13,9 @@ pub trait Node {
     /// Whether that reaction was the DNS answer NXDOMAIN.
     fn lacks_name(&self, flow: u64, age: i64) -> bool;
 
+    /// Whether only incoming packets keep this wanted flow alive.
+    fn is_one_sided(&self, flow: u64) -> bool;
+
     /// Whether the node is connected to the leader.
     fn has_leader(&self) -> bool;
 
@@ -54,6 +57,8 @@ pub enum Treatment {
     /// A load balancer sent it on.
     Balanced,
     DroppedByStandby,
+    /// The limit of a service's capacity dropped it.
+    OverCapacity,
     DroppedByMitigation,
     /// A user's filter or a load balancer dropped it.
     Dropped,

@@ -107,7 +107,7 @@ impl<N: Node> Proposer<'_, N> {
                 };
                 excess.samples.iter().filter(is_answered).count() * 8 < excess.samples.len()
             }
-            Traffic::EchoRequests => true,
+            Traffic::EchoRequests | Traffic::NewFlows { .. } => true,
             Traffic::Replies { .. } => {
                 let small: Vec<&Packet> = packets().filter(|packet| !is_amplified(packet)).collect();
                 self.find_receivers(&small, false)?.0 * 2 < samples.len()

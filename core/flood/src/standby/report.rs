@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use sluice_plan::FlowLimit;
+
 use super::rule::Rule;
 use crate::detect::{CapturedPacket, Rate, hex_packets};
 use crate::mine::ReactionCounts;
@@ -25,11 +27,19 @@ pub struct Report {
     /// Estimated from samples.
     pub dropped: u64,
     pub reactions: ReactionCounts,
+    /// Set in a rule for new flows.
+    pub limit: Option<FlowLimit>,
+    /// Set if the node has armed nothing, and only proposes the limit. It is the usual rate of new flows.
+    pub usual: Option<Rate>,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,
 }
 
 impl Report {
+    pub fn is_doubtful(&self) -> bool {
+        self.usual.is_some()
+    }
+
     pub fn encode(&self) -> String {
         serde_json::to_string(self).expect("a report has string keys only")
     }

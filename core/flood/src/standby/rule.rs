@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
-use sluice_plan::{Rejection, StandbyDefence};
+use sluice_plan::{FlowLimit, Rejection, Standby, StandbyDefence};
 use sluice_policy::pattern::Connection;
 
 use crate::mine::{ACK, Condition, Conditions, Field, Fragment, Packet, Pattern, RST, ReactionCounts, SYN};
@@ -47,6 +47,11 @@ pub enum Traffic {
     EchoRequests,
     /// An IP protocol without a receiver.
     Protocol(u8),
+    /// SYNs or datagrams beyond a service's capacity.
+    NewFlows {
+        protocol: u8,
+        port: u16,
+    },
 }
 
 impl Traffic {
@@ -59,13 +64,14 @@ impl Traffic {
             }
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => StandbyDefence::NoReceiver,
             Traffic::EchoRequests => StandbyDefence::EchoLimit,
+            Traffic::NewFlows { .. } => StandbyDefence::Capacity,
         }
     }
 
     /// Returns which flows the rule drops. The challenge and the limit drop by other means.
     pub fn connection(self) -> Option<Connection> {
         match self {
-            Traffic::Syns { .. } | Traffic::EchoRequests => None,
+            Traffic::Syns { .. } | Traffic::EchoRequests | Traffic::NewFlows { protocol: TCP, .. } => None,
             // Among many ports, the node may overlook a receiver. Its clients then get in with their retry.
             Traffic::Segments { .. } | Traffic::Junk { .. } | Traffic::ClosedPorts { port: None } => {
                 Some(Connection::Unknown)
@@ -77,7 +83,7 @@ impl Traffic {
     pub fn port(self) -> Option<u16> {
         match self {
             Traffic::Syns { port } | Traffic::Segments { port } | Traffic::ClosedPorts { port } => port,
-            Traffic::Junk { port } => Some(port),
+            Traffic::Junk { port } | Traffic::NewFlows { port, .. } => Some(port),
             _ => None,
         }
     }
@@ -118,22 +124,46 @@ impl Traffic {
             Traffic::Junk { .. } => "unknown-udp",
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => "no-receiver",
             Traffic::EchoRequests => "echo-limit",
+            Traffic::NewFlows { .. } => "new-flows",
         }
     }
 }
 
 impl Rule {
+    /// Returns the rule for the new flows of the packet's service, if the packet can begin a flow.
+    pub(super) fn for_new_flows(packet: &Packet) -> Option<Rule> {
+        matches!(Traffic::of(packet)?, Traffic::Syns { .. } | Traffic::ClosedPorts { .. }).then_some(())?;
+        let traffic = Traffic::NewFlows { protocol: packet.protocol(), port: packet.destination_port()? };
+        Some(Rule { target: packet.destination().into(), traffic })
+    }
+
+    /// Returns the capacity of the service of a rule for new flows.
+    pub fn limit(&self, settings: &Standby) -> Option<FlowLimit> {
+        let Traffic::NewFlows { protocol, port } = self.traffic else { return None };
+        settings.limit_of(self.target.addr(), protocol, port)
+    }
+
+    /// Whether it is a rule for new flows that the node may arm.
+    pub(super) fn is_enforced(&self, settings: &Standby) -> bool {
+        matches!(self.traffic, Traffic::NewFlows { protocol, port } if settings.enforces_limit(self.target.addr(), protocol, port))
+    }
+
+    pub fn is_capacity(&self) -> bool {
+        matches!(self.traffic, Traffic::NewFlows { .. })
+    }
+
     pub fn protocol(&self) -> u8 {
         match self.traffic {
             Traffic::Syns { .. } | Traffic::SynAcks | Traffic::Segments { .. } => TCP,
             Traffic::EchoRequests if self.target.addr().is_ipv4() => ICMP,
             Traffic::EchoRequests => ICMPV6,
-            Traffic::Protocol(number) => number,
+            Traffic::Protocol(number) | Traffic::NewFlows { protocol: number, .. } => number,
             _ => UDP,
         }
     }
 
-    /// Whether the rule tests the packet, if its flow is unknown. A rule for closed ports also leaves out the open ones.
+    /// Whether the rule tests the packet, if its flow is unknown. A rule for closed ports also leaves out the open ones. A capacity
+    /// tests none.
     pub(super) fn matches(&self, packet: &Packet) -> bool {
         let kind = match self.traffic {
             Traffic::Syns { .. } => Traffic::Syns { port: None },
@@ -168,7 +198,9 @@ impl Rule {
     pub fn pattern(&self, attack: &[Packet], reactions: ReactionCounts) -> Pattern {
         let is_ipv4 = self.target.addr().is_ipv4();
         let own = match self.traffic {
-            Traffic::Syns { .. } => Some(Condition::equal(Field::TcpFlags(SYN | ACK | RST), SYN)),
+            Traffic::Syns { .. } | Traffic::NewFlows { protocol: TCP, .. } => {
+                Some(Condition::equal(Field::TcpFlags(SYN | ACK | RST), SYN))
+            }
             Traffic::SynAcks => Some(Condition::equal(Field::TcpFlags(SYN | ACK), SYN | ACK)),
             Traffic::Segments { .. } => Some(Condition::equal(Field::TcpFlags(SYN), 0u8)),
             Traffic::Fragments => Some(Condition::equal(Field::Fragment, Fragment::Later as u8)),

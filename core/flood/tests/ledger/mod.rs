@@ -40,6 +40,7 @@ fn finding(flood: Flood) -> Finding {
         evidence,
         sole_witness: None,
         sources: Default::default(),
+        is_doubtful: false,
     }
 }
 

@@ -6,7 +6,7 @@ use sluice_flood::mitigation::MitigationPhase::*;
 use sluice_flood::standby::Report;
 
 use super::{phases, protection, started};
-use crate::standby::world::{NTP_REPLIES, SYNS, Stream, World};
+use crate::standby::world::{NTP_REPLIES, PLAYERS, SYNS, Stream, World};
 
 fn report(flood: Stream, armed_ms_ago: u32, ended_ms_ago: Option<u32>) -> Report {
     let mut world = World::new();
@@ -67,4 +67,52 @@ fn a_rejected_record_outlasts_the_rule_that_its_node_ends() {
     let record = &ledger.records()[0];
     assert!(record.known_flood().is_some());
     assert_eq!(Vec::from_iter(record.rejections().map(|one| one.destination_port)), [Some(443)]);
+}
+
+#[test]
+fn an_approval_turns_a_doubt_into_a_capacity_and_a_rejection_takes_it_back() {
+    let (protection, mut ledger, mut world) = (protection(json!({})), Ledger::default(), World::new());
+    world.facts.sockets.insert(7777);
+    world.run(&[PLAYERS], 60_000);
+    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 2_000);
+    let doubt = world.guard.take_reports(1, world.now).remove(0);
+    ledger.adopt(&protection, "a", &doubt, 3_000);
+    let record = ledger.records()[0].clone();
+    assert!(record.phase == Doubtful && record.approved_capacity().is_none() && !record.is_on_nodes());
+    assert_eq!(ledger.decide(&record.name, true), Ok(Enforced));
+    let capacity = ledger.records()[0].approved_capacity().unwrap();
+    assert_eq!(
+        (capacity.target, capacity.ports, Some(capacity.limit)),
+        (record.target, 7777..=7777, doubt.limit)
+    );
+    let armed = Report { usual: None, id: 1, ..doubt };
+    ledger.adopt(&protection, "a", &armed, 4_000);
+    assert_eq!(ledger.decide(&record.name, false), Ok(Rejected));
+    let [record] = ledger.records() else { panic!("not one record") };
+    assert!(record.approved_capacity().is_none() && record.rejections().count() == 0);
+
+    let mut ledger = Ledger::default();
+    ledger.adopt(&protection, "a", &armed, 4_000);
+    let name = ledger.records()[0].name.clone();
+    assert!(ledger.decide(&name, false).unwrap_err().to_string().contains("raise or remove that capacity"));
+}
+
+#[test]
+fn an_approved_limit_returns_after_a_pause() {
+    let [approving, paused] = ["Approve", "Observe"].map(|mode| protection(json!({"mode": mode})));
+    let (mut ledger, mut world) = (Ledger::default(), World::new());
+    world.facts.sockets.insert(7777);
+    world.run(&[PLAYERS], 60_000);
+    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 2_000);
+    let doubt = world.guard.take_reports(1, world.now).remove(0);
+    ledger.adopt(&approving, "a", &doubt, 3_000);
+    assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), true), Ok(Enforced));
+    for (now, protection, phase) in
+        [(50_000, &paused, Observed), (100_000, &paused, Observed), (101_000, &approving, Enforced)]
+    {
+        ledger.adopt(protection, "a", &doubt, now);
+        ledger.advance(&[protection], now);
+        assert_eq!(phases(&ledger), [phase]);
+        assert_eq!(ledger.records()[0].approved_capacity().is_some(), phase == Enforced);
+    }
 }

@@ -1,6 +1,7 @@
 //! Tests the decisions of one node's guard.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod capacity;
 pub mod world;
 
 use sluice_flood::mine::Reaction::{Accepted, Answered, Rejected, Unanswered, Unknown};
@@ -160,8 +161,8 @@ fn a_challenge_for_a_distant_crowd_is_lifted_once_and_for_all() {
     let mut world = World::new();
     let (_, last) = world.run(&[Stream { reaction: (Accepted, 300), ..SYNS }], 40_000).unwrap();
     assert!(last < 2_000, "{last}");
-    let [report] = &world.guard.take_reports(4, world.now)[..] else { panic!("not one report") };
-    assert!(report.is_lifted && report.ended_ms_ago > Some(38_000), "{report:?}");
+    let [report, doubt] = &world.guard.take_reports(4, world.now)[..] else { panic!("not two reports") };
+    assert!(doubt.is_doubtful() && report.is_lifted && report.ended_ms_ago > Some(38_000), "{report:?}");
     assert_eq!(&Report::decode(&report.encode()).unwrap(), report);
 }
 

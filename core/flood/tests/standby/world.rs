@@ -78,6 +78,10 @@ impl Node for Facts {
         false
     }
 
+    fn is_one_sided(&self, flow: u64) -> bool {
+        self.reactions[flow as usize].0 == Reaction::Unanswered
+    }
+
     fn has_leader(&self) -> bool {
         self.has_leader
     }
@@ -168,6 +172,7 @@ impl World {
         self.facts.reactions.push((stream.reaction.0, stream.reaction.1, packet.is_syn()));
         let is_tested = self.guard.rules().any(|(rule, spared)| {
             rule.target.contains(&packet.destination())
+                && !rule.is_capacity()
                 && rule.pattern(&[], Default::default()).matches(&packet)
                 && !spared.contains(&packet.source())
         });

@@ -35,8 +35,11 @@ pub struct StandbyRule {
     /// One of `sluice_abi::armed_action`, and bits of `sluice_abi::armed_flags`.
     pub action: u32,
     pub flags: u32,
-    /// The packets per second that a limit passes.
+    /// The packets per second that a limit or a capacity passes.
     pub limit: u64,
+    /// For a capacity, the rate above which one source yields to the others, and the most that it can get.
+    pub source_share: u64,
+    pub source_ceiling: u64,
     /// Further sources that it leaves alone.
     pub spared: Vec<IpAddr>,
 }
@@ -67,7 +70,7 @@ impl Datapath {
 
     fn kernel_rule(&self, plan: &NodePlan, rule: &StandbyRule) -> Option<KernelRule> {
         let standby = plan.standby.iter().find(|standby| standby.protection == rule.protection)?;
-        let needs_flows = matches!(rule.action, armed_action::DROP_UNKNOWN | armed_action::DROP_UNREQUESTED);
+        let needs_flows = !matches!(rule.action, armed_action::LIMIT | armed_action::CHALLENGE);
         (standby.defences.contains(&rule.defence) && (!needs_flows || self.has_flow_evidence()))
             .then_some(())?;
         let counter = SlotKey { policy: rule.protection.clone(), name: rule.defence.counter().to_owned() };
@@ -77,6 +80,7 @@ impl Datapath {
         let ((address, length), ports) = (widened(rule.target), [rule.source_port, rule.destination_port]);
         let [source, destination] = ports.map(Option::unwrap_or_default);
         let [source_mask, destination_mask] = ports.map(|port| port.map_or(0, |_| u16::MAX));
+        let interval = |per_second: u64| (1_000_000_000 / per_second.max(1)) as u32;
         let halves = |address: u128| [(address >> 64) as u64, address as u64];
         let exemptions =
             standby.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
@@ -94,7 +98,9 @@ impl Datapath {
                     .exempt_sets
                     .iter()
                     .try_fold(0, |bits, name| Some(bits | set_bit(name)?))?,
-                interval: (1_000_000_000 / rule.limit.max(1)) as u32,
+                interval: interval(rule.limit),
+                share_interval: interval(rule.source_share),
+                ceiling_interval: interval(rule.source_ceiling.max(rule.source_share)),
                 slot: self.state.slots.get(&counter)?,
                 action: rule.action,
                 flags: rule.flags,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use sluice_abi::{armed_action, armed_flags, packet_class};
 use sluice_datapath::{Datapath, KernelSet, SlotKey, StandbyRule, receivers};
@@ -46,6 +46,8 @@ fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
         action: armed_action::DROP_UNREQUESTED,
         flags: 0,
         limit: 1,
+        source_share: 1,
+        source_ceiling: 1,
         spared: vec![Ipv4Addr::new(192, 0, 2, 2).into()],
     };
     (datapath, rule)
@@ -119,6 +121,24 @@ fn the_strictest_of_several_rules_decides() {
         assert!(!arrives(STRANGER, NODE, 9));
         datapath.arm(&[limit], &BTreeSet::new()).unwrap();
         assert_eq!([(); 2].map(|()| arrives(STRANGER, NODE, 9)), [true, false]);
+    });
+}
+
+#[test]
+fn a_capacity_limits_each_source_and_keeps_room_for_retries() {
+    world::run(|world| {
+        let (datapath, rule) = node(world, &[]);
+        let (defence, action) = (StandbyDefence::Capacity, armed_action::CAPACITY);
+        // One flow costs a second. That fills the room of a first packet, and that of a source.
+        datapath.arm(&[StandbyRule { defence, action, limit: 1, ..rule }], &BTreeSet::new()).unwrap();
+        let (started, other) = (Instant::now(), [192, 0, 2, 3]);
+        assert_eq!([STRANGER, STRANGER, other].map(|source| arrives(source, NODE, 9)), [true, false, false]);
+        assert!(arrives(other, NODE, 10) && arrives([192, 0, 2, 17], NODE, 9));
+        std::thread::sleep(Duration::from_millis(400).saturating_sub(started.elapsed()));
+        assert_eq!(
+            [[192, 0, 2, 4], STRANGER, other].map(|source| arrives(source, NODE, 9)),
+            [false, false, true]
+        );
     });
 }
 

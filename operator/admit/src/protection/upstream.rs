@@ -8,7 +8,6 @@ use sluice_crds::{
 };
 use sluice_policy::{Blackhole, FlowSpecLimits, Upstream};
 
-use super::check_range;
 use crate::addresses::prefixes;
 use crate::bgp_peer::{at_least, communities, upstream_peers};
 use crate::error::Validator;
@@ -33,7 +32,7 @@ pub fn admit(found: &ApiUpstream, validator: &mut Validator) -> Upstream {
 
 fn flow_spec(found: &UpstreamFlowSpec, validator: &mut Validator) -> FlowSpecLimits {
     let max_rules = found.max_rules.unwrap_or(DEFAULT_MAX_RULES);
-    check_range(max_rules, 1, MAX_FLOW_RULES as u32, "spec.upstream.flowSpec.maxRules", validator);
+    validator.within(max_rules, 1..=MAX_FLOW_RULES as u32, "spec.upstream.flowSpec.maxRules");
     validator.require(found.above_bits_per_second > 0, "spec.upstream.flowSpec.aboveBitsPerSecond", ZERO);
     FlowSpecLimits {
         above_bits_per_second: found.above_bits_per_second,
@@ -45,7 +44,7 @@ fn flow_spec(found: &UpstreamFlowSpec, validator: &mut Validator) -> FlowSpecLim
 fn blackhole(found: &UpstreamBlackhole, validator: &mut Validator) -> Blackhole {
     let path = |field: &str| format!("spec.upstream.blackhole.{field}");
     let max_routes = found.max_routes.unwrap_or(1);
-    check_range(max_routes, 1, MAX_BLACKHOLES, &path("maxRoutes"), validator);
+    validator.within(max_routes, 1..=MAX_BLACKHOLES, &path("maxRoutes"));
     validator.require(found.above_bits_per_second > 0, &path("aboveBitsPerSecond"), ZERO);
     validator.require(
         !found.cidrs.is_empty(),

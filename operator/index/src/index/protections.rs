@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
-use sluice_plan::{Rejection, Standby};
-use sluice_policy::{Filter, Protection};
+use sluice_plan::Standby;
+use sluice_policy::{Filter, Protection, StandbyDecisions};
 
 use super::Index;
 use crate::cluster_addresses;
@@ -39,17 +39,18 @@ impl Index {
         cluster_addresses::addresses(&self.state.fleet, &self.desired, &self.nodes().collect::<Vec<_>>())
     }
 
-    /// Sets the traffic against which nodes must not arm a defence, by protection uid. During a pause, they arm none.
-    pub fn restrict_standby(&mut self, rejections: BTreeMap<String, Vec<Rejection>>, is_paused: bool) {
-        (self.rejections, self.is_paused) = (rejections, is_paused);
+    /// Sets the users' decisions, by protection uid. During a pause, nodes arm no defence.
+    pub fn steer_standby(&mut self, decisions: BTreeMap<String, StandbyDecisions>, is_paused: bool) {
+        (self.standby_decisions, self.is_paused) = (decisions, is_paused);
     }
 
     /// Nodes drop nothing while a `neverDrop` set is missing.
     pub(super) fn standby(&self, protection: &Protection) -> Option<Standby> {
         let has_contents = |name: &String| self.sets.contents().any(|(known, _)| known == name);
-        (!self.is_paused && protection.never_drop_sets.iter().all(has_contents)).then_some(())?;
-        let rejections = self.rejections.get(&protection.object.uid).cloned().unwrap_or_default();
-        protection.standby(self.state.fleet.sampling.max_samples_per_second, rejections)
+        protection.never_drop_sets.iter().all(has_contents).then_some(())?;
+        let decisions = self.standby_decisions.get(&protection.object.uid).cloned().unwrap_or_default();
+        let decisions = StandbyDecisions { is_paused: self.is_paused, ..decisions };
+        Some(protection.standby(self.state.fleet.sampling.max_samples_per_second, decisions))
     }
 
     pub(super) fn derived_filters(&self) -> impl Iterator<Item = Versions<'_>> {

@@ -12,12 +12,13 @@ use sluice_status::Detail;
 use crate::fleet_status::FleetStatus;
 use crate::protection::counters::Counter;
 
-const ACTIVE_PHASES: [MitigationPhase; 6] = [
+const ACTIVE_PHASES: [MitigationPhase; 7] = [
     MitigationPhase::Announced,
     MitigationPhase::Enforced,
     MitigationPhase::AwaitingApproval,
     MitigationPhase::Observed,
     MitigationPhase::Unmitigated,
+    MitigationPhase::Doubtful,
     MitigationPhase::Rejected,
 ];
 

@@ -300,8 +300,10 @@ async fn assert_records_compile_to_stored_plans(release: &str) {
         );
     }
     // Classes for newer agents also have the standby defences, which those releases lack.
-    index.restrict_standby(BTreeMap::new(), true);
-    let planned = planner::plan(index.snapshot(), &store, &BackendStates::default());
+    let mut snapshot = index.snapshot();
+    let filters = snapshot.classes.values_mut().flat_map(|class| &mut class.filters);
+    filters.for_each(|filter| std::sync::Arc::make_mut(filter).standby = None);
+    let planned = planner::plan(snapshot, &store, &BackendStates::default());
     let stored: BTreeSet<_> = store.classes.values().map(|plan| plan.hash).collect();
     let compiled: BTreeSet<_> = planned.classes.values().map(|bytes| Hash::of(bytes)).collect();
     assert_eq!(compiled, stored, "the plans after each expiry");

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sluice_plan::FlowLimit;
 use sluice_policy::{Protection, ProtectionMode};
 
-use super::{Ledger, hold_down};
-use crate::detect::{Finding, Rate, Sources};
+use super::{Ledger, hold_down, phase_of};
+use crate::detect::{Finding, Sources};
 use crate::mine::{Packet, Pattern};
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 use crate::standby::{Report, Rule};
@@ -14,9 +15,11 @@ use crate::standby::{Report, Rule};
 /// The leader gets this much time to find a rule of its own, which the node then prefers. It is also the longest gap between the
 /// reports of a node that is connected.
 const GRACE_MS: i64 = 3_000;
+/// The figures of an active record are committed this often.
+const FIGURES_MS: i64 = 5_000;
 /// A rule is forgotten after this time without a report.
 const SILENT_MS: i64 = 60_000;
-/// Active records of one protection.
+/// Active records of one protection, for defences and again for limits on new flows.
 const MAX_RECORDS: usize = 32;
 /// The nodes that a record names.
 const MAX_NAMED: usize = 16;
@@ -33,6 +36,7 @@ struct ArmedRule {
     /// The name of its record.
     record: String,
     dropped: u64,
+    limit: Option<FlowLimit>,
     has_ended: bool,
     reported_at: i64,
 }
@@ -56,7 +60,8 @@ impl Ledger {
             return;
         }
         let dropped_before = self.armed.0.get(&key).map(|armed| armed.dropped);
-        let is_allowed = protection.mode == ProtectionMode::Auto
+        let is_approved = || report.rule.is_capacity() && protection.mode == ProtectionMode::Approve;
+        let is_allowed = (protection.mode == ProtectionMode::Auto || report.is_doubtful() || is_approved())
             && !protection.disabled_defences.contains(&report.rule.traffic.defence().into())
             && (protection.targets.is_empty()
                 || protection.targets.iter().any(|net| net.contains(&report.rule.target)))
@@ -65,13 +70,20 @@ impl Ledger {
             return;
         };
         let (name, has_ended) = (self.records[at].name.clone(), report.ended_ms_ago.is_some());
-        let armed = ArmedRule { record: name.clone(), dropped: report.dropped, has_ended, reported_at: now };
-        self.armed.0.insert(key, armed);
+        let (dropped, limit) = (report.dropped, report.limit);
+        let armed = ArmedRule { record: name.clone(), dropped, limit, has_ended, reported_at: now };
+        let reported_before = self.armed.0.insert(key, armed).map(|before| before.reported_at);
+        if reported_before.is_some_and(|before| before / FIGURES_MS != now / FIGURES_MS) {
+            let limits =
+                self.armed.of(&name).filter(|armed| !armed.has_ended).filter_map(|armed| armed.limit);
+            let (largest, record) = (limits.max_by_key(|limit| limit.per_second), self.edit(at));
+            // An approval must not follow the limits that nodes report.
+            record.limit = largest.filter(|_| !record.is_approved).or(record.limit);
+        }
         let record = &self.records[at];
         if record.armed_by.len() < MAX_NAMED && !record.armed_by.iter().any(|named| named == node) {
             self.edit(at).armed_by.push(node.to_owned());
         }
-        // The figures are committed with the next renewal.
         let record = Arc::make_mut(&mut self.records[at]);
         record.peak = record.peak.max(report.peak);
         record.dropped = match dropped_before {
@@ -114,8 +126,11 @@ impl Ledger {
                     }
                 }
         };
+        let is_capacity = report.rule.is_capacity();
         let is_own = |record: &Mitigation| {
             record.is_standby()
+                && record.limit.is_some() == is_capacity
+                && (record.is_doubtful == report.is_doubtful() || record.is_approved)
                 && record.target == target
                 && record.patterns.iter().map(Pattern::to_match).eq([pattern.to_match()])
         };
@@ -129,10 +144,18 @@ impl Ledger {
         if let Some(at) = self.records.iter().rposition(|record| is_concurrent(record) && is_own(record)) {
             return Some(at);
         }
-        let has_room =
-            self.active(|record| record.is_standby() && record.protection_uid == protection.object.uid).len()
-                < MAX_RECORDS;
-        let is_due = ended.is_some() || now - started >= GRACE_MS;
+        let is_alike = |record: &Mitigation| {
+            record.is_standby()
+                && record.protection_uid == protection.object.uid
+                && record.limit.is_some() == is_capacity
+        };
+        let has_room = self.active(is_alike).len() < MAX_RECORDS;
+        let is_due = match protection.mode {
+            _ if report.is_doubtful() => true,
+            ProtectionMode::Auto if is_capacity => report.limit.is_some(),
+            ProtectionMode::Auto => ended.is_some() || now - started >= GRACE_MS,
+            ProtectionMode::Approve | ProtectionMode::Observe => false,
+        };
         (has_room
             && is_due
             && !self.records.iter().any(|record| is_concurrent(record) && is_described(record)))
@@ -144,15 +167,20 @@ impl Ledger {
             patterns,
             remainder: None,
             rate: report.peak,
-            usual: Rate::default(),
+            usual: report.usual.unwrap_or_default(),
+            is_doubtful: report.is_doubtful(),
             evidence: evidence.to_vec(),
             sole_witness: None,
         };
-        let record =
-            Mitigation { armed_by: vec![node.to_owned()], ..Mitigation::new(protection, finding, started) };
+        let record = Mitigation {
+            armed_by: vec![node.to_owned()],
+            limit: report.limit,
+            ..Mitigation::new(protection, finding, started)
+        };
+        let phase = phase_of(&record, protection.mode);
         self.records.push(Arc::new(record));
         self.renew(protection, now);
-        self.set_phase(self.records.len() - 1, MitigationPhase::Enforced);
+        self.set_phase(self.records.len() - 1, phase);
         Some(self.records.len() - 1)
     }
 
@@ -161,7 +189,7 @@ impl Ledger {
         let record = &self.records[at];
         let have_all_ended = self.armed.of(&record.name).map(|armed| armed.has_ended).min() == Some(true);
         let is_over = have_all_ended && record.phase == MitigationPhase::Enforced;
-        protection.mode == ProtectionMode::Auto
+        (protection.mode == ProtectionMode::Auto || record.is_doubtful)
             && self.idle_for(at, now) < if is_over { GRACE_MS } else { hold_down(protection).max(GRACE_MS) }
     }
 }

@@ -29,6 +29,7 @@ impl Guard {
         else {
             return;
         };
+        self.count_arrival(sample, node, now);
         if sample.treatment == Treatment::Wanted {
             return self.learn(packet, Reaction::Wanted, now);
         }
@@ -42,6 +43,10 @@ impl Guard {
             (Treatment::Passed, _) if is_armed => (None, Wait::Application),
             (Treatment::Passed, Traffic::ClosedPorts { .. }) => self.sort_datagram(packet, node),
             (Treatment::Passed | Treatment::Balanced, SYNS) => (Some(kind), Wait::Handshake),
+            // The admitted SYNs show whether these are forged.
+            (Treatment::OverCapacity, SYNS) if !is_armed && !sample.is_at_backend => {
+                (Some(kind), Wait::Handshake)
+            }
             (Treatment::Passed, _) | (Treatment::Balanced, Traffic::EchoRequests) => {
                 (Some(kind), Wait::Kernel)
             }
@@ -94,12 +99,16 @@ impl Guard {
         self.signs.has(Sign::Serves(address, port)) || self.signs.has(Sign::Receives(address, port))
     }
 
-    /// Exempt are the sources that no rule drops, and the traffic whose mitigation a user has rejected.
-    fn is_exempt(&self, packet: &Packet, node: &impl Node) -> bool {
+    pub(super) fn is_never_dropped(&self, packet: &Packet, node: &impl Node) -> bool {
         let (source, settings) = (packet.source(), &self.settings);
         settings.never_drop.iter().any(|net| net.contains(&source))
             || settings.exempt_sets.iter().any(|set| node.is_in_set(set, source))
-            || settings.rejections.iter().any(|rejection| {
+    }
+
+    /// Exempt are the sources that no rule drops, and the traffic whose mitigation a user has rejected.
+    fn is_exempt(&self, packet: &Packet, node: &impl Node) -> bool {
+        self.is_never_dropped(packet, node)
+            || self.settings.rejections.iter().any(|rejection| {
                 rejection.target.contains(&packet.destination())
                     && rejection.protocol.is_none_or(|protocol| protocol == packet.protocol())
                     && rejection.destination_port.is_none_or(|port| packet.destination_port() == Some(port))
@@ -137,10 +146,13 @@ impl Guard {
                 );
             }
         }
+        let is_served = sample.treatment == Treatment::Passed
+            && (reaction == Reaction::Accepted || (is_udp && reaction.is_reply()));
+        if is_served {
+            self.count_served(&sample, now);
+        }
         if let Some(armed) = self.rule_of(&sample.packet) {
-            if sample.treatment == Treatment::Passed
-                && (reaction == Reaction::Accepted || (is_udp && reaction.is_reply()))
-            {
+            if is_served {
                 armed.add_client(&sample);
             }
             return;
@@ -154,13 +166,22 @@ impl Guard {
     }
 
     fn count(&mut self, sample: NodeSample, traffic: Traffic, wait: Wait, arrived: i64, now: i64) {
-        let (load, reaction) = (sample.load(self.threshold()), sample.packet.reaction());
+        let (target, port) = (sample.packet.destination().into(), sample.packet.destination_port());
+        let (threshold, of_service) =
+            (self.threshold(), self.threshold_of(&Rule { target, traffic: Traffic::Syns { port } }));
         let Some(excess) = self.excess(&sample.packet, traffic, wait, now) else { return };
+        // A load balancer that serves no share itself cannot tell forged SYNs from those that a backend's limit drops.
+        let sees_handshakes = sample.treatment != Treatment::Balanced || excess.failed_share(now).is_some();
+        let load = sample.load(if traffic == SYNS && sees_handshakes { of_service } else { threshold });
+        let reaction = sample.packet.reaction();
         let share = match (traffic, reaction) {
             (Traffic::EchoRequests, _) => 1.0,
             // The node's own share of a load balancer's connections stands for the others.
             (SYNS, Reaction::Unknown) if sample.treatment == Treatment::Balanced => {
                 excess.failed_share(now).unwrap_or(1.0)
+            }
+            (SYNS, _) if sample.treatment == Treatment::OverCapacity => {
+                excess.failed_share(now).unwrap_or(0.0)
             }
             // The node has only forwarded the packet.
             (_, Reaction::Unknown) => 0.0,

@@ -1,0 +1,44 @@
+//! Collects the settings of a class's standby defences, and adds the capacities of its load balancers.
+
+use sluice_plan::{Capacity, FlowLimit, Standby};
+
+use crate::flatten::ordered;
+use crate::input::{BalancerInput, ClassInput};
+
+pub(crate) fn settings(input: &ClassInput) -> Vec<Standby> {
+    let mut balancers: Vec<&BalancerInput> = input.balancers.iter().collect();
+    balancers.sort_by_key(|one| &one.balancer.object.uid);
+    let capacities: Vec<Capacity> = balancers.into_iter().flat_map(capacities).collect();
+    let filters = ordered(&input.filters);
+    let mut settings: Vec<Standby> =
+        filters.iter().filter_map(|filter| filter.standby.as_deref().cloned()).collect();
+    settings.iter_mut().for_each(|standby| standby.capacities.extend_from_slice(&capacities));
+    settings
+}
+
+/// Shares a load balancer's capacity among its healthy backends, by their weights.
+fn capacities(input: &BalancerInput) -> Vec<Capacity> {
+    let Some(total) = input.balancer.options.capacity else { return Vec::new() };
+    let backends = input.balancer.backends.iter();
+    let serving =
+        backends.filter(|backend| backend.weight > 0 && !input.unhealthy.contains(&backend.address));
+    let mut capacities = Vec::new();
+    for &address in &input.balancer.addresses {
+        let of_family = serving.clone().filter(|backend| backend.address.is_ipv4() == address.is_ipv4());
+        let sum: u64 = of_family.clone().map(|backend| u64::from(backend.weight)).sum();
+        let share = |weight: u16| (u64::from(total.per_second) * u64::from(weight)).div_ceil(sum) as u32;
+        let mut smaller_shares =
+            Vec::from_iter(of_family.map(|backend| (backend.address, share(backend.weight))));
+        let largest = smaller_shares.iter().map(|(_, share)| *share).max().unwrap_or(total.per_second);
+        smaller_shares.retain(|(_, share)| *share < largest);
+        smaller_shares.sort_unstable();
+        capacities.extend(input.balancer.ports.iter().map(|port| Capacity {
+            target: address.into(),
+            protocol: port.protocol,
+            ports: port.range(),
+            limit: FlowLimit { per_second: largest, ..total },
+            smaller_shares: smaller_shares.clone(),
+        }));
+    }
+    capacities
+}

@@ -1,0 +1,82 @@
+//! Passes new flows on to their counts, and arms the limit of a service that exceeds its capacity.
+
+use sluice_plan::protocol::TCP;
+
+use super::Guard;
+use crate::detect::Rate;
+use crate::standby::armed::Armed;
+use crate::standby::node::{Node, NodeSample, Treatment};
+use crate::standby::propose::Proposal;
+use crate::standby::rule::{Rule, Traffic};
+use crate::standby::signs::Sign;
+
+/// Armed capacities of one protection, and of one address. The second keeps one team's Service from using all of them.
+const MAX_CAPACITIES: usize = 32;
+const MAX_OF_ADDRESS: usize = 4;
+
+impl Guard {
+    /// Takes any sample as it arrives.
+    pub(super) fn count_arrival(&mut self, sample: &NodeSample, node: &impl Node, now: i64) {
+        let (packet, threshold) = (&sample.packet, self.threshold());
+        let Some(rule) = Rule::for_new_flows(packet) else { return };
+        let has_capacity = rule.limit(&self.settings).is_some();
+        if let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
+            if sample.treatment == Treatment::OverCapacity {
+                armed.add(sample, threshold);
+            }
+            return;
+        }
+        let is_served = || {
+            packet
+                .destination_port()
+                .is_some_and(|port| self.signs.has(Sign::Serves(packet.destination(), port)))
+        };
+        let is_new = match sample.treatment {
+            Treatment::Passed => has_capacity,
+            Treatment::Wanted => {
+                (has_capacity || is_served()) && sample.flow.is_some_and(|flow| node.is_one_sided(flow))
+            }
+            _ => false,
+        };
+        if is_new && !self.is_never_dropped(packet, node) {
+            self.crowds.add(rule, sample, &self.settings, now);
+        }
+    }
+
+    /// Takes a new flow that the node has served. Without a capacity only those count, because other rules see to the rest.
+    pub(super) fn count_served(&mut self, sample: &NodeSample, now: i64) {
+        if let Some(rule) =
+            Rule::for_new_flows(&sample.packet).filter(|rule| rule.limit(&self.settings).is_none())
+        {
+            self.crowds.add(rule, sample, &self.settings, now);
+        }
+    }
+
+    pub(super) fn arm_capacities(&mut self, elapsed: i64, now: i64) {
+        for (rule, samples, rate) in self.crowds.tick(&self.settings, elapsed, now) {
+            let armed = || self.armed.iter().map(|armed| armed.rule).filter(Rule::is_capacity);
+            let has_room = armed().count() < MAX_CAPACITIES
+                && armed().filter(|other| other.target == rule.target).count() < MAX_OF_ADDRESS;
+            if has_room && self.allows(&rule) && !armed().any(|other| other == rule) {
+                let proposal =
+                    Proposal { rule, samples, spared: Default::default(), rests_on_rejections: false };
+                self.armed.push(Armed::new(proposal, self.threshold_of(&rule), now).with_peak(rate));
+                self.has_changed = true;
+            }
+        }
+    }
+
+    /// Returns the rate against which the rule's traffic is measured. Forged SYNs would use up a capacity below the threshold.
+    pub(super) fn threshold_of(&self, rule: &Rule) -> Rate {
+        let threshold = self.threshold();
+        let per_second = match rule.traffic {
+            Traffic::Syns { port: Some(port) } => {
+                let service = Rule { traffic: Traffic::NewFlows { protocol: TCP, port }, ..*rule };
+                let limit = service.limit(&self.settings).filter(|_| service.is_enforced(&self.settings));
+                limit.map(|limit| threshold.packets_per_second.min(limit.per_second.into()))
+            }
+            _ => rule.limit(&self.settings).map(|limit| limit.share_of_source().into()),
+        };
+        Rate { packets_per_second: per_second.unwrap_or(threshold.packets_per_second), ..threshold }
+    }
+}

@@ -1,0 +1,104 @@
+//! Tests the limits on new flows, and the doubts about services that have none.
+
+use sluice_flood::standby::{Traffic, Treatment};
+use sluice_plan::{Capacity, FlowLimit, Standby};
+
+use super::world::*;
+
+const LIMITED: Traffic = Traffic::NewFlows { protocol: 17, port: 7777 };
+
+fn with_capacity(per_second: u32, per_source: Option<u32>) -> World {
+    let limit = FlowLimit { per_second, per_source };
+    let capacity = Capacity {
+        target: std::net::IpAddr::from(NODE).into(),
+        protocol: 17,
+        ports: 7777..=7777,
+        limit,
+        smaller_shares: Vec::new(),
+    };
+    World::with(&Standby { capacities: vec![capacity], ..settings() })
+}
+
+#[test]
+fn only_new_flows_above_the_capacity_arm_its_limit() {
+    let many = Stream { per_second: 10_000, ..PLAYERS };
+    for (stream, per_source, is_limited) in [
+        (many, None, true),
+        (Stream { per_second: 4_000, ..PLAYERS }, Some(100), false),
+        (Stream { to: POD, ..many }, None, false),
+        (Stream { treatment: Treatment::Wanted, ..many }, None, false),
+        (Stream { sources: 1, ..PLAYERS }, None, false),
+        (Stream { sources: 1, ..PLAYERS }, Some(100), true),
+    ] {
+        let mut world = with_capacity(5_000, per_source);
+        let armed = world.run(&[stream], 5_000);
+        assert_eq!(world.armed() == [LIMITED], is_limited);
+        assert!(armed.is_none_or(|(first, _)| first <= 600), "{armed:?}");
+    }
+}
+
+#[test]
+fn a_limit_lasts_while_it_drops_and_ends_with_its_capacity() {
+    let (mut world, excess) =
+        (with_capacity(100, None), Stream { treatment: Treatment::OverCapacity, ..PLAYERS });
+    world.run(&[PLAYERS], 500);
+    assert_eq!(world.run(&[excess], 30_000), Some((50, 30_000)));
+    let [report] = &world.guard.take_reports(4, world.now)[..] else { panic!("not one report") };
+    assert!(report.dropped == 30_000 && !report.is_doubtful(), "{report:?}");
+    world.guard.configure(&settings(), world.now);
+    assert_eq!(world.armed(), []);
+}
+
+#[test]
+fn without_a_capacity_a_surge_is_only_reported() {
+    let answered = Stream { per_second: 3 * THRESHOLD, ..PLAYERS };
+    let ignored_after_one_answer = Stream { treatment: Treatment::Wanted, ..DATAGRAMS };
+    for surge in [answered, ignored_after_one_answer] {
+        let mut world = World::new();
+        world.facts.sockets.insert(7777);
+        world.run(&[PLAYERS], 60_000);
+        assert_eq!(world.run(&[PLAYERS, surge], 2_000), None);
+        let [report] = &world.guard.take_reports(4, world.now)[..] else { panic!("not one report") };
+        assert!(report.is_doubtful() && report.rule.traffic == LIMITED);
+        assert!((4_000..6_000).contains(&report.limit.unwrap().per_second), "{:?}", report.limit);
+    }
+}
+
+#[test]
+fn a_service_that_was_always_busy_is_not_doubtful() {
+    let mut world = World::new();
+    world.facts.sockets.insert(7777);
+    world.run(&[Stream { per_second: 3 * THRESHOLD, ..PLAYERS }], 10_000);
+    assert_eq!(world.guard.take_reports(4, world.now), []);
+}
+
+#[test]
+fn a_capacity_that_the_node_may_not_enforce_is_proposed() {
+    let stated = with_capacity(100, Some(10)).guard.settings().clone();
+    for settings in
+        [Standby { needs_approval: true, ..stated.clone() }, Standby { defences: Vec::new(), ..stated }]
+    {
+        let mut world = World::with(&settings);
+        assert_eq!(world.run(&[PLAYERS], 2_000), None);
+        let [report] = &world.guard.take_reports(4, world.now)[..] else { panic!("not one report") };
+        assert!(report.is_doubtful() && report.limit == Some(settings.capacities[0].limit));
+    }
+}
+
+#[test]
+fn a_lasting_doubt_does_not_soon_become_usual() {
+    let mut world = World::new();
+    world.facts.sockets.insert(7777);
+    world.run(&[PLAYERS], 60_000);
+    world.run(&[Stream { per_second: 3 * THRESHOLD, ..PLAYERS }], 200_000);
+    assert_eq!(world.guard.take_reports(4, world.now).len(), 1);
+}
+
+#[test]
+fn forged_syns_above_a_capacity_get_the_challenge_below_the_threshold() {
+    let mut settings = with_capacity(200, None).guard.settings().clone();
+    (settings.capacities[0].protocol, settings.capacities[0].ports) = (6, 443..=443);
+    let mut world = World::with(&settings);
+    world.run(&[Stream { per_second: THRESHOLD / 10, ..SYNS }], 2_000);
+    assert!(world.armed().contains(&Traffic::Syns { port: Some(443) }), "{:?}", world.armed());
+}

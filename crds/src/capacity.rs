@@ -1,0 +1,39 @@
+//! The rates of new flows that a service can take.
+
+use kube::KubeSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Cidr, MAX_FEW_ENTRIES, ServiceProtocol};
+
+pub const MAX_NEW_FLOWS: u32 = 10_000_000;
+
+/// New flows are TCP connections, and the datagrams of UDP flows that the node does not answer yet.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct Capacity {
+    /// The new flows per second of all sources, for each address and port.
+    #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
+    pub new_flows_per_second: u32,
+    /// The same for one IPv4 address or IPv6 /64, on each node. By default, the busiest sources get what the others leave of the total.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
+    pub new_flows_per_second_per_source: Option<u32>,
+}
+
+/// A service on the nodes or their pods.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct ProtectedService {
+    /// The service's addresses. Default: every target of the protection.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_FEW_ENTRIES"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub cidrs: Vec<Cidr>,
+    /// TCP or UDP.
+    pub protocol: ServiceProtocol,
+    /// The port number, 1 to 65535.
+    #[schemars(range(min = 1, max = 65535))]
+    pub port: u16,
+    /// The load that the service can take on one node.
+    pub capacity: Capacity,
+}

@@ -1,0 +1,42 @@
+//! Ranks the new flows of a service that is at its capacity.
+
+use sluice_abi::flow_request::{OR_FORWARDED, TWO_SIDED};
+use sluice_abi::flow_state::CONVERSING;
+use sluice_abi::{Feature, flow_rank};
+
+use super::lookup::find;
+use super::unknown::{is_complete, retry_hash};
+use super::wanted::is_wanted;
+use super::{Flow, now};
+use crate::constants::enabled;
+use crate::packet::connection::{FORWARDED, RETRY_TESTED};
+use crate::packet::{Packet, protocol};
+use crate::retry::Slot;
+
+#[inline(always)]
+pub fn is_new_flow(packet: &Packet) -> bool {
+    packet.connection & FORWARDED == 0 && is_complete() && !is_wanted(packet, OR_FORWARDED | TWO_SIDED)
+}
+
+/// Returns the packet's [`flow_rank`], and remembers the attempt.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn rank_new_flow(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let flow = Flow::incoming(packet);
+    let keys @ [_, peer] = flow.keys();
+    if let Some((place, entry)) = find(peer.peer_bucket(), peer).filter(|_| flow.protocol == protocol::UDP) {
+        if entry.state_at(now()) == CONVERSING {
+            return flow_rank::KNOWN;
+        }
+        // A forged source must not become known because two of its flows were admitted.
+        // SAFETY: an aligned word of the map.
+        unsafe { place.write_volatile(0) };
+    }
+    // The retry test has admitted the packet, and has already used its slot.
+    if packet.connection & RETRY_TESTED != 0 {
+        return flow_rank::RETRY;
+    }
+    Slot::of_two(retry_hash(keys, flow.ports, flow.protocol)).map_or(flow_rank::FIRST, Slot::rank)
+}
