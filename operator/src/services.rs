@@ -5,8 +5,10 @@
 
 mod allocate;
 mod backoff;
+mod capacity;
 mod cluster;
 mod decide;
+mod floods;
 mod ledger;
 mod proxy_delay;
 mod request;
@@ -50,10 +52,11 @@ impl ServiceController {
         mut fleet_status: watch::Receiver<Arc<FleetStatus>>,
     ) -> Infallible {
         let (writer, mut assigned) = (Writer::new(self.client), Assigned::new());
-        let mut proxy_delay = ProxyDelay::default();
+        let (mut proxy_delay, mut announced) = (ProxyDelay::default(), floods::Announced::default());
         loop {
             let (state, fleet) = (desired.borrow_and_update().clone(), fleet_status.borrow().clone());
             let (mut retry_at, mut next_pass) = (None, Instant::now());
+            let floods = floods::active(&fleet);
             if let Some(cluster) = Cluster::read(&self.settings, &state, &fleet) {
                 let (mut decisions, begun) = (decide::decide(&cluster, &assigned), Instant::now());
                 decisions
@@ -64,13 +67,17 @@ impl ServiceController {
                 assigned = reserved
                     .map(|one| (one.service.uid().unwrap_or_default(), one.reserved.clone()))
                     .collect();
+                let events = announced.update(&decisions.services, &floods);
                 next_pass += next_pass.elapsed() * PAUSE_FACTOR;
                 retry_at = writer.write(decisions).await.into_iter().chain(proxy_delay.end_pass(begun)).min();
+                writer.write_events(events).await;
             }
             sleep_until(next_pass.max(Instant::now() + PAUSE)).await;
             let is_other = |new: &Arc<FleetStatus>| {
                 new.is_leader != fleet.is_leader
                     || new.balancers != fleet.balancers
+                    || (new.is_paused, &new.protections) != (fleet.is_paused, &fleet.protections)
+                    || !floods::have_same_phases(&floods::active(new), &floods)
                     || (new.pools_version, &new.pools) != (fleet.pools_version, &fleet.pools)
             };
             tokio::select! {

@@ -10,7 +10,7 @@ use sluice_admit::{Taken, interface_selector, label_selector, pools_of};
 use sluice_crds::XdpLoadBalancer;
 use sluice_index::{Desired, ServiceKey};
 use sluice_plan::Fleet;
-use sluice_policy::{AddressPool, Balancer};
+use sluice_policy::{AddressPool, Balancer, Protection};
 
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
@@ -28,6 +28,8 @@ pub struct Cluster<'a> {
     pub pools: &'a [AddressPool],
     /// The addresses in the pools that belong to nodes, control endpoints, pods or Services.
     pub taken: Taken,
+    /// Empty while automatic dropping is paused.
+    pub protections: Vec<&'a Protection>,
 }
 
 impl<'a> Cluster<'a> {
@@ -49,6 +51,7 @@ impl<'a> Cluster<'a> {
             enforced: &status.balancers,
             pools: &status.pools,
             taken: taken(fleet, desired, status),
+            protections: status.protections.values().filter(|_| !status.is_paused).collect(),
         })
     }
 

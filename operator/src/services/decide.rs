@@ -12,10 +12,11 @@ use sluice_index::{ServiceKey, check_service_ports, generated_for, ingress_addre
 use sluice_policy::Balancer;
 
 use super::allocate::Allocation;
+use super::capacity::{self, Protected};
 use super::cluster::{Assigned, Cluster, addresses_of};
 use super::ledger::{Ledger, Moves};
 use super::request::{Request, check_family, generate, invalid, is_managed};
-use super::status::{Problem, Status, has_condition, is_ready, readiness};
+use super::status::{Problem, Status, StatusUpdate, has_condition, is_ready, readiness};
 
 const SLOTS_OF_0_3: u32 = 4096;
 
@@ -32,6 +33,14 @@ pub struct Decision<'a> {
     pub status: Status,
     /// The addresses that the next pass must not give to another Service.
     pub reserved: Vec<IpAddr>,
+    pub protected: Protected,
+}
+
+impl Decision<'_> {
+    /// Returns the next write to the Service's status, if it needs one.
+    pub fn update(&self, now: jiff::Timestamp) -> Option<StatusUpdate> {
+        self.status.update(self.service, now).or_else(|| capacity::update(self.service, &self.protected, now))
+    }
 }
 
 /// A Service that Sluice serves, with its balancers.
@@ -102,7 +111,13 @@ fn attempt<'a>(
                 .all(|vip| ledger.held(&one.key).contains(&vip)),
         };
         kept.extend(one.generated.filter(|_| keeps_generated).map(|old| (old.namespace(), old.name_any())));
-        let decision = result.unwrap_or_else(|problem| one.keep(problem, &ledger));
+        let mut decision = result.unwrap_or_else(|problem| one.keep(problem, &ledger));
+        decision.protected = capacity::protected(
+            one.service,
+            &decision.reserved,
+            one.written.is_empty(),
+            &cluster.protections,
+        );
         ledger.hold(&one.key, &decision.reserved);
         services.push(decision);
     }
@@ -141,7 +156,7 @@ fn release<'a>(service: &'a Service, cluster: &Cluster) -> Decision<'a> {
     let is_ours =
         |address: &IpAddr| cluster.pools.iter().any(|pool| !pool.is_retired && pool.holds(*address));
     let status = Status::Released { clears_addresses: ingress_addresses(service).iter().any(is_ours) };
-    Decision { service, write: None, status, reserved: Vec::new() }
+    Decision { service, write: None, status, reserved: Vec::new(), protected: None }
 }
 
 impl<'a> Managed<'a> {
@@ -153,6 +168,8 @@ impl<'a> Managed<'a> {
             Allocation { cluster, ledger, key, service, request: &request, foreign }.addresses()?;
         let mut wanted = generate(self.service, &request, &addresses, cluster.settings);
         cluster.place(&mut wanted);
+        wanted.spec.capacity =
+            capacity::stated(service).unwrap_or_else(|_| self.generated.and_then(|old| old.spec.capacity));
         // Release 0.3.0 wrote larger rings, and shrinking one would move connections.
         if self.generated.is_some_and(|existing| existing.spec.hashing.slots == SLOTS_OF_0_3) {
             wanted.spec.hashing.slots = SLOTS_OF_0_3;
@@ -177,6 +194,7 @@ impl<'a> Managed<'a> {
             service: self.service,
             write,
             reserved: addresses.clone(),
+            protected: None,
             status: Status::Served { addresses, ready },
         })
     }
@@ -216,6 +234,7 @@ impl<'a> Managed<'a> {
                 service: self.service,
                 write: None,
                 reserved: addresses.clone(),
+                protected: None,
                 status: Status::Served { addresses, ready },
             }),
         }
@@ -245,6 +264,7 @@ impl<'a> Managed<'a> {
             write: None,
             status: Status::Served { addresses, ready: Err(problem) },
             reserved,
+            protected: None,
         }
     }
 }

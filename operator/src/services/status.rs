@@ -70,16 +70,21 @@ pub fn readiness(balancer: &XdpLoadBalancer) -> Result<String, Problem> {
     }
 }
 
-fn condition(service: &Service) -> Option<&Condition> {
-    service.status.iter().flat_map(|status| &status.conditions).flatten().find(|one| one.type_ == READY)
+pub fn condition<'a>(service: &'a Service, type_: &str) -> Option<&'a Condition> {
+    service.status.iter().flat_map(|status| &status.conditions).flatten().find(|one| one.type_ == type_)
 }
 
 pub fn is_ready(service: &Service) -> bool {
-    condition(service).is_some_and(|ready| ready.status == "True")
+    condition(service, READY).is_some_and(|ready| ready.status == "True")
 }
 
 pub fn has_condition(service: &Service) -> bool {
-    condition(service).is_some()
+    service
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .flatten()
+        .any(|one| one.type_.starts_with("sluice.dev/"))
 }
 
 impl Status {
@@ -88,6 +93,7 @@ impl Status {
         match self {
             Status::Served { addresses, ready } => served(service, addresses, ready, now),
             Status::Released { clears_addresses } => {
+                condition(service, READY)?;
                 let mut patch = json!({"conditions": [{"type": READY, "$patch": "delete"}]});
                 if *clears_addresses {
                     patch["loadBalancer"] = json!({"ingress": null});
@@ -98,37 +104,60 @@ impl Status {
     }
 }
 
+/// Returns the status, reason and message of a condition.
+fn parts(result: &Result<String, Problem>) -> (&str, &str, &str) {
+    let (status, why, message) = match result {
+        Ok(message) => ("True", reason::PROGRAMMED, message),
+        Err(problem) => ("False", problem.reason.as_str(), &problem.message),
+    };
+    (status, why, &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)])
+}
+
+fn says(condition: &Condition, result: &Result<String, Problem>) -> bool {
+    (&*condition.status, &*condition.reason, &*condition.message) == parts(result)
+}
+
+/// Returns the condition for a patch, or `None` if the Service already has it.
+pub fn changed_condition(
+    service: &Service,
+    type_: &str,
+    result: &Result<String, Problem>,
+    now: jiff::Timestamp,
+) -> Option<Value> {
+    let (previous, generation) = (condition(service, type_), service.metadata.generation);
+    if previous.is_some_and(|old| says(old, result) && old.observed_generation == generation) {
+        return None;
+    }
+    let (status, why, message) = parts(result);
+    let since = previous.filter(|old| old.status == status).map_or(now, |old| old.last_transition_time.0);
+    Some(json!({
+        "type": type_,
+        "status": status,
+        "reason": why,
+        "message": message,
+        "observedGeneration": generation,
+        "lastTransitionTime": since.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+    }))
+}
+
 fn served(
     service: &Service,
     addresses: &[IpAddr],
     ready: &Result<String, Problem>,
     now: jiff::Timestamp,
 ) -> Option<StatusUpdate> {
-    let (status, why, message) = match ready {
-        Ok(message) => ("True", reason::PROGRAMMED, message),
-        Err(problem) => ("False", problem.reason.as_str(), &problem.message),
-    };
-    let message = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
-    let (previous, generation) = (condition(service), service.metadata.generation);
-    let is_known =
-        previous.is_some_and(|old| (&*old.status, &*old.reason, &*old.message) == (status, why, message));
-    let is_published = ingress_addresses(service) == addresses;
-    if is_known && is_published && previous.is_some_and(|old| old.observed_generation == generation) {
+    let (changed, is_published) =
+        (changed_condition(service, READY, ready, now), ingress_addresses(service) == addresses);
+    if changed.is_none() && is_published {
         return None;
     }
-    let since = previous.filter(|old| old.status == status).map_or(now, |old| old.last_transition_time.0);
     let ingress: Vec<Value> = addresses.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
-    let patch = json!({
-        "loadBalancer": {"ingress": ingress},
-        "conditions": [{
-            "type": READY,
-            "status": status,
-            "reason": why,
-            "message": message,
-            "observedGeneration": generation,
-            "lastTransitionTime": since.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-        }],
-    });
+    let mut patch = json!({"loadBalancer": {"ingress": ingress}});
+    if let Some(changed) = changed {
+        patch["conditions"] = json!([changed]);
+    }
+    let (is_known, (_, why, message)) =
+        (condition(service, READY).is_some_and(|old| says(old, ready)), parts(ready));
     let mut events = Vec::new();
     if !is_published && !addresses.is_empty() {
         let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
@@ -147,7 +176,8 @@ fn served(
     Some(StatusUpdate { patch, events })
 }
 
-fn event(type_: EventType, reason: &str, note: String) -> Event {
+pub fn event(type_: EventType, reason: &str, mut note: String) -> Event {
+    note.truncate(note.floor_char_boundary(MAX_MESSAGE_BYTES));
     Event {
         type_,
         reason: reason.to_owned(),

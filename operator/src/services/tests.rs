@@ -214,3 +214,35 @@ fn two_services_exchange_their_addresses() {
         world.expect(other, "[203.0.113.5] Pending");
     }
 }
+
+#[test]
+fn a_bad_capacity_gets_a_condition_and_the_last_good_one_stays() {
+    let mut world = World::with_pool(&[POOL]);
+    let state = |world: &mut World, total: &str, source: &str| {
+        let annotations = json!({"sluice.dev/new-flows-per-second": total, "sluice.dev/new-flows-per-second-per-source": source});
+        world.apply("shop", json!({"annotations": annotations}));
+        (world.settle("shop"), world.balancers[0].spec.capacity.map(|one| one.new_flows_per_second))
+    };
+    assert!(
+        state(&mut world, "500", "")
+            .0
+            .contains("NoProtection: no XdpProtection in the mode Auto covers 203.0.113.1")
+    );
+    let spec = serde_json::from_value(json!({"interfaces": {"defaultRoute": true}})).unwrap();
+    world
+        .protections
+        .push(sluice_admit::admit_protection(&sluice_crds::XdpProtection::new("edge", spec)).unwrap());
+    for (total, source, expected, capacity) in [
+        (" 500 ", "20", "Programmed: protected nodes limit each port to 500", Some(500)),
+        ("2k", "", "Invalid: annotation sluice.dev/new-flows-per-second: found \"2k\"", Some(500)),
+        ("0", "", "write a whole number from 1 to 10000000", Some(500)),
+        ("100", "101", "per-source: found \"101\": write a whole number from 1 to 100", Some(500)),
+        ("", "5", "it needs a total", Some(500)),
+    ] {
+        let (status, found) = state(&mut world, total, source);
+        assert!(status.starts_with("[203.0.113.1] Pending") && status.contains(expected), "{status}");
+        assert_eq!(found, capacity);
+    }
+    let (status, found) = state(&mut world, "", "");
+    assert!(!status.contains("annotation") && found.is_none(), "{status}");
+}

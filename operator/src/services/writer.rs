@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::stream::iter;
 use k8s_openapi::api::core::v1::Service;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::runtime::events::{Recorder, Reporter};
+use kube::runtime::events::{Event, Recorder, Reporter};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 use sluice_crds::{XdpLoadBalancer, reason};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::backoff::Backoff;
 use super::decide::{Decision, Decisions};
-use super::status::{Problem, Status};
+use super::status::{Problem, Status, StatusUpdate};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The Services that are written at the same time.
@@ -67,8 +67,9 @@ impl Writer {
     }
 
     /// Writes the balancer first, so that no address is published without one.
-    async fn write_service(&self, Decision { service, write, mut status, .. }: Decision<'_>) {
-        if let Some(balancer) = write {
+    async fn write_service(&self, mut decision: Decision<'_>) {
+        let service = decision.service;
+        if let Some(balancer) = decision.write.take() {
             match self.write_balancer(&balancer).await {
                 Outcome::Written => {}
                 Outcome::Deferred => return,
@@ -79,11 +80,13 @@ impl Writer {
                         balancer.name_any()
                     );
                     let ready = Err(Problem::new(reason::WRITE_FAILED, message));
-                    status = Status::Served { addresses: ingress_addresses(service), ready };
+                    decision.status = Status::Served { addresses: ingress_addresses(service), ready };
                 }
             }
         }
-        self.write_status(service, &status).await;
+        if let Some(update) = decision.update(jiff::Timestamp::now()) {
+            self.write_status(service, update).await;
+        }
     }
 
     async fn write_balancer(&self, balancer: &XdpLoadBalancer) -> Outcome {
@@ -96,8 +99,7 @@ impl Writer {
         }
     }
 
-    async fn write_status(&self, service: &Service, status: &Status) {
-        let Some(update) = status.update(service, jiff::Timestamp::now()) else { return };
+    async fn write_status(&self, service: &Service, update: StatusUpdate) {
         let api = Api::<Service>::namespaced(self.client.clone(), &service.namespace().unwrap_or_default());
         let metadata = json!({"resourceVersion": service.resource_version()});
         let patch = Patch::Strategic(json!({"metadata": metadata, "status": update.patch}));
@@ -109,13 +111,23 @@ impl Writer {
             return;
         };
         for event in update.events {
-            // A shared recorder would merge Events of one reason and keep the first note.
-            let recorder = Recorder::new(self.client.clone(), Reporter::from(CONTROLLER));
-            if let Ok(Err(error)) =
-                timeout(CALL_TIMEOUT, recorder.publish(&event, &service.object_ref(&()))).await
-            {
-                tracing::warn!(object = describe(service), %error, "cannot write an Event");
-            }
+            self.write_event(service, event).await;
+        }
+    }
+
+    pub async fn write_events(&self, events: Vec<(&Service, Event)>) {
+        iter(events)
+            .for_each_concurrent(CONCURRENCY, |(service, event)| self.write_event(service, event))
+            .await;
+    }
+
+    async fn write_event(&self, service: &Service, event: Event) {
+        // A shared recorder would merge Events of one reason and keep the first note.
+        let recorder = Recorder::new(self.client.clone(), Reporter::from(CONTROLLER));
+        if let Ok(Err(error)) =
+            timeout(CALL_TIMEOUT, recorder.publish(&event, &service.object_ref(&()))).await
+        {
+            tracing::warn!(object = describe(service), %error, "cannot write an Event");
         }
     }
 

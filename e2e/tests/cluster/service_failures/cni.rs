@@ -67,6 +67,7 @@ fn everything_works(name: &str, options: &[&str]) {
     lan.sessions_survive_a_second_pod(vip);
     lan.uploads_need_no_icmp(vip);
     lan.protection_spares_crowds_and_stops_floods(vip, node_port);
+    lan.an_annotation_limits_a_crowd_at_its_service(vip);
 }
 
 impl Lan {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sluice_admit::{Taken, admit_balancer};
 use sluice_crds::XdpLoadBalancer;
 use sluice_index::{ServiceKey, ingress_addresses};
-use sluice_policy::{AddressPool, Balancer};
+use sluice_policy::{AddressPool, Balancer, Protection};
 
 use crate::args::ServiceArgs;
 use crate::services::cluster::{Assigned, Cluster};
@@ -24,6 +24,7 @@ pub struct World {
     pub enforced: Vec<Arc<Balancer>>,
     pub pools: Vec<AddressPool>,
     pub taken: Taken,
+    pub protections: Vec<Protection>,
     pub assigned: Assigned,
     /// The reason of every Event so far.
     pub events: Vec<String>,
@@ -32,6 +33,19 @@ pub struct World {
 fn key(name: &str) -> ServiceKey {
     let (namespace, name) = name.split_once('/').unwrap_or(("web", name));
     ServiceKey::new(namespace, name)
+}
+
+/// Applies a strategic merge patch of a status.
+fn patched(mut status: Value, patch: &Value) -> Value {
+    let list = |value: &Value| value["conditions"].as_array().cloned().unwrap_or_default();
+    let (mut conditions, changes) = (list(&status), list(patch));
+    conditions.retain(|old| changes.iter().all(|new| new["type"] != old["type"]));
+    conditions.extend(changes.into_iter().filter(|new| new["$patch"].is_null()));
+    status["conditions"] = conditions.into();
+    if let Some(balancer) = patch.get("loadBalancer") {
+        status["loadBalancer"] = balancer.clone();
+    }
+    status
 }
 
 impl World {
@@ -97,20 +111,22 @@ impl World {
             enforced: &self.enforced,
             pools: &self.pools,
             taken: self.taken.clone(),
+            protections: self.protections.iter().collect(),
         };
         let decisions = decide(&cluster, &std::mem::take(&mut self.assigned));
         let mut writes = decisions.obsolete.len();
         self.balancers.retain(|old| !decisions.obsolete.contains(&old));
         for decision in decisions.services {
+            let update = decision.update(jiff::Timestamp::UNIX_EPOCH);
             self.assigned.insert(decision.service.uid().unwrap(), decision.reserved);
             if let Some(balancer) = decision.write {
                 self.balancers.retain(|old| old.name_any() != balancer.name_any());
                 self.balancers.push(balancer);
                 writes += 1;
             }
-            if let Some(mut update) = decision.status.update(decision.service, jiff::Timestamp::UNIX_EPOCH) {
-                update.patch["conditions"].as_array_mut().unwrap().retain(|one| one["$patch"].is_null());
-                let status = serde_json::from_value(update.patch).unwrap();
+            if let Some(update) = update {
+                let status =
+                    serde_json::from_value(patched(json!(decision.service.status), &update.patch)).unwrap();
                 self.services.insert(
                     ServiceKey::of(decision.service),
                     Arc::new(Service { status, ..decision.service.clone() }),

@@ -53,6 +53,39 @@ impl Lan {
         assert!(!self.kubectl("get xdpprotection/all -o=yaml").contains("NoFlowEvidence"));
     }
 
+    /// Needs the protection.
+    pub(super) fn an_annotation_limits_a_crowd_at_its_service(&self, vip: SocketAddr) {
+        let has_event = |reason: &str| {
+            let selector = format!("involvedObject.kind=Service,involvedObject.name=web,reason={reason}");
+            !self.kubectl(&format!("get events --field-selector={selector} -o=name")).is_empty()
+        };
+        assert!(has_event("Flood") && has_event("UnusualTraffic"), "{}", self.kubectl("get events"));
+        let annotate = |value: &str, is_protected: bool| {
+            self.kubectl(&format!(
+                "annotate --overwrite service/web sluice.dev/new-flows-per-second={value}"
+            ));
+            self.kubectl(&format!(
+                "wait service/web --for=condition=sluice.dev/Protected={is_protected} --timeout=60s"
+            ));
+        };
+        annotate("200", true);
+        annotate("many", false);
+        let sessions = self.client.open_sessions(vip, 10).unwrap();
+        let use_sessions = || {
+            sessions.iter().for_each(|session| assert_eq!(session.request().unwrap(), session.pod));
+            sleep(Duration::from_secs(1));
+        };
+        (0..3).for_each(|_| use_sessions());
+        self.while_sending(Packets::Datagrams, vip, || {
+            self.wait("the Service has an Event", || has_event("OverCapacity"));
+            let before = self.dropped();
+            self.wait("the crowd is limited", || {
+                use_sessions();
+                self.dropped() > before + 5_000
+            });
+        });
+    }
+
     fn dropped(&self) -> u64 {
         let list: Value = serde_json::from_str(&self.kubectl("get xdpmitigations -o=json")).unwrap();
         let records = list["items"].as_array().unwrap().iter();

@@ -1,0 +1,105 @@
+//! Reads the capacity that a Service states, and reports in a condition whether the nodes enforce it.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt;
+use kube::runtime::events::EventType;
+use serde_json::json;
+use sluice_crds::{Capacity, MAX_NEW_FLOWS, reason};
+use sluice_policy::{Protection, ProtectionMode};
+
+use super::request::invalid;
+use super::status::{Problem, StatusUpdate, changed_condition, condition, event};
+
+const TOTAL_ANNOTATION: &str = "sluice.dev/new-flows-per-second";
+const SOURCE_ANNOTATION: &str = "sluice.dev/new-flows-per-second-per-source";
+/// The type of the condition. Only a Service with one of the annotations has it.
+pub const PROTECTED: &str = "sluice.dev/Protected";
+
+/// The message of a true condition, or the reason for a false one.
+pub type Protected = Option<Result<String, Problem>>;
+
+pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
+    let read = |name: &str, most: u32| {
+        let Some(text) =
+            service.annotations().get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
+        else {
+            return Ok(None);
+        };
+        let number = text.parse().ok().filter(|number| (1..=most).contains(number));
+        let shown: String = text.chars().take(32).collect();
+        let error =
+            || invalid(format!("annotation {name}: found {shown:?}: write a whole number from 1 to {most}"));
+        number.ok_or_else(error).map(Some)
+    };
+    let total = read(TOTAL_ANNOTATION, MAX_NEW_FLOWS)?;
+    match (total, read(SOURCE_ANNOTATION, total.unwrap_or(MAX_NEW_FLOWS))?) {
+        (None, Some(_)) => {
+            Err(invalid(format!("annotation {SOURCE_ANNOTATION}: it needs a total: add {TOTAL_ANNOTATION}")))
+        }
+        (total, per_source) => Ok(total.map(|total| Capacity {
+            new_flows_per_second: total,
+            new_flows_per_second_per_source: per_source,
+        })),
+    }
+}
+
+/// `protections` are those that may drop packets now. `is_generated` is false if users write the Service's balancers.
+pub fn protected(
+    service: &Service,
+    addresses: &[IpAddr],
+    is_generated: bool,
+    protections: &[&Protection],
+) -> Protected {
+    let capacity = match stated(service).transpose()? {
+        Ok(capacity) if is_generated => capacity,
+        Ok(_) => {
+            let message = format!(
+                "annotation {TOTAL_ANNOTATION}: the Service has its own XdpLoadBalancer: write spec.capacity there"
+            );
+            return Some(Err(invalid(message)));
+        }
+        Err(problem) => {
+            return Some(Err(Problem {
+                message: format!("{}; the last valid capacity stays", problem.message),
+                ..problem
+            }));
+        }
+    };
+    let is_covered = |address: &&IpAddr| {
+        let covers = |one: &&Protection| {
+            one.targets.is_empty() || one.targets.iter().any(|net| net.contains(*address))
+        };
+        protections.iter().any(|one| one.mode == ProtectionMode::Auto && covers(one))
+    };
+    Some(match addresses.iter().find(|address| !is_covered(address)) {
+        Some(address) => Err(Problem::new(
+            reason::NO_PROTECTION,
+            format!(
+                "no XdpProtection in the mode Auto covers {address}, or automatic dropping is paused: ask an administrator"
+            ),
+        )),
+        None if addresses.is_empty() => {
+            Err(Problem::new(reason::PENDING, "waiting for an address".to_owned()))
+        }
+        None => Ok(format!(
+            "protected nodes limit each port to {} new flows per second",
+            capacity.new_flows_per_second
+        )),
+    })
+}
+
+/// Returns `None` if the Service already has this condition.
+pub fn update(service: &Service, protected: &Protected, now: jiff::Timestamp) -> Option<StatusUpdate> {
+    let changed = match protected {
+        Some(result) => changed_condition(service, PROTECTED, result, now)?,
+        None => condition(service, PROTECTED).map(|_| json!({"type": PROTECTED, "$patch": "delete"}))?,
+    };
+    let problems = protected
+        .iter()
+        .filter_map(|result| result.as_ref().err())
+        .filter(|one| one.reason != reason::PENDING);
+    let events = problems.map(|one| event(EventType::Warning, &one.reason, one.message.clone())).collect();
+    Some(StatusUpdate { patch: json!({"conditions": [changed]}), events })
+}
