@@ -4,7 +4,7 @@
 
 pub mod clients;
 pub mod flood;
-mod servers;
+pub mod servers;
 pub mod surge;
 pub mod workload;
 

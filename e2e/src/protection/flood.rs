@@ -58,6 +58,15 @@ impl Flooding {
         fleet: &Fleet,
         frame: impl Fn(u64) -> Vec<u8> + Clone + Send + 'static,
     ) -> anyhow::Result<Flooding> {
+        Flooding::at_rate(fleet, FLOOD_RATE, frame)
+    }
+
+    /// Like [`Flooding::start`], with this many frames per second over all edges.
+    pub fn at_rate(
+        fleet: &Fleet,
+        per_second: u64,
+        frame: impl Fn(u64) -> Vec<u8> + Clone + Send + 'static,
+    ) -> anyhow::Result<Flooding> {
         let mut prepared = Vec::new();
         for edge in &fleet.edges {
             prepared.push((
@@ -66,7 +75,7 @@ impl Flooding {
                 edge.netns.spawn(capture).join().ok().context("the capture panicked")??,
             ));
         }
-        let (started, rate) = (Instant::now(), FLOOD_RATE / fleet.edges.len() as u64);
+        let (started, rate) = (Instant::now(), per_second / fleet.edges.len() as u64);
         let edges = (0u64..).zip(prepared).map(|(at, (edge, destination, capture))| {
             let sent_at = Arc::<Mutex<Vec<Instant>>>::default();
             let (times, frame) = (sent_at.clone(), frame.clone());

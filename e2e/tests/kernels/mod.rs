@@ -10,5 +10,6 @@ mod guest;
 mod nic_diagnosis;
 mod offload;
 mod programs;
+mod standby;
 mod steering;
 mod without_agent;
