@@ -56,6 +56,10 @@ struct Doubt {
 }
 
 impl Crowds {
+    pub fn knows(&self, rule: &Rule) -> bool {
+        self.crowds.contains_key(rule)
+    }
+
     /// Takes a sample of a new flow.
     pub fn add(&mut self, rule: Rule, sample: &NodeSample, settings: &Standby, now: i64) {
         let limit = rule.limit(settings);

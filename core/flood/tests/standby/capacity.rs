@@ -99,6 +99,16 @@ fn forged_syns_above_a_capacity_get_the_challenge_below_the_threshold() {
     let mut settings = with_capacity(200, None).guard.settings().clone();
     (settings.capacities[0].protocol, settings.capacities[0].ports) = (6, 443..=443);
     let mut world = World::with(&settings);
-    world.run(&[Stream { per_second: THRESHOLD / 10, ..SYNS }], 2_000);
+    let forged = Stream { per_second: THRESHOLD / 10, ..SYNS };
+    world.run(&[forged, Stream { to: POD, ..forged }], 2_000);
+    assert!(world.guard.rules().all(|(rule, _)| rule.target == std::net::IpAddr::from(NODE).into()));
     assert!(world.armed().contains(&Traffic::Syns { port: Some(443) }), "{:?}", world.armed());
+}
+
+#[test]
+fn a_stream_that_the_node_has_requested_is_not_doubtful() {
+    let mut world = World::new();
+    world.run(&[Stream { to: POD, ..PLAYERS }], 60_000);
+    world.run(&[Stream { treatment: Treatment::Wanted, ..DATAGRAMS }], 3_000);
+    assert_eq!(world.guard.take_reports(4, world.now), []);
 }

@@ -8,7 +8,6 @@ use crate::standby::armed::Armed;
 use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::propose::Proposal;
 use crate::standby::rule::{Rule, Traffic};
-use crate::standby::signs::Sign;
 
 /// Armed capacities of one protection, and of one address. The second keeps one team's Service from using all of them.
 const MAX_CAPACITIES: usize = 32;
@@ -26,16 +25,11 @@ impl Guard {
             }
             return;
         }
-        let is_served = || {
-            packet
-                .destination_port()
-                .is_some_and(|port| self.signs.has(Sign::Serves(packet.destination(), port)))
-        };
+        // A port that has served no new flow may be the node's own end of a download.
+        let is_service = has_capacity || self.crowds.knows(&rule);
         let is_new = match sample.treatment {
             Treatment::Passed => has_capacity,
-            Treatment::Wanted => {
-                (has_capacity || is_served()) && sample.flow.is_some_and(|flow| node.is_one_sided(flow))
-            }
+            Treatment::Wanted => is_service && sample.flow.is_some_and(|flow| node.is_one_sided(flow)),
             _ => false,
         };
         if is_new && !self.is_never_dropped(packet, node) {

@@ -198,9 +198,15 @@ impl Guard {
 
     fn excess(&mut self, packet: &Packet, traffic: Traffic, wait: Wait, now: i64) -> Option<&mut Excess> {
         let nets = self.targets.nets_of(packet.destination())?;
-        // Another address may receive a one-way stream at the same port.
-        let target = if matches!(traffic, Traffic::Junk { .. }) { nets.host } else { nets.whole };
-        let key = (Rule { target, traffic }, wait);
+        let service = Rule { target: nets.host, traffic: Traffic::Syns { port: packet.destination_port() } };
+        let rule = match traffic {
+            // Another address may receive a one-way stream at the same port.
+            Traffic::Junk { .. } => Rule { target: nets.host, traffic },
+            // A low capacity must not get other services challenged.
+            SYNS if self.threshold_of(&service) != self.threshold() => service,
+            _ => Rule { target: nets.whole, traffic },
+        };
+        let key = (rule, wait);
         (self.excesses.len() < MAX_EXCESSES || self.excesses.contains_key(&key)).then_some(())?;
         let excess = self.excesses.entry(key).or_default();
         excess.used_at = now;
