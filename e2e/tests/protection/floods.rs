@@ -9,7 +9,7 @@ use sluice_e2e::protection::{FLOODS, REQUEST_RATE, SERVER, Site, protection, pro
 use sluice_frames::floods::Flood;
 use sluice_frames::{checksum, patched};
 
-use super::{SECOND, assert_mitigated, site};
+use super::{SECOND, assert_mitigated, assert_only_doubts, site};
 
 /// Mitigations must come before this Pass rule.
 const ALLOW_LIST: &str = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: allow}, spec: {interfaces: \
@@ -40,7 +40,8 @@ fn every_flood_is_dropped_while_clients_get_answers() {
 
 fn assert_no_rules(site: &Site, since: Instant) {
     let mitigations = site.mitigations().unwrap();
-    assert!(mitigations.iter().all(|(_, status)| status.rules.is_empty()), "{mitigations:#?}");
+    let mut decided = mitigations.iter().filter(|(_, status)| status.phase != MitigationPhase::Doubtful);
+    assert!(decided.all(|(_, status)| status.rules.is_empty()), "{mitigations:#?}");
     assert_eq!(site.clients.since(since).failures, [""; 0]);
 }
 
@@ -52,7 +53,7 @@ fn from_a_client(frame: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn a_flash_crowd_is_not_reported_and_a_flood_that_imitates_clients_gets_no_rule() {
+fn a_flash_crowd_is_no_flood_and_a_flood_that_imitates_clients_gets_no_rule() {
     // Real clients reach only a part of their rate on a slow machine, and the crowd must still exceed the threshold.
     let sensitive = protection_above(
         "{packetsPerSecond: 800, baselineFactor: 2}",
@@ -66,14 +67,14 @@ fn a_flash_crowd_is_not_reported_and_a_flood_that_imitates_clients_gets_no_rule(
     std::thread::sleep(5 * SECOND);
     assert_eq!(crowd.since(started).failures, [""; 0]);
     drop(crowd);
-    assert_eq!(site.mitigations().unwrap(), []);
+    assert_only_doubts(&site, "the crowd");
 
     // SYNs, DNS queries and echo requests as the real clients send them.
     let imitation = |number: u64| {
         sluice_frames::clients::frame(number << 3 | [0, 6, 7][number as usize % 3], 1 << 20, SERVER)
     };
     let mut flooding = Flooding::start(&site.fleet, imitation).unwrap();
-    let (_, reported) = site.wait_for(|_| true).unwrap();
+    let (_, reported) = site.wait_for(|status| status.limit.is_none()).unwrap();
     assert_eq!(reported.phase, MitigationPhase::Unmitigated, "{reported:#?}");
     assert_eq!(flooding.share_dropped_during(2 * SECOND), 0.0);
     assert_no_rules(&site, started);

@@ -57,3 +57,10 @@ fn assert_mitigated(site: &Site, flooding: &mut Flooding, name: &str) -> Outcome
 fn wait_until(flooding: &mut Flooding, holds: fn(f64) -> bool) {
     eventually(PATIENCE / 4, || Ok(holds(flooding.share_dropped_during(SECOND)).then_some(()))).unwrap();
 }
+
+/// Asserts that every record so far has only proposed a limit.
+fn assert_only_doubts(site: &Site, traffic: &str) {
+    for (_, status) in site.mitigations().unwrap() {
+        assert!(status.limit.is_some() && status.armed_by.is_empty(), "{traffic}: {status:#?}");
+    }
+}

@@ -10,7 +10,7 @@ use sluice_e2e::protection::{SERVER, protection};
 use sluice_frames::floods::Flood;
 use sluice_frames::patched;
 
-use super::{SECOND, assert_mitigated, site};
+use super::{SECOND, assert_mitigated, assert_only_doubts, site};
 
 /// The offsets of the ports in an IPv4 frame.
 const SOURCE_PORT: usize = 34;
@@ -29,11 +29,11 @@ fn every_surge_arrives_and_only_a_one_way_one_is_reported() {
 }
 
 #[test]
-fn real_programs_cause_no_mitigation() {
+fn real_programs_cause_at_most_a_doubt() {
     let Some((site, _directory)) = site("pr", 1, &[("protection.yaml", &protection(&[]))]) else { return };
     for workload in WORKLOADS {
         workload.run(&site.fleet, 4 * SECOND).unwrap();
-        assert_eq!(site.mitigations().unwrap(), [], "{}", workload.name);
+        assert_only_doubts(&site, workload.name);
     }
 }
 
