@@ -74,11 +74,13 @@ impl Ledger {
         let armed = ArmedRule { record: name.clone(), dropped, limit, has_ended, reported_at: now };
         let reported_before = self.armed.0.insert(key, armed).map(|before| before.reported_at);
         if reported_before.is_some_and(|before| before / FIGURES_MS != now / FIGURES_MS) {
-            let limits =
-                self.armed.of(&name).filter(|armed| !armed.has_ended).filter_map(|armed| armed.limit);
-            let (largest, record) = (limits.max_by_key(|limit| limit.per_second), self.edit(at));
+            let record = self.edit(at);
             // An approval must not follow the limits that nodes report.
-            record.limit = largest.filter(|_| !record.is_approved).or(record.limit);
+            if !record.is_approved && record.limit != limit {
+                let limits = self.armed.of(&name).filter(|armed| !armed.has_ended);
+                let largest = limits.filter_map(|armed| armed.limit).max_by_key(|limit| limit.per_second);
+                self.edit(at).limit = largest.or(self.records[at].limit);
+            }
         }
         let record = &self.records[at];
         if record.armed_by.len() < MAX_NAMED && !record.armed_by.iter().any(|named| named == node) {
