@@ -31,6 +31,8 @@ pub struct Kernel {
 /// A staged run records a trace, and packets without a trace take a different code path.
 struct Live {
     ingress: u32,
+    /// A second copy of a program with rate limits, because both runs of a packet would otherwise charge the same bucket.
+    copy: Option<Loaded>,
     /// The number of staged packets that exceeded the failsafe rate. Live packets are limited separately.
     limited: u64,
     /// A rule has redirected a staged packet. The test has no targets, so a live one would get the fallback.
@@ -54,13 +56,19 @@ pub struct Target {
 impl Kernel {
     /// Loads `plan`, which a test may have changed, and applies `patches` to the program.
     pub fn load(node: &Node, plan: &NodePlan, patches: &[Patch]) -> anyhow::Result<Kernel> {
-        let loaded = load_patched(plan, &spec(node, plan), patches).context("the plan does not load")?;
-        loaded.set_surroundings(plan, &node.world.node_addresses)?;
-        loaded.put_sets(plan, &node.world.sets)?;
+        let load = |has_test_clock| {
+            let spec = LoadSpec { has_test_clock, ..spec(node, plan) };
+            let loaded = load_patched(plan, &spec, patches).context("the plan does not load")?;
+            loaded.set_surroundings(plan, &node.world.node_addresses)?;
+            loaded.put_sets(plan, &node.world.sets)?;
+            anyhow::Ok(loaded)
+        };
+        let loaded = load(false)?;
         let parts = plan.balancers.parts.iter();
         let backends = parts.flat_map(|part| part.targets.iter().map(|target| target.backend)).collect();
-        let live = is_stateless(&loaded).then(|| {
-            Ok::<_, anyhow::Error>(Live { ingress: interface()?, limited: 0, has_redirected: false })
+        let live = has_comparable_live_runs(&loaded).then(|| {
+            let copy = loaded.config().has(Feature::Limits).then(|| load(true)).transpose()?;
+            anyhow::Ok(Live { ingress: interface()?, copy, limited: 0, has_redirected: false })
         });
         Ok(Kernel { loaded, names: CounterNames::of(plan)?, backends, live: live.transpose()? })
     }
@@ -82,13 +90,14 @@ impl Kernel {
             malformed: trace.malformed != 0,
             mark: (trace.mark.value, trace.mark.mask),
         };
-        let live = self.run_live(frame, stage, outcome.verdict)?;
+        let live = self.run_live(frame, time, stage, outcome.verdict)?;
         Ok(Observation { seen, target, live })
     }
 
     fn run_live(
         &mut self,
         frame: &[u8],
+        time: Duration,
         stage: Stage,
         staged: XdpAction,
     ) -> anyhow::Result<Option<XdpAction>> {
@@ -97,11 +106,14 @@ impl Kernel {
         let is_limited = std::mem::replace(&mut live.limited, limited) != limited;
         let is_redirected = (stage, staged) == (Stage::Filter, XdpAction::Redirect);
         live.has_redirected |= is_redirected;
-        if is_limited || is_redirected || stage == Stage::Failsafe {
+        // The copy's buckets differ once it has missed a packet that the rules have seen.
+        let has_diverged = live.copy.is_some() && (limited != 0 || live.has_redirected);
+        if is_limited || is_redirected || has_diverged || stage == Stage::Failsafe {
             return Ok(None);
         }
+        live.copy.iter().try_for_each(|copy| copy.set_clock(time))?;
         // A test's next hops have no interface. A staged run treats that as the ingress interface, but a live run redirects.
-        let verdict = self.loaded.repeat(frame, 1, live.ingress)?;
+        let verdict = live.copy.as_ref().unwrap_or(&self.loaded).repeat(frame, 1, live.ingress)?;
         Ok(Some(if verdict == XdpAction::Redirect { XdpAction::Tx } else { verdict }))
     }
 
@@ -113,8 +125,9 @@ impl Kernel {
     /// Returns the counters of the live runs, or `None` if they could legitimately differ from the staged counters.
     pub fn live_counts(&self) -> anyhow::Result<Option<Counts>> {
         match &self.live {
-            Some(Live { limited: 0, has_redirected: false, .. }) => {
-                self.counts_of(|slot, kind| self.loaded.live_counter(slot, kind)).map(Some)
+            Some(Live { limited: 0, has_redirected: false, copy, .. }) => {
+                let loaded = copy.as_ref().unwrap_or(&self.loaded);
+                self.counts_of(|slot, kind| loaded.live_counter(slot, kind)).map(Some)
             }
             _ => Ok(None),
         }
@@ -178,12 +191,14 @@ impl Kernel {
     }
 }
 
-/// Whether a live run has the verdict of a staged one. Rate limits depend on the clock, which only a staged run can set.
-fn is_stateless(loaded: &Loaded) -> bool {
+/// Whether a live run has the verdict of a staged one. The interpreter has no flows and no challenges, so the data plane's test
+/// `stateful` has a model of those. A rate limit needs a second load, which only a fast path is worth.
+fn has_comparable_live_runs(loaded: &Loaded) -> bool {
+    let has = |feature| loaded.config().has(feature);
     loaded.hook() == sluice_plan::Hook::Xdp
-        && ![Feature::Limits, Feature::Challenge, Feature::Connections]
-            .into_iter()
-            .any(|feature| loaded.config().has(feature))
+        && !has(Feature::Challenge)
+        && !has(Feature::Connections)
+        && (!has(Feature::Limits) || loaded.has_fast_path())
 }
 
 /// Returns the index of an ingress interface. The first call moves the thread into a private network namespace.

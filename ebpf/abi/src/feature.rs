@@ -85,6 +85,8 @@ features! {
     Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
     Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, Retries, Defence, Trusted, SourceTokens];
+    /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
+    TestClock: Node 1 << 13, Unaffected, [];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

@@ -1,12 +1,12 @@
 //! Charges a packet to the token bucket of its rule and key. `ebpf/abi/src/limit.rs` describes the tables.
 
-use aya_ebpf::helpers::generated::{bpf_jiffies64, bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
 use sluice_abi::{
     BucketGroup, COST_DIGITS, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey, TaggedBucket,
     UNITS_PER_NS, kind, limit_request,
 };
 
 use crate::barrier::{computed, opaque};
+use crate::clock::{coarse_ns, exact_ns, jiffies_ns};
 use crate::constants::{limit_seed, tick_ns};
 use crate::frame::{Access, Context, Frame};
 use crate::hash::{last_word, mix, sum_of_words};
@@ -157,16 +157,12 @@ fn now(request: u32, limit: &Limit) -> Option<u64> {
     let ns = if request & limit_request::STAGED != 0 {
         TRACE.get(0).map(|trace| trace.now).filter(|now| *now != 0)?
     } else if limit.burst < FINE_BELOW {
-        // SAFETY: a helper without arguments.
-        unsafe { bpf_ktime_get_ns() }
+        exact_ns()
     } else if limit.has_keys() && tick_ns() != 0 {
-        // This is the coarse clock from another origin, and the verifier replaces the call with a load. A rule without keys cannot use
-        // it, because released programs share that rule's bucket.
-        // SAFETY: as above.
-        tick_ns() * unsafe { bpf_jiffies64() }
+        // This clock needs no call. A rule without keys cannot use it, because released programs share that rule's bucket.
+        jiffies_ns()
     } else {
-        // SAFETY: as above.
-        unsafe { bpf_ktime_get_coarse_ns() }
+        coarse_ns()
     };
     Some(ns * UNITS_PER_NS)
 }

@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use sluice_abi::{FLOW_WAYS, FlowBucket, Reaction, SampledFlow, SharedMap};
+use sluice_abi::{Config, FLOW_WAYS, Feature, FlowBucket, Reaction, SampledFlow, SharedMap};
 
 use self::audit::Audit;
 use self::completeness::Completeness;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
 use crate::error::{Context, Problem, Result, reason};
-use crate::load::{load_flow_recorder, open_shared};
+use crate::load::{load_flow_recorder, node_config, open_shared};
 use crate::object::FLOW_RECORDER;
 use crate::select::LocalInterface;
 
@@ -175,7 +175,9 @@ impl FlowRecorders {
 impl Recorder {
     fn load(root: &Path, seed: u64, records_remote_ends: bool) -> Result<Recorder> {
         let (table, words) = (open_shared(root, SharedMap::Flows)?, open_shared(root, SharedMap::Defence)?);
-        let program = load_flow_recorder(table.as_fd(), words.as_fd(), seed, records_remote_ends)?;
+        let maps = [(SharedMap::Flows.name(), table.as_fd()), (SharedMap::Defence.name(), words.as_fd())];
+        let node_features = u64::from(records_remote_ends) * Feature::RemoteEnds.bits();
+        let program = load_flow_recorder(&maps, &Config { node_features, ..node_config(seed) })?;
         let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the flow recorder".into())?;
         let completeness = Arc::new(Completeness::new(words));
         Ok(Recorder { program, id, table: Arc::new(table), completeness, records_remote_ends })

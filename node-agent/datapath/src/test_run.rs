@@ -115,6 +115,11 @@ impl Loaded {
         Ok(Outcome { verdict, trace: self.trace()?, frame_out })
     }
 
+    /// Sets the time of a program that has [`LoadSpec::has_test_clock`](crate::load::LoadSpec::has_test_clock), and of its recorder.
+    pub fn set_clock(&self, time: Duration) -> Result<(), RunError> {
+        self.prepare_trace(time.as_nanos() as u64)
+    }
+
     /// Runs one frame as a live packet of interface `ingress`. Returns the verdict and the frame as the program left it.
     pub fn run_live(&self, frame: &[u8], ingress: u32) -> Result<(XdpAction, Vec<u8>), RunError> {
         let mut frame_out = vec![0; frame.len() + HEADROOM];

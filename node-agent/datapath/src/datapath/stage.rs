@@ -258,6 +258,7 @@ impl Datapath {
             has_later_program: variant.has_later_program,
             capture: None,
             without_fast_path: false,
+            has_test_clock: false,
             pins: Some(self.root.clone()),
         }
     }

@@ -110,6 +110,7 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::Connections => has_connections,
         Feature::RemoteEnds => spec.has_later_program && (has_flow_table || has_connections || has_replies),
         Feature::Deliveries => spec.has_later_program && image(spec).is_some(),
+        Feature::TestClock => spec.has_test_clock,
         Feature::Challenge => has_xdp_entry(plan, spec, |entry| entry.action == EntryAction::Challenge as u8),
         // The plan decides on these.
         Feature::Entries

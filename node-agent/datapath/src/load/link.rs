@@ -5,10 +5,9 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
 use aya::maps::MapData;
 use aya_obj::Object;
-use sluice_abi::{Config, Feature, SharedMap};
+use sluice_abi::{Config, SharedMap};
 use sluice_plan::{Hook, NodePlan};
 
-use super::constants::node_config;
 use super::elf_cache::{self, btf, parsed};
 use super::fast_path::{FastPath, Symbols};
 use super::instruction::Instruction;
@@ -92,31 +91,31 @@ pub fn load_mark_program() -> Result<OwnedFd, LoadError> {
     load_one(&object, MARK_PROGRAM, ProgramKind::Tcx, btf(Hook::Xdp)?)
 }
 
-/// Loads the program that writes to the flow table `table`. `words` is the map `DEFENCE`. `seed` must be that of the programs that read
-/// the table.
-pub fn load_flow_recorder(
-    table: BorrowedFd<'_>,
-    words: BorrowedFd<'_>,
-    seed: u64,
-    records_remote_ends: bool,
-) -> Result<OwnedFd, LoadError> {
-    let node_features = u64::from(records_remote_ends) * Feature::RemoteEnds.bits();
-    let mut object = elf_cache::object(Hook::TcEgress, &Config { node_features, ..node_config(seed) })?;
+/// Loads the program that writes to the flow table. `maps` has its maps by name, and `config` the seed of the programs that read the
+/// table.
+pub fn load_flow_recorder(maps: &[(&str, BorrowedFd<'_>)], config: &Config) -> Result<OwnedFd, LoadError> {
+    let missing = |what: &str| LoadError::Object(format!("no {what}"));
+    let mut object = elf_cache::object(Hook::TcEgress, config)?;
     let (btf, text) = (btf(Hook::TcEgress)?, object.functions.keys().map(|(section, _)| *section).collect());
     let definitions = std::mem::take(&mut object.maps);
-    let constants = definitions.get(RODATA).ok_or_else(|| LoadError::Object(format!("no {RODATA}")))?;
-    let constants = new_map::new(RODATA, constants.clone(), btf)?;
-    // The other maps belong to the filter program.
-    let descriptor = |name: &str| match name {
-        RODATA => constants.fd().as_fd().as_raw_fd(),
-        _ if name == SharedMap::Flows.name() => table.as_raw_fd(),
-        _ if name == SharedMap::Defence.name() => words.as_raw_fd(),
-        _ => -1,
+    let definition = definitions.get(RODATA).ok_or_else(|| missing(RODATA))?;
+    let rodata = new_map::new(RODATA, definition.clone(), btf)?;
+    let constants = Constants { map: rodata.fd().as_fd().as_raw_fd(), bytes: definition.data() };
+    // The other maps belong to the filter program, or to code that specialisation removes.
+    let descriptor = |name: &str| match maps.iter().find(|(given, _)| *given == name) {
+        _ if name == RODATA => constants.map,
+        Some((_, map)) => map.as_raw_fd(),
+        None => -1,
     };
     object.programs.retain(|name, _| name == FLOW_RECORDER);
     let maps = definitions.iter().map(|(name, definition)| (name.as_str(), descriptor(name), definition));
     object.relocate_maps(maps, &text).map_err(broken)?;
     object.relocate_calls(&text).map_err(broken)?;
+    let key = object.programs.get(FLOW_RECORDER).map(aya_obj::Program::function_key);
+    specialise(
+        key.and_then(|key| object.functions.get_mut(&key)).ok_or_else(|| missing(FLOW_RECORDER))?,
+        &constants,
+    );
     load_one(&object, FLOW_RECORDER, ProgramKind::Tcx, btf)
 }
 

@@ -91,12 +91,8 @@ impl Loaded {
 
     /// Loads a flow recorder that writes to this program's flow table.
     pub fn flow_recorder(&self) -> Result<OwnedFd, LoadError> {
-        load_flow_recorder(
-            self.shared(SharedMap::Flows)?,
-            self.shared(SharedMap::Defence)?,
-            self.config.limit_seed,
-            self.config.has(sluice_abi::Feature::RemoteEnds),
-        )
+        let maps = Vec::from_iter(self.maps.iter().map(|(name, map)| (name.as_str(), map.fd().as_fd())));
+        load_flow_recorder(&maps, &self.config)
     }
 
     /// Records frames in the flow table as if the node had sent them.

@@ -42,6 +42,8 @@ pub struct LoadSpec {
     pub capture: Option<Arc<CaptureParts>>,
     /// Leaves the generated fast path out, so that tests can compare the two.
     pub without_fast_path: bool,
+    /// Takes the time from [`Loaded::set_clock`](super::Loaded::set_clock), so that tests of stateful rules need not wait.
+    pub has_test_clock: bool,
     /// The bpffs directory of the [shared maps](sluice_abi::SharedMap), which are created if missing. With
     /// `None`, the maps are private.
     pub pins: Option<PathBuf>,

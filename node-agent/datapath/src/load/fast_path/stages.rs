@@ -84,7 +84,7 @@ impl Stages {
             | Feature::Connections
             | Feature::FlowTable => {}
             // The compiled code that the fast path copies or calls checks these itself.
-            Feature::RemoteEnds | Feature::Deliveries => {}
+            Feature::RemoteEnds | Feature::Deliveries | Feature::TestClock => {}
             // The generator has no code for these, so a wrong role costs only speed.
             Feature::Large | Feature::Egress | Feature::VlanMetadata => return None,
         }

@@ -96,6 +96,8 @@ pub fn of(feature: Feature) -> Option<Case> {
         Feature::Deliveries => return None,
         // `crate::standby` arms rules in a running node, whose program has the fast path.
         Feature::Standby => return None,
+        // `crate::stateful` sets the clock of every run.
+        Feature::TestClock => return None,
         Feature::Challenge => {
             (node(vec![on_ports(Action::Challenge)]), |seen| seen.counted(Counted::Continue) == REPEATS)
         }
