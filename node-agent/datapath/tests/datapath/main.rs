@@ -31,6 +31,7 @@ mod replace;
 mod sampling;
 mod sets;
 mod standby;
+mod stateful;
 mod swap;
 mod tamper;
 mod tc;

@@ -1,0 +1,224 @@
+//! A model of the stateful rules, written from `docs/design/defences.md`. It shares no code or constant with the program, and its
+//! tables never fill.
+
+mod flows;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use sluice_datapath::test_run::XdpAction;
+
+use super::sequence::{Kind, Packet, Policy, Rule};
+use flows::Flows;
+
+/// The units in which the program counts time, as powers of two in nanoseconds.
+const TICK: u32 = 26;
+const SECOND: u32 = 30;
+const COOKIE_PERIOD: u32 = 36;
+
+macro_rules! reasons {
+    ($($reason:ident),*) => {
+        /// A step of the model. The test requires that its sequences take each.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Reason { $($reason),* }
+
+        impl Reason {
+            pub const ALL: &[Reason] = &[$(Reason::$reason),*];
+        }
+    };
+}
+reasons!(
+    Wanted, Spared, OverLimit, OfPeer, First, TooSoon, Retry, Follow, Repeat, OverBudget, Challenged,
+    Answered, Doubtful, Trusted
+);
+
+/// The owner of an attempt: an address at a UDP port, a TCP flow, or an address with a port and a SYN's sequence number.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Sender(IpAddr, u16, Option<u16>, Option<u32>);
+
+#[derive(Clone, Copy)]
+struct Attempt {
+    tick: u64,
+    /// Only a datagram's port matters.
+    port: u16,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    First,
+    Admitted,
+    Repeated,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Budget {
+    Rule(usize, Option<IpAddr>),
+    Retries { is_syn: bool },
+    Repeats { is_syn: bool },
+    Peer(Sender),
+    Trusted(IpAddr),
+    Replies(IpNet),
+}
+
+pub struct Model {
+    policy: Policy,
+    now: u64,
+    flows: Flows,
+    attempts: HashMap<Sender, Attempt>,
+    /// The period of the last challenge, by remote address, local address and port.
+    challenges: HashMap<(IpAddr, IpAddr, u16), u64>,
+    /// The second of a source's answer, and whether the source has repeated its SYN.
+    answers: HashMap<IpAddr, (u64, bool)>,
+    /// The time at which each budget is full again.
+    budgets: HashMap<Budget, u64>,
+    pub reasons: Vec<Reason>,
+}
+
+impl Model {
+    pub fn new(policy: Policy, now: Duration) -> Model {
+        let (flows, attempts, challenges, answers, budgets, reasons) = Default::default();
+        Model { policy, now: now.as_nanos() as u64, flows, attempts, challenges, answers, budgets, reasons }
+    }
+
+    pub fn wait(&mut self, time: Duration) {
+        self.now += time.as_nanos() as u64;
+    }
+
+    pub fn send(&mut self, packet: Packet) {
+        self.flows.record(packet, self.now >> SECOND);
+    }
+
+    pub fn answer(&mut self, syn: Packet) -> XdpAction {
+        let period = self.challenges.get(&(syn.remote, syn.local, syn.port));
+        if period.is_none_or(|period| self.now >> COOKIE_PERIOD > period + 1) {
+            return self.receive(Packet { kind: Kind::Reset(0), ..syn });
+        }
+        self.answers.insert(syn.remote, (self.now >> SECOND, self.trust(syn.remote) == Some(true)));
+        self.because(Reason::Answered, XdpAction::Drop)
+    }
+
+    pub fn receive(&mut self, packet: Packet) -> XdpAction {
+        let rules = self.policy.rules.clone().into_iter().enumerate();
+        let mut is_chosen = false;
+        for (number, (_, rule)) in rules.filter(|(_, (port, _))| *port == packet.port) {
+            is_chosen |= rule == Rule::Challenge;
+            if self.drops(number, rule, packet) {
+                return XdpAction::Drop;
+            }
+        }
+        if !is_chosen
+            || !matches!(packet.kind, Kind::Syn(_))
+            || self.is_trusted(packet)
+            || self.passes_retry_test(packet, true)
+        {
+            return XdpAction::Pass;
+        }
+        let network =
+            IpNet::new(packet.remote, if packet.remote.is_ipv4() { 24 } else { 48 }).unwrap().trunc();
+        if !self.take(Budget::Replies(network), 100, 100) {
+            return XdpAction::Drop;
+        }
+        self.challenges.insert((packet.remote, packet.local, packet.port), self.now >> COOKIE_PERIOD);
+        self.because(Reason::Challenged, XdpAction::Tx)
+    }
+
+    fn drops(&mut self, number: usize, rule: Rule, packet: Packet) -> bool {
+        let second = self.now >> SECOND;
+        match rule {
+            Rule::Count | Rule::Challenge => false,
+            Rule::Limit { per_second, burst, is_per_source } => {
+                let budget = Budget::Rule(number, is_per_source.then_some(packet.remote));
+                !self.take(budget, per_second, burst) && self.because(Reason::OverLimit, true)
+            }
+            Rule::Drop if self.policy.is_mitigation && self.flows.wants(packet, second) => {
+                self.because(Reason::Spared, false)
+            }
+            Rule::Drop => true,
+            _ if self.flows.wants(packet, second) => self.because(Reason::Wanted, false),
+            Rule::DropUnrequested => true,
+            Rule::DropUnknown
+                if self.flows.is_of_peer(packet, second)
+                    && self.take(Budget::Peer(sender(packet, false)), 300, 300) =>
+            {
+                self.because(Reason::OfPeer, false)
+            }
+            Rule::DropUnknown => !self.passes_retry_test(packet, false),
+        }
+    }
+
+    /// Returns `None` for a source that has not answered recently, and otherwise whether it has repeated its SYN.
+    fn trust(&self, source: IpAddr) -> Option<bool> {
+        self.answers
+            .get(&source)
+            .filter(|(second, _)| (self.now >> SECOND) - second < 300)
+            .map(|(_, has_repeated)| *has_repeated)
+    }
+
+    fn is_trusted(&mut self, syn: Packet) -> bool {
+        match self.trust(syn.remote) {
+            None => false,
+            Some(true) => {
+                self.take(Budget::Trusted(syn.remote), 200, 200) && self.because(Reason::Trusted, true)
+            }
+            Some(false) if self.attempts.contains_key(&sender(syn, true)) => {
+                self.answers.insert(syn.remote, (self.now >> SECOND, true));
+                true
+            }
+            Some(false) => {
+                self.take(Budget::Repeats { is_syn: true }, 200, 100) && self.because(Reason::Doubtful, true)
+            }
+        }
+    }
+
+    fn passes_retry_test(&mut self, packet: Packet, is_syn: bool) -> bool {
+        let (sender, tick) = (sender(packet, is_syn), self.now >> TICK);
+        let port = if packet.kind == Kind::Datagram { packet.remote_port } else { 0 };
+        let is_current = |last: &Attempt| tick - last.tick <= if last.port == port { 96 } else { 32 };
+        let Some(last) = self.attempts.get(&sender).copied().filter(is_current) else {
+            self.attempts.insert(sender, Attempt { tick, port, phase: Phase::First });
+            return self.because(Reason::First, false);
+        };
+        let (reason, next) = match (last.phase, tick - last.tick) {
+            (Phase::First, age) if age < if is_syn { 11 } else { 2 } => {
+                return self.because(Reason::TooSoon, false);
+            }
+            (Phase::First, ..=32) if last.port == port => (Reason::Retry, Some(Phase::Admitted)),
+            (Phase::Admitted, ..=4) => (Reason::Follow, None),
+            (Phase::First, _) | (_, 13..) => (Reason::Repeat, Some(Phase::Repeated)),
+            _ => return self.because(Reason::TooSoon, false),
+        };
+        let is_admitted = match reason {
+            Reason::Retry => self.take(Budget::Retries { is_syn }, 1_000, 100),
+            _ => self.take(Budget::Repeats { is_syn }, 200, 100),
+        };
+        let next = next.filter(|_| is_admitted || reason == Reason::Repeat);
+        self.attempts.extend(next.map(|phase| (sender, Attempt { tick, port, phase })));
+        self.because(if is_admitted { reason } else { Reason::OverBudget }, is_admitted)
+    }
+
+    fn take(&mut self, budget: Budget, per_second: u64, burst: u64) -> bool {
+        let (full_at, cost) = (self.budgets.entry(budget).or_default(), 1_000_000_000 / per_second);
+        let next = self.now.max(*full_at) + cost;
+        let has_room = next - self.now <= burst * cost;
+        if has_room {
+            *full_at = next;
+        }
+        has_room
+    }
+
+    fn because<T>(&mut self, reason: Reason, result: T) -> T {
+        self.reasons.push(reason);
+        result
+    }
+}
+
+fn sender(packet: Packet, is_challenged: bool) -> Sender {
+    match packet.kind {
+        Kind::Datagram => Sender(packet.remote, packet.port, None, None),
+        Kind::Syn(sequence) if is_challenged => Sender(packet.remote, packet.port, None, Some(sequence)),
+        _ => Sender(packet.remote, packet.port, Some(packet.remote_port), None),
+    }
+}
