@@ -8,6 +8,7 @@ use std::io;
 pub mod bans;
 pub mod bgp;
 pub mod cases;
+pub mod clients;
 pub mod detector;
 pub mod edits;
 pub mod end_to_end;

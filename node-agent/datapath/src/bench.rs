@@ -88,6 +88,7 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
         Flows::Some(flows) => Some(new_array("flows", bytemuck::cast_slice(flows), size_of::<Flow>())?),
         Flows::SomeV6(sources) => Some(new_array("flows", sources.as_flattened(), size_of::<[u8; 16]>())?),
         Flows::Forged => Some(new_array("number", &[0; 8], 8)?),
+        Flows::Random { seed, .. } => Some(new_array("number", &(seed << 48).to_ne_bytes(), 8)?),
         Flows::One | Flows::Many => None,
     };
     let maps = Maps {

@@ -9,6 +9,10 @@ use aya_obj::generated::bpf_insn;
 use super::flows::{Flows, RESTORED, SHORTEST};
 
 const LOAD_U32: u8 = 0x61;
+const LOAD_U64: u8 = 0x79;
+const STORE_U64: u8 = 0x7b;
+const LOAD_WIDE_CONSTANT: u8 = 0x18;
+const MULTIPLY: u8 = 0x2f;
 const STORE_U16: u8 = 0x6b;
 const STORE_U32: u8 = 0x63;
 const STORE_CONSTANT_U32: u8 = 0x62;
@@ -48,6 +52,8 @@ const DATA_END: i16 = 4;
 /// Offsets in an untagged Ethernet frame without IPv4 options.
 const SOURCE_ADDRESS: i16 = 14 + 12;
 const SOURCE_PORT: i16 = 14 + 20;
+const PROTOCOL: usize = 14 + 9;
+const SEQUENCE_NUMBER: i16 = 14 + 24;
 const SOURCE_ADDRESS_V6: i16 = 14 + 8;
 /// These masks force the first byte of a 16-bit value into 64 to 95. No special-purpose IPv4 address begins
 /// with such a byte.
@@ -119,6 +125,27 @@ fn next_number(number: i32) -> [bpf_insn; 6] {
     ]
 }
 
+/// Counts the frame in the map `number`, and leaves a hash of the count in register 4.
+fn next_random(number: i32) -> Vec<bpf_insn> {
+    let mut code = vec![
+        one(LOAD_MAP, 5, VALUE_BY_DESCRIPTOR, 0, number),
+        one(0, 0, 0, 0, 0),
+        one(LOAD_U64, 4, 5, 0, 0),
+        one(ADD_CONSTANT, 4, 0, 0, 1),
+        one(STORE_U64, 5, 4, 0, 0),
+        one(LOAD_WIDE_CONSTANT, 3, 0, 0, 0x7f4a_7c15),
+        one(0, 0, 0, 0, SPREAD),
+    ];
+    let round = [
+        one(MULTIPLY, 4, 3, 0, 0),
+        one(MOVE, 5, 4, 0, 0),
+        one(SHIFT_RIGHT_CONSTANT, 5, 0, 0, 32),
+        one(XOR, 4, 5, 0, 0),
+    ];
+    code.extend(round.repeat(3));
+    code
+}
+
 /// Register 2 holds the frame's start, and 3 its end.
 pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Vec<bpf_insn> {
     let mut written = restore(frame);
@@ -165,7 +192,7 @@ pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
         one(LOAD_U32, 3, 6, DATA_END, 0),
     ];
     let mut restored = restore(frame);
-    restored.extend(vary(flows, maps.flows));
+    restored.extend(vary(frame, flows, maps.flows));
     code.extend([
         one(MOVE, 4, 2, 0, 0),
         one(ADD_CONSTANT, 4, 0, 0, SHORTEST as i32),
@@ -195,7 +222,7 @@ fn restore(frame: &[u8]) -> Vec<bpf_insn> {
 }
 
 /// Emits the code that varies the flow. Register 4 holds the frame's number, spread over 32 bits.
-fn vary(flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
+fn vary(frame: &[u8], flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
     let number = [
         one(LOAD_U32, 4, 2, RESTORED as i16, 0),
         one(ADD_CONSTANT, 4, 0, 0, 1),
@@ -215,6 +242,16 @@ fn vary(flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
                 one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0),
             ];
             next_number(number).into_iter().chain(stores).collect()
+        }
+        (Flows::Random { keeps_port, .. }, Some(number)) => {
+            let mut code = next_random(number);
+            code.extend([one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0), one(SHIFT_RIGHT_CONSTANT, 4, 0, 0, 32)]);
+            code.extend((!keeps_port).then(|| one(STORE_U16, 2, 4, SOURCE_PORT, 0)));
+            code.extend(
+                (frame[PROTOCOL] == sluice_plan::protocol::TCP)
+                    .then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER, 0)),
+            );
+            code
         }
         (Flows::Some(flows), Some(table)) => {
             let words = [(0, SOURCE_ADDRESS), (4, SOURCE_PORT)];

@@ -14,6 +14,12 @@ pub enum Flows {
     Many,
     /// Like `Many`, with unicast sources that also differ from those of earlier runs.
     Forged,
+    /// Each run has a random IPv4 source address, so addresses also repeat by chance. TCP gets a random sequence number.
+    Random {
+        seed: u64,
+        /// Otherwise the source port is random too.
+        keeps_port: bool,
+    },
     /// Each run picks one of these flows pseudo-randomly. The frame must be as for `Many`.
     Some(Vec<Flow>),
     /// Each run picks one of these IPv6 source addresses pseudo-randomly.
