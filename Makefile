@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-import bench-latency bench-protection bench-scale bench-services static image dist clean
+.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni test-chaos
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
@@ -145,15 +145,20 @@ bench-bgp: ## measure announcing 2,000 VIPs to BIRD, and update the docs (BGP=--
 	cargo build --release
 	cargo run -q --release --bin bench-bgp -- $(or $(BGP),--write docs/design/bgp.md)
 
+bench-clients: ## measure which clients get in at millions of packets per second, and update the docs (CLIENTS=--json)
+	./setup.sh bench
+	cargo build --release
+	ulimit -n 20000 && cargo run -q --release --bin bench-clients -- $(or $(CLIENTS),--write docs/performance)
+
 bench-protection: ## measure how soon floods are dropped, and the detector, and update the docs (PROTECTION=--json)
 	./setup.sh bench
 	cargo build --release
 	ulimit -n 20000 && cargo run -q --release --bin bench-protection -- $(or $(PROTECTION),--write docs/performance)
 
-bench: $(if $(BENCH),,bench-bans bench-bgp bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
+bench: $(if $(BENCH),,bench-bans bench-bgp bench-clients bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
-	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
+	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former bench
 	$(WITH_FORMER) cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
 
 bench-latency: build ## draw latency against offered load under a flood, and update the docs (LATENCY='--policy FILE' writes latency.svg instead)

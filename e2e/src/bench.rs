@@ -13,6 +13,7 @@ pub mod detector;
 pub mod edits;
 pub mod end_to_end;
 pub mod floods;
+mod former;
 pub mod frames;
 pub mod overload;
 pub mod programs;

@@ -27,9 +27,7 @@ fn every_benchmarked_program_returns_the_expected_verdict() {
         assert_eq!(run(&row.empty).unwrap(), XdpAction::Drop, "{}", row.label.name);
     }
     assert!(all.rows.iter().any(|row| row.label.name.starts_with("xdp-filter")));
-    // Only `make bench` and `make test-upgrade` build the previous release.
-    let without_release = std::env::var_os("SLUICE_FORMER").is_none().then_some(cases::RELEASE_MISSING);
-    assert_eq!(all.missing, without_release.as_slice());
+    assert_eq!(all.missing, [""; 0]);
 }
 
 /// A measurement fails unless the kernel's counters confirm every verdict.

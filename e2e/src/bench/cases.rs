@@ -29,7 +29,6 @@ use super::programs::Facts;
 use crate::oracle::{Node, live_interface};
 use crate::packets::place;
 
-pub use balancer::MISSING as RELEASE_MISSING;
 pub use defences::challenging;
 pub use patterns::dropping;
 pub use sluice::{one_port, ten_thousand};
@@ -59,6 +58,13 @@ pub struct Label {
     pub bar: Option<Bar>,
 }
 
+impl Label {
+    /// Returns the name of the row in the previous release that this one is compared with.
+    pub fn former_name(&self) -> String {
+        self.name.replace(defences::WITH_MANY_FLOWS, "")
+    }
+}
+
 /// The target that a row's cost must not exceed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Bar {
@@ -68,6 +74,8 @@ pub enum Bar {
     Rows(f64, String),
     /// The named row's cost plus a multiple of the empty program's cost.
     Above(f64, String),
+    /// A multiple of the cost in the previous release.
+    Former(f64),
 }
 
 /// A program and the packets that it is measured with.
@@ -109,15 +117,13 @@ pub struct All {
     pub ingress: u32,
 }
 
-/// Moves the calling thread into a new network namespace, because the released agent configures its `eth0`.
+/// Moves the calling thread into a new network namespace, which has the interface on which the frames arrive.
 pub fn all() -> anyhow::Result<All> {
     let ingress = live_interface()?;
     let mut all = All { rows: Vec::new(), facts: Vec::new(), missing: Vec::new(), ingress };
     let mut subjects = vec![wrapper()];
     subjects.extend(sluice::subjects()?);
-    let released = balancer::released()?;
-    all.missing.extend(released.is_none().then(|| balancer::MISSING.to_owned()));
-    subjects.extend(balancer::subjects(released)?);
+    subjects.extend(balancer::subjects()?);
     subjects.extend(protection::subjects()?);
     subjects.extend(defences::subjects()?);
     subjects.extend(edge::subjects()?);
@@ -205,6 +211,10 @@ impl Packet {
 
     fn at_most_rows(self, times: f64, row: &str) -> Packet {
         Packet { bar: Some(Bar::Rows(times, row.to_owned())), ..self }
+    }
+
+    fn at_most_former(self, times: f64) -> Packet {
+        Packet { bar: Some(Bar::Former(times)), ..self }
     }
 
     fn at_most_above(self, empties: f64, row: &str) -> Packet {

@@ -56,6 +56,7 @@ pub struct Row {
     pub total: Spread,
     /// Excludes the wrapper's cost.
     pub net: Spread,
+    pub of_former: Option<Comparison>,
 }
 
 /// The end-to-end results.
@@ -134,7 +135,11 @@ fn costs<'a>(packets: &'a [Rounds], wire: &'a [Wire]) -> Costs<'a> {
     let of_wire = wire[0].rows.iter().enumerate();
     let of_wire =
         of_wire.map(|(index, row)| (&row.label, wire.iter().map(|one| cost(&one.rows[index])).collect()));
-    Costs(of_packets.chain(of_wire).collect())
+    let of_former = packets[0].rows.iter().enumerate().filter_map(|(index, row)| {
+        let cost = |one: &Rounds| Some(one.rows[index].total / one.rows[index].of_former?);
+        Some((&row.label, packets.iter().map(cost).collect::<Option<_>>()?))
+    });
+    Costs { current: of_packets.chain(of_wire).collect(), former: of_former.collect() }
 }
 
 fn cables(even: &[Wire], costs: &Costs) -> Cables {
@@ -166,6 +171,7 @@ fn rows(even: &[Rounds], costs: &Costs) -> Vec<Row> {
         target: costs.target(&ratio.label),
         total: values(index, |ratio| ratio.total),
         net: values(index, |ratio| ratio.net),
+        of_former: costs.against_former(&ratio.label),
     };
     even[0].rows.iter().enumerate().map(row).collect()
 }

@@ -9,6 +9,7 @@ use sluice_datapath::bench::Repeatable;
 use sluice_datapath::test_run::XdpAction;
 
 use super::cases::{self, Label, Row};
+use super::former::{self, Former};
 use super::programs::Facts;
 use super::{CONTROL_SAMPLES, median, uninterrupted};
 
@@ -40,31 +41,41 @@ pub struct Ratio {
     pub total: f64,
     /// Like `total`, minus the wrapper's cost.
     pub net: f64,
+    /// `total` as a share of the same in the previous release.
+    pub of_former: Option<f64>,
 }
 
-/// Measures every row. Moves the thread into a new network namespace.
-pub fn one_process(rounds: usize) -> anyhow::Result<Rounds> {
-    let cases::All { rows, facts, missing, ingress } = cases::all()?;
+/// Measures the rows whose names contain one of `parts`, or all if there is none. Moves the thread into a new network namespace.
+pub fn one_process(rounds: usize, parts: &[String]) -> anyhow::Result<Rounds> {
+    let mut former = Former::start()?;
+    let cases::All { mut rows, facts, mut missing, ingress } = cases::all()?;
+    rows.retain(|row| parts.is_empty() || parts.iter().any(|part| row.label.name.contains(part)));
+    former.iter_mut().try_for_each(Former::wait_for_rows)?;
+    missing.extend(former.is_none().then(|| former::MISSING.to_owned()));
     let mut bench = Bench::new(ingress)?;
     let mut same = Vec::new();
     let mut alone = Vec::new();
-    let mut found = vec![(Vec::new(), Vec::new()); rows.len()];
+    let mut found = vec![[const { Vec::new() }; 3]; rows.len()];
     for _ in 0..rounds {
         bench.calibrate()?;
         for _ in 0..CONTROL_SAMPLES {
             same.push(bench.alone()? / bench.alone()?);
         }
-        for (row, (total, net)) in rows.iter().zip(&mut found) {
+        for (row, [total, net, of_former]) in rows.iter().zip(&mut found) {
             let (unit, empty, full) = (bench.alone()?, bench.wrapper(row)?, bench.row(row)?);
             total.push(full / unit);
             net.push(1.0 + (full - empty) / unit);
             alone.push(unit);
+            if let Some(former) = former.as_mut().filter(|_| row.label.ours) {
+                of_former.extend(bench.former(former, row)?.map(|cost| full / cost));
+            }
         }
     }
-    let ratio = |(row, (total, net)): (Row, (Vec<f64>, Vec<f64>))| Ratio {
+    let ratio = |(row, [total, net, of_former]): (Row, [Vec<f64>; 3])| Ratio {
         label: row.label,
         total: median(total),
         net: median(net),
+        of_former: (!of_former.is_empty()).then(|| median(of_former)),
     };
     Ok(Rounds {
         same: median(same),
@@ -98,17 +109,18 @@ impl Bench {
     }
 
     fn alone(&self) -> anyhow::Result<f64> {
-        Ok(self.sample(&self.empty, &self.frame, XdpAction::Drop, MAX_PACKETS)?.0)
+        Ok(self.sample(MAX_PACKETS, |repeat| self.time(&self.empty, &self.frame, repeat, XdpAction::Drop))?.0)
     }
 
     fn wrapper(&self, row: &Row) -> anyhow::Result<f64> {
-        Ok(self.sample(&row.empty, &row.frame, XdpAction::Drop, MAX_PACKETS)?.0)
+        Ok(self.sample(MAX_PACKETS, |repeat| self.time(&row.empty, &row.frame, repeat, XdpAction::Drop))?.0)
     }
 
     fn row(&self, row: &Row) -> anyhow::Result<f64> {
         // A full ring would lower the sampling rate, and with it the cost.
         let most = row.sampler.as_ref().map_or(MAX_PACKETS, |sampler| sampler.borrow().max_packets());
-        let (cost, packets) = self.sample(&row.program, &row.frame, row.expected, most)?;
+        let (cost, packets) =
+            self.sample(most, |repeat| self.time(&row.program, &row.frame, repeat, row.expected))?;
         if let Some(sampler) = &row.sampler {
             let estimate = sampler.borrow_mut().drain();
             ensure!(
@@ -119,18 +131,22 @@ impl Bench {
         Ok(cost)
     }
 
+    /// Returns `None` if the previous release has no such row.
+    fn former(&self, former: &mut Former, row: &Row) -> anyhow::Result<Option<f64>> {
+        let Some((position, most)) = former.row(&row.label.former_name()) else { return Ok(None) };
+        Ok(Some(self.sample(most.min(MAX_PACKETS), |repeat| former.time(position, repeat))?.0))
+    }
+
     /// Runs at most `most` packets for about [`SAMPLE_TIME`]. Returns the nanoseconds of CPU for one packet, and the number of packets.
     fn sample(
         &self,
-        program: &Repeatable,
-        frame: &[u8],
-        expected: XdpAction,
         most: u32,
+        mut time: impl FnMut(u32) -> anyhow::Result<f64>,
     ) -> anyhow::Result<(f64, u32)> {
-        let trial = self.time(program, frame, TRIAL, expected)? - self.call;
+        let trial = time(TRIAL)? - self.call;
         let repeat = f64::from(TRIAL) * SAMPLE_TIME.as_nanos() as f64 / trial.max(1.0);
         let repeat = (repeat as u32).clamp(TRIAL, most);
-        Ok(((self.time(program, frame, repeat, expected)? - self.call) / f64::from(repeat), repeat))
+        Ok(((time(repeat)? - self.call) / f64::from(repeat), repeat))
     }
 
     /// Returns the thread's CPU time for one test run, in nanoseconds.

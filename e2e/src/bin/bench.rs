@@ -33,6 +33,9 @@ struct Arguments {
     /// Prefixes of a large address set; 0 leaves it out.
     #[arg(long, default_value_t = 1_000_000)]
     set_prefixes: usize,
+    /// Measure only the programs' rows whose names contain this text. It may be repeated.
+    #[arg(long, conflicts_with = "write")]
+    rows: Vec<String>,
     /// Run as a child process that measures one part and prints JSON.
     #[arg(long, hide = true)]
     part: Option<Part>,
@@ -66,7 +69,7 @@ fn run_statistics_are_off() -> anyhow::Result<()> {
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     match arguments.part {
-        Some(Part::Packets) => return print(&one_process(arguments.rounds)?),
+        Some(Part::Packets) => return print(&one_process(arguments.rounds, &arguments.rows)?),
         Some(Part::Wire) => return print(&end_to_end::one_process(arguments.rounds)?),
         None => {}
     }
@@ -100,6 +103,7 @@ fn measure<T: DeserializeOwned>(arguments: &Arguments, part: Part) -> anyhow::Re
         eprintln!("{part}: process {number} of {}", arguments.processes);
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--part", &part, "--rounds", &arguments.rounds.to_string()]);
+        command.args(arguments.rows.iter().flat_map(|part| ["--rows", part]));
         let output = command.stderr(Stdio::inherit()).output()?;
         ensure!(output.status.success(), "a measuring process ended with {}", output.status);
         Ok(serde_json::from_slice(&output.stdout)?)

@@ -16,6 +16,8 @@ use crate::packets::place;
 const PORT: u16 = 80;
 const CLIENT_PORT: u16 = 40_000;
 const CLIENTS: u32 = 10_000;
+/// Release 0.4.0 has no such row. It reads a whole bucket for each packet, however full its table is.
+pub const WITH_MANY_FLOWS: &str = " beside 100,000 flows";
 
 pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let subject = |name: &str, node, sent, packets| Subject {
@@ -24,8 +26,9 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         packets,
     };
     let forged = |frame, expected| Packet::new("new source each", frame, Flows::Forged, expected);
-    let wanted = |name, flows| Packet::new(name, tcp(DESTINATION), flows, XdpAction::Pass).at_most(2.5);
-    let clients = (0..CLIENTS).map(|number| (0xc612_0000 + number).to_be_bytes());
+    let wanted = |name, flows| Packet::new(name, tcp(DESTINATION), flows, XdpAction::Pass);
+    let client = |number: u32| (0xc612_0000 + number).to_be_bytes();
+    let clients = (0..CLIENTS).map(client);
     let sent =
         clients.clone().chain([place::CLIENT4.octets()]).map(segment_to).collect::<anyhow::Result<_>>()?;
     let [source_port, destination_port] = [CLIENT_PORT, PORT].map(u16::to_be_bytes);
@@ -37,23 +40,29 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             "SYN challenge",
             challenging(PORT)?,
             Vec::new(),
-            vec![forged(opening, XdpAction::Tx).at_most(5.0)],
+            vec![forged(opening, XdpAction::Tx).at_most_former(0.6)],
         ),
         subject(
             "out-of-state TCP",
-            defending("Drop", PORT, out_of_state)?,
+            defending("Drop", PORT, out_of_state.clone())?,
             sent,
             vec![
-                forged(tcp(DESTINATION), XdpAction::Drop).at_most(3.0),
-                wanted("one wanted flow", Flows::One),
-                wanted("10,000 wanted flows", Flows::Some(flows)),
+                forged(tcp(DESTINATION), XdpAction::Drop).at_most_former(0.4),
+                wanted("one wanted flow", Flows::One).at_most(2.5),
+                wanted("10,000 wanted flows", Flows::Some(flows)).at_most_former(0.7),
             ],
+        ),
+        subject(
+            &format!("out-of-state TCP{WITH_MANY_FLOWS}"),
+            defending("Drop", PORT, out_of_state)?,
+            (0..100_000).map(client).map(segment_to).collect::<anyhow::Result<_>>()?,
+            vec![forged(tcp(DESTINATION), XdpAction::Drop).at_most_former(0.4)],
         ),
         subject(
             "unknown UDP",
             defending("Drop", PORT, json!({"protocols": ["UDP"], "connection": "Unknown"}))?,
             Vec::new(),
-            vec![forged(udp([0; 4], PORT), XdpAction::Drop).at_most(3.0)],
+            vec![forged(udp([0; 4], PORT), XdpAction::Drop).at_most_former(0.9)],
         ),
     ])
 }

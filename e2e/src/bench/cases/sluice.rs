@@ -96,8 +96,7 @@ fn ten_thousand_packets() -> Vec<Packet> {
     let one = udp(network(7000).octets(), first_port(7000));
     vec![
         Packet::new("one rule hits", one, Flows::One, XdpAction::Drop),
-        Packet::new("random rule hits", frame.clone(), hits, XdpAction::Drop)
-            .at_most_rows(2.0, "1 rule, hit"),
+        Packet::new("random rule hits", frame.clone(), hits, XdpAction::Drop).at_most_former(0.7),
         Packet::new("random source, no match", frame, Flows::Many, XdpAction::Pass),
     ]
 }

@@ -9,7 +9,7 @@ use crate::bench::cases::{Bar, Label};
 const COPIES: (&str, &str) = ("1 rule, UDP port, second copy, hit", "1 rule, UDP port, hit");
 
 /// The comparisons that the documentation quotes: a name, Sluice's row and the other row.
-const PAIRS: [(&str, &str, &str); 13] = [
+const PAIRS: [(&str, &str, &str); 12] = [
     ("one port / a second copy of that program", COPIES.1, COPIES.0),
     ("one port / xdp-filter", "1 rule, UDP port, hit", "xdp-filter, UDP port, hit"),
     ("one address / xdp-filter", "1 rule, source, hit", "xdp-filter, 1 address, hit"),
@@ -28,7 +28,6 @@ const PAIRS: [(&str, &str, &str); 13] = [
         "a set of 1,000,000 prefixes, random hit",
         "kernel LPM trie, 1,000,000 prefixes, random hit",
     ),
-    ("balancer / the previous release", "balancer, hot flow", "balancer of the previous release, hot flow"),
     ("challenged SYN / the kernel's cookies", "SYN, Sluice's challenge", "SYN, the kernel's cookies"),
     ("challenged SYN / SYNPROXY", "SYN, Sluice's challenge", "SYN, nftables' SYNPROXY"),
     ("with sampling / without", "1 rule, UDP port, sampling 1:1000, no match", "1 rule, UDP port, no match"),
@@ -55,7 +54,7 @@ pub enum Outcome {
 
 #[derive(Debug, Serialize)]
 pub struct Comparison {
-    pub name: &'static str,
+    pub name: String,
     pub ratio: f64,
     pub error: f64,
     pub outcome: Outcome,
@@ -80,16 +79,27 @@ impl Target {
 }
 
 /// The cost of each row in each process.
-pub struct Costs<'a>(pub Vec<(&'a Label, Vec<f64>)>);
+#[derive(Default)]
+pub struct Costs<'a> {
+    pub current: Vec<(&'a Label, Vec<f64>)>,
+    /// The same for the previous release.
+    pub former: Vec<(&'a Label, Vec<f64>)>,
+}
 
 impl Costs<'_> {
     /// Leaves out the comparisons whose rows were not measured.
     pub fn comparisons(&self) -> Vec<Comparison> {
-        let compare = |(name, ours, other)| {
-            let (ratio, error) = self.ratio(self.of(ours)?, self.of(other)?);
-            Some(Comparison { name, ratio, error, outcome: outcome(ratio, error) })
-        };
+        let compare = |(name, ours, other)| Some(self.compare(name, self.of(ours)?, self.of(other)?));
         PAIRS.into_iter().filter_map(compare).collect()
+    }
+
+    pub fn against_former(&self, label: &Label) -> Option<Comparison> {
+        Some(self.compare(&label.name, self.of(&label.name)?, find(&self.former, &label.name)?))
+    }
+
+    fn compare(&self, name: &str, costs: &[f64], others: &[f64]) -> Comparison {
+        let (ratio, error) = self.ratio(costs, others);
+        Comparison { name: name.to_owned(), ratio, error, outcome: outcome(ratio, error) }
     }
 
     pub fn target(&self, label: &Label) -> Option<Target> {
@@ -97,6 +107,7 @@ impl Costs<'_> {
         let allowed: Vec<f64> = match label.bar.as_ref()? {
             Bar::Empties(times) => vec![*times; costs.len()],
             Bar::Rows(times, other) => self.of(other)?.iter().map(|cost| cost * times).collect(),
+            Bar::Former(times) => find(&self.former, &label.name)?.iter().map(|cost| cost * times).collect(),
             Bar::Above(empties, other) => self.of(other)?.iter().map(|cost| cost + empties).collect(),
         };
         let (ratio, error) = self.ratio(costs, &allowed);
@@ -104,7 +115,7 @@ impl Costs<'_> {
     }
 
     fn of(&self, name: &str) -> Option<&[f64]> {
-        self.0.iter().find(|(label, _)| label.name == name).map(|(_, costs)| &costs[..])
+        find(&self.current, name)
     }
 
     /// Divides within each process. Returns the median and its error.
@@ -117,6 +128,10 @@ impl Costs<'_> {
         let found = ratios(costs, others);
         (found.median, found.error().max(least_error * found.median))
     }
+}
+
+fn find<'a>(rows: &'a [(&Label, Vec<f64>)], name: &str) -> Option<&'a [f64]> {
+    rows.iter().find(|(label, _)| label.name == name).map(|(_, costs)| &costs[..])
 }
 
 fn outcome(ratio: f64, error: f64) -> Outcome {
@@ -146,8 +161,8 @@ mod tests {
             ([1.0, 1.0, 1.06], [1.05; 3], Outcome::Tie),
             ([1.0; 3], [0.98, 1.05, 1.12], Outcome::Tie),
         ] {
-            let costs =
-                Costs(vec![(&ours, vec![1.0; 3]), (&copy, copy_costs.into()), (&peer, peer_costs.into())]);
+            let current = vec![(&ours, vec![1.0; 3]), (&copy, copy_costs.into()), (&peer, peer_costs.into())];
+            let costs = Costs { current, ..Costs::default() };
             assert_eq!(costs.comparisons()[1].outcome, expected, "{copy_costs:?}, {peer_costs:?}");
         }
     }
@@ -159,10 +174,11 @@ mod tests {
             (Bar::Empties(1.7), 1.7, Outcome::Higher),
             (Bar::Rows(1.5, "base".into()), 3.0, Outcome::Lower),
             (Bar::Above(0.5, "base".into()), 2.5, Outcome::Tie),
+            (Bar::Former(0.5), 4.0, Outcome::Lower),
         ] {
             let row = label("row", Some(bar));
-            let target =
-                Costs(vec![(&base, vec![2.0; 3]), (&row, vec![2.4, 2.55, 2.7])]).target(&row).unwrap();
+            let current = vec![(&base, vec![2.0; 3]), (&row, vec![2.4, 2.55, 2.7])];
+            let target = Costs { current, former: vec![(&row, vec![8.0; 3])] }.target(&row).unwrap();
             assert_eq!((target.most, target.outcome), (most, expected));
         }
     }

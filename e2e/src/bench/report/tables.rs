@@ -3,6 +3,7 @@
 use comfy_table::{CellAlignment, ContentArrangement, presets};
 
 use super::{CableRow, Cables, Comparison, Outcome, Report, Row, Spread, Target};
+use crate::bench::cases::Bar;
 use crate::bench::end_to_end::Source;
 use crate::bench::sets::SetTimes;
 
@@ -19,7 +20,8 @@ impl Report {
     pub fn print(&self) {
         println!("Linux {}, {}\n{}\n", self.kernel, self.machine, self.circumstances());
         let raw = self.raw_tables().map(|(_, table)| table);
-        for table in [self.comparisons()].into_iter().chain(raw).chain(self.updates()) {
+        for table in [self.comparisons(), self.against_former()].into_iter().chain(raw).chain(self.updates())
+        {
             println!("{}\n", table.aligned());
         }
         self.missing().for_each(|line| println!("{line}"));
@@ -28,7 +30,8 @@ impl Report {
     /// Returns the generated part of docs/performance/benchmarks.md.
     pub fn markdown(&self) -> String {
         let mut text = format!("Linux {}, {}. {}\n", self.kernel, self.machine, self.circumstances());
-        let tables = [self.comparisons(), self.edge()].into_iter().chain(self.updates());
+        let tables =
+            [self.comparisons(), self.against_former(), self.edge()].into_iter().chain(self.updates());
         tables.for_each(|table| text += &format!("\n{}", table.markdown()));
         self.missing().for_each(|line| text += &format!("\n{line}\n"));
         text
@@ -80,17 +83,22 @@ impl Report {
     }
 
     fn comparisons(&self) -> Table {
-        let row = |Comparison { name, ratio, error, outcome }: &Comparison| {
-            let result = match outcome {
-                Outcome::Lower => "cheaper",
-                Outcome::Tie => "tie",
-                Outcome::Higher => "costlier",
-            };
-            vec![(*name).to_owned(), format!("{ratio:.2}"), format!("±{error:.2}"), result.to_owned()]
-        };
         Table {
             heads: vec!["comparison", "ratio", "error", "result"],
-            rows: self.comparisons.iter().map(row).collect(),
+            rows: self.comparisons.iter().map(compared).collect(),
+        }
+    }
+
+    /// Lists the rows that differ from the previous release, or have a target relative to it.
+    fn against_former(&self) -> Table {
+        let is_listed = |row: &&Row| {
+            matches!(row.label.bar, Some(Bar::Former(_)))
+                || row.of_former.as_ref().is_some_and(|found| found.outcome != Outcome::Tie)
+        };
+        let rows = self.packets.iter().filter(is_listed).flat_map(|row| &row.of_former);
+        Table {
+            heads: vec!["packet", "share of the previous release's cost", "error", "result"],
+            rows: rows.map(compared).collect(),
         }
     }
 
@@ -102,10 +110,18 @@ impl Report {
                 format!("±{:.2}", row.total.error()),
                 row.target.as_ref().map(Target::describe).unwrap_or_default(),
                 format!("{:.2}", row.net.median),
+                row.of_former.as_ref().map(|found| format!("{:.2}", found.ratio)).unwrap_or_default(),
             ]
         };
         Table {
-            heads: vec!["packet", "× empty", "error", "target", "without wrapper"],
+            heads: vec![
+                "packet",
+                "× empty",
+                "error",
+                "target",
+                "without wrapper",
+                "share of the previous release",
+            ],
             rows: self.packets.iter().map(row).collect(),
         }
     }
@@ -143,6 +159,15 @@ impl Report {
     fn missing(&self) -> impl Iterator<Item = String> {
         self.missing.iter().map(|missing| format!("MISSING: {missing}."))
     }
+}
+
+fn compared(Comparison { name, ratio, error, outcome }: &Comparison) -> Vec<String> {
+    let result = match outcome {
+        Outcome::Lower => "cheaper",
+        Outcome::Tie => "tie",
+        Outcome::Higher => "costlier",
+    };
+    vec![name.clone(), format!("{ratio:.2}"), format!("±{error:.2}"), result.to_owned()]
 }
 
 fn end_to_end(cables: &Cables) -> Table {
