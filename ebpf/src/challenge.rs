@@ -8,7 +8,7 @@ mod segment;
 mod trust;
 
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{Counted, Feature, REPLIES_PER_NETWORK, kind};
+use sluice_abi::{Budget, Counted, Feature, REPLIES_PER_NETWORK, kind};
 
 use crate::constants::{enabled, may_challenge};
 use crate::count::count;
@@ -16,7 +16,6 @@ use crate::frame::{Frame, OFFSET_MASK};
 use crate::maps::ENTRIES;
 use crate::packet::connection::GETS_CHALLENGE;
 use crate::packet::{Packet, SPECIAL};
-use crate::retry::{Slot, admits_doubtful_syn, admits_retry};
 use crate::source_bucket::SourceBucket;
 use segment::{ACK, RST, SYN, Segment, period};
 
@@ -86,18 +85,18 @@ fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
 #[inline(always)]
 fn is_admitted(packet: &Packet, sequence: u32) -> bool {
     let segment = Segment::of(packet);
-    let (hash, trust) = (segment.retry_hash(sequence), segment.trust().filter(|trust| trust.has_answered()));
+    let (attempt, trust) = (segment.attempt(sequence), segment.trust().filter(|trust| trust.has_answered()));
     let is_trusted = trust.is_some_and(|trust| {
         if trust.is_confirmed() {
             return trust.take_syn();
         }
-        let is_repeat = Slot::of(hash).is_some_and(Slot::is_repeat);
+        let is_repeat = attempt.is_repeat();
         if is_repeat {
             trust.store(true);
         }
         // A firewall may give the retransmission another sequence number.
-        is_repeat || admits_doubtful_syn()
+        is_repeat || attempt.service.take(Budget::Repeats, 0)
     });
     // A retransmission lets a client in whose challenge or answer was lost or filtered.
-    is_trusted || admits_retry(hash, 1) != 0
+    is_trusted || attempt.is_admitted()
 }

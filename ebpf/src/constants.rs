@@ -216,3 +216,8 @@ pub fn may_challenge() -> bool {
 pub fn may_test_connection() -> bool {
     enabled(Feature::Connections) || enabled(Feature::Standby)
 }
+
+#[inline(always)]
+pub fn tests_retries() -> bool {
+    may_challenge() || enabled(Feature::Connections)
+}

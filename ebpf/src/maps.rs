@@ -4,13 +4,14 @@
 use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LpmTrie, LruHashMap, PerCpuArray, RingBuf, XskMap};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
-    ARMED_BUCKETS, Address, ArmedRules, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, ClientEnd,
-    ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS, FlowBucket, FullAt, LIMIT_BUCKETS,
-    LIMIT_GROUPS, LIMIT_REGIONS, Limit, MAX_ACTIVE_SLOTS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED,
-    MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node,
-    NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
-    SAMPLE_RING, SET_BLOCK, SET_PLACES, SOURCE_BUCKETS, STAGED_OFFSET, STATS, Sample, SlotOfVip,
-    TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, defence_word, table,
+    ARMED_BUCKETS, Address, ArmedRules, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, Budget,
+    CLIENT_BUCKETS, ClientEnd, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS, FlowBucket,
+    FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit, LogBucket, MAX_ACTIVE_SLOTS,
+    MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS,
+    MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node, NodeAddress, PEER_BUCKETS, Pattern,
+    ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK,
+    SET_PLACES, STAGED_OFFSET, STATS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey,
+    Trace, TrustedSource, defence_word, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -133,7 +134,14 @@ pub static RETRIES: Array<u64, { RETRY_SLOTS as usize }> = Array::new();
 #[btf_map]
 pub static TRUSTED: Array<TrustedSource, { TRUSTED_SLOTS as usize }> = Array::new();
 #[btf_map]
-pub static SOURCE_TOKENS: Array<FullAt, { SOURCE_BUCKETS as usize }> = Array::new();
+pub static SOURCE_TOKENS: Array<FullAt, { NETWORK_BUCKETS as usize }> = Array::new();
+#[btf_map]
+pub static CLIENT_TOKENS: Array<FullAt, { CLIENT_BUCKETS as usize }> = Array::new();
+#[btf_map]
+pub static BUDGETS: Array<FullAt, { Budget::BUCKETS as usize }> = Array::new();
+#[btf_map]
+pub static ATTEMPTS: Array<LogBucket, { (LOG_BUCKETS + SEGMENT_BUCKETS) as usize }, BPF_F_MMAPABLE> =
+    Array::new();
 
 #[btf_map]
 pub static ARMED: Array<ArmedRules, 1> = Array::new();

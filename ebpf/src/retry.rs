@@ -1,103 +1,164 @@
-//! Admits the packets that an unknown sender repeats, within the node's budgets.
+//! Admits the packets that an unknown sender repeats, within the budgets of their service.
 //!
-//! The high half of a packet's hash selects a slot, and the low half is the tag of a [`Retry`].
+//! A sender's last attempt is in the retry table, or else in the attempt log. Each service may fill the table only at a limited rate, so
+//! a flood cannot displace the clients of another service. The much larger log takes the rest of a flood, and the clients among it.
 
-use sluice_abi::{REPEATS_PER_SECOND, RETRIES_PER_SECOND, RETRY_SLOTS, Retry, RetryStep, defence_word};
+mod log;
+mod service;
+mod slot;
 
+use sluice_abi::{Budget, Retry, RetryStep};
+
+use crate::barrier::computed;
 use crate::clock::jiffies_ns;
-use crate::maps::{DEFENCE, RETRIES};
-use crate::token_bucket::take_packet;
+use crate::constants::tests_retries;
+use log::Log;
+pub use service::{Service, fold};
+use slot::Slot;
 
-/// Returns 1 if the packet may pass. `is_syn` is 0 or 1.
+/// A packet of an unknown sender. The high half of its hash selects the places in both tables, and the low half is the tag.
+#[derive(Clone, Copy)]
+pub struct Attempt {
+    pub hash: u64,
+    pub service: Service,
+}
+
+/// Returns 1 if [`Attempt::is_dropped_at_once`] holds.
+///
+/// This function and the next four take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
+/// one small stack frame. Older kernels verify them whether they are called or not.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn admits_retry(hash: u64, is_syn: u32) -> u32 {
-    let Some(slot) = Slot::of(hash) else { return 0 };
-    let step = slot.step(is_syn);
-    if step == RetryStep::Repeat {
-        slot.store(Retry::repeated);
+pub extern "C" fn drops_attempt(hash: u64, service: u32) -> u32 {
+    (tests_retries() && Attempt { hash, service: Service(service) }.is_dropped_at_once()) as u32
+}
+
+/// Returns the sender's last attempt as a [`Retry`].
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn previous_attempt(hash: u64, service: u32) -> u64 {
+    let attempt = Attempt { hash, service: Service(service) };
+    let found = tests_retries().then(|| Slot::of_sender(hash).or_else(|| Log::of(attempt)?.find(now())));
+    found.flatten().unwrap_or(Retry::none(hash as u32)).0
+}
+
+/// Returns 1 if the packet may pass, and then charges it to a budget.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn admits_attempt(hash: u64, service: u32, previous: u64) -> u32 {
+    let (attempt, previous) = (Attempt { hash, service: Service(service) }, Retry(previous));
+    if !tests_retries() {
+        return 0;
     }
-    let is_admitted = match step {
-        RetryStep::Remember | RetryStep::Wait => false,
-        RetryStep::Admit => take::<RETRIES_PER_SECOND>(defence_word::RETRIES + is_syn),
-        RetryStep::Follow | RetryStep::Repeat => take::<REPEATS_PER_SECOND>(defence_word::REPEATS + is_syn),
+    let (step, has_priority) =
+        (computed(attempt.step(previous) as u64), computed(previous.was_denied() as u64));
+    let is_admitted = if step == RetryStep::Admit as u64 {
+        attempt.service.take(Budget::Retries, has_priority)
+    } else {
+        step > RetryStep::Admit as u64 && attempt.service.take(Budget::Repeats, has_priority)
     };
-    if is_admitted && step == RetryStep::Admit {
-        slot.store(Retry::admitted);
-    }
     is_admitted as u32
 }
 
-/// Takes one SYN from the budget for repeats.
-#[inline(always)]
-pub fn admits_doubtful_syn() -> bool {
-    take::<REPEATS_PER_SECOND>(defence_word::REPEATS + 1)
+/// Returns the [`Retry`] to store after the packet, or 0 if there is none.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn next_attempt(hash: u64, service: u32, previous: u64, is_admitted: u32) -> u64 {
+    let (attempt, previous, now) = (Attempt { hash, service: Service(service) }, Retry(previous), now());
+    let step = previous.step(hash as u32, now, attempt.soonest());
+    previous.after(step, is_admitted != 0, hash as u32, now).map_or(0, |next| next.0)
 }
 
-#[inline(always)]
-fn take<const PER_SECOND: u64>(word: u32) -> bool {
-    DEFENCE.get_ptr_mut(word).is_some_and(|bucket| take_packet::<PER_SECOND, 100>(bucket, jiffies_ns()))
+/// Stores a [`Retry`] as the sender's last attempt. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn store_attempt(hash: u64, service: u32, next: u64) -> u32 {
+    let (attempt, next) = (Attempt { hash, service: Service(service) }, Retry(next));
+    if !tests_retries() {
+        return 0;
+    }
+    let has_slot = match next.is_first() {
+        _ if Slot::of_sender(computed(hash)).is_some() => true,
+        true => attempt.service.take(Budget::FirstSlots, 0),
+        false => attempt.service.take(Budget::LaterSlots, 0),
+    };
+    if has_slot {
+        Slot::store(computed(hash), next, now());
+    }
+    // The fast path looks into the retry table only if the log has the sender, except for datagrams.
+    if (!has_slot || !attempt.service.is_udp())
+        && let Some(log) =
+            Log::of(Attempt { hash: computed(hash), service: Service(computed(service as u64) as u32) })
+    {
+        log.push(next);
+    }
+    1
 }
 
-/// It reads its word at once, so that the cache miss can overlap with others.
-#[derive(Clone, Copy)]
-pub struct Slot {
-    word: *mut u64,
-    found: Retry,
-    tag: u32,
-    now: u32,
-}
-
-impl Slot {
+impl Attempt {
+    /// Applies the retry test.
     #[inline(always)]
-    pub fn of(hash: u64) -> Option<Slot> {
-        let word = RETRIES.get_ptr_mut((hash >> 32) as u32 % RETRY_SLOTS)?;
-        // SAFETY: an aligned word of the map.
-        let found = Retry(unsafe { word.read_volatile() });
-        Some(Slot { word, found, tag: hash as u32, now: (jiffies_ns() >> Retry::TICK_SHIFT) as u32 })
+    pub fn is_admitted(self) -> bool {
+        let Attempt { hash, service: Service(service) } = self;
+        if drops_attempt(hash, service) != 0 {
+            return false;
+        }
+        let previous = previous_attempt(hash, service);
+        let is_admitted = admits_attempt(hash, service, previous);
+        let next = next_attempt(hash, service, previous, is_admitted);
+        if next != 0 {
+            store_attempt(hash, service, next);
+        }
+        is_admitted != 0
     }
 
-    /// Chooses between the slot and its neighbour, so that a flood's first packets rarely displace a client's.
+    /// Handles the bulk of a flood: the first attempts that get no slot, and the packets that come too soon. Returns false, and
+    /// changes nothing, for any other packet.
     #[inline(always)]
-    pub fn of_two(hash: u64) -> Option<Slot> {
-        let (one, other) = (Slot::of(hash)?, Slot::of(hash ^ 1 << 32)?);
-        Some(if one.found.suits_better(other.found, one.tag, other.now) { one } else { other })
+    pub fn is_dropped_at_once(self) -> bool {
+        let Some(log) = Log::of(self) else { return false };
+        let is_logged = log.has_sender();
+        // A datagram's sender is only an address, so random sources repeat often. A client's third attempt must then outlast the log.
+        if (self.service.is_udp() || is_logged)
+            && let Some(previous) = Slot::of_sender(self.hash)
+        {
+            return self.step(previous) == RetryStep::Wait;
+        }
+        if is_logged || self.service.has_room(Budget::FirstSlots) {
+            return false;
+        }
+        log.push(Retry::first(self.hash as u32, now()));
+        true
     }
 
     /// Whether the same packet has come before.
     #[inline(always)]
     pub fn is_repeat(self) -> bool {
-        self.found.has_tag(self.tag)
-    }
-
-    /// Remembers a first packet. Returns true if [`admits_retry`] must decide, in which case it has changed nothing.
-    #[inline(always)]
-    pub fn may_admit(self, is_syn: u32) -> bool {
-        !matches!(self.step(is_syn), RetryStep::Remember | RetryStep::Wait)
+        Retry(previous_attempt(self.hash, self.service.0)).tag() == self.hash as u32
     }
 
     /// Returns the packet's [`sluice_abi::flow_rank`], and remembers the attempt.
     #[inline(always)]
     pub fn rank(self) -> u32 {
-        let (rank, next) = self.found.rank(self.tag, self.now);
-        self.store(|_, _| next);
+        let (rank, next) = Retry(previous_attempt(self.hash, self.service.0)).rank(self.hash as u32, now());
+        if let Some(next) = next {
+            store_attempt(self.hash, self.service.0, next.0);
+        }
         rank
     }
 
-    /// Also stores a first packet.
     #[inline(always)]
-    fn step(self, is_syn: u32) -> RetryStep {
-        let soonest = Retry::SOONEST + is_syn * (Retry::SOONEST_SYN - Retry::SOONEST);
-        let step = self.found.step(self.tag, self.now, soonest);
-        if step == RetryStep::Remember {
-            self.store(Retry::first);
-        }
-        step
+    fn step(self, previous: Retry) -> RetryStep {
+        previous.step(self.hash as u32, now(), self.soonest())
     }
 
     #[inline(always)]
-    fn store(self, phase: impl Fn(u32, u32) -> Retry) {
-        // SAFETY: an aligned word of the map. Two CPUs that race lose one update, which costs the client another retry.
-        unsafe { self.word.write_volatile(phase(self.tag, self.now).0) }
+    fn soonest(self) -> u32 {
+        if self.service.is_challenged() { Retry::SOONEST_SYN } else { Retry::SOONEST }
     }
+}
+
+#[inline(always)]
+fn now() -> u32 {
+    (jiffies_ns() >> Retry::TICK_SHIFT) as u32
 }

@@ -2,10 +2,10 @@
 //!
 //! A flood meets another bucket with each packet, so they have no lock. Two CPUs that race for a bucket let one more packet pass.
 
-use sluice_abi::SOURCE_BUCKETS;
+use sluice_abi::{CLIENT_BUCKETS, NETWORK_BUCKETS};
 
 use crate::clock::jiffies_ns;
-use crate::maps::SOURCE_TOKENS;
+use crate::maps::{CLIENT_TOKENS, SOURCE_TOKENS};
 
 pub const SECOND: u64 = 1_000_000_000;
 
@@ -16,12 +16,22 @@ pub struct SourceBucket {
 }
 
 impl SourceBucket {
-    /// The high half of the hash selects the bucket.
+    /// Returns the bucket for the challenges to a network. The high half of the hash selects it.
     #[inline(always)]
-    pub fn of(hash: u64) -> Option<SourceBucket> {
-        let word = SOURCE_TOKENS.get_ptr_mut((hash >> 32) as u32 % SOURCE_BUCKETS)?;
-        // SAFETY: an aligned word of the map.
-        Some(SourceBucket { word, full_at: unsafe { word.read_volatile() } })
+    pub fn of_network(hash: u64) -> Option<SourceBucket> {
+        SOURCE_TOKENS.get_ptr_mut((hash >> 32) as u32 % NETWORK_BUCKETS).map(SourceBucket::at)
+    }
+
+    /// Returns the bucket for a client's new flows. They have their own table, because a SYN flood charges every bucket of the other.
+    #[inline(always)]
+    pub fn of_client(hash: u64) -> Option<SourceBucket> {
+        CLIENT_TOKENS.get_ptr_mut((hash >> 48) as u32 % CLIENT_BUCKETS).map(SourceBucket::at)
+    }
+
+    #[inline(always)]
+    fn at(word: *mut u64) -> SourceBucket {
+        // SAFETY: an aligned word of a map.
+        SourceBucket { word, full_at: unsafe { word.read_volatile() } }
     }
 
     #[inline(always)]

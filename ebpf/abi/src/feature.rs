@@ -76,15 +76,15 @@ features! {
     /// Samples say whether the node wants their flow, and mitigations spare such flows. The program also has [`Feature::Sampling`].
     FlowTable: Node 1 << 7, Handled, [Flows, Trickle, Defence];
     /// Some entry matches on `connection`. Such a plan also has [`Feature::Continuing`].
-    Connections: Node 1 << 8, Handled, [Flows, Retries, Defence, SourceTokens];
+    Connections: Node 1 << 8, Handled, [Flows, Defence, Retries, Attempts, Budgets, ClientTokens];
     /// Some entry challenges SYNs. Such a plan also has [`Feature::Continuing`].
-    Challenge: Node 1 << 9, Handled, [Retries, Defence, Trusted, SourceTokens];
+    Challenge: Node 1 << 9, Handled, [Retries, Attempts, Budgets, Trusted, SourceTokens];
     /// Another program may translate the node's ports, so the flow table also identifies flows by their remote end alone.
     RemoteEnds: Node 1 << 10, Handled, [Flows];
     /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
     Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
-    Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, Retries, Defence, Trusted, SourceTokens];
+    Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, Defence, Retries, Attempts, Budgets, Trusted, SourceTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
 }

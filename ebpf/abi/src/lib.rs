@@ -3,6 +3,7 @@
 //! implicit padding, so that its bytes can be hashed, written to a map and read back.
 #![no_std]
 
+mod attempt_log;
 mod balance;
 mod capture;
 mod checks;
@@ -22,6 +23,7 @@ mod limit;
 mod mark;
 mod payload;
 mod plan_rings;
+mod retry;
 mod sample;
 mod set;
 mod shared_map;
@@ -33,6 +35,7 @@ mod trace;
 pub mod trie;
 mod tunnel;
 
+pub use attempt_log::{LOG_BUCKETS, LOG_WAYS, LogBucket, LogEntry, SEGMENT_BUCKETS};
 pub use balance::{
     AddressEntry, AddressTable, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS, MAX_PREVIOUS,
     MAX_RING_SLOTS, MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, VIP_FILTER_MULTIPLIER,
@@ -50,9 +53,9 @@ pub use classify::{
 pub use config::{Config, Dimension, RX_VLAN_TAG_CALL, dimension, features};
 pub use count::{Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICTS};
 pub use defence::{
-    NEW_FLOWS_PER_PEER, REPEATS_PER_SECOND, REPLIES_PER_NETWORK, RETRIES_PER_SECOND, RETRY_SLOTS, Retry,
-    RetryStep, SOURCE_BUCKETS, SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
-    defence_result, defence_word, flow_rank,
+    Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, NEW_FLOWS_PER_PEER, REPLIES_PER_NETWORK,
+    SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource, defence_result,
+    defence_word,
 };
 pub use delivery::{ClientEnd, DELIVERY_TIME_SHIFT, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 pub use exception::{
@@ -80,6 +83,7 @@ pub use limit::{
 pub use mark::{MARK_TAG, Mark, MarkMetadata};
 pub use payload::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, PatternLayer};
 pub use plan_rings::{NO_TARGET, Vip, VipKey};
+pub use retry::{RETRY_SLOTS, Retry, RetryStep, flow_rank};
 pub use sample::{
     NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, SAMPLING_MULTIPLIER, Sample, Sampling, TapState, sample_origin,
     sampling_hash,

@@ -4,12 +4,14 @@
 //! list with the definitions in `ebpf/src/maps.rs`.
 
 use crate::Address;
+use crate::attempt_log::{LOG_BUCKETS, LogBucket, SEGMENT_BUCKETS};
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
-use crate::defence::{RETRY_SLOTS, SOURCE_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
+use crate::defence::{Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
 use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
+use crate::retry::RETRY_SLOTS;
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_PLACES};
 use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
@@ -84,7 +86,10 @@ shared_maps! {
     Defence: "DEFENCE", "defence", OnDemand, array::<u64>(defence_word::COUNT), Full;
     Retries: "RETRIES", "retries", OnDemand, array::<u64>(RETRY_SLOTS), Full;
     Trusted: "TRUSTED", "trusted", OnDemand, array::<TrustedSource>(TRUSTED_SLOTS), Full;
-    SourceTokens: "SOURCE_TOKENS", "source_tokens", OnDemand, array::<FullAt>(SOURCE_BUCKETS), Full;
+    SourceTokens: "SOURCE_TOKENS", "source_tokens", OnDemand, array::<FullAt>(NETWORK_BUCKETS), Full;
+    ClientTokens: "CLIENT_TOKENS", "client_tokens", OnDemand, array::<FullAt>(CLIENT_BUCKETS), Full;
+    Budgets: "BUDGETS", "budgets", OnDemand, array::<FullAt>(Budget::BUCKETS), Full;
+    Attempts: "ATTEMPTS", "attempts", OnDemand, ATTEMPT_LOG, Full;
     Armed: "ARMED", "armed", OnDemand, array::<ArmedRules>(1), Full;
     ArmedTokens: "ARMED_TOKENS", "armed_tokens", OnDemand, array::<FullAt>(ARMED_BUCKETS), Full;
     Exemptions: "EXEMPTIONS", "exemptions", OnDemand, prefixes::<Exemption, u8>(MAX_EXEMPTIONS), Full;
@@ -136,6 +141,9 @@ pub const LIMIT_TABLE: MapShape<'static> = MapShape { flags: MMAPABLE, ..array::
 /// `BPF_F_MMAPABLE` aligns the buckets with cache lines.
 const FLOW_TABLE: MapShape<'static> =
     MapShape { flags: MMAPABLE, ..array::<FlowBucket>(FLOW_BUCKETS + PEER_BUCKETS) };
+
+const ATTEMPT_LOG: MapShape<'static> =
+    MapShape { flags: MMAPABLE, ..array::<LogBucket>(LOG_BUCKETS + SEGMENT_BUCKETS) };
 
 const NO_PREALLOC: u32 = 1;
 const RDONLY_PROG: u32 = 1 << 7;

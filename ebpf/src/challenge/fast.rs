@@ -14,7 +14,6 @@ use super::trust::Trust;
 use crate::barrier::computed;
 use crate::frame::{Access, Frame};
 use crate::packet::mapped;
-use crate::retry::Slot;
 use crate::source_bucket::SourceBucket;
 
 #[unsafe(no_mangle)]
@@ -32,9 +31,9 @@ pub extern "C" fn sluice_challenge_v6(context: *mut xdp_md, network: *mut u8) ->
 #[inline(always)]
 fn decide<const IS_V6: bool>(context: *mut xdp_md, headers: Headers) -> u32 {
     let (transport, syn) = (if IS_V6 { 40 } else { 20 }, headers.segment(IS_V6));
-    let slot = Slot::of(syn.retry_hash(u32::from_be(headers.read(transport + 4))));
+    let attempt = syn.attempt(u32::from_be(headers.read(transport + 4)));
     let bucket = syn.reply_bucket();
-    if syn.trust().is_some_and(Trust::has_answered) || slot.is_some_and(|slot| slot.may_admit(1)) {
+    if syn.trust().is_some_and(Trust::has_answered) || !attempt.is_dropped_at_once() {
         return UNDECIDED;
     }
     if !bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>) {

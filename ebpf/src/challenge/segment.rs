@@ -7,6 +7,7 @@ use crate::clock::jiffies_ns;
 use crate::constants::{limit_seed, multiplier};
 use crate::hash::{mix, sum_of_words};
 use crate::packet::Packet;
+use crate::retry::{Attempt, Service, fold};
 use crate::source_bucket::SourceBucket;
 
 pub const SYN: u32 = 0x02;
@@ -41,10 +42,12 @@ impl Segment {
         hash.finish((self.ports as u16 as u64) << 32 | period as u64, 14) as u32 & !1 | period & 1
     }
 
-    /// It leaves the source port out, because a NAT may give the retransmission another.
+    /// The hash leaves the source port out, because a NAT may give the retransmission another.
     #[inline(always)]
-    pub fn retry_hash(&self, sequence: u32) -> u64 {
-        mix(address_hash(self.source), (self.ports as u16 as u64) << 32 | sequence as u64)
+    pub fn attempt(&self, sequence: u32) -> Attempt {
+        let port = self.ports as u16;
+        let hash = mix(address_hash(self.source), (port as u64) << 32 | sequence as u64);
+        Attempt { hash, service: Service::of_challenge(fold(self.is_v6, self.destination), port) }
     }
 
     /// Returns the bucket that limits the challenges to the source's /24 or /48, so that forged SYNs cannot flood a third party. A
@@ -57,7 +60,7 @@ impl Segment {
         } else {
             ([0, low as u32 as u64 >> 8], low as u32 >= 0xe000_0000)
         };
-        if is_multicast { None } else { SourceBucket::of(address_hash(network)) }
+        if is_multicast { None } else { SourceBucket::of_network(address_hash(network)) }
     }
 
     #[inline(always)]

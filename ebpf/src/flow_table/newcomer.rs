@@ -5,13 +5,12 @@ use sluice_abi::flow_state::CONVERSING;
 use sluice_abi::{Feature, flow_rank};
 
 use super::lookup::find;
-use super::unknown::{is_complete, retry_hash};
+use super::unknown::{attempt_of, is_complete};
 use super::wanted::is_wanted;
 use super::{Flow, now};
 use crate::constants::enabled;
 use crate::packet::connection::{FORWARDED, RETRY_TESTED};
 use crate::packet::{Packet, protocol};
-use crate::retry::Slot;
 
 #[inline(always)]
 pub fn is_new_flow(packet: &Packet) -> bool {
@@ -25,7 +24,7 @@ pub extern "C" fn rank_new_flow(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     let flow = Flow::incoming(packet);
-    let keys @ [_, peer] = flow.keys();
+    let [_, peer] = flow.keys();
     if let Some((place, entry)) = find(peer.peer_bucket(), peer).filter(|_| flow.protocol == protocol::UDP) {
         if entry.state_at(now()) == CONVERSING {
             return flow_rank::KNOWN;
@@ -34,9 +33,9 @@ pub extern "C" fn rank_new_flow(packet: *const Packet) -> u32 {
         // SAFETY: an aligned word of the map.
         unsafe { place.write_volatile(0) };
     }
-    // The retry test has admitted the packet, and has already used its slot.
+    // The retry test has admitted the packet, and has already remembered the attempt.
     if packet.connection & RETRY_TESTED != 0 {
         return flow_rank::RETRY;
     }
-    Slot::of_two(retry_hash(keys, flow.ports, flow.protocol)).map_or(flow_rank::FIRST, Slot::rank)
+    attempt_of(packet).rank()
 }

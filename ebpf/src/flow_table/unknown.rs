@@ -1,18 +1,19 @@
 //! Evaluates the match `connection`.
 
 use sluice_abi::defence_result::{KNOWN, UNDECIDED};
-use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED};
+use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED, TCP_FLAGS_SHIFT};
 use sluice_abi::{FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
 use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
 use super::{Flow, now};
+use crate::barrier::computed;
 use crate::constants::may_test_connection;
 use crate::hash::mix;
 use crate::maps::DEFENCE;
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, protocol};
-use crate::retry::{Slot, admits_retry};
+use crate::retry::{Attempt, Service, fold};
 use crate::source_bucket::SourceBucket;
 
 /// Sets [`UNREQUESTED`], [`UNKNOWN`] and [`OF_PEER`] before the rules run. A test run has no flows, so every IP packet is unknown.
@@ -46,41 +47,56 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
         return 0;
     };
     packet.connection |= RETRY_TESTED;
-    let flow = Flow::incoming(packet);
-    let keys = flow.keys();
-    let hash = retry_hash(keys, flow.ports, flow.protocol);
+    let attempt = attempt_of(packet);
     let is_new_flow = packet.connection & OF_PEER != 0
-        && SourceBucket::of(hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>);
-    if is_new_flow || admits_retry(hash, 0) != 0 {
+        && SourceBucket::of_client(attempt.hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>);
+    if is_new_flow || attempt.is_admitted() {
         packet.connection &= !UNKNOWN;
     }
     1
 }
 
 /// Evaluates the match in the generated fast path, into which the agent copies this program. It takes the arguments of
-/// `is_wanted_flow`, and returns a `defence_result`.
+/// `is_wanted_flow` and the [folded](fold) destination, and returns a `defence_result`.
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u32) -> u32 {
+pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u32, destination: u64) -> u32 {
     let keys @ [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
-    let Some(slot) = Slot::of(retry_hash(keys, ports, request & 0xff)) else { return UNDECIDED };
     let now = now();
     if has_flow(flow, request, now) || has_remote_end(peer, ports, request, now) || !is_complete() {
         return KNOWN;
     }
+    let attempt = || Attempt {
+        hash: sender_hash(keys, ports, request & 0xff),
+        service: Service::of_flow(destination, ports as u16, request),
+    };
     match live_peer(peer, request, now) {
         Some(peer) if covers(peer, ports, request) => KNOWN,
         _ if request & ADMITS_RETRIES == 0 => defence_result::UNKNOWN,
-        None if !slot.may_admit(0) => defence_result::UNKNOWN,
+        None if attempt().is_dropped_at_once() => defence_result::UNKNOWN,
         _ => UNDECIDED,
     }
 }
 
-/// A UDP client may retry from another port, so its address and the service own the slot. Any other flow owns one itself.
 #[inline(always)]
-pub(super) fn retry_hash([flow, peer]: [FlowKey; 2], ports: u32, protocol: u32) -> u64 {
-    let owner = if protocol == protocol::UDP { peer } else { flow };
-    mix(owner.bits(), (ports as u64) << 48) & !0xffff | flow.bits() & 0xffff
+pub(super) fn attempt_of(packet: &Packet) -> Attempt {
+    let port = if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later() {
+        packet.destination_port
+    } else {
+        0
+    };
+    let request = packet.protocol & 0xff | packet.tcp_flags << TCP_FLAGS_SHIFT;
+    let service = Service::of_flow(fold(packet.is_v6(), packet.destination), port as u16, request);
+    let service = Service(computed(service.0 as u64) as u32);
+    let flow = Flow::incoming(packet);
+    Attempt { hash: computed(sender_hash(flow.keys(), flow.ports, flow.protocol)), service }
+}
+
+/// A UDP client may retry from another port, so the sender is its address at the local port. Any other flow is a sender itself.
+#[inline(always)]
+fn sender_hash([flow, peer]: [FlowKey; 2], ports: u32, protocol: u32) -> u64 {
+    let sender = if protocol == protocol::UDP { peer } else { flow };
+    mix(sender.bits(), (ports as u64) << 48) & !0xffff | flow.bits() & 0xffff
 }
 
 #[inline(always)]

@@ -78,7 +78,7 @@ pub extern "C" fn admits_new_flow(packet: *const Packet, number: u32, rank: u32)
 fn source_bucket(packet: &Packet, rule: &ArmedRule) -> Option<SourceBucket> {
     let [high, low] = packet.source;
     let source = sum_of_words([high, if packet.is_v6() { 0 } else { low }]);
-    SourceBucket::of(mix(mix(source >> 32, source), rule.signature ^ rule.destination[1]))
+    SourceBucket::of_client(mix(mix(source >> 32, source), rule.signature ^ rule.destination[1]))
 }
 
 #[inline(always)]

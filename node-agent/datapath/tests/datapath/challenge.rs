@@ -201,7 +201,8 @@ fn a_host_that_only_resets_forged_connections_is_not_trusted() {
         let started = std::time::Instant::now();
         let passed = (0..3_000).filter(|number| is_passed(*number)).count() as f64;
         assert!(
-            passed <= 102.0 + started.elapsed().as_secs_f64() * sluice_abi::REPEATS_PER_SECOND as f64,
+            passed
+                <= 102.0 + started.elapsed().as_secs_f64() * sluice_abi::Budget::Repeats.per_second() as f64,
             "{passed}"
         );
     });

@@ -204,6 +204,7 @@ impl<'a> RuleWriter<'a, '_> {
     fn test_connection(&mut self, request: u32, entry: u16, known: Label) {
         let (unknown, symbols) = (self.emitter.code.label(), self.emitter.symbols);
         self.emitter.jump_if_test_run(unknown);
+        self.fold_destination();
         self.load_flow(request);
         self.emitter.inline(&symbols.connection, &[CONTEXT, FRAME, LENGTH]);
         let code = &mut self.emitter.code;
@@ -211,6 +212,16 @@ impl<'a> RuleWriter<'a, '_> {
         code.jump_if(Condition(0, Equal, Constant(defence_result::KNOWN)), known);
         self.defer_at(entry);
         self.emitter.code.bind(unknown);
+    }
+
+    /// Leaves the result of `fold` (`ebpf/src/retry/service.rs`) in register 5.
+    fn fold_destination(&mut self) {
+        let (code, shape) = (&mut self.emitter.code, self.shape);
+        compare::load_address(code, if shape.is_v6 { 4 } else { 5 }, shape.destination());
+        if shape.is_v6 {
+            code.compute(op::MUL, 4, Constant(3));
+            code.compute(op::XOR, 5, Register(4));
+        }
     }
 
     /// Loads the arguments of `is_wanted_flow`.

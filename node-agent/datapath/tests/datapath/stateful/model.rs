@@ -30,7 +30,7 @@ macro_rules! reasons {
     };
 }
 reasons!(
-    Wanted, Spared, OverLimit, OfPeer, First, TooSoon, Retry, Follow, Repeat, OverBudget, Challenged,
+    Wanted, Spared, OverLimit, OfPeer, First, TooSoon, Retry, Follow, Repeat, Third, OverBudget, Challenged,
     Answered, Doubtful, Trusted
 );
 
@@ -51,13 +51,18 @@ enum Phase {
     First,
     Admitted,
     Repeated,
+    Denied,
 }
 
+/// An address and a port. TCP with the SYN flag is a service of its own.
+type Service = (IpAddr, u16, bool);
+
+/// The budgets of the retry test belong to a service or to the node, and either to challenged SYNs or to other packets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Budget {
     Rule(usize, Option<IpAddr>),
-    Retries { is_syn: bool },
-    Repeats { is_syn: bool },
+    Retries(Option<Service>, bool),
+    Repeats(Option<Service>, bool),
     Peer(Sender),
     Trusted(IpAddr),
     Replies(IpNet),
@@ -167,9 +172,7 @@ impl Model {
                 self.answers.insert(syn.remote, (self.now >> SECOND, true));
                 true
             }
-            Some(false) => {
-                self.take(Budget::Repeats { is_syn: true }, 200, 100) && self.because(Reason::Doubtful, true)
-            }
+            Some(false) => self.take_repeat(syn, true, 1) && self.because(Reason::Doubtful, true),
         }
     }
 
@@ -181,22 +184,50 @@ impl Model {
             self.attempts.insert(sender, Attempt { tick, port, phase: Phase::First });
             return self.because(Reason::First, false);
         };
-        let (reason, next) = match (last.phase, tick - last.tick) {
-            (Phase::First, age) if age < if is_syn { 11 } else { 2 } => {
-                return self.because(Reason::TooSoon, false);
-            }
-            (Phase::First, ..=32) if last.port == port => (Reason::Retry, Some(Phase::Admitted)),
-            (Phase::Admitted, ..=4) => (Reason::Follow, None),
-            (Phase::First, _) | (_, 13..) => (Reason::Repeat, Some(Phase::Repeated)),
-            _ => return self.because(Reason::TooSoon, false),
+        let (age, depth) = (tick - last.tick, if last.phase == Phase::Denied { 2 } else { 1 });
+        let reason = match (last.phase, age) {
+            (Phase::First | Phase::Denied, _) if age < if is_syn { 11 } else { 2 } => Reason::TooSoon,
+            (Phase::First | Phase::Denied, ..=32) if last.port == port => Reason::Retry,
+            (Phase::Admitted, ..=4) => Reason::Follow,
+            (Phase::First | Phase::Denied, _) | (_, 13..) => Reason::Repeat,
+            _ => Reason::TooSoon,
         };
         let is_admitted = match reason {
-            Reason::Retry => self.take(Budget::Retries { is_syn }, 1_000, 100),
-            _ => self.take(Budget::Repeats { is_syn }, 200, 100),
+            Reason::TooSoon => return self.because(reason, false),
+            Reason::Retry => {
+                self.take_shared(|service| Budget::Retries(service, is_syn), packet, 1_000, depth)
+            }
+            _ => self.take_repeat(packet, is_syn, depth),
         };
-        let next = next.filter(|_| is_admitted || reason == Reason::Repeat);
-        self.attempts.extend(next.map(|phase| (sender, Attempt { tick, port, phase })));
+        let (phase, port) = match (reason, is_admitted) {
+            (Reason::Follow, _) => return self.because(reason, is_admitted),
+            (Reason::Retry, true) => (Phase::Admitted, port),
+            // No client has port 1.
+            (_, false) if last.phase == Phase::First && age <= 32 => {
+                (Phase::Denied, if last.port == port { port } else { 1 })
+            }
+            _ => (Phase::Repeated, port),
+        };
+        self.attempts.insert(sender, Attempt { tick, port, phase });
+        let reason = if depth == 2 { Reason::Third } else { reason };
         self.because(if is_admitted { reason } else { Reason::OverBudget }, is_admitted)
+    }
+
+    fn take_repeat(&mut self, packet: Packet, is_syn: bool, depth: u64) -> bool {
+        self.take_shared(|service| Budget::Repeats(service, is_syn), packet, 200, depth)
+    }
+
+    /// The node has four times the budget of a service.
+    fn take_shared(
+        &mut self,
+        budget: impl Fn(Option<Service>) -> Budget,
+        packet: Packet,
+        per_second: u64,
+        depth: u64,
+    ) -> bool {
+        let service = (packet.local, packet.port, matches!(packet.kind, Kind::Syn(_) | Kind::SynAck));
+        self.take(budget(Some(service)), per_second, 100 * depth)
+            && self.take(budget(None), 4 * per_second, 400 * depth)
     }
 
     fn take(&mut self, budget: Budget, per_second: u64, burst: u64) -> bool {

@@ -1,0 +1,58 @@
+//! The attempt log, which remembers the senders that get no slot in the retry table.
+//!
+//! A hash of the sender selects a bucket. Each new entry pushes the bucket's oldest one out, so an entry lasts until the log has taken
+//! about as many others as it holds. That is much less variable than the life of a slot that any collision overwrites.
+
+use crate::retry::Retry;
+
+/// They take 56 MiB.
+pub const LOG_BUCKETS: u32 = 14 << 16;
+/// The buckets for TCP segments follow the others. TCP retransmits those soon, so 1 MiB suffices, which stays in the CPU's cache.
+pub const SEGMENT_BUCKETS: u32 = 1 << 14;
+pub const LOG_WAYS: usize = 16;
+
+/// The newest entry is the first. They fill one cache line.
+pub type LogBucket = [u32; LOG_WAYS];
+
+/// A [`Retry`] in 32 bits: 14 for the sender, 8 for the flow, 8 for the time and 2 for the phase. The time wraps after 17 s.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogEntry(pub u32);
+
+impl LogEntry {
+    pub const SENDER: u32 = 0xfffc_0000;
+    pub const FLOW: u32 = 0x0003_fc00;
+    const TIME_AND_PHASE: u32 = 0x3ff;
+
+    #[inline(always)]
+    pub const fn of(retry: Retry) -> LogEntry {
+        // Almost only a tag without a flow becomes 0 here.
+        let flow = (((retry.tag() & Retry::FLOW) + 256) * 255) >> 16;
+        LogEntry(retry.tag() & LogEntry::SENDER | flow << 10 | retry.0 as u32 & LogEntry::TIME_AND_PHASE)
+    }
+
+    /// Expands an entry that has the sender of `tag`.
+    #[inline(always)]
+    pub const fn to_retry(self, tag: u32, now: u32) -> Retry {
+        let is_other_flow = (self.0 ^ LogEntry::of(Retry::first(tag, 0)).0) & LogEntry::FLOW != 0;
+        let age = now.wrapping_sub(self.0 >> 2) & 0xff;
+        Retry::new(tag ^ is_other_flow as u32, now.wrapping_sub(age), self.0 & 3)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_gives_the_steps_of_its_retry() {
+        let tag = 0x1234_5678;
+        for (stored, start) in [(tag, 1_000), (tag + 0x400, 250), (tag & !Retry::FLOW, u32::MAX - 3)] {
+            for (phase, age) in (0..4).flat_map(|phase| (0..255).map(move |age| (phase, age))) {
+                let (retry, now) = (Retry::new(stored, start, phase), start.wrapping_add(age));
+                let expanded = LogEntry::of(retry).to_retry(tag, now);
+                assert_eq!(expanded.step(tag, now, 2), retry.step(tag, now, 2), "{retry:x?} after {age}");
+                assert_eq!(expanded.rank(tag, now), retry.rank(tag, now), "{retry:x?} after {age}");
+            }
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The state of a sender that must retry to get in. Real clients do, and forged sources do not. `docs/design/defences.md` has the rules.
+
+/// The slots of the retry table. Each holds one [`Retry`], and they take 4 MiB.
+pub const RETRY_SLOTS: u32 = 1 << 19;
+
+/// The last attempt of an unknown sender.
+///
+/// The word has a tag in its high half, then the time, and a phase in its lowest two bits. The tag's high half identifies the sender,
+/// and its low half one of the sender's flows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retry(pub u64);
+
+/// The treatment of a packet, given its sender's last attempt. The program relies on their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryStep {
+    /// Drop it as a first attempt.
+    Remember,
+    /// Drop it, because it comes too soon.
+    Wait,
+    /// Pass it within the budget for retries.
+    Admit,
+    /// Pass it within the budget for repeats. A client may need several packets to get an answer.
+    Follow,
+    /// Pass it within the budget for repeats.
+    Repeat,
+}
+
+/// The ranks of the new flows at a service that is at its capacity. The higher one gets in first.
+pub mod flow_rank {
+    pub const FIRST: u32 = 1;
+    /// A late retry, or one from another port. A flood that replays its packets has this rank.
+    pub const REPEAT: u32 = 2;
+    /// The third and fourth attempts in a row. The sources of a flood rarely make them by chance, and those that keep sending make
+    /// them once.
+    pub const THIRD: u32 = 3;
+    pub const FOURTH: u32 = 4;
+    /// The first retry, if it is prompt and comes from the same port.
+    pub const RETRY: u32 = 5;
+    /// The node has sent UDP to the source in different seconds.
+    pub const KNOWN: u32 = 6;
+}
+
+impl Retry {
+    /// Times are in ticks of 2^26 ns, about 67 ms.
+    pub const TICK_SHIFT: u32 = 26;
+    /// The delay of a retry that counts. A SYN that is repeated sooner is the client's reaction to the challenge.
+    pub const SOONEST: u32 = 2;
+    pub const SOONEST_SYN: u32 = 11;
+    /// Most clients retry within the first of these times. The second exceeds the 5 s that a stub resolver waits.
+    const PROMPT: u32 = 32;
+    const LATEST: u32 = 96;
+    /// An admitted flow passes for the first of these times. If the node does not answer, it gets one chance in each of the second.
+    const FOLLOW: u32 = 4;
+    const PAUSE: u32 = 13;
+
+    const FIRST: u32 = 0;
+    const ADMITTED: u32 = 1;
+    const REPEATED: u32 = 2;
+    /// The first retry has found its budget empty. Release 0.4.0 reads this as `REPEATED`.
+    const DENIED: u32 = 3;
+
+    /// The bits of a tag that identify the flow.
+    pub(crate) const FLOW: u32 = 0xffff;
+
+    #[inline(always)]
+    pub(crate) const fn new(tag: u32, now: u32, phase: u32) -> Retry {
+        Retry((tag as u64) << 32 | (now << 2 | phase) as u64)
+    }
+
+    #[inline(always)]
+    pub const fn first(tag: u32, now: u32) -> Retry {
+        Retry::new(tag, now, Retry::FIRST)
+    }
+
+    /// Returns a value that belongs to another sender than `tag` does.
+    #[inline(always)]
+    pub const fn none(tag: u32) -> Retry {
+        Retry::first(!tag, 0)
+    }
+
+    #[inline(always)]
+    pub const fn tag(self) -> u32 {
+        (self.0 >> 32) as u32
+    }
+
+    #[inline(always)]
+    pub const fn is_first(self) -> bool {
+        self.phase() == Retry::FIRST
+    }
+
+    /// Whether the next packet is the sender's third attempt. Random sources rarely make one, so it has priority in its budget.
+    #[inline(always)]
+    pub const fn was_denied(self) -> bool {
+        self.phase() == Retry::DENIED
+    }
+
+    #[inline(always)]
+    pub const fn has_sender_of(self, tag: u32) -> bool {
+        (self.tag() ^ tag) & !Retry::FLOW == 0
+    }
+
+    /// A sender uses the budget for retries at most twice while it keeps sending. A flood that repeats itself therefore leaves that
+    /// budget to new clients.
+    #[inline(always)]
+    pub const fn step(self, tag: u32, now: u32, soonest: u32) -> RetryStep {
+        let age = self.age(now);
+        match self.phase() {
+            _ if self.is_unrelated(tag, now) => RetryStep::Remember,
+            Retry::FIRST | Retry::DENIED if age < soonest => RetryStep::Wait,
+            Retry::FIRST | Retry::DENIED if self.tag() == tag && age <= Retry::PROMPT => RetryStep::Admit,
+            Retry::FIRST | Retry::DENIED => RetryStep::Repeat,
+            Retry::ADMITTED if age <= Retry::FOLLOW => RetryStep::Follow,
+            _ if age >= Retry::PAUSE => RetryStep::Repeat,
+            _ => RetryStep::Wait,
+        }
+    }
+
+    /// Returns the value to store after a packet that has taken `step`.
+    #[inline(always)]
+    pub const fn after(self, step: RetryStep, is_admitted: bool, tag: u32, now: u32) -> Option<Retry> {
+        let is_denied = !is_admitted && self.is_first() && self.age(now) <= Retry::PROMPT;
+        Some(match step {
+            RetryStep::Wait | RetryStep::Follow => return None,
+            RetryStep::Remember => Retry::first(tag, now),
+            RetryStep::Admit if is_admitted => Retry::new(tag, now, Retry::ADMITTED),
+            RetryStep::Admit if is_denied => Retry::new(tag, now, Retry::DENIED),
+            // A sender that has changed its port keeps no flow, so its third attempt cannot use the budget for retries.
+            _ if is_denied => Retry::new(tag & !Retry::FLOW, now, Retry::DENIED),
+            _ => Retry::new(tag, now, Retry::REPEATED),
+        })
+    }
+
+    /// Returns the [`flow_rank`] of an attempt, and the value to store. Here the phase counts the retries, up to three.
+    #[inline(always)]
+    pub const fn rank(self, tag: u32, now: u32) -> (u32, Option<Retry>) {
+        let (age, retries) = (self.age(now), self.phase());
+        let (rank, retries) = match retries {
+            _ if self.is_unrelated(tag, now) => (flow_rank::FIRST, 0),
+            0 if age < Retry::SOONEST => return (flow_rank::FIRST, None),
+            _ if age < Retry::SOONEST => return (flow_rank::REPEAT, None),
+            0 if self.tag() == tag && age <= Retry::PROMPT => (flow_rank::RETRY, 1),
+            0..=2 => (flow_rank::REPEAT + retries, retries + 1),
+            _ => (flow_rank::REPEAT, retries),
+        };
+        (rank, Some(Retry::new(tag, now, retries)))
+    }
+
+    /// Whether this slot suits a packet better than the other one: it has the packet's sender, or else has been idle for longer.
+    #[inline(always)]
+    pub const fn suits_better(self, other: Retry, tag: u32, now: u32) -> bool {
+        self.has_sender_of(tag) || (!other.has_sender_of(tag) && self.age(now) >= other.age(now))
+    }
+
+    /// Whether a packet is a first attempt, because this value is another sender's or has expired.
+    #[inline(always)]
+    const fn is_unrelated(self, tag: u32, now: u32) -> bool {
+        !self.has_sender_of(tag)
+            || self.age(now) > if self.tag() == tag { Retry::LATEST } else { Retry::PROMPT }
+    }
+
+    #[inline(always)]
+    const fn age(self, now: u32) -> u32 {
+        (now << 2).wrapping_sub(self.0 as u32 & !3) >> 2
+    }
+
+    #[inline(always)]
+    const fn phase(self) -> u32 {
+        self.0 as u32 & 3
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RetryStep::*;
+    use super::*;
+
+    #[test]
+    fn three_retries_outrank_a_source_that_keeps_sending() {
+        use flow_rank::*;
+        let ranks = |tags: [u32; 5], pause: u32| {
+            let (mut slot, mut now) = (Retry(0), 1_000);
+            tags.map(|tag| {
+                let (rank, next) = slot.rank(tag, now);
+                (slot, now) = (next.unwrap_or(slot), now + pause);
+                rank
+            })
+        };
+        assert_eq!(ranks([7; 5], 15), [FIRST, RETRY, THIRD, FOURTH, REPEAT]);
+        assert_eq!(ranks([1, 2, 3, 4, 5], 6), [FIRST, REPEAT, THIRD, FOURTH, REPEAT]);
+        assert_eq!(ranks([1, 2, 3, 4, 5], 33), [FIRST; 5]);
+        assert_eq!(ranks([7; 5], 0), [FIRST; 5]);
+    }
+
+    #[test]
+    fn a_packet_takes_the_slot_of_its_sender_or_else_the_older_one() {
+        let (young, old) = (Retry::first(1 << 16, 990), Retry::first(2 << 16, 900));
+        for (tag, is_young) in [(1 << 16 | 7, true), (2 << 16, false), (3 << 16, false)] {
+            assert_eq!(
+                [young.suits_better(old, tag, 1_000), old.suits_better(young, tag, 1_000)],
+                [is_young, !is_young]
+            );
+        }
+    }
+
+    #[test]
+    fn a_flow_is_admitted_once_when_it_retries_even_if_the_clock_wraps() {
+        for start in [1_000, u32::MAX - 3, (1 << 30) - 3] {
+            let steps = |tag, phase, ages: [u32; 4]| {
+                ages.map(|age| Retry::new(tag, start, phase).step(7, start.wrapping_add(age), Retry::SOONEST))
+            };
+            assert_eq!(steps(7, Retry::FIRST, [1, 32, 96, 97]), [Wait, Admit, Repeat, Remember]);
+            assert_eq!(steps(7, Retry::ADMITTED, [4, 5, 13, 97]), [Follow, Wait, Repeat, Remember]);
+            assert_eq!(steps(7, Retry::REPEATED, [0, 12, 13, 97]), [Wait, Wait, Repeat, Remember]);
+            assert_eq!(steps(8, Retry::FIRST, [1, 2, 32, 33]), [Wait, Repeat, Repeat, Remember]);
+            assert_eq!(steps(7 | 1 << 16, Retry::FIRST, [1, 2, 96, 97]), [Remember; 4]);
+        }
+    }
+
+    #[test]
+    fn only_the_third_attempt_of_a_denied_sender_has_priority() {
+        let attempts = |tags: [u32; 4]| {
+            let (mut slot, mut now) = (Retry(0), 1_000);
+            tags.map(|tag| {
+                let taken = (slot.step(tag, now, Retry::SOONEST), slot.was_denied());
+                (slot, now) = (slot.after(taken.0, false, tag, now).unwrap_or(slot), now + 15);
+                taken
+            })
+        };
+        assert_eq!(attempts([7; 4]), [(Remember, false), (Admit, false), (Admit, true), (Repeat, false)]);
+        assert_eq!(
+            attempts([7, 8, 8, 8]),
+            [(Remember, false), (Repeat, false), (Repeat, true), (Repeat, false)]
+        );
+    }
+}

@@ -1,0 +1,110 @@
+//! Identifies the service of a packet, and charges its budgets.
+
+use sluice_abi::flow_request::SYN;
+use sluice_abi::{Budget, UNITS_PER_NS};
+
+use crate::clock::jiffies_ns;
+use crate::constants::multiplier;
+use crate::maps::BUDGETS;
+use crate::packet::protocol;
+use crate::token_bucket::{debt, take};
+
+const IS_CHALLENGED: u32 = 1;
+const IS_UDP: u32 = 2;
+const IS_SEGMENT: u32 = 4;
+const ROW_SHIFT: u32 = u32::BITS - Budget::SERVICE_ROWS.ilog2();
+
+/// The service's row of budgets in the highest bits, and the kind of packet in the lowest.
+#[derive(Clone, Copy)]
+pub struct Service(pub u32);
+
+impl Service {
+    /// `destination` is the [folded](fold) address, and `request` the protocol with its `flow_request` flags.
+    #[inline(always)]
+    pub fn of_flow(destination: u64, port: u16, request: u32) -> Service {
+        let kind = match request & 0xff {
+            protocol::UDP => IS_UDP,
+            protocol::TCP if request & SYN == 0 => IS_SEGMENT,
+            _ => 0,
+        };
+        Service::new(destination, port, kind)
+    }
+
+    #[inline(always)]
+    pub fn of_challenge(destination: u64, port: u16) -> Service {
+        Service::new(destination, port, IS_CHALLENGED)
+    }
+
+    #[inline(always)]
+    fn new(destination: u64, port: u16, kind: u32) -> Service {
+        let sum = (destination ^ destination >> 32).wrapping_mul(multiplier::<1>());
+        let sum = sum.wrapping_add((((port as u32) << 3 | kind) as u64).wrapping_mul(multiplier::<2>()));
+        Service((sum >> 32) as u32 >> ROW_SHIFT << ROW_SHIFT | kind)
+    }
+
+    #[inline(always)]
+    pub fn is_challenged(self) -> bool {
+        self.0 & IS_CHALLENGED != 0
+    }
+
+    #[inline(always)]
+    pub fn is_udp(self) -> bool {
+        self.0 & IS_UDP != 0
+    }
+
+    /// Whether the packet is TCP without the SYN flag.
+    #[inline(always)]
+    pub fn is_segment(self) -> bool {
+        self.0 & IS_SEGMENT != 0
+    }
+
+    /// Takes one packet from the budget of the service and from that of the node. If `has_priority` is 1, it may go twice as deep.
+    #[inline(always)]
+    pub fn take(self, budget: Budget, has_priority: u64) -> bool {
+        let depth = depth(budget) << has_priority;
+        self.all_buckets(budget, |bucket, cost| take::<1>(bucket, depth, cost, now()))
+    }
+
+    /// Whether [`Service::take`] would succeed.
+    #[inline(always)]
+    pub fn has_room(self, budget: Budget) -> bool {
+        // SAFETY: an aligned word of the map.
+        self.all_buckets(budget, |bucket, cost| {
+            debt(unsafe { bucket.read_volatile() }, depth(budget), now()) + cost <= depth(budget)
+        })
+    }
+
+    /// `test` gets a bucket and the cost of a packet in it.
+    #[inline(always)]
+    fn all_buckets(self, budget: Budget, test: impl Fn(*mut u64, u64) -> bool) -> bool {
+        let holds = |row, cost| {
+            BUDGETS.get_ptr_mut(row * Budget::COUNT + budget as u32).is_some_and(|bucket| test(bucket, cost))
+        };
+        holds(self.0 >> ROW_SHIFT, cost(budget))
+            && holds(
+                Budget::SERVICE_ROWS + (self.0 & IS_CHALLENGED),
+                cost(budget) / Budget::SERVICES_PER_NODE,
+            )
+    }
+}
+
+/// Reduces a packet's destination to one word. The generated fast path does the same.
+#[inline(always)]
+pub fn fold(is_v6: bool, [high, low]: [u64; 2]) -> u64 {
+    if is_v6 { high.wrapping_mul(3) ^ low } else { low as u32 as u64 }
+}
+
+#[inline(always)]
+fn cost(budget: Budget) -> u64 {
+    1_000_000_000 * UNITS_PER_NS / budget.per_second()
+}
+
+#[inline(always)]
+fn depth(budget: Budget) -> u64 {
+    budget.burst() * cost(budget)
+}
+
+#[inline(always)]
+fn now() -> u64 {
+    jiffies_ns() * UNITS_PER_NS
+}
