@@ -6,6 +6,8 @@ pub mod newcomer;
 #[cfg(feature = "tc")]
 mod record;
 pub mod reply;
+#[cfg(feature = "tc")]
+mod summarise;
 #[cfg(not(feature = "tc"))]
 pub mod unknown;
 #[cfg(not(feature = "tc"))]

@@ -10,8 +10,8 @@ use sluice_abi::{
     MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS,
     MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node, NodeAddress, PEER_BUCKETS, Pattern,
     ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK,
-    SET_PLACES, STAGED_OFFSET, STATS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey,
-    Trace, TrustedSource, defence_word, table,
+    SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS,
+    TapState, TargetKey, Trace, TrustedSource, defence_word, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -123,6 +123,8 @@ pub static SAMPLE_TOKENS: Array<FullAt, SHARED_SLOTS> = Array::new();
 #[btf_map]
 pub static FLOWS: Array<FlowBucket, { (FLOW_BUCKETS + PEER_BUCKETS) as usize }, BPF_F_MMAPABLE> =
     Array::new();
+#[btf_map]
+pub static FLOW_SUMMARY: Array<u64, { SUMMARY_WORDS as usize }> = Array::new();
 /// The token bucket of each mitigation's trickle.
 #[btf_map]
 pub static TRICKLE: Array<FullAt, { TRICKLE_BUCKETS as usize }> = Array::new();

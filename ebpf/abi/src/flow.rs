@@ -9,6 +9,10 @@
 //! If a later egress program may also translate the local port, each flow gets a second entry for its remote end: the remote address,
 //! the protocol and the remote port. All flows to that end share the entry.
 
+mod summary;
+
+pub use summary::{SUMMARY_BATCH, SUMMARY_WORDS, SummaryPlace};
+
 /// Buckets for flows. They take 16 MiB.
 pub const FLOW_BUCKETS: u32 = 1 << 18;
 /// Buckets for UDP peers. They follow those for flows, and take 4 MiB.

@@ -9,7 +9,7 @@ use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::defence::{Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
 use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
-use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, TRICKLE_BUCKETS};
+use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::retry::RETRY_SLOTS;
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
@@ -82,6 +82,7 @@ shared_maps! {
     /// A kernel without AF_XDP cannot create this map.
     RedirectSockets: "SOCKETS", "redirect_sockets", OnDemand, sockets(MAX_SOCKETS), Full;
     Flows: "FLOWS", "flows", OnDemand, FLOW_TABLE, Full;
+    FlowSummary: "FLOW_SUMMARY", "flow_summary", OnDemand, array::<u64>(SUMMARY_WORDS), Full;
     Trickle: "TRICKLE", "trickle", OnDemand, array::<FullAt>(TRICKLE_BUCKETS), Full;
     Defence: "DEFENCE", "defence", OnDemand, array::<u64>(defence_word::COUNT), Full;
     Retries: "RETRIES", "retries", OnDemand, array::<u64>(RETRY_SLOTS), Full;

@@ -30,18 +30,16 @@ pub extern "C" fn sluice_challenge_v6(context: *mut xdp_md, network: *mut u8) ->
 
 #[inline(always)]
 fn decide<const IS_V6: bool>(context: *mut xdp_md, headers: Headers) -> u32 {
-    let (transport, syn) = (if IS_V6 { 40 } else { 20 }, headers.segment(IS_V6));
-    let attempt = syn.attempt(u32::from_be(headers.read(transport + 4)));
-    let bucket = syn.reply_bucket();
-    if syn.trust().is_some_and(Trust::has_answered) || !attempt.is_dropped_at_once() {
+    // Reading the headers again for each step takes less stack than keeping them.
+    let (transport, read) = (if IS_V6 { 40 } else { 20 }, || Headers(computed(headers.0 as u64) as *mut u8).segment(IS_V6));
+    let bucket = read().reply_bucket();
+    if read().trust().is_some_and(Trust::has_answered) || !read().attempt(u32::from_be(headers.read(transport + 4))).is_dropped_at_once() {
         return UNDECIDED;
     }
     if !bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>) {
         return XDP_DROP;
     }
-    // Reading the headers again takes less stack than keeping them.
-    let headers = Headers(computed(headers.0 as u64) as *mut u8);
-    let syn = headers.segment(IS_V6);
+    let syn = read();
     let segment_length =
         if IS_V6 { u16::from_be(headers.read(4)) as i32 } else { u16::from_be(headers.read(2)) as i32 - 20 };
     headers.write(transport, tcp_header(&syn));

@@ -1,27 +1,30 @@
 //! Looks up the entries of a flow, of its remote end and of its remote address.
 
 use sluice_abi::flow_request::{ACK, SYN};
-use sluice_abi::{Feature, FlowEntry, FlowKey};
+use sluice_abi::{Feature, FlowEntry, FlowKey, SummaryPlace};
 
-use super::{Bucket, remote_end};
+use super::{Bucket, now, remote_end};
+use crate::barrier::computed;
 use crate::constants::enabled;
+use crate::maps::FLOW_SUMMARY;
 use crate::packet::protocol;
 
 /// Whether the entry of the packet's remote end wants it. A SYN opens a new connection, so other flows cannot vouch for it.
 #[inline(always)]
-pub(super) fn has_remote_end(peer: FlowKey, ports: u32, request: u32, now: u64) -> bool {
+pub(super) fn has_remote_end(peer: FlowKey, ports: u32, request: u32) -> bool {
     enabled(Feature::RemoteEnds)
         && request & (SYN | ACK) != SYN
-        && has_flow(remote_end(peer, request, ports), request, now)
+        && has_flow(remote_end(peer, request, ports), request)
 }
 
 /// Whether the key's entry wants the packet. It renews the entry of a datagram's flow.
 #[inline(always)]
-pub(super) fn has_flow(flow: FlowKey, request: u32, now: u64) -> bool {
-    let Some((place, entry)) = find(flow.flow_bucket(), flow).filter(|(_, entry)| entry.wants(request, now))
-    else {
+pub(super) fn has_flow(flow: FlowKey, request: u32) -> bool {
+    let Some((place, entry)) = find(flow.flow_bucket(), flow) else { return false };
+    let now = now();
+    if !entry.wants(request, now) {
         return false;
-    };
+    }
     if let Some(renewed) = entry.renewed(now).filter(|_| request & 0xff != protocol::TCP) {
         // SAFETY: an aligned word of the map.
         unsafe { place.write_volatile(renewed.0) };
@@ -31,15 +34,27 @@ pub(super) fn has_flow(flow: FlowKey, request: u32, now: u64) -> bool {
 
 /// Returns the entry of a UDP packet's source, if the node has recently sent UDP to it.
 #[inline(always)]
-pub(super) fn live_peer(peer: FlowKey, request: u32, now: u64) -> Option<FlowEntry> {
+pub(super) fn live_peer(peer: FlowKey, request: u32) -> Option<FlowEntry> {
     (request & 0xff == protocol::UDP).then_some(())?;
-    find(peer.peer_bucket(), peer).map(|(_, entry)| entry).filter(|entry| entry.wants(0, now))
+    find(peer.peer_bucket(), peer).map(|(_, entry)| entry).filter(|entry| entry.wants(0, now()))
 }
 
-/// Returns the key's entry, and its address in the table.
+/// Returns the key's entry, and its address in the table. It may miss an entry that cannot be wanted.
 #[inline(always)]
 pub(super) fn find(index: u32, key: FlowKey) -> Option<(*mut u64, FlowEntry)> {
+    (!is_ruled_out(index, key.tag())).then_some(())?;
     let bucket = Bucket::at(index)?;
     let (way, entry) = bucket.find(|entry| entry.has_tag_of(key.tag()))?;
-    Some((bucket.0.wrapping_add(way), entry))
+    // One value instead of two survives the next call, which saves stack.
+    Some((computed(bucket.0.wrapping_add(way) as u64) as *mut u64, entry))
+}
+
+/// Whether the summary says that the bucket has no wanted entry with this one's tag.
+#[inline(always)]
+pub(super) fn is_ruled_out(index: u32, entry: FlowEntry) -> bool {
+    let place = SummaryPlace::of(index);
+    // SAFETY: an aligned word of the map, which other CPUs may overwrite.
+    FLOW_SUMMARY
+        .get_ptr(place.word)
+        .is_some_and(|word| unsafe { word.read_volatile() } & place.bits(entry) != 0)
 }

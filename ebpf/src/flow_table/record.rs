@@ -10,6 +10,8 @@ use sluice_abi::flow_state::{
 };
 use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, FlowKey, REJECTION_REPLACES, kind};
 
+use super::lookup::is_ruled_out;
+use super::summarise::summarise;
 use super::{Bucket, Flow, now, remote_end};
 use crate::barrier::computed;
 use crate::constants::enabled;
@@ -184,7 +186,7 @@ fn refresh(index: u32, packet: FlowEntry) -> bool {
     is_stale
 }
 
-/// Updates the flow's entry, or adds one. Two CPUs that race lose one update, which the flow's next packet repeats. The result is
+/// Updates the flow's entry or adds one, and makes the summary show it. Two CPUs that race lose one update, which the flow's next packet repeats. The result is
 /// unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -194,6 +196,10 @@ pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
         let updated = entry.after(packet);
         if updated != entry {
             set(bucket, way, updated);
+        }
+        let is_shown = entry.may_be_wanted(now()) && !is_ruled_out(index, packet);
+        if !is_shown && updated.state() != REJECTED {
+            summarise(index);
         }
         return 0;
     }
@@ -207,6 +213,9 @@ pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
     }
     if packet.state() != REJECTED || lowest / ways < REJECTION_REPLACES {
         set(bucket, lowest as usize, packet);
+    }
+    if packet.state() != REJECTED {
+        summarise(index);
     }
     1
 }

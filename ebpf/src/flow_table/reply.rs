@@ -5,8 +5,8 @@
 use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, SYN, TCP_FLAGS_SHIFT};
 use sluice_abi::{FIRST_TRANSLATED_PORT, Feature, kind};
 
+use super::Flow;
 use super::lookup::{has_flow, has_remote_end, live_peer};
-use super::{Flow, now};
 use crate::constants::enabled;
 use crate::established::icmp_error;
 use crate::frame::{Context, Frame};
@@ -62,13 +62,13 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
 pub extern "C" fn has_sent_on(ports: u32, high: u64, low: u64, request: u32) -> u32 {
     let [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
     // With these flags a SYN-ACK of the node does not count, so the rules decide the whole handshake of an incoming connection.
-    let (now, request) = (now(), request | SYN | ACK);
-    if has_flow(flow, request, now) {
+    let request = request | SYN | ACK;
+    if has_flow(flow, request) {
         return 1;
     }
     if request & LATER_FRAGMENT != 0 {
-        return live_peer(peer, request, now).is_some() as u32;
+        return live_peer(peer, request).is_some() as u32;
     }
     let may_be_translated = request & 0xff != protocol::UDP || ports as u16 >= FIRST_TRANSLATED_PORT;
-    (may_be_translated && has_remote_end(peer, ports, request, now)) as u32
+    (may_be_translated && has_remote_end(peer, ports, request)) as u32
 }

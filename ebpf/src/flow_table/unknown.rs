@@ -4,9 +4,9 @@ use sluice_abi::defence_result::{KNOWN, UNDECIDED};
 use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED, TCP_FLAGS_SHIFT};
 use sluice_abi::{FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
+use super::Flow;
 use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
-use super::{Flow, now};
 use crate::barrier::computed;
 use crate::constants::may_test_connection;
 use crate::hash::mix;
@@ -62,15 +62,14 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
 #[unsafe(link_section = "xdp.frags")]
 pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u32, destination: u64) -> u32 {
     let keys @ [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
-    let now = now();
-    if has_flow(flow, request, now) || has_remote_end(peer, ports, request, now) || !is_complete() {
+    if has_flow(flow, request) || has_remote_end(peer, ports, request) || !is_complete() {
         return KNOWN;
     }
     let attempt = || Attempt {
         hash: sender_hash(keys, ports, request & 0xff),
         service: Service::of_flow(destination, ports as u16, request),
     };
-    match live_peer(peer, request, now) {
+    match live_peer(peer, request) {
         Some(peer) if covers(peer, ports, request) => KNOWN,
         _ if request & ADMITS_RETRIES == 0 => defence_result::UNKNOWN,
         None if attempt().is_dropped_at_once() => defence_result::UNKNOWN,

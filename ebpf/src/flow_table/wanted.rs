@@ -20,11 +20,11 @@ pub extern "C" fn is_wanted_flow(ports: u32, high: u64, low: u64, request: u32) 
     let [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
     // One register instead of two keeps this function, which ends the deepest chain of calls, within 32 bytes of stack.
     let packed = opaque((ports as u64) << 32 | request as u64);
-    let (now, request) = (now(), packed as u32);
+    let request = packed as u32;
     let is_of_peer =
-        || live_peer(peer, request, now).is_some_and(|peer| covers(peer, (packed >> 32) as u32, request));
-    let is_of_end = || has_remote_end(peer, (packed >> 32) as u32, request, now);
-    (has_flow(flow, request, now) || is_of_end() || is_of_peer()) as u32
+        || live_peer(peer, request).is_some_and(|peer| covers(peer, (packed >> 32) as u32, request));
+    let is_of_end = || has_remote_end(peer, (packed >> 32) as u32, request);
+    (has_flow(flow, request) || is_of_end() || is_of_peer()) as u32
 }
 
 /// Whether a peer's entry makes the packet wanted: it is a later fragment, or belongs to a tunnel.

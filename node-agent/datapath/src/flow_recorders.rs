@@ -21,8 +21,8 @@ use self::completeness::Completeness;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
 use crate::error::{Context, Problem, Result, reason};
-use crate::load::{load_flow_recorder, node_config, open_shared};
-use crate::object::FLOW_RECORDER;
+use crate::load::{flow_summary, load_flow_program, node_config, open_shared};
+use crate::object::{FLOW_RECORDER, FLOW_SUMMARISER};
 use crate::select::LocalInterface;
 
 pub const ROLE: Role = Role { program: FLOW_RECORDER, directory: "recorders", handle: 0x51ce };
@@ -42,6 +42,7 @@ pub struct FlowRecorders {
 
 struct Recorder {
     program: OwnedFd,
+    summariser: OwnedFd,
     id: u32,
     table: Arc<OwnedFd>,
     completeness: Arc<Completeness>,
@@ -49,8 +50,9 @@ struct Recorder {
 }
 
 impl FlowRecorders {
-    /// Finds the recorders that an earlier process has attached.
+    /// Finds the recorders that an earlier process has attached. Call it before loading any program.
     pub fn open(root: &Path) -> Result<FlowRecorders> {
+        reset_summary(root)?;
         Ok(FlowRecorders {
             root: root.to_owned(),
             recorder: None,
@@ -82,6 +84,7 @@ impl FlowRecorders {
     ) -> Result<()> {
         self.hook.retain(|ifindex| interfaces.iter().any(|wanted| wanted.ifindex == ifindex))?;
         self.failures.clear();
+        let is_first = self.recorder.is_none();
         for LocalInterface { name, ifindex, .. } in interfaces {
             if let Err(error) = self.attach(*ifindex, seed, !audited.is_empty(), filter_of(*ifindex)) {
                 let detail = format!(
@@ -91,6 +94,10 @@ impl FlowRecorders {
                 );
                 self.failures.push(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail });
             }
+        }
+        if is_first && self.recorder.is_some() {
+            // An old and a new recorder may just have run side by side, on different interfaces.
+            reset_summary(&self.root)?;
         }
         self.is_complete = !interfaces.is_empty() && self.failures.is_empty();
         let attached: Vec<u32> = self.hook.interfaces().filter(|ifindex| audited.contains(ifindex)).collect();
@@ -137,13 +144,17 @@ impl FlowRecorders {
         flow.reaction(&bucket, waited.as_secs())
     }
 
-    /// Starts a thread that adds the open connections to the table, if that is due.
+    /// Starts a thread that rebuilds the summary and adds the open connections to the table, if that is due.
     pub fn seed(&mut self, now: Instant) -> Option<JoinHandle<()>> {
         let is_due = self.seeded_at.is_none_or(|at| now - at >= seed::INTERVAL);
         let recorder =
             self.recorder.as_ref().filter(|_| is_due && self.hook.interfaces().next().is_some())?;
         let (program, completeness) = (recorder.program.try_clone().ok()?, recorder.completeness.clone());
+        let summariser = recorder.summariser.try_clone().ok()?;
         let work = move || {
+            if let Err(error) = flow_summary::rebuild(summariser.as_fd()) {
+                tracing::warn!(%error, "cannot summarise the flow table, so lookups of unknown flows are slower");
+            }
             seed::seed(&program);
             completeness.set_seeded();
         };
@@ -175,11 +186,24 @@ impl FlowRecorders {
 impl Recorder {
     fn load(root: &Path, seed: u64, records_remote_ends: bool) -> Result<Recorder> {
         let (table, words) = (open_shared(root, SharedMap::Flows)?, open_shared(root, SharedMap::Defence)?);
-        let maps = [(SharedMap::Flows.name(), table.as_fd()), (SharedMap::Defence.name(), words.as_fd())];
+        let summary = open_shared(root, SharedMap::FlowSummary)?;
+        let maps =
+            [(SharedMap::Flows, &table), (SharedMap::FlowSummary, &summary), (SharedMap::Defence, &words)];
+        let maps = maps.map(|(map, opened)| (map.name(), opened.as_fd()));
         let node_features = u64::from(records_remote_ends) * Feature::RemoteEnds.bits();
-        let program = load_flow_recorder(&maps, &Config { node_features, ..node_config(seed) })?;
+        let load = |name| load_flow_program(name, &maps, &Config { node_features, ..node_config(seed) });
+        let (program, summariser) = (load(FLOW_RECORDER)?, load(FLOW_SUMMARISER)?);
         let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the flow recorder".into())?;
         let completeness = Arc::new(Completeness::new(words));
-        Ok(Recorder { program, id, table: Arc::new(table), completeness, records_remote_ends })
+        Ok(Recorder { program, summariser, id, table: Arc::new(table), completeness, records_remote_ends })
     }
+}
+
+/// The recorder of release 0.4.0 does not update the summary, so one that has survived a rollback would hide that recorder's flows.
+fn reset_summary(root: &Path) -> Result<()> {
+    if !root.join(SharedMap::FlowSummary.pin()).exists() {
+        return Ok(());
+    }
+    let summary = open_shared(root, SharedMap::FlowSummary)?;
+    flow_summary::reset(summary.as_fd()).context(|| "resetting the summary of the flow table".into())
 }

@@ -31,6 +31,9 @@ pub const MSS_MAP: &str = "VIP_MSS";
 /// For tc egress, in the object for tcx: records the flows on which the node sends.
 pub const FLOW_RECORDER: &str = "sluice_record";
 
+/// In the same object: summarises the flow table in test runs.
+pub const FLOW_SUMMARISER: &str = "sluice_summary";
+
 /// Programs that are never loaded by themselves. The generator copies their instructions into the fast path.
 pub const SNIPPETS: [&str; 6] = [
     "sluice_balance",

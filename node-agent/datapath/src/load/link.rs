@@ -17,8 +17,7 @@ use super::specialise::{Constants, specialise};
 use super::{entry, match_programs, metadata, new_map, prog_load, vlan_metadata};
 use crate::error::LoadError;
 use crate::object::{
-    CAPTURE_MAPS, EXCEPTIONS_MAP, FLOW_RECORDER, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, SNIPPETS,
-    TRACE_PROGRAMS, program,
+    CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, SNIPPETS, TRACE_PROGRAMS, program,
 };
 
 /// Links the program to its maps, specialises it and adds the generated code. Returns its key in `object.functions`.
@@ -91,9 +90,13 @@ pub fn load_mark_program() -> Result<OwnedFd, LoadError> {
     load_one(&object, MARK_PROGRAM, ProgramKind::Tcx, btf(Hook::Xdp)?)
 }
 
-/// Loads the program that writes to the flow table. `maps` has its maps by name, and `config` the seed of the programs that read the
+/// Loads the flow recorder or the summariser. `maps` has its maps by name, and `config` the seed of the programs that read the
 /// table.
-pub fn load_flow_recorder(maps: &[(&str, BorrowedFd<'_>)], config: &Config) -> Result<OwnedFd, LoadError> {
+pub fn load_flow_program(
+    name: &str,
+    maps: &[(&str, BorrowedFd<'_>)],
+    config: &Config,
+) -> Result<OwnedFd, LoadError> {
     let missing = |what: &str| LoadError::Object(format!("no {what}"));
     let mut object = elf_cache::object(Hook::TcEgress, config)?;
     let (btf, text) = (btf(Hook::TcEgress)?, object.functions.keys().map(|(section, _)| *section).collect());
@@ -107,16 +110,13 @@ pub fn load_flow_recorder(maps: &[(&str, BorrowedFd<'_>)], config: &Config) -> R
         Some((_, map)) => map.as_raw_fd(),
         None => -1,
     };
-    object.programs.retain(|name, _| name == FLOW_RECORDER);
+    object.programs.retain(|other, _| other == name);
     let maps = definitions.iter().map(|(name, definition)| (name.as_str(), descriptor(name), definition));
     object.relocate_maps(maps, &text).map_err(broken)?;
     object.relocate_calls(&text).map_err(broken)?;
-    let key = object.programs.get(FLOW_RECORDER).map(aya_obj::Program::function_key);
-    specialise(
-        key.and_then(|key| object.functions.get_mut(&key)).ok_or_else(|| missing(FLOW_RECORDER))?,
-        &constants,
-    );
-    load_one(&object, FLOW_RECORDER, ProgramKind::Tcx, btf)
+    let key = object.programs.get(name).map(aya_obj::Program::function_key);
+    specialise(key.and_then(|key| object.functions.get_mut(&key)).ok_or_else(|| missing(name))?, &constants);
+    load_one(&object, name, ProgramKind::Tcx, btf)
 }
 
 pub struct TracePrograms {

@@ -11,13 +11,15 @@ use sluice_address_set::AddressSet;
 use sluice_plan::{Hash, Hook, NodePlan};
 
 use super::balancer_image::{numbered_slots, test_site};
-use super::link::load_flow_recorder;
+use super::flow_summary;
+use super::link::load_flow_program;
 use super::prog_load::{self, ProgramFacts};
 use super::run::test_run;
 use super::spec::LoadSpec;
 use super::stack::CallChain;
 use crate::balancer::{IMAGE, Image, KernelImage, Site};
 use crate::error::{Error, LoadError};
+use crate::object::{FLOW_RECORDER, FLOW_SUMMARISER};
 use crate::rate_limits::Buckets;
 use crate::sets::{KernelSet, KernelSets};
 use crate::slots::SlotTable;
@@ -91,16 +93,21 @@ impl Loaded {
 
     /// Loads a flow recorder that writes to this program's flow table.
     pub fn flow_recorder(&self) -> Result<OwnedFd, LoadError> {
-        let maps = Vec::from_iter(self.maps.iter().map(|(name, map)| (name.as_str(), map.fd().as_fd())));
-        load_flow_recorder(&maps, &self.config)
+        self.flow_program(FLOW_RECORDER)
     }
 
-    /// Records frames in the flow table as if the node had sent them.
+    fn flow_program(&self, name: &str) -> Result<OwnedFd, LoadError> {
+        let maps = Vec::from_iter(self.maps.iter().map(|(name, map)| (name.as_str(), map.fd().as_fd())));
+        load_flow_program(name, &maps, &self.config)
+    }
+
+    /// Records frames in the flow table as if the node had sent them, and then completes the table as an agent would.
     pub fn record_sent(&self, frames: &[Vec<u8>]) -> Result<(), LoadError> {
         let recorder = self.flow_recorder()?;
         let failed = |source| LoadError::Map { name: SharedMap::Flows.name().into(), action: "fill", source };
         let record = |frame: &Vec<u8>| test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
         frames.iter().try_for_each(record).map_err(failed)?;
+        flow_summary::rebuild(self.flow_program(FLOW_SUMMARISER)?.as_fd()).map_err(failed)?;
         if !self.config.has(sluice_abi::Feature::Connections) {
             return Ok(());
         }

@@ -80,8 +80,8 @@ fn shared(
     config: &Config,
     btf: BorrowedFd<'_>,
 ) -> Result<MapData, LoadError> {
-    // Of the maps that are pinned on demand, a tc program has code only for the flow table.
-    let has_code = spec.hook == Hook::Xdp || map == SharedMap::Flows;
+    // Of the maps that are pinned on demand, a tc program has code only for the flow table and its summary.
+    let has_code = spec.hook == Hook::Xdp || matches!(map, SharedMap::Flows | SharedMap::FlowSummary);
     let is_used = has_code && config.enabled().any(|feature| feature.maps().contains(&map));
     if map.pinning() == Pinning::OnDemand && !is_used {
         // Relocation needs a descriptor, although specialisation then removes every use of it.

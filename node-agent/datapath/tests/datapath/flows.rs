@@ -4,6 +4,7 @@ mod balanced;
 mod idle;
 mod later_programs;
 mod shapes;
+mod summary;
 mod unknown;
 
 use std::time::{Duration, Instant};

@@ -1,0 +1,25 @@
+//! Resets and rebuilds the summary of the flow table. The recorder keeps it up to date in between.
+
+use std::io;
+use std::os::fd::BorrowedFd;
+
+use sluice_abi::{FLOW_BUCKETS, PEER_BUCKETS, SUMMARY_BATCH, SUMMARY_WORDS};
+
+use super::run::test_run;
+use crate::bpf;
+
+/// Makes the summary rule no flow out, which is right whatever the table holds.
+pub fn reset(summary: BorrowedFd<'_>) -> io::Result<()> {
+    let (keys, zeros) =
+        (Vec::from_iter(0..SUMMARY_WORDS), vec![0; SUMMARY_WORDS as usize * size_of::<u64>()]);
+    bpf::update_batch(summary, bytemuck::cast_slice(&keys), &zeros, SUMMARY_WORDS)
+}
+
+/// Summarises every bucket. The kernel does it, because only its atomic operations are safe beside the recorder's.
+pub fn rebuild(summariser: BorrowedFd<'_>) -> io::Result<()> {
+    (0..FLOW_BUCKETS + PEER_BUCKETS).step_by(SUMMARY_BATCH as usize).try_for_each(|first| {
+        let mut frame = [0; 64];
+        frame[..size_of::<u32>()].copy_from_slice(&first.to_ne_bytes());
+        test_run(summariser, &frame, &mut [], 1, None).map(drop)
+    })
+}
