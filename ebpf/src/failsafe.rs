@@ -82,7 +82,6 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
 }
 
 /// Whether a live packet goes to a failsafe port that every source may reach.
-#[cfg(not(feature = "tc"))]
 #[inline(always)]
 pub fn is_at_open_port(packet: &Packet) -> bool {
     packet.staged == 0
@@ -123,13 +122,26 @@ fn is_for_node(packet: &Packet) -> bool {
     is_reached(packet, kept) && is_within_rate(packet)
 }
 
-/// Charges the rate limit of the packet's source. Egress packets are not limited.
+/// Charges a packet at an open port, which the defences have passed. A flood that they drop thus leaves the buckets to real clients.
+/// The result is unused.
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn charge_at_open_port(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let packet = unsafe { packet.as_ref() };
+    packet.is_some_and(|packet| {
+        enabled(Feature::Failsafe) && is_at_open_port(packet) && rate::has_token(packet, true)
+    }) as u32
+}
+
+/// Checks the rate limit of the packet's source, and charges it unless `charge_at_open_port` will. Egress packets are not limited.
 #[inline(always)]
 fn is_within_rate(packet: &Packet) -> bool {
     if enabled(Feature::Egress) {
         return true;
     }
-    let within = rate::take(packet);
+    let within = rate::has_token(packet, cfg!(feature = "tc") || !is_at_open_port(packet));
     if !within {
         count_stat(packet, Stat::FailsafeLimited);
     }

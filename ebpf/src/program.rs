@@ -26,7 +26,7 @@ use crate::{
     balance::{balance, choice::Choice, forwarded::note_forwarding},
     challenge::{accept_answer, challenge, may_be_answer, reply::send_challenge},
     constants::{defends_failsafe, may_challenge, sparing_entries},
-    failsafe::is_at_open_port,
+    failsafe::{charge_at_open_port, is_at_open_port},
     flow_table::unknown::note_unknown_flow,
     flow_table::wanted::{note_quoted_flow, reads_flows},
     mark,
@@ -221,6 +221,8 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     {
         return dropped;
     }
+    #[cfg(not(feature = "tc"))]
+    charge_at_open_port(packet);
     count_stat(packet, Stat::FailsafePassed);
     Outcome::of(XDP_PASS, Stage::Failsafe)
 }

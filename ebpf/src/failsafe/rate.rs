@@ -1,9 +1,9 @@
 //! The failsafe's rate limit, with one token bucket per hash of the source. The buckets are a fixed array, so
 //! a flood with forged sources allocates no memory and evicts no entries.
 
-use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::FAILSAFE_BUCKETS;
 
+use crate::clock::coarse_ns;
 use crate::constants::failsafe_rate;
 use crate::hash::mix;
 use crate::maps::BUCKETS;
@@ -11,16 +11,15 @@ use crate::packet::Packet;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Takes a token; false if there is none.
+/// Whether the source has a token. Takes it if `is_charged`.
 #[inline(always)]
-pub fn take(packet: &Packet) -> bool {
+pub fn has_token(packet: &Packet, is_charged: bool) -> bool {
     let (rate, burst) = failsafe_rate();
     let Some(interval) = SECOND.checked_div(rate as u64) else { return false };
     let index = (mix(mix(0, packet.source[0]), packet.source[1]) as u32) % FAILSAFE_BUCKETS;
     let Some(bucket) = BUCKETS.get_ptr_mut(packet.staged * FAILSAFE_BUCKETS + index) else { return false };
     // The coarse clock suffices, because a bucket holds more than a few milliseconds of tokens.
-    // SAFETY: a helper without arguments.
-    let now = unsafe { bpf_ktime_get_coarse_ns() };
+    let now = coarse_ns();
     // SAFETY: an aligned word of the map. CPUs that race for a bucket may fail to charge a packet. This limit
     // tolerates that, whereas a lock would be too slow during a flood.
     let full_at = unsafe { (&raw mut (*bucket).full_at).read_volatile() };
@@ -29,7 +28,9 @@ pub fn take(packet: &Packet) -> bool {
     if next - now > interval * burst as u64 {
         return false;
     }
-    // SAFETY: as above.
-    unsafe { (&raw mut (*bucket).full_at).write_volatile(next) };
+    if is_charged {
+        // SAFETY: as above.
+        unsafe { (&raw mut (*bucket).full_at).write_volatile(next) };
+    }
     true
 }

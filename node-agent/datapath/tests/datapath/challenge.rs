@@ -187,6 +187,26 @@ fn only_a_mitigations_defence_applies_at_a_failsafe_port() {
 }
 
 #[test]
+fn challenged_syns_leave_the_failsafes_rate_to_other_packets() {
+    world::run(|world| {
+        let ban = filter("ban", &["eth0"], vec![rule("all", Action::Drop, Match::default())]);
+        let mut plan = compile(&[
+            mitigation(vec![rule("challenge", Action::Challenge, to_port(22))]),
+            ban,
+            protection(&["eth0"]),
+        ]);
+        plan.failsafe.ports = vec![sluice_plan::FailsafeEntry::open(22, 6)];
+        (plan.failsafe.packets_per_second, plan.failsafe.burst) = (1, 3);
+        let node =
+            Node { plan, addresses: vec![V4.destination.parse().unwrap()], samples: true, ..Node::default() };
+        let (loaded, ingress) = (node.load(false), world.veth("eth0").ifindex);
+        let run = |flags| loaded.run_live(&V4.frame(&tcp(7, 22, flags)), ingress).unwrap().0;
+        assert_eq!([SYN; 10].map(run), [XdpAction::Tx; 10]);
+        assert_eq!([ACK; 4].map(run), [XdpAction::Pass, XdpAction::Pass, XdpAction::Pass, XdpAction::Drop]);
+    });
+}
+
+#[test]
 fn a_host_that_only_resets_forged_connections_is_not_trusted() {
     with_challenge(|run| {
         let is_passed = |number: u32| {
