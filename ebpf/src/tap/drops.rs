@@ -7,14 +7,15 @@
 
 use core::ptr::read_volatile;
 
-use aya_ebpf::helpers::generated::{bpf_get_prandom_u32, bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
-use sluice_abi::{Feature, FullAt, Stat, UNITS_PER_NS};
+use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
+use sluice_abi::{Feature, FullAt, Stat, UNITS_PER_NS, sampling_hash};
 
 use super::{SAMPLING, copy_header, publish, slot, state};
+use crate::clock::{coarse_ns, jiffies_ns};
 use crate::constants::enabled;
 use crate::count::count_live_stat;
 use crate::frame::{Context, LOOPBACK, interface};
-use crate::maps::SAMPLE_TOKENS;
+use crate::maps::{SAMPLE_TOKENS, STATISTICS};
 use crate::token_bucket;
 
 /// Keeps a weight within 32 bits.
@@ -37,18 +38,22 @@ fn until() -> u64 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64) -> u64 {
-    // Most packets of a flood are not chosen, so they read only the cheaper clock.
-    // SAFETY: a helper without arguments.
-    let now = unsafe { bpf_ktime_get_coarse_ns() };
-    if interface(context) == LOOPBACK || now >= until() {
+    if interface(context) == LOOPBACK {
         return 0;
     }
     let slot = slot(origin);
-    let Some(bucket) = SAMPLE_TOKENS.get_ptr_mut(slot) else { return 0 };
-    let Some(weight) = choose(bucket, now * UNITS_PER_NS) else {
+    let Some((bucket, weight)) = choose(slot).filter(|_| coarse_ns() < until()) else { return 0 };
+    let (interval, burst) = settings();
+    // Of two CPUs that race, one gives up.
+    if !token_bucket::take::<1>(
+        bucket,
+        burst + MAX_BORROWED * interval,
+        interval,
+        jiffies_ns() * UNITS_PER_NS,
+    ) {
         count_live_stat(Stat::SamplesSuppressed);
         return 0;
-    };
+    }
     let Some(state) = state() else { return 0 };
     // SAFETY: a helper without arguments.
     (state.sample.time, state.sample.slot, state.sample.rate) = (unsafe { bpf_ktime_get_ns() }, slot, weight);
@@ -59,23 +64,40 @@ pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64) -
     0
 }
 
-/// Returns the packet's weight if it is to be sampled.
+/// Returns 1 if [`sample_drop`] may choose the packet. The agent copies this program into the generated fast path, so most packets of a
+/// flood need no call.
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+pub extern "C" fn sluice_choose_drop(slot: u32) -> u32 {
+    choose(slot).is_some() as u32
+}
+
+/// Returns the slot's bucket and the weight of a chosen packet, and counts any other as suppressed. The choice follows from the CPU's
+/// packet counter, so a second call for the same packet repeats it.
 #[inline(always)]
-fn choose(bucket: *mut FullAt, now: u64) -> Option<u32> {
-    // SAFETY: aligned words, which user space and other CPUs write.
-    let (interval, burst, full_at) = unsafe {
-        (
-            read_volatile(&raw const SAMPLING.interval) as u64 * UNITS_PER_NS,
-            read_volatile(&raw const SAMPLING.burst) as u64 * UNITS_PER_NS,
-            bucket.read_volatile(),
-        )
-    };
-    let limit = burst + MAX_BORROWED * interval;
-    let debt = token_bucket::debt(full_at, limit, now) + interval;
-    let borrowed = if debt > burst { (debt - burst - 1).checked_div(interval)? + 1 } else { 0 };
-    let weight = 1u32 << (borrowed & MAX_BORROWED);
-    // SAFETY: a helper without arguments.
-    let is_chosen = unsafe { bpf_get_prandom_u32() } & (weight - 1) == 0;
-    // Of two CPUs that race, one gives up.
-    (is_chosen && token_bucket::take::<1>(bucket, limit, interval, now)).then_some(weight)
+fn choose(slot: u32) -> Option<(*mut FullAt, u32)> {
+    let packets = if enabled(Feature::Sampling) { Stat::SamplePool } else { Stat::Packets };
+    let (bucket, random) =
+        (SAMPLE_TOKENS.get_ptr_mut(slot)?, sampling_hash(*STATISTICS.get(packets as u32)?));
+    let (now, (interval, burst)) = (jiffies_ns() * UNITS_PER_NS, settings());
+    // SAFETY: an aligned word of the map, which other CPUs write.
+    let debt = token_bucket::debt(unsafe { bucket.read_volatile() }, burst + MAX_BORROWED * interval, now)
+        + interval;
+    let borrowed =
+        if debt > burst { ((debt - burst - 1).checked_div(interval)? + 1) & MAX_BORROWED } else { 0 };
+    if random > u64::MAX >> borrowed {
+        count_live_stat(Stat::SamplesSuppressed);
+        return None;
+    }
+    Some((bucket, 1 << borrowed))
+}
+
+/// Returns the interval and the burst.
+#[inline(always)]
+fn settings() -> (u64, u64) {
+    // SAFETY: aligned words, which user space writes.
+    let (interval, burst) =
+        unsafe { (read_volatile(&raw const SAMPLING.interval), read_volatile(&raw const SAMPLING.burst)) };
+    (interval as u64 * UNITS_PER_NS, burst as u64 * UNITS_PER_NS)
 }

@@ -35,10 +35,11 @@ pub const FLOW_RECORDER: &str = "sluice_record";
 pub const FLOW_SUMMARISER: &str = "sluice_summary";
 
 /// Programs that are never loaded by themselves. The generator copies their instructions into the fast path.
-pub const SNIPPETS: [&str; 6] = [
+pub const SNIPPETS: [&str; 7] = [
     "sluice_balance",
     "sluice_set_front",
     "sluice_limit",
+    "sluice_choose_drop",
     "sluice_connection",
     "sluice_challenge_v4",
     "sluice_challenge_v6",

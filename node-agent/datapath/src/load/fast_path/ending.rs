@@ -10,7 +10,7 @@ use super::emitter::Emitter;
 use super::registers::{CONTEXT, FRAME, LENGTH, SPARE};
 use super::shape::Shape;
 use crate::load::assembler::Operand::{Constant, Register};
-use crate::load::assembler::{Condition, Relation::*};
+use crate::load::assembler::{Assembler, Condition, Relation::*};
 use crate::load::entry::HANDOVER;
 use crate::load::instruction::{FRAME as STACK, op};
 
@@ -66,14 +66,25 @@ fn drop(emitter: &mut Emitter) -> Option<()> {
     emitter.count_packet();
     emitter.count(emitter.stack.counter);
     if emitter.stages.streams_drops {
-        let (stream, first_counter) = (emitter.code.label(), emitter.counter_index(Counted::Drop, 0));
+        let [stream, sample] = std::array::from_fn(|_| emitter.code.label());
+        let (first_counter, counter, symbols) =
+            (emitter.counter_index(Counted::Drop, 0), emitter.stack.counter, emitter.symbols);
+        let load_slot = |code: &mut Assembler, register| {
+            code.load(4, register, STACK, counter);
+            code.compute32(op::SUB, register, Constant(first_counter));
+        };
         emitter.jump_if_streaming(stream);
+        emitter.code.exit(Constant(XDP_DROP));
+
+        emitter.code.bind(stream);
+        load_slot(&mut emitter.code, 1);
+        emitter.inline(&symbols.choose_drop, &[CONTEXT, LENGTH]);
         let code = &mut emitter.code;
+        code.jump_if(Condition(0, NotEqual, Constant(0)), sample);
         code.exit(Constant(XDP_DROP));
 
-        code.bind(stream);
-        code.load(4, 3, STACK, emitter.stack.counter);
-        code.compute32(op::SUB, 3, Constant(first_counter));
+        code.bind(sample);
+        load_slot(code, 3);
         code.compute(op::LSH, 3, Constant(32));
         code.load_constant(1, sample_origin(Stage::Filter as u8, XDP_DROP, u16::MAX, 0));
         code.compute(op::OR, 3, Register(1));

@@ -33,6 +33,8 @@ pub struct Symbols {
     pub set_front: Vec<Instruction>,
     /// The instructions of `sluice_limit` in `ebpf/src/classify/limit.rs`.
     pub limit: Vec<Instruction>,
+    /// The instructions of `sluice_choose_drop` in `ebpf/src/tap/drops.rs`.
+    pub choose_drop: Vec<Instruction>,
     /// The instructions of `sluice_connection` in `ebpf/src/flow_table/unknown.rs`.
     pub connection: Vec<Instruction>,
     /// The instructions of `ebpf/src/challenge/fast.rs`, for IPv4 and IPv6.
@@ -47,7 +49,7 @@ impl Symbols {
         program: &Function,
         btf: Option<&Btf>,
         maps: &BTreeMap<String, MapData>,
-        [balancer, set_front, limit, connection, challenge_v4, challenge_v6]: [Vec<Instruction>;
+        [balancer, set_front, limit, choose_drop, connection, challenge_v4, challenge_v6]: [Vec<Instruction>;
             SNIPPETS.len()],
         programs: Positions,
     ) -> Result<Symbols, LoadError> {
@@ -68,6 +70,7 @@ impl Symbols {
             balancer,
             set_front,
             limit,
+            choose_drop,
             connection,
             challenges: [challenge_v4, challenge_v6],
             programs: Some(programs),
@@ -89,7 +92,7 @@ impl Symbols {
 
     /// Returns the stack that the largest snippet needs.
     pub fn snippet_frame(&self) -> u32 {
-        let snippets = [&self.balancer, &self.set_front, &self.limit, &self.connection];
+        let snippets = [&self.balancer, &self.set_front, &self.limit, &self.choose_drop, &self.connection];
         snippets.into_iter().chain(&self.challenges).map(|one| frame_size(one)).fold(0, u32::max)
     }
 
