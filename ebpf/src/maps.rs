@@ -78,6 +78,8 @@ pub static SETS: ArrayOfMaps<SetBlocks, { 2 * SET_PLACES as usize }> = ArrayOfMa
 /// The front of each IPv4 set, at the same index. The loader sets the size of its one value.
 #[btf_map]
 pub static SET_FRONTS: ArrayOfMaps<Array<u64, 1>, { 2 * SET_PLACES as usize }> = ArrayOfMaps::new();
+#[btf_map]
+pub static LARGE_FRONTS: ArrayOfMaps<Array<u64, 1>, { 2 * SET_PLACES as usize }> = ArrayOfMaps::new();
 
 #[btf_map]
 pub static FOUND: PerCpuArray<Found, 1> = PerCpuArray::new();

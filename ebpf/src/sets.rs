@@ -6,7 +6,8 @@ mod blocks;
 mod front;
 
 use sluice_abi::{
-    CUT_BUCKET, Feature, SET_CELLS, SET_DEPTH, SET_SEARCH_STEPS, dimension::*, kind, set_place,
+    CUT_BUCKET, Feature, NO_FRONT, NOT_IN_FRONT, SET_CELLS, SET_DEPTH, SET_SEARCH_STEPS, dimension::*, kind,
+    set_place,
 };
 
 use crate::classify::{lowest, used};
@@ -45,40 +46,39 @@ fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
         found |= if family == kind::FAMILY_V6 {
             is_in_v6(set_place(place, true), high, low)
         } else {
-            is_in_v4(set_place(place, false), low as u32)
+            is_in_v4(set_place(place, false), low as u32, NO_FRONT)
         } << set;
     }
     found
 }
 
 /// Returns 1 if the address is in the set, else 0. The verifier checks a global function once for all sets. The fast path calls
-/// this function and the next by name.
+/// this function and the next by name. `front` is the answer of the set's front.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn is_in_v4(place: u32, address: u32) -> u32 {
-    bounds_up_to(place, V4(address)) & 1
+pub extern "C" fn is_in_v4(place: u32, address: u32, front: u32) -> u32 {
+    bounds_up_to(place, V4(address), front != NOT_IN_FRONT) & 1
 }
 
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_in_v6(place: u32, high: u64, low: u64) -> u32 {
-    bounds_up_to(place, V6([high, low])) & 1
+    bounds_up_to(place, V6([high, low]), true) & 1
 }
 
 #[inline(always)]
-fn bounds_up_to<A: Address>(place: u32, address: A) -> u32 {
+fn bounds_up_to<A: Address>(place: u32, address: A, tests_cells: bool) -> u32 {
     if !enabled(Feature::Sets) && !enabled(Feature::Standby) {
         return 0;
     }
     // A set without an address of the family has no blocks.
     let Some(blocks) = Blocks::of(place) else { return 0 };
-    descend(blocks, address).unwrap_or(0)
+    descend(blocks, address, tests_cells).unwrap_or(0)
 }
 
-/// Counts the bounds at or below the address. Returns 0 early for an empty cell, and `None` if a block is
-/// missing.
+/// Counts the bounds at or below the address. Returns `None` if a block is missing. The cells are only a shortcut to 0.
 #[inline(always)]
-fn descend<A: Address>(blocks: Blocks, address: A) -> Option<u32> {
+fn descend<A: Address>(blocks: Blocks, address: A, tests_cells: bool) -> Option<u32> {
     let (head, mut node) = blocks.head()?;
     let mut level = 0;
     while level < SET_DEPTH {
@@ -95,7 +95,7 @@ fn descend<A: Address>(blocks: Blocks, address: A) -> Option<u32> {
         }
         let cell = (address.above(node) * node.scale >> 32) as u32;
         let number = node.first + cell / SET_CELLS;
-        if blocks.cells(head, number)? >> (cell % SET_CELLS) & 1 == 0 {
+        if tests_cells && blocks.cells(head, number)? >> (cell % SET_CELLS) & 1 == 0 {
             return Some(0);
         }
         let bucket = blocks.element(head.buckets, number)?;

@@ -5,7 +5,7 @@ pub mod capacity;
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{
-    ArmedRule, ArmedRules, Counted, Exemption, Feature, MAX_ARMED, MAX_EXEMPT_SETS, NO_SLOT,
+    ArmedRule, ArmedRules, Counted, Exemption, Feature, MAX_ARMED, MAX_EXEMPT_SETS, NO_FRONT, NO_SLOT,
     TRICKLE_PER_SECOND, UNITS_PER_NS, armed_action, armed_flags, kind, packet_class, packet_signature,
     set_place,
 };
@@ -202,7 +202,7 @@ pub extern "C" fn is_from_set(packet: *const Packet, sets: u64) -> u32 {
     if packet.is_v6() {
         is_in_v6(set_place(place, true), high, low)
     } else {
-        is_in_v4(set_place(place, false), low as u32)
+        is_in_v4(set_place(place, false), low as u32, NO_FRONT)
     }
 }
 

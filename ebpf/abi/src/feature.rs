@@ -56,7 +56,7 @@ features! {
     /// Some entry redirects or shapes. Such a plan also has [`Feature::Continuing`].
     Steering: Plan 1 << 47, Handled, [RedirectTargets, RedirectSockets];
     /// Some entry matches on address sets.
-    Sets: Plan 1 << SOURCE_SETS | 1 << DESTINATION_SETS, Handled, [Sets, SetFronts];
+    Sets: Plan 1 << SOURCE_SETS | 1 << DESTINATION_SETS, Handled, [Sets, SetFronts, SetLargeFronts];
     /// Some entry matches the connections of local sockets and the replies to recorded flows.
     Established: Plan 1 << ESTABLISHED, Handled, [Flows, FlowSummary];
 

@@ -89,10 +89,12 @@ pub use sample::{
     sampling_hash,
 };
 pub use set::{
-    BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_DEPTH, SET_FRONT,
-    SET_PLACES, SET_SEARCH_STEPS, SetHead, SetNode, set_place,
+    BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, NO_FRONT, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_DEPTH,
+    SET_FRONT, SET_LARGE_FRONT, SET_PLACES, SET_SEARCH_STEPS, SetHead, SetNode, set_place,
 };
-pub use shared_map::{LIMIT_TABLE, MapShape, Pinning, PrivateSize, SET_BLOCKS, SET_FRONT_MAP, SharedMap};
+pub use shared_map::{
+    LIMIT_TABLE, MapShape, Pinning, PrivateSize, SET_BLOCKS, SET_FRONT_MAP, SET_LARGE_FRONT_MAP, SharedMap,
+};
 pub use standby::{
     ARMED_BUCKETS, ArmedRule, ArmedRules, Exemption, MAX_ARMED, MAX_EXEMPT_SETS, MAX_EXEMPTIONS,
     armed_action, armed_flags, packet_class, packet_signature,

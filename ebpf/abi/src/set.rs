@@ -13,7 +13,7 @@
 //! same size. Then come the cell bits, the buckets, and the bounds of the nodes that use binary search.
 //!
 //! The kernel does not inline lookups in maps whose sizes differ, so each block costs a helper call. An IPv4
-//! set therefore also has a *front*: a copy of its first blocks in a map of one fixed size. The fast path
+//! set therefore also has a *front*: a copy of its first blocks in a map of one of two fixed sizes. The fast path
 //! answers most lookups from it without a call.
 
 /// Maximum number of sets that a node's filters use. Each is one bit of a word.
@@ -24,8 +24,12 @@ pub const SET_PLACES: u32 = 2 * MAX_SETS as u32;
 pub const SET_BLOCK: usize = 4096;
 /// Bytes of a front. It holds a whole set of about 13,000 addresses, and the cells of about 220,000.
 pub const SET_FRONT: usize = 256 << 10;
-/// The answer of a front that lacks the address's bucket. Its other answers are 0 and 1.
-pub const NOT_IN_FRONT: u32 = 2;
+/// Bytes of the front of a larger set. It holds the cells of about 1,700,000 prefixes.
+pub const SET_LARGE_FRONT: usize = 2 << 20;
+/// The answer for a set without a front. The final answers are 0 and 1.
+pub const NO_FRONT: u32 = 2;
+/// The answer of a front that has found the address's cell set, and lacks its bucket.
+pub const NOT_IN_FRONT: u32 = 3;
 /// Maximum number of nodes that a lookup visits. A node at the last level uses binary search.
 pub const SET_DEPTH: u32 = 8;
 /// Binary search steps that the largest possible set needs.

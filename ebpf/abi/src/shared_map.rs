@@ -13,7 +13,7 @@ use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::retry::RETRY_SLOTS;
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
-use crate::set::{SET_BLOCK, SET_FRONT, SET_PLACES};
+use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
 use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
 use crate::tunnel::{MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey};
@@ -71,6 +71,7 @@ shared_maps! {
     Tap: "TAP", "tap", Always, per_cpu::<TapState>(1), Full;
     Sets: "SETS", "sets", Always, of_maps(2 * SET_PLACES, &SET_BLOCKS), Full;
     SetFronts: "SET_FRONTS", "set_fronts", Always, of_maps(2 * SET_PLACES, &SET_FRONT_MAP), Full;
+    SetLargeFronts: "LARGE_FRONTS", "set_large_fronts", Always, of_maps(2 * SET_PLACES, &SET_LARGE_FRONT_MAP), Full;
     Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
     /// The balancer's three maps take about 11 MiB.
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
@@ -135,6 +136,8 @@ pub const SET_BLOCKS: MapShape<'static> =
 
 /// The front of an address set.
 pub const SET_FRONT_MAP: MapShape<'static> = MapShape { flags: RDONLY_PROG, ..array::<[u8; SET_FRONT]>(1) };
+pub const SET_LARGE_FRONT_MAP: MapShape<'static> =
+    MapShape { value: SET_LARGE_FRONT as u32, ..SET_FRONT_MAP };
 
 /// The buckets of a rate limit with keys. `BPF_F_MMAPABLE` aligns the groups with cache lines.
 pub const LIMIT_TABLE: MapShape<'static> = MapShape { flags: MMAPABLE, ..array::<BucketGroup>(LIMIT_GROUPS) };

@@ -1,26 +1,32 @@
 //! Looks an IPv4 address up in a set's front. It is compiled as a program of its own, and the agent copies its instructions into the
 //! generated fast path, so it must not call other functions of the object.
 
-use sluice_abi::{BucketV4, CUT_BUCKET, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_FRONT, SetHead, SetNode};
+use sluice_abi::{
+    BucketV4, CUT_BUCKET, NO_FRONT, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_FRONT, SET_LARGE_FRONT, SetHead,
+    SetNode,
+};
 
 use super::address::{Address, V4};
 use crate::barrier::opaque;
-use crate::maps::{SET_FRONTS, SETS};
+use crate::maps::{LARGE_FRONTS, SET_FRONTS, SETS};
 
-/// Returns 1 if the address is in the set at this index of the maps, 0 if not, or [`NOT_IN_FRONT`].
+/// Returns 1 if the address is in the set at this index of the maps, 0 if not, or else [`NO_FRONT`] or [`NOT_IN_FRONT`].
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "xdp.frags")]
 pub extern "C" fn sluice_set_front(element: u32, address: u32) -> u32 {
-    match SET_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
-        Some(front) => look_up(front.cast(), V4(address)),
-        None if SETS.get(element).is_some() => NOT_IN_FRONT,
+    if let Some(front) = SET_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
+        return look_up::<SET_FRONT>(front.cast(), V4(address));
+    }
+    match LARGE_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
+        Some(front) => look_up::<SET_LARGE_FRONT>(front.cast(), V4(address)),
+        None if SETS.get(element).is_some() => NO_FRONT,
         None => 0,
     }
 }
 
 /// Takes the first step of `descend`. A set has a front only if all of its cells fit.
 #[inline(always)]
-fn look_up(front: *const u8, address: V4) -> u32 {
+fn look_up<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
     // SAFETY: the front begins with the head and the first node, and is immutable.
     let (head, node) =
         unsafe { (&*front.cast::<SetHead>(), &*front.add(size_of::<SetHead>()).cast::<SetNode>()) };
@@ -33,16 +39,18 @@ fn look_up(front: *const u8, address: V4) -> u32 {
     let cell = address.above(node) * node.scale >> 32;
     let number = cell / SET_CELLS as u64;
     // SAFETY: `element` stays within the front.
-    if unsafe { *element::<u32>(front, offset::<u32>(head.cells, number)) } >> (cell % SET_CELLS as u64) & 1
+    if unsafe { *element::<u32, SIZE>(front, offset::<u32>(head.cells, number)) } >> (cell % SET_CELLS as u64)
+        & 1
         == 0
     {
         return 0;
     }
     let offset = offset::<BucketV4>(head.buckets, number);
-    if offset >= SET_FRONT as u64 {
+    // A large front has too few of the buckets to be worth the code.
+    if SIZE == SET_LARGE_FRONT || offset >= SIZE as u64 {
         return NOT_IN_FRONT;
     }
-    let bucket = element(front, offset);
+    let bucket = element::<_, SIZE>(front, offset);
     let (below, count) = V4::head(bucket);
     if count == CUT_BUCKET { NOT_IN_FRONT } else { (below + address.up_to(bucket).min(count)) & 1 }
 }
@@ -54,6 +62,6 @@ fn offset<T>(first_block: u32, number: u64) -> u64 {
 
 /// The mask proves to the verifier that the element is inside the front.
 #[inline(always)]
-fn element<T>(front: *const u8, offset: u64) -> *const T {
-    front.wrapping_add(opaque(offset) as usize & (SET_FRONT - size_of::<T>())).cast()
+fn element<T, const SIZE: usize>(front: *const u8, offset: u64) -> *const T {
+    front.wrapping_add(opaque(offset) as usize & (SIZE - size_of::<T>())).cast()
 }

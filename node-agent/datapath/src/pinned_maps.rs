@@ -31,6 +31,7 @@ pub struct PinnedMaps {
     root: PathBuf,
     sets: OwnedFd,
     set_fronts: OwnedFd,
+    set_large_fronts: OwnedFd,
     tokens: OwnedFd,
     limit_tables: OwnedFd,
     /// Every map but the counters, by its pin.
@@ -63,7 +64,11 @@ impl PinnedMaps {
     }
 
     pub fn set_places(&self) -> SetSlots<'_> {
-        SetSlots { blocks: self.sets.as_fd(), fronts: self.set_fronts.as_fd() }
+        SetSlots {
+            blocks: self.sets.as_fd(),
+            fronts: self.set_fronts.as_fd(),
+            large_fronts: self.set_large_fronts.as_fd(),
+        }
     }
 
     /// Opens the pins. Loading a program for an empty plan first creates those that are missing or have another layout.
@@ -84,6 +89,7 @@ impl PinnedMaps {
             root: root.to_owned(),
             sets: open(SharedMap::Sets)?,
             set_fronts: open(SharedMap::SetFronts)?,
+            set_large_fronts: open(SharedMap::SetLargeFronts)?,
             pins: Vec::new(),
         };
         maps.open_new()?;

@@ -141,7 +141,8 @@ impl Loaded {
         let given = places.allocate(&keys, SET_PLACES);
         given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
         let (blocks, fronts) = (self.shared(SharedMap::Sets)?, self.shared(SharedMap::SetFronts)?);
-        sets::SetSlots { blocks, fronts }.put(&sets::of_plan(plan, &made)?, &places)
+        let large_fronts = self.shared(SharedMap::SetLargeFronts)?;
+        sets::SetSlots { blocks, fronts, large_fronts }.put(&sets::of_plan(plan, &made)?, &places)
     }
 
     /// Replaces the image of a program with private maps. In the initial image, every backend has a next hop

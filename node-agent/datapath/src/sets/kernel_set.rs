@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sluice_abi::{MapShape, SET_BLOCKS, SET_FRONT_MAP};
+use sluice_abi::{MapShape, SET_BLOCKS, SET_FRONT, SET_FRONT_MAP, SET_LARGE_FRONT, SET_LARGE_FRONT_MAP};
 use sluice_address_set::AddressSet;
 use sluice_plan::Hash;
 
@@ -27,8 +27,8 @@ pub struct KernelSet {
     contents: AddressSet,
     /// The addresses that the node has removed from the hashed contents, because their entries have expired.
     expired: AddressSet,
-    /// IPv4, IPv6 and the front of IPv4.
-    pub(super) maps: [Option<Blocks>; 3],
+    /// IPv4, IPv6, and the small and the large front of IPv4. A set has at most one front.
+    pub(super) maps: [Option<Blocks>; 4],
 }
 
 impl KernelSet {
@@ -38,8 +38,13 @@ impl KernelSet {
             let made = layout.map(|layout| Blocks::make(&layout, shape)).transpose();
             made.context(|| format!("creating a set of {} prefixes in the kernel", contents.len()))
         };
-        let [v4, v6, front] = layouts(&contents).map(make);
-        Ok(KernelSet { hash, maps: [v4?, v6?, front?], contents, expired: AddressSet::default() })
+        let [v4, v6, front, large_front] = layouts(&contents).map(make);
+        Ok(KernelSet {
+            hash,
+            maps: [v4?, v6?, front?, large_front?],
+            contents,
+            expired: AddressSet::default(),
+        })
     }
 
     /// Like [`KernelSet::make`], without the expired addresses.
@@ -85,10 +90,17 @@ impl KernelSet {
 }
 
 /// Returns the contents and the shape of each map in [`KernelSet::maps`].
-fn layouts(contents: &AddressSet) -> [(Option<Layout>, MapShape<'static>); 3] {
+fn layouts(contents: &AddressSet) -> [(Option<Layout>, MapShape<'static>); 4] {
     let v4 = Layout::v4(contents.v4());
-    let front = v4.as_ref().and_then(Layout::front);
-    [(v4, SET_BLOCKS), (Layout::v6(contents.v6()), SET_BLOCKS), (front, SET_FRONT_MAP)]
+    let front = v4.as_ref().and_then(|layout| layout.front(SET_FRONT));
+    let large_front =
+        v4.as_ref().filter(|_| front.is_none()).and_then(|layout| layout.front(SET_LARGE_FRONT));
+    [
+        (v4, SET_BLOCKS),
+        (Layout::v6(contents.v6()), SET_BLOCKS),
+        (front, SET_FRONT_MAP),
+        (large_front, SET_LARGE_FRONT_MAP),
+    ]
 }
 
 #[cfg(test)]
@@ -98,8 +110,13 @@ impl KernelSet {
         let make = |(layout, shape): (Option<Layout>, _)| {
             layout.map(|layout| Blocks::make_open(&layout, shape)).transpose()
         };
-        let [v4, v6, front] = layouts(&contents).map(make);
-        Ok(KernelSet { hash, contents, expired: AddressSet::default(), maps: [v4?, v6?, front?] })
+        let [v4, v6, front, large_front] = layouts(&contents).map(make);
+        Ok(KernelSet {
+            hash,
+            contents,
+            expired: AddressSet::default(),
+            maps: [v4?, v6?, front?, large_front?],
+        })
     }
 
     /// Empties the first block.

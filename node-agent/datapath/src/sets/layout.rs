@@ -3,7 +3,7 @@
 //! The layout is defined in `ebpf/abi/src/set.rs`.
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use sluice_abi::{BucketV4, BucketV6, SET_BLOCK, SET_FRONT, SetHead};
+use sluice_abi::{BucketV4, BucketV6, SET_BLOCK, SetHead};
 
 use super::parts::{Bucket, Parts};
 
@@ -61,11 +61,11 @@ impl Layout {
         Some(Layout { words })
     }
 
-    /// Returns the first blocks, padded to the size of a front. Returns `None` if the cells do not fit.
-    pub fn front(&self) -> Option<Layout> {
+    /// Returns the first blocks, padded to a front of `size` bytes. Returns `None` if the cells do not fit.
+    pub fn front(&self, size: usize) -> Option<Layout> {
         let head: SetHead = bytemuck::pod_read_unaligned(&self.bytes()[..size_of::<SetHead>()]);
-        let words = self.words.iter().copied().chain(std::iter::repeat(0)).take(SET_FRONT / size_of::<u64>());
-        (head.buckets as usize * SET_BLOCK <= SET_FRONT).then(|| Layout { words: words.collect() })
+        let words = self.words.iter().copied().chain(std::iter::repeat(0)).take(size / size_of::<u64>());
+        (head.buckets as usize * SET_BLOCK <= size).then(|| Layout { words: words.collect() })
     }
 
     pub fn bytes(&self) -> &[u8] {

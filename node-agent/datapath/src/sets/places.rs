@@ -21,6 +21,7 @@ pub(crate) fn key(name: &str) -> SlotKey {
 pub(crate) struct SetSlots<'a> {
     pub blocks: BorrowedFd<'a>,
     pub fronts: BorrowedFd<'a>,
+    pub large_fronts: BorrowedFd<'a>,
 }
 
 /// A map of maps and an index in it.
@@ -52,7 +53,7 @@ impl<'a> SetSlots<'a> {
                 keys.len() as u32,
             )
         };
-        [self.blocks, self.fronts]
+        [self.blocks, self.fronts, self.large_fronts]
             .into_iter()
             .try_for_each(install)
             .context(|| "installing sets in their slots".into())
@@ -89,9 +90,9 @@ impl<'a> SetSlots<'a> {
     }
 
     /// Returns the elements of a place, in the order of a set's maps.
-    fn elements(&self, place: u32) -> [Element<'a>; 3] {
+    fn elements(&self, place: u32) -> [Element<'a>; 4] {
         let [v4, v6] = [false, true].map(|is_v6| set_place(place, is_v6));
-        [(self.blocks, v4), (self.blocks, v6), (self.fronts, v4)]
+        [(self.blocks, v4), (self.blocks, v6), (self.fronts, v4), (self.large_fronts, v4)]
     }
 
     /// Yields each element of the sets' places with the set's name and the map that belongs there.

@@ -1,12 +1,12 @@
 //! Emits address set tests. Compiled code does the lookup (`ebpf/src/sets.rs`).
 
-use sluice_abi::{NOT_IN_FRONT, SharedMap, set_place};
+use sluice_abi::{SharedMap, set_place};
 
 use super::compare::load_address;
 use super::emitter::Emitter;
 use super::registers::{CONTEXT, FRAME, LENGTH};
 use super::shape::Field;
-use crate::load::assembler::Operand::Constant;
+use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
 use crate::load::instruction::op;
 
@@ -27,7 +27,8 @@ pub fn test(emitter: &mut Emitter, field: Field, places: &[u32], fail: Label) ->
             load_arguments(&mut emitter.code);
             emitter.inline(&symbols.set_front, &[CONTEXT, FRAME, LENGTH]);
             emitter.code.jump_if(Condition(0, Equal, Constant(0)), miss);
-            emitter.code.jump_if(Condition(0, NotEqual, Constant(NOT_IN_FRONT)), found);
+            emitter.code.jump_if(Condition(0, Equal, Constant(1)), found);
+            emitter.code.compute32(op::MOV, 3, Register(0));
         }
         let code = &mut emitter.code;
         load_arguments(code);
