@@ -14,6 +14,7 @@ mod traffic;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_abi::SamplingRate;
 use sluice_client::LinkState;
 use sluice_datapath::{Datapath, FlowSamples};
 use sluice_netdev::Netlink;
@@ -169,7 +170,7 @@ impl Sampler {
         }
         // The samples were taken before the packet rate was known, so the start of a flood keeps all of them.
         let leader_rate = self.budget.rate();
-        self.budget.observe(flows.packets, elapsed);
+        self.budget.observe(flows.packets, &flows.samples, elapsed);
         self.set_rate().await?;
         if self.is_protecting {
             let mut flows = self.defend(flows, elapsed).await?;
@@ -204,9 +205,9 @@ impl Sampler {
     async fn set_rate(&self) -> anyhow::Result<()> {
         let for_watchers = self.traffic.as_ref().map_or(0, TrafficBatcher::rate);
         let for_protection = self.budget.rate_for(self.defences.samples_per_second().unwrap_or(0));
-        let rate = if self.is_protecting { for_protection } else { for_watchers };
+        let rate = if self.is_protecting { for_protection } else { SamplingRate::uniform(for_watchers) };
         match self.datapath.call(move |datapath| datapath.set_sampling_rate(rate)).await? {
-            Ok(()) => self.channels.stats.send_modify(|stats| stats.rate = rate),
+            Ok(()) => self.channels.stats.send_modify(|stats| stats.rate = rate.one_in),
             Err(error) => tracing::warn!(%error, "cannot set the sampling rate"),
         }
         Ok(())

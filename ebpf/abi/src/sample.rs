@@ -12,13 +12,39 @@
 pub struct Sampling {
     /// When the drop stream ends; 0 if it is off.
     pub until: u64,
-    /// The flow sampler takes packets whose [`sampling_hash`] is below this: `u64::MAX / N`, or 0 if it is off. The program halves
-    /// it whenever the ring is full, so a node whose agent has died stops sampling.
+    /// The flow sampler takes packets whose [`sampling_hash`] is below this: [`SamplingRate::threshold`], or 0 if it is off. The program
+    /// halves it whenever the ring is full, so a node whose agent has died stops sampling.
     pub threshold: u64,
     /// Time to refill one token of a slot, which allows one sample of the drop stream.
     pub interval: u32,
     /// Time in which an empty bucket fills.
     pub burst: u32,
+}
+
+/// The flow sampler takes one in `one_in` packets. Of the dropped ones among them it keeps one in 2^`drop_thinning`, so that a large
+/// flood leaves samples for the traffic that passes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SamplingRate {
+    pub one_in: u32,
+    pub drop_thinning: u32,
+}
+
+impl SamplingRate {
+    /// The bits of a threshold that hold `drop_thinning`. They are too low to change the rate.
+    pub const THINNING: u64 = 7;
+
+    pub const fn uniform(one_in: u32) -> SamplingRate {
+        SamplingRate { one_in, drop_thinning: 0 }
+    }
+
+    pub const fn threshold(self) -> u64 {
+        match u64::MAX.checked_div(self.one_in as u64) {
+            Some(threshold) => {
+                (threshold - Self::THINNING) & !Self::THINNING | self.drop_thinning as u64 & Self::THINNING
+            }
+            None => 0,
+        }
+    }
 }
 
 /// Spreads a CPU's packet numbers evenly over 64 bits. It costs less than a random number, and squaring keeps the choice from

@@ -2,7 +2,8 @@
 
 use core::ptr::read_volatile;
 
-use sluice_abi::{Feature, Stat, sampling_hash};
+use aya_ebpf::bindings::xdp_action::XDP_DROP;
+use sluice_abi::{Feature, SamplingRate, Stat, sampling_hash};
 
 use super::{SAMPLING, copy_header, publish, slot, state};
 use crate::constants::enabled;
@@ -27,9 +28,14 @@ pub fn is_chosen() -> bool {
 /// The same for a packet that has been counted.
 #[inline(always)]
 pub fn was_chosen() -> bool {
+    was_below(threshold())
+}
+
+#[inline(always)]
+fn was_below(threshold: u64) -> bool {
     STATISTICS
         .get(Stat::SamplePool as u32)
-        .is_some_and(|pool| sampling_hash(pool.wrapping_sub(1)) < threshold())
+        .is_some_and(|pool| sampling_hash(pool.wrapping_sub(1)) < threshold)
 }
 
 /// Copies the header of a chosen packet before any stage can rewrite it. The result is unused.
@@ -43,19 +49,25 @@ pub extern "C" fn begin_flow_sample(context: *mut Context) -> u64 {
     0
 }
 
-/// Publishes that header with the packet's verdict and flow. The result is unused.
+/// Publishes that header with the packet's verdict and flow, unless it is a dropped packet that is thinned out. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
+    let thinning =
+        if (origin >> 8) as u8 == XDP_DROP as u8 { threshold() & SamplingRate::THINNING } else { 0 };
+    if thinning != 0 {
+        let Some(state) = state().filter(|_| was_below(threshold() >> thinning)) else { return 0 };
+        state.sample.rate = ((state.sample.rate as u64) << thinning).min(u32::MAX as u64) as u32;
+    }
     let flow = if enabled(Feature::FlowTable) { sampled_flow(packet) } else { 0 };
     let Some(state) = state() else { return 0 };
     (state.sample.time, state.sample.slot) = (flow, slot(origin));
     if !publish(&mut state.sample, packet.ingress, origin) {
         state.lost += 1;
         // SAFETY: an aligned word. A lost update costs one more lost sample at most.
-        unsafe { (&raw mut SAMPLING.threshold).write_volatile(threshold() / 2) };
+        unsafe { (&raw mut SAMPLING.threshold).write_volatile(threshold() / 2 & !SamplingRate::THINNING) };
     }
     0
 }

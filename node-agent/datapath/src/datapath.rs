@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_abi::SamplingRate;
 use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 
 use crate::addresses::control_endpoint;
@@ -263,7 +264,7 @@ impl Datapath {
     /// Samples one in `rate` packets on the interfaces whose program has the flow sampler. Zero stops it.
     ///
     /// The kernel raises the rate whenever its ring is full, so the caller sets it again after each read.
-    pub fn set_sampling_rate(&mut self, rate: u32) -> Result<()> {
+    pub fn set_sampling_rate(&mut self, rate: SamplingRate) -> Result<()> {
         self.pinned.tap.set_flow_rate(rate)
     }
 
@@ -294,7 +295,7 @@ impl Datapath {
         if let Err(error) = self.set_capture(None) {
             tracing::warn!(%error, "the capture continues until its lease ends");
         }
-        if let Err(error) = self.set_sampling_rate(0) {
+        if let Err(error) = self.set_sampling_rate(SamplingRate::default()) {
             tracing::warn!(%error, "sampling continues until the kernel's ring is full");
         }
         let used = !self.links.is_empty() || !self.programs.is_empty() || !self.state.is_unused();

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aya::maps::{Map, MapData, MapError, RingBuf};
-use sluice_abi::{SAMPLE_RING, Sample, Sampling, SharedMap, Stat, TapState};
+use sluice_abi::{SAMPLE_RING, Sample, Sampling, SamplingRate, SharedMap, Stat, TapState};
 
 use crate::bpf::{self, Kind};
 use crate::counters::{self, Stats};
@@ -73,9 +73,9 @@ impl Tap {
         self.write_settings()
     }
 
-    /// Samples one in `rate` packets. Zero stops the sampler.
-    pub fn set_flow_rate(&mut self, rate: u32) -> Result<()> {
-        self.settings.threshold = u64::MAX.checked_div(rate.into()).unwrap_or(0);
+    /// A rate of one in 0 stops the sampler.
+    pub fn set_flow_rate(&mut self, rate: SamplingRate) -> Result<()> {
+        self.settings.threshold = rate.threshold();
         self.write_settings()
     }
 

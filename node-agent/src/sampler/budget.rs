@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sluice_abi::sampling_hash;
-use sluice_datapath::FlowSample;
+use sluice_abi::{SamplingRate, sampling_hash};
+use sluice_datapath::{FlowSample, SampleVerdict};
 
 /// The estimate of the packet rate rises at once, and falls with this time constant.
 const DECAY_SECONDS: f64 = 1.0;
@@ -11,12 +11,18 @@ const DECAY_SECONDS: f64 = 1.0;
 const BURST: f64 = 2_000.0;
 /// Keeps a batch below the operator's size limit.
 const MAX_PER_POLL: f64 = 512.0;
+/// Above this packet rate, dropped packets get at most half of the samples. A second flood then still shows beside a large one.
+const SPLIT_ABOVE: f64 = 250_000.0;
+/// The most packets per second that the kernel then chooses before it thins the dropped ones. Each takes the slow path.
+const MAX_CHOSEN: f64 = 64_000.0;
 
 #[derive(Debug)]
 pub struct Budget {
     burst: f64,
     samples_per_second: f64,
     packets_per_second: f64,
+    /// The part that is not dropped.
+    passed_per_second: f64,
     /// Samples sent beyond twice the budget, up to the burst.
     debt: f64,
     /// Numbers the samples for thinning.
@@ -31,36 +37,60 @@ impl Default for Budget {
 
 impl Budget {
     pub fn with_burst(burst: f64) -> Budget {
-        Budget { burst, samples_per_second: 1.0, packets_per_second: 0.0, debt: 0.0, seen: 0 }
+        Budget {
+            burst,
+            samples_per_second: 1.0,
+            packets_per_second: 0.0,
+            passed_per_second: 0.0,
+            debt: 0.0,
+            seen: 0,
+        }
     }
 
     pub fn set_limit(&mut self, samples_per_second: u32) {
         self.samples_per_second = samples_per_second.max(1).into();
     }
 
-    /// Records the packets of the last `elapsed`.
-    pub fn observe(&mut self, packets: u64, elapsed: Duration) {
+    /// Records the packets and the samples of the last `elapsed`.
+    pub fn observe(&mut self, packets: u64, samples: &[FlowSample], elapsed: Duration) {
         let seconds = elapsed.as_secs_f64().max(0.001);
-        let (current, kept) = (packets as f64 / seconds, (-seconds / DECAY_SECONDS).exp());
-        self.packets_per_second = current.max(self.packets_per_second * kept + current * (1.0 - kept));
+        let follow = |estimate: &mut f64, packets: u64| {
+            let (current, kept) = (packets as f64 / seconds, (-seconds / DECAY_SECONDS).exp());
+            *estimate = current.max(*estimate * kept + current * (1.0 - kept));
+        };
+        let dropped = samples.iter().filter(|sample| sample.verdict == SampleVerdict::Drop).count();
+        let passed = samples
+            .iter()
+            .filter(|sample| sample.verdict != SampleVerdict::Drop)
+            .map(|sample| u64::from(sample.rate));
+        follow(&mut self.packets_per_second, packets);
+        // A flood that fills the ring leaves too few samples for an estimate.
+        follow(&mut self.passed_per_second, if dropped == 0 { packets } else { passed.sum() });
         self.debt = (self.debt - 2.0 * self.samples_per_second * seconds).max(0.0);
     }
 
-    /// Returns the N of 1:N.
-    pub fn rate(&self) -> u32 {
+    pub fn rate(&self) -> SamplingRate {
         self.rate_for(0)
     }
 
-    /// Returns the N of 1:N for this budget or that of `samples_per_second`, whichever is larger.
-    pub fn rate_for(&self, samples_per_second: u32) -> u32 {
-        ((self.packets_per_second / self.samples_per_second.max(samples_per_second.into())).ceil() as u32)
-            .max(1)
+    /// Returns the rate for this budget or that of `samples_per_second`, whichever is larger.
+    pub fn rate_for(&self, samples_per_second: u32) -> SamplingRate {
+        let budget = self.samples_per_second.max(samples_per_second.into());
+        let of_all = (self.packets_per_second / budget).ceil().max(1.0);
+        let of_passed = (2.0 * self.passed_per_second / budget).max(self.packets_per_second / MAX_CHOSEN);
+        let drop_thinning = ((2.0 * of_all / of_passed).log2() as u32).min(SamplingRate::THINNING as u32);
+        if self.packets_per_second < SPLIT_ABOVE || drop_thinning < 2 {
+            return SamplingRate::uniform(of_all as u32);
+        }
+        SamplingRate { one_in: ((2.0 * of_all) as u32).div_ceil(1 << drop_thinning), drop_thinning }
     }
 
-    /// Samples the samples, so that each stands for about `rate` packets or more. It keeps even fewer if there are too many, as there
+    /// Samples the samples, so that their rate is about `rate` or lower. It keeps even fewer if there are too many, as there
     /// are before the rate has adapted. Those that remain get a higher rate, so estimates stay unbiased.
-    pub fn thin(&mut self, samples: &mut Vec<FlowSample>, rate: u32) {
-        self.keep_one_in(samples, |sample| rate / sample.rate.max(1));
+    pub fn thin(&mut self, samples: &mut Vec<FlowSample>, rate: SamplingRate) {
+        let thinning =
+            |sample: &FlowSample| if sample.verdict == SampleVerdict::Drop { rate.drop_thinning } else { 0 };
+        self.keep_one_in(samples, |sample| (rate.one_in << thinning(sample)) / sample.rate.max(1));
         let allowed = (self.burst - self.debt).clamp(1.0, MAX_PER_POLL);
         let factor = (samples.len() as f64 / allowed).ceil() as u32;
         self.keep_one_in(samples, |_| factor);
@@ -78,8 +108,6 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
-    use sluice_datapath::SampleVerdict;
-
     use super::*;
 
     const POLL: Duration = Duration::from_millis(50);
@@ -93,31 +121,52 @@ mod tests {
     #[test]
     fn the_rate_rises_in_one_poll_and_falls_within_seconds() {
         let mut budget = budget(2_000);
-        budget.observe(10, POLL);
-        assert_eq!(budget.rate(), 1);
-        budget.observe(500_000, POLL);
-        assert_eq!(budget.rate(), 5_000);
-        (0..200).for_each(|_| budget.observe(10, POLL));
-        assert_eq!(budget.rate(), 1);
+        budget.observe(10, &[], POLL);
+        assert_eq!(budget.rate(), SamplingRate::uniform(1));
+        budget.observe(500_000, &[], POLL);
+        assert_eq!(budget.rate(), SamplingRate::uniform(5_000));
+        (0..200).for_each(|_| budget.observe(10, &[], POLL));
+        assert_eq!(budget.rate(), SamplingRate::uniform(1));
     }
 
-    #[test]
-    fn thinning_bounds_the_samples_and_keeps_the_estimate() {
-        let sample = FlowSample {
+    fn sample(verdict: SampleVerdict, rate: u32) -> FlowSample {
+        FlowSample {
             ifindex: 2,
-            rate: 3,
-            verdict: SampleVerdict::Pass,
+            rate,
+            verdict,
             owner: None,
             length: 60,
             bytes: Vec::new(),
             flow: None,
             is_failsafe: false,
+        }
+    }
+
+    #[test]
+    fn a_large_dropped_flood_leaves_samples_for_the_traffic_that_passes() {
+        let samples_per_second = |dropped: u32, passed: u32| {
+            let mut budget = budget(2_000);
+            let samples =
+                [sample(SampleVerdict::Drop, dropped / 20), sample(SampleVerdict::Pass, passed / 20)];
+            budget.observe(u64::from(dropped + passed) / 20, &samples, POLL);
+            let SamplingRate { one_in, drop_thinning } = budget.rate();
+            (dropped / (one_in << drop_thinning), passed / one_in)
         };
+        let (dropped, passed) = samples_per_second(9_000_000, 20_000);
+        assert!((950..=1_000).contains(&dropped) && passed >= 70, "{dropped} and {passed}");
+        let (dropped, passed) = samples_per_second(9_000_000, 1_000_000);
+        assert!(dropped + passed <= 2_000 && passed >= 500, "{dropped} and {passed}");
+        assert_eq!(samples_per_second(190_000, 10_000), (1_900, 100));
+    }
+
+    #[test]
+    fn thinning_bounds_the_samples_and_keeps_the_estimate() {
+        let sample = sample(SampleVerdict::Pass, 3);
         let (mut budget, mut sent, mut estimate) = (budget(100), 0, 0);
         for _ in 0..200 {
             let mut samples = vec![sample.clone(); 1_500];
-            budget.observe(4_500, POLL);
-            budget.thin(&mut samples, 1);
+            budget.observe(4_500, &[], POLL);
+            budget.thin(&mut samples, SamplingRate::uniform(1));
             sent += samples.len();
             estimate += samples.iter().map(|sample| sample.rate).sum::<u32>();
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sluice_abi::SamplingRate;
 use sluice_datapath::{FlowSample, FlowSamples, SampleVerdict};
 use sluice_proto::v1::{TrafficBatch, TrafficSample};
 
@@ -27,14 +28,15 @@ impl TrafficBatcher {
 
     /// Returns the N of 1:N that is enough for the watchers.
     pub fn rate(&self) -> u32 {
-        self.budget.rate()
+        self.budget.rate().one_in
     }
 
     /// Takes the samples of the last `elapsed`, and returns a batch if one is due. An empty batch shows that the node is idle.
     pub fn add(&mut self, flows: &FlowSamples, elapsed: Duration) -> Option<TrafficBatch> {
         let mut samples = flows.samples.clone();
-        self.budget.observe(flows.packets, elapsed);
-        self.budget.thin(&mut samples, 1);
+        // Without the samples, the budget treats all verdicts alike.
+        self.budget.observe(flows.packets, &[], elapsed);
+        self.budget.thin(&mut samples, SamplingRate::uniform(1));
         self.samples.extend(samples.into_iter().map(message));
         self.covered += elapsed;
         (self.covered >= BATCH_DELAY).then(|| TrafficBatch {

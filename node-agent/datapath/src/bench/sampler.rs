@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use aya::maps::{Map, MapData, RingBuf};
-use sluice_abi::{SAMPLE_RING, Sample, Sampling, SharedMap};
+use sluice_abi::{SAMPLE_RING, Sample, Sampling, SamplingRate, SharedMap};
 
 use crate::bpf;
 use crate::load::Loaded;
@@ -26,7 +26,7 @@ impl Sampler {
     pub fn start(loaded: &Loaded, rate: u32, watches_drops: bool) -> io::Result<Sampler> {
         let map = |map| loaded.shared(map).map_err(io::Error::other);
         let mut settings =
-            Sampling { threshold: u64::MAX.checked_div(rate.into()).unwrap_or(0), ..Sampling::default() };
+            Sampling { threshold: SamplingRate::uniform(rate).threshold(), ..Sampling::default() };
         drops::configure(&mut settings, if watches_drops { DAY } else { Duration::ZERO })
             .map_err(io::Error::other)?;
         bpf::update(map(SharedMap::Sampling)?.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))?;

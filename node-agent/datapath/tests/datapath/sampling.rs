@@ -22,7 +22,7 @@ fn send(interface: &str, frames: impl IntoIterator<Item = Vec<u8>>) {
 }
 
 fn start(datapath: &mut Datapath, rate: u32) {
-    datapath.set_sampling_rate(rate).unwrap();
+    datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(rate)).unwrap();
     datapath.flow_samples().unwrap();
 }
 
@@ -93,6 +93,33 @@ fn estimates_of_a_periodic_mix_are_within_three_standard_deviations() {
                 let deviation = (sent * f64::from(RATE - 1)).sqrt();
                 assert!((estimate - sent).abs() <= 3.0 * deviation, "port {port}: {estimate} of {sent}");
             }
+        }
+    });
+}
+
+#[test]
+fn thinning_keeps_fewer_dropped_samples_and_gives_them_a_higher_rate() {
+    world::run(|world| {
+        world::stay_on_one_cpu();
+        let mut datapath = world.open();
+        datapath
+            .apply(
+                &compile(&[filter("edge", &["eth0"], vec![drop_port(9)]), protection(&["eth0"])]),
+                &[world.veth("eth0")],
+            )
+            .unwrap();
+        datapath.set_sampling_rate(sluice_abi::SamplingRate { one_in: 4, drop_thinning: 3 }).unwrap();
+        send("eth0", (0..8_000).map(|number| udp(if number % 10 == 0 { 7 } else { 9 }, b"x")));
+        let samples = datapath.flow_samples().unwrap().samples;
+        for (verdict, rate, sent) in [(SampleVerdict::Pass, 4, 800), (SampleVerdict::Drop, 32, 7_200)] {
+            let rates: Vec<u32> =
+                samples.iter().filter(|sample| sample.verdict == verdict).map(|sample| sample.rate).collect();
+            assert!(rates.iter().all(|found| *found == rate), "{rates:?}");
+            assert!(
+                rates.iter().sum::<u32>().abs_diff(sent) < sent / 4,
+                "{verdict:?}: {} samples",
+                rates.len()
+            );
         }
     });
 }
