@@ -1,4 +1,4 @@
-//! Optimization barriers that keep the program within the limits of the verifier.
+//! Controls what the optimisers do with values and loads, for the sake of the verifier and of the CPU's cache.
 
 use core::arch::asm;
 
@@ -20,4 +20,16 @@ pub fn computed(number: u64) -> u64 {
     // SAFETY: the assembly is empty.
     unsafe { asm!("/* {0} */", inout(reg) number, options(nostack, preserves_flags)) };
     number
+}
+
+/// Reads memory so that its cache miss overlaps with the next instructions. BPF has no prefetch instruction, and the loader removes a
+/// load whose value is unused.
+///
+/// # Safety
+/// The address must be readable.
+#[inline(always)]
+pub unsafe fn prefetch<T>(address: *const T) {
+    let mut sink = 0u8;
+    // SAFETY: the caller vouches for the address.
+    unsafe { (&raw mut sink).write_volatile(address.cast::<u8>().read_volatile()) };
 }

@@ -30,7 +30,12 @@ pub struct Attempt {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn drops_attempt(hash: u64, service: u32) -> u32 {
-    (tests_retries() && Attempt { hash, service: Service(service) }.is_dropped_at_once()) as u32
+    let attempt = Attempt { hash, service: Service(service) };
+    if !tests_retries() {
+        return 0;
+    }
+    attempt.prefetch();
+    attempt.is_dropped_at_once() as u32
 }
 
 /// Returns the sender's last attempt as a [`Retry`].
@@ -129,6 +134,15 @@ impl Attempt {
         }
         log.push(Retry::first(self.hash as u32, now()));
         true
+    }
+
+    /// Begins the reads of [`Attempt::is_dropped_at_once`], so that their cache misses overlap.
+    #[inline(always)]
+    pub fn prefetch(self) {
+        Log::of(self).into_iter().for_each(Log::prefetch);
+        if self.service.is_udp() {
+            Slot::prefetch(self.hash);
+        }
     }
 
     /// Whether the same packet has come before.

@@ -31,9 +31,12 @@ pub extern "C" fn sluice_challenge_v6(context: *mut xdp_md, network: *mut u8) ->
 #[inline(always)]
 fn decide<const IS_V6: bool>(context: *mut xdp_md, headers: Headers) -> u32 {
     // Reading the headers again for each step takes less stack than keeping them.
-    let (transport, read) = (if IS_V6 { 40 } else { 20 }, || Headers(computed(headers.0 as u64) as *mut u8).segment(IS_V6));
-    let bucket = read().reply_bucket();
-    if read().trust().is_some_and(Trust::has_answered) || !read().attempt(u32::from_be(headers.read(transport + 4))).is_dropped_at_once() {
+    let (transport, read) =
+        (if IS_V6 { 40 } else { 20 }, || Headers(computed(headers.0 as u64) as *mut u8).segment(IS_V6));
+    let attempt = read().attempt(u32::from_be(headers.read(transport + 4)));
+    attempt.prefetch();
+    let (bucket, trust) = (read().reply_bucket(), read().trust());
+    if trust.is_some_and(Trust::has_answered) || !attempt.is_dropped_at_once() {
         return UNDECIDED;
     }
     if !bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>) {

@@ -62,17 +62,24 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
 #[unsafe(link_section = "xdp.frags")]
 pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u32, destination: u64) -> u32 {
     let keys @ [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
-    if has_flow(flow, request) || has_remote_end(peer, ports, request) || !is_complete() {
+    if has_flow(flow, request) || has_remote_end(peer, ports, request) {
         return KNOWN;
     }
-    let attempt = || Attempt {
+    let attempt = Attempt {
         hash: sender_hash(keys, ports, request & 0xff),
         service: Service::of_flow(destination, ports as u16, request),
     };
+    // During a flood the CPU predicts the branches above, and so begins these reads while it waits for the summary.
+    if request & ADMITS_RETRIES != 0 {
+        attempt.prefetch();
+    }
+    if !is_complete() {
+        return KNOWN;
+    }
     match live_peer(peer, request) {
         Some(peer) if covers(peer, ports, request) => KNOWN,
         _ if request & ADMITS_RETRIES == 0 => defence_result::UNKNOWN,
-        None if attempt().is_dropped_at_once() => defence_result::UNKNOWN,
+        None if attempt.is_dropped_at_once() => defence_result::UNKNOWN,
         _ => UNDECIDED,
     }
 }

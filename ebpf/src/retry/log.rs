@@ -3,7 +3,7 @@
 use sluice_abi::{LOG_BUCKETS, LOG_WAYS, LogEntry, Retry, SEGMENT_BUCKETS};
 
 use super::Attempt;
-use crate::barrier::{computed, opaque};
+use crate::barrier::{computed, opaque, prefetch};
 use crate::maps::ATTEMPTS;
 
 /// Repeats 32 bits in both halves of a word.
@@ -29,6 +29,12 @@ impl Log {
         };
         let mask = if service.is_udp() { LogEntry::SENDER } else { LogEntry::SENDER | LogEntry::FLOW };
         Some(Log { bucket: ATTEMPTS.get_ptr_mut(index)?.cast(), tag: hash as u32, mask })
+    }
+
+    #[inline(always)]
+    pub fn prefetch(self) {
+        // SAFETY: the bucket is in the map.
+        unsafe { prefetch(self.bucket) }
     }
 
     /// Compares two entries at a time, without a branch.

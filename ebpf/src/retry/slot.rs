@@ -2,6 +2,7 @@
 
 use sluice_abi::{RETRY_SLOTS, Retry};
 
+use crate::barrier::prefetch;
 use crate::maps::RETRIES;
 
 #[derive(Clone, Copy)]
@@ -22,6 +23,12 @@ impl Slot {
         let slot = if one.get().suits_better(other.get(), retry.tag(), now) { one } else { other };
         // SAFETY: an aligned word of the map. Two CPUs that race lose one update, which costs the client another retry.
         unsafe { slot.0.write_volatile(retry.0) }
+    }
+
+    #[inline(always)]
+    pub fn prefetch(hash: u64) {
+        // SAFETY: the slot is in the map.
+        Slot::at(hash, 0).into_iter().for_each(|slot| unsafe { prefetch(slot.0) });
     }
 
     #[inline(always)]

@@ -1,13 +1,13 @@
 //! The summary of the flow table, which rules out most unknown flows without a read of the table. It stays in the CPU's cache.
 //!
-//! Each bucket has 16 bits, and each entry maps to two of them. A set bit says that no entry with this bit can be wanted. A summary of
+//! Each bucket has eight bits, and each entry maps to two of them. A set bit says that no entry with this bit can be wanted. A summary of
 //! zeros therefore hides nothing, and suits any table, such as one that release 0.4.0 has filled.
 
 use super::{FLOW_BUCKETS, FlowEntry, PEER_BUCKETS, TAG_SHIFT, flow_state};
 
-const BITS: u32 = 16;
+const BITS: u32 = 8;
 const BUCKETS_PER_WORD: u32 = u64::BITS / BITS;
-/// They take 640 KiB.
+/// They take 320 KiB.
 pub const SUMMARY_WORDS: u32 = (FLOW_BUCKETS + PEER_BUCKETS) / BUCKETS_PER_WORD;
 /// The buckets that one run of the program `sluice_summary` summarises.
 pub const SUMMARY_BATCH: u32 = 512;
