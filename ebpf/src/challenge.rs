@@ -16,6 +16,7 @@ use crate::frame::{Frame, OFFSET_MASK};
 use crate::maps::ENTRIES;
 use crate::packet::connection::GETS_CHALLENGE;
 use crate::packet::{Packet, SPECIAL};
+use crate::retry::Attempt;
 use crate::source_bucket::SourceBucket;
 use segment::{ACK, RST, SYN, Segment, period};
 
@@ -43,11 +44,17 @@ pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u3
     let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| may_challenge()) else { return 0 };
     // A load balancer has already challenged what comes out of its tunnel.
     let is_syn = packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == SYN && packet.decapsulated == 0;
-    let is_dropped =
-        is_syn && !sequence(context, packet).is_some_and(|sequence| is_admitted(packet, sequence));
-    let may_reply =
-        || Segment::of(packet).reply_bucket().is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>);
-    if is_dropped && packet.fragment == kind::WHOLE && may_reply() {
+    if !is_syn {
+        return 0;
+    }
+    let attempt = sequence(context, packet).map(|sequence| Segment::of(packet).attempt(sequence));
+    attempt.into_iter().for_each(Attempt::prefetch);
+    let bucket = Segment::of(packet).reply_bucket();
+    let is_dropped = !attempt.is_some_and(|attempt| is_admitted(packet, attempt));
+    if is_dropped
+        && packet.fragment == kind::WHOLE
+        && bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>)
+    {
         packet.connection |= GETS_CHALLENGE;
     }
     is_dropped as u32
@@ -83,9 +90,8 @@ fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
 
 /// Whether a SYN may pass without a challenge.
 #[inline(always)]
-fn is_admitted(packet: &Packet, sequence: u32) -> bool {
-    let segment = Segment::of(packet);
-    let (attempt, trust) = (segment.attempt(sequence), segment.trust().filter(|trust| trust.has_answered()));
+fn is_admitted(packet: &Packet, attempt: Attempt) -> bool {
+    let trust = Segment::of(packet).trust().filter(|trust| trust.has_answered());
     let is_trusted = trust.is_some_and(|trust| {
         if trust.is_confirmed() {
             return trust.take_syn();

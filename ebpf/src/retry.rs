@@ -1,7 +1,7 @@
 //! Admits the packets that an unknown sender repeats, within the budgets of their service.
 //!
-//! A sender's last attempt is in the retry table, or else in the attempt log. Each service may fill the table only at a limited rate, so
-//! a flood cannot displace the clients of another service. The much larger log takes the rest of a flood, and the clients among it.
+//! A sender's last attempt is in the retry table, or else in the much larger attempt log. The first attempts at a flooded service go only
+//! to the log, and its later ones cannot displace the clients of other services from the table.
 
 mod log;
 mod service;
@@ -25,7 +25,7 @@ pub struct Attempt {
 
 /// Returns 1 if [`Attempt::is_dropped_at_once`] holds.
 ///
-/// This function and the next four take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
+/// This function and the next five take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
 /// one small stack frame. Older kernels verify them whether they are called or not.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -55,12 +55,11 @@ pub extern "C" fn admits_attempt(hash: u64, service: u32, previous: u64) -> u32 
     if !tests_retries() {
         return 0;
     }
-    let (step, has_priority) =
-        (computed(attempt.step(previous) as u64), computed(previous.was_denied() as u64));
+    let (step, priority) = (computed(attempt.step(previous) as u64), computed(previous.denials() as u64));
     let is_admitted = if step == RetryStep::Admit as u64 {
-        attempt.service.take(Budget::Retries, has_priority)
+        attempt.service.take(Budget::Retries, priority)
     } else {
-        step > RetryStep::Admit as u64 && attempt.service.take(Budget::Repeats, has_priority)
+        step > RetryStep::Admit as u64 && attempt.service.take(Budget::Repeats, priority)
     };
     is_admitted as u32
 }
@@ -74,29 +73,30 @@ pub extern "C" fn next_attempt(hash: u64, service: u32, previous: u64, is_admitt
     previous.after(step, is_admitted != 0, hash as u32, now).map_or(0, |next| next.0)
 }
 
-/// Stores a [`Retry`] as the sender's last attempt. The result is unused.
+/// Stores a [`Retry`] in the retry table, unless it is the first attempt of a new sender at a flooded service. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn store_attempt(hash: u64, service: u32, next: u64) -> u32 {
-    let (attempt, next) = (Attempt { hash, service: Service(service) }, Retry(next));
     if !tests_retries() {
         return 0;
     }
-    let has_slot = match next.is_first() {
-        _ if Slot::of_sender(computed(hash)).is_some() => true,
-        true => attempt.service.take(Budget::FirstSlots, 0),
-        false => attempt.service.take(Budget::LaterSlots, 0),
-    };
-    if has_slot {
-        Slot::store(computed(hash), next, now());
+    let (is_flooded, next) = (computed(Service(service).is_flooded(true) as u64) != 0, Retry(next));
+    if !is_flooded || !next.is_first() || Slot::of_sender(computed(hash)).is_some() {
+        Slot::store(
+            computed(hash),
+            Retry(computed(if is_flooded { next } else { next.protected() }.0)),
+            now(),
+        );
     }
-    // The fast path looks into the retry table only if the log has the sender, except for datagrams.
-    if (!has_slot || !attempt.service.is_udp())
-        && let Some(log) =
-            Log::of(Attempt { hash: computed(hash), service: Service(computed(service as u64) as u32) })
-    {
-        log.push(next);
-    }
+    1
+}
+
+/// Adds a [`Retry`] to the attempt log. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn log_attempt(hash: u64, service: u32, next: u64) -> u32 {
+    let log = tests_retries().then(|| Log::of(Attempt { hash, service: Service(service) })).flatten();
+    log.into_iter().for_each(|log| log.push(Retry(next)));
     1
 }
 
@@ -111,13 +111,17 @@ impl Attempt {
         let previous = previous_attempt(hash, service);
         let is_admitted = admits_attempt(hash, service, previous);
         let next = next_attempt(hash, service, previous, is_admitted);
+        // The log's time wraps, so an old admission there could pass for a recent one when the client returns.
+        if next != 0 && is_admitted == 0 {
+            log_attempt(hash, service, next);
+        }
         if next != 0 {
             store_attempt(hash, service, next);
         }
         is_admitted != 0
     }
 
-    /// Handles the bulk of a flood: the first attempts that get no slot, and the packets that come too soon. Returns false, and
+    /// Handles the bulk of a flood: the first attempts at a flooded service, and the packets that come too soon. Returns false, and
     /// changes nothing, for any other packet.
     #[inline(always)]
     pub fn is_dropped_at_once(self) -> bool {
@@ -129,7 +133,7 @@ impl Attempt {
         {
             return self.step(previous) == RetryStep::Wait;
         }
-        if is_logged || self.service.has_room(Budget::FirstSlots) {
+        if is_logged || !self.service.is_flooded(false) {
             return false;
         }
         log.push(Retry::first(self.hash as u32, now()));
@@ -156,6 +160,7 @@ impl Attempt {
     pub fn rank(self) -> u32 {
         let (rank, next) = Retry(previous_attempt(self.hash, self.service.0)).rank(self.hash as u32, now());
         if let Some(next) = next {
+            log_attempt(self.hash, self.service.0, next.0);
             store_attempt(self.hash, self.service.0, next.0);
         }
         rank

@@ -1,4 +1,4 @@
-//! The attempt log, which remembers the senders that get no slot in the retry table.
+//! The attempt log, which remembers far more senders than the retry table, with less precision.
 //!
 //! A hash of the sender selects a bucket. Each new entry pushes the bucket's oldest one out, so an entry lasts until the log has taken
 //! about as many others as it holds. That is much less variable than the life of a slot that any collision overwrites.
@@ -34,8 +34,10 @@ impl LogEntry {
     #[inline(always)]
     pub const fn to_retry(self, tag: u32, now: u32) -> Retry {
         let is_other_flow = (self.0 ^ LogEntry::of(Retry::first(tag, 0)).0) & LogEntry::FLOW != 0;
+        // This keeps the two values that count denials.
+        let other = tag & !Retry::FLOW | (((self.0 & LogEntry::FLOW) >> 10) * 257);
         let age = now.wrapping_sub(self.0 >> 2) & 0xff;
-        Retry::new(tag ^ is_other_flow as u32, now.wrapping_sub(age), self.0 & 3)
+        Retry::new(if is_other_flow { other } else { tag }, now.wrapping_sub(age), self.0 & 3)
     }
 }
 
@@ -46,11 +48,14 @@ mod tests {
     #[test]
     fn an_entry_gives_the_steps_of_its_retry() {
         let tag = 0x1234_5678;
-        for (stored, start) in [(tag, 1_000), (tag + 0x400, 250), (tag & !Retry::FLOW, u32::MAX - 3)] {
+        for (stored, start) in
+            [(tag, 1_000), (tag + 0x400, 250), (tag & !Retry::FLOW, u32::MAX - 3), (tag | Retry::FLOW, 7)]
+        {
             for (phase, age) in (0..4).flat_map(|phase| (0..255).map(move |age| (phase, age))) {
                 let (retry, now) = (Retry::new(stored, start, phase), start.wrapping_add(age));
                 let expanded = LogEntry::of(retry).to_retry(tag, now);
                 assert_eq!(expanded.step(tag, now, 2), retry.step(tag, now, 2), "{retry:x?} after {age}");
+                assert_eq!(expanded.denials(), retry.denials());
                 assert_eq!(expanded.rank(tag, now), retry.rank(tag, now), "{retry:x?} after {age}");
             }
         }

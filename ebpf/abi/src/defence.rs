@@ -30,14 +30,12 @@ pub enum Budget {
     Retries,
     /// Admits senders that have had their retry, or that retry late or from another port.
     Repeats,
-    /// Gives first attempts a slot in the retry table.
-    FirstSlots,
-    /// Gives later attempts a slot.
-    LaterSlots,
+    /// Counts the attempts that are stored. A service that exceeds it is flooded.
+    Attempts,
 }
 
 impl Budget {
-    pub const COUNT: u32 = 4;
+    pub const COUNT: u32 = 3;
     /// A hash of the address, the protocol and the port selects one of this many rows of buckets.
     pub const SERVICE_ROWS: u32 = 1 << 12;
     /// The last two rows are the node's: one for challenged SYNs, and one for all other packets.
@@ -49,8 +47,7 @@ impl Budget {
         match self {
             Budget::Retries => 1_000,
             Budget::Repeats => 200,
-            Budget::FirstSlots => 25_000,
-            Budget::LaterSlots => 50_000,
+            Budget::Attempts => 5_000,
         }
     }
 
@@ -59,8 +56,7 @@ impl Budget {
     pub const fn burst(self) -> u64 {
         match self {
             Budget::Retries | Budget::Repeats => 100,
-            // This lasts for two steps of the coarsest clock.
-            Budget::FirstSlots | Budget::LaterSlots => self.per_second() / 50,
+            Budget::Attempts => 500,
         }
     }
 }

@@ -5,8 +5,8 @@ pub const RETRY_SLOTS: u32 = 1 << 19;
 
 /// The last attempt of an unknown sender.
 ///
-/// The word has a tag in its high half, then the time, and a phase in its lowest two bits. The tag's high half identifies the sender,
-/// and its low half one of the sender's flows.
+/// The word has a tag in its high half, then a flag, the time, and a phase in its lowest two bits. The tag's high half identifies the
+/// sender, and its low half one of the sender's flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry(pub u64);
 
@@ -56,15 +56,18 @@ impl Retry {
     const FIRST: u32 = 0;
     const ADMITTED: u32 = 1;
     const REPEATED: u32 = 2;
-    /// The first retry has found its budget empty. Release 0.4.0 reads this as `REPEATED`.
+    /// A retry has found its budget empty. Release 0.4.0 reads this as `REPEATED`.
     const DENIED: u32 = 3;
+
+    /// The flag of an attempt at a service that was not flooded. In release 0.4.0 it is the highest bit of the time.
+    const PROTECTED: u32 = 1 << 31;
 
     /// The bits of a tag that identify the flow.
     pub(crate) const FLOW: u32 = 0xffff;
 
     #[inline(always)]
     pub(crate) const fn new(tag: u32, now: u32, phase: u32) -> Retry {
-        Retry((tag as u64) << 32 | (now << 2 | phase) as u64)
+        Retry((tag as u64) << 32 | (now << 2 & !Retry::PROTECTED | phase) as u64)
     }
 
     #[inline(always)]
@@ -88,10 +91,11 @@ impl Retry {
         self.phase() == Retry::FIRST
     }
 
-    /// Whether the next packet is the sender's third attempt. Random sources rarely make one, so it has priority in its budget.
+    /// Returns the number of the sender's retries that were denied, which is the priority of its next one. Random sources rarely make a
+    /// third attempt, and hardly ever a fourth.
     #[inline(always)]
-    pub const fn was_denied(self) -> bool {
-        self.phase() == Retry::DENIED
+    pub const fn denials(self) -> u32 {
+        if self.phase() == Retry::DENIED { 1 + (self.tag() & Retry::FLOW == Retry::FLOW) as u32 } else { 0 }
     }
 
     #[inline(always)]
@@ -118,14 +122,16 @@ impl Retry {
     /// Returns the value to store after a packet that has taken `step`.
     #[inline(always)]
     pub const fn after(self, step: RetryStep, is_admitted: bool, tag: u32, now: u32) -> Option<Retry> {
-        let is_denied = !is_admitted && self.is_first() && self.age(now) <= Retry::PROMPT;
+        let is_denied = !is_admitted && self.age(now) <= Retry::PROMPT;
+        let has_no_flow = self.phase() == Retry::DENIED && self.tag() & Retry::FLOW == 0;
         Some(match step {
             RetryStep::Wait | RetryStep::Follow => return None,
             RetryStep::Remember => Retry::first(tag, now),
             RetryStep::Admit if is_admitted => Retry::new(tag, now, Retry::ADMITTED),
-            RetryStep::Admit if is_denied => Retry::new(tag, now, Retry::DENIED),
-            // A sender that has changed its port keeps no flow, so its third attempt cannot use the budget for retries.
-            _ if is_denied => Retry::new(tag & !Retry::FLOW, now, Retry::DENIED),
+            RetryStep::Admit if is_denied && self.is_first() => Retry::new(tag, now, Retry::DENIED),
+            // A sender that has changed its port cannot use the budget for retries. The bits of its flow count its denials instead.
+            _ if is_denied && self.is_first() => Retry::new(tag & !Retry::FLOW, now, Retry::DENIED),
+            _ if is_denied && has_no_flow => Retry::new(tag | Retry::FLOW, now, Retry::DENIED),
             _ => Retry::new(tag, now, Retry::REPEATED),
         })
     }
@@ -145,10 +151,22 @@ impl Retry {
         (rank, Some(Retry::new(tag, now, retries)))
     }
 
-    /// Whether this slot suits a packet better than the other one: it has the packet's sender, or else has been idle for longer.
+    /// Returns the same attempt, which a flooded service cannot displace until it expires.
     #[inline(always)]
-    pub const fn suits_better(self, other: Retry, tag: u32, now: u32) -> bool {
-        self.has_sender_of(tag) || (!other.has_sender_of(tag) && self.age(now) >= other.age(now))
+    pub const fn protected(self) -> Retry {
+        Retry(self.0 | Retry::PROTECTED as u64)
+    }
+
+    #[inline(always)]
+    pub const fn is_protected(self, now: u32) -> bool {
+        self.0 as u32 & Retry::PROTECTED != 0 && self.age(now) <= Retry::LATEST
+    }
+
+    /// Ranks a slot for a packet, which takes the higher of its two: that of its sender, or else an unprotected one, or else the one
+    /// that has been idle for longer.
+    #[inline(always)]
+    pub const fn fitness(self, tag: u32, now: u32) -> u32 {
+        (self.has_sender_of(tag) as u32) << 31 | (!self.is_protected(now) as u32) << 30 | self.age(now)
     }
 
     /// Whether a packet is a first attempt, because this value is another sender's or has expired.
@@ -160,7 +178,7 @@ impl Retry {
 
     #[inline(always)]
     const fn age(self, now: u32) -> u32 {
-        (now << 2).wrapping_sub(self.0 as u32 & !3) >> 2
+        (now << 2).wrapping_sub(self.0 as u32 & !3) << 1 >> 3
     }
 
     #[inline(always)]
@@ -192,14 +210,18 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_takes_the_slot_of_its_sender_or_else_the_older_one() {
-        let (young, old) = (Retry::first(1 << 16, 990), Retry::first(2 << 16, 900));
-        for (tag, is_young) in [(1 << 16 | 7, true), (2 << 16, false), (3 << 16, false)] {
-            assert_eq!(
-                [young.suits_better(old, tag, 1_000), old.suits_better(young, tag, 1_000)],
-                [is_young, !is_young]
-            );
-        }
+    fn a_packet_prefers_the_slot_of_its_sender_then_an_unprotected_one_then_the_older_one() {
+        let first = |sender: u32, time| Retry::first(sender << 16, time);
+        let slots = [
+            first(1, 999).protected(),
+            first(2, 800).protected(),
+            first(3, 950),
+            first(4, 990),
+            first(5, 950).protected(),
+        ];
+        assert!(
+            slots.map(|slot| slot.fitness(1 << 16 | 7, 1_000)).is_sorted_by(|better, worse| better > worse)
+        );
     }
 
     #[test]
@@ -217,19 +239,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_third_attempt_of_a_denied_sender_has_priority() {
-        let attempts = |tags: [u32; 4]| {
+    fn a_denied_sender_has_priority_only_for_its_next_attempts() {
+        let attempts = |tags: [u32; 5]| {
             let (mut slot, mut now) = (Retry(0), 1_000);
             tags.map(|tag| {
-                let taken = (slot.step(tag, now, Retry::SOONEST), slot.was_denied());
+                let taken = (slot.step(tag, now, Retry::SOONEST), slot.denials());
                 (slot, now) = (slot.after(taken.0, false, tag, now).unwrap_or(slot), now + 15);
                 taken
             })
         };
-        assert_eq!(attempts([7; 4]), [(Remember, false), (Admit, false), (Admit, true), (Repeat, false)]);
+        assert_eq!(attempts([7; 5]), [(Remember, 0), (Admit, 0), (Admit, 1), (Repeat, 0), (Repeat, 0)]);
         assert_eq!(
-            attempts([7, 8, 8, 8]),
-            [(Remember, false), (Repeat, false), (Repeat, true), (Repeat, false)]
+            attempts([7, 8, 8, 8, 8]),
+            [(Remember, 0), (Repeat, 0), (Repeat, 1), (Repeat, 2), (Repeat, 0)]
         );
     }
 }

@@ -58,19 +58,27 @@ impl Service {
         self.0 & IS_SEGMENT != 0
     }
 
-    /// Takes one packet from the budget of the service and from that of the node. If `has_priority` is 1, it may go twice as deep.
+    /// Takes one packet from the budget of the service and from that of the node. Each level of `priority` makes the buckets deeper.
     #[inline(always)]
-    pub fn take(self, budget: Budget, has_priority: u64) -> bool {
-        let depth = depth(budget) << has_priority;
+    pub fn take(self, budget: Budget, priority: u64) -> bool {
+        let depth = depth(budget) * (1 + priority);
         self.all_buckets(budget, |bucket, cost| take::<1>(bucket, depth, cost, now()))
     }
 
-    /// Whether [`Service::take`] would succeed.
+    /// Whether the service or the node gets more attempts than its budget. A flood keeps the bucket empty, so it counts as flooded from
+    /// half empty on. The packet is always charged to such a bucket, and to others only if `is_stored`.
     #[inline(always)]
-    pub fn has_room(self, budget: Budget) -> bool {
-        // SAFETY: an aligned word of the map.
-        self.all_buckets(budget, |bucket, cost| {
-            debt(unsafe { bucket.read_volatile() }, depth(budget), now()) + cost <= depth(budget)
+    pub fn is_flooded(self, is_stored: bool) -> bool {
+        let depth = depth(Budget::Attempts);
+        !self.all_buckets(Budget::Attempts, |bucket, cost| {
+            let now = now();
+            // SAFETY: an aligned word of the map. Two CPUs that race count one attempt less.
+            let debt = debt(unsafe { bucket.read_volatile() }, depth, now);
+            if debt < depth && (is_stored || debt >= depth / 2) {
+                // SAFETY: as above.
+                unsafe { bucket.write_volatile(now + debt + cost) };
+            }
+            debt < depth / 2
         })
     }
 

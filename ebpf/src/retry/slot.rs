@@ -2,7 +2,7 @@
 
 use sluice_abi::{RETRY_SLOTS, Retry};
 
-use crate::barrier::prefetch;
+use crate::barrier::{computed, prefetch};
 use crate::maps::RETRIES;
 
 #[derive(Clone, Copy)]
@@ -16,13 +16,17 @@ impl Slot {
         own(0).or_else(|| own(1))
     }
 
-    /// Overwrites the sender's slot, or else the one that has been idle for longer.
+    /// Overwrites the fitter of the two slots, unless that would replace a protected attempt with an unprotected one.
     #[inline(always)]
     pub fn store(hash: u64, retry: Retry, now: u32) {
         let (Some(one), Some(other)) = (Slot::at(hash, 0), Slot::at(hash, 1)) else { return };
-        let slot = if one.get().suits_better(other.get(), retry.tag(), now) { one } else { other };
-        // SAFETY: an aligned word of the map. Two CPUs that race lose one update, which costs the client another retry.
-        unsafe { slot.0.write_volatile(retry.0) }
+        let fitness = |slot: Slot| computed(slot.get().fitness(retry.tag(), now) as u64);
+        let slot = if fitness(one) >= fitness(other) { one } else { other };
+        let found = slot.get();
+        if found.has_sender_of(retry.tag()) || retry.is_protected(now) || !found.is_protected(now) {
+            // SAFETY: an aligned word of the map. Two CPUs that race lose one update, which costs the client another retry.
+            unsafe { slot.0.write_volatile(retry.0) }
+        }
     }
 
     #[inline(always)]

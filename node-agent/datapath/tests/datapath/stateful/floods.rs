@@ -14,7 +14,8 @@ use crate::world;
 const STEP_MS: u32 = 50;
 /// The first clients come when the flood has filled the tables. The others follow over this many steps.
 const LEAD_MS: u32 = 2_000;
-const ARRIVAL_STEPS: u32 = 5;
+const ARRIVAL_STEPS: u32 = 10;
+/// Of each group. That is 200 per second, the budget for retries from another port.
 const CLIENTS: u32 = 100;
 const RANDOM: Flows = Flows::Random { seed: 1, keeps_port: false };
 
@@ -130,7 +131,7 @@ fn eight_million_syns_per_second_delay_neither_challenged_clients_nor_another_se
         (clients(Kind::Datagram, 53, &[0, 5_000]), clients(Kind::Syn(1), 80, &[0, 1_000]));
     let served =
         served(packet(Kind::Syn(0), 80), RANDOM, 8_000_000, [challenged, stub_resolver, behind_firewall]);
-    assert_at_least(99, &served[..2]);
+    assert_at_least(100, &served[..2]);
     assert_at_least(90, &served[2..]);
 }
 
@@ -153,7 +154,7 @@ fn a_flood_that_retries_leaves_another_service_its_budgets() {
         ..first_retry
     };
     let groups = [first_retry, Clients { changes_port: true, ..first_retry }, other_address];
-    assert_at_least(100, &served(packet(Kind::Datagram, 5060), flows, 2_000_000, groups));
+    assert_at_least(100, &served(packet(Kind::Datagram, 5060), flows, 3_000_000, groups));
 }
 
 #[test]

@@ -18,6 +18,10 @@ const TICK: u32 = 26;
 const SECOND: u32 = 30;
 const COOKIE_PERIOD: u32 = 36;
 
+/// These replace the port of a denied sender that changes its port. No client has them.
+const DENIED_ONCE: u16 = 1;
+const DENIED_TWICE: u16 = 2;
+
 macro_rules! reasons {
     ($($reason:ident),*) => {
         /// A step of the model. The test requires that its sequences take each.
@@ -184,7 +188,14 @@ impl Model {
             self.attempts.insert(sender, Attempt { tick, port, phase: Phase::First });
             return self.because(Reason::First, false);
         };
-        let (age, depth) = (tick - last.tick, if last.phase == Phase::Denied { 2 } else { 1 });
+        let age = tick - last.tick;
+        let depth = if last.phase != Phase::Denied {
+            1
+        } else if last.port == DENIED_TWICE {
+            3
+        } else {
+            2
+        };
         let reason = match (last.phase, age) {
             (Phase::First | Phase::Denied, _) if age < if is_syn { 11 } else { 2 } => Reason::TooSoon,
             (Phase::First | Phase::Denied, ..=32) if last.port == port => Reason::Retry,
@@ -202,14 +213,14 @@ impl Model {
         let (phase, port) = match (reason, is_admitted) {
             (Reason::Follow, _) => return self.because(reason, is_admitted),
             (Reason::Retry, true) => (Phase::Admitted, port),
-            // No client has port 1.
             (_, false) if last.phase == Phase::First && age <= 32 => {
-                (Phase::Denied, if last.port == port { port } else { 1 })
+                (Phase::Denied, if last.port == port { port } else { DENIED_ONCE })
             }
+            (_, false) if last.port == DENIED_ONCE => (Phase::Denied, DENIED_TWICE),
             _ => (Phase::Repeated, port),
         };
         self.attempts.insert(sender, Attempt { tick, port, phase });
-        let reason = if depth == 2 { Reason::Third } else { reason };
+        let reason = if depth > 1 { Reason::Third } else { reason };
         self.because(if is_admitted { reason } else { Reason::OverBudget }, is_admitted)
     }
 

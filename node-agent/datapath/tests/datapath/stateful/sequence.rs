@@ -155,7 +155,7 @@ fn crowd(base: Packet, random: &mut StdRng, events: &mut Vec<Event>) {
         let remote_port = 50_000 + attempt * u16::from(changes_port);
         let client =
             |host| Packet { remote: address(base.local.is_ipv6(), 100, host), remote_port, kind, ..base };
-        events.extend((0..=250).map(client).map(Event::Receive));
+        events.extend((0..=240).map(client).map(Event::Receive));
         events.push(Event::Wait(Duration::from_millis(pause)));
     }
 }
