@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::bench::clients::{Flood, Scenario};
 use sluice_e2e::bench::{cases, end_to_end};
 
 const REPEATED: u32 = 100;
@@ -41,6 +42,20 @@ fn every_end_to_end_row_is_measured() {
     assert!(found.rows.iter().all(costs), "{found:?}");
     assert!(found.rows.iter().any(|row| row.passes.is_some()), "{found:?}");
     assert_eq!(found.missing, [""; 0]);
+}
+
+#[test]
+fn every_kind_of_client_gets_in_at_a_million_packets_per_second() {
+    if skips_privileged() {
+        return;
+    }
+    let scenario = Scenario { flood: Flood::Udp, packets_per_second: Some(1_000_000), is_automatic: false };
+    let figures = scenario.measure().unwrap();
+    assert!(figures.share_dropped >= 0.995, "{figures:?}");
+    assert!(
+        figures.clients.iter().all(|served| served.share >= 0.99 && served.seconds >= 0.08),
+        "{figures:?}"
+    );
 }
 
 #[test]

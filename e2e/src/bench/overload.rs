@@ -6,6 +6,8 @@
 //!
 //! A veth alone would slow the sender down to the node's pace. The queue loses frames instead, as the receive ring of a NIC does.
 
+mod curves;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -17,7 +19,6 @@ use socket2::{Domain, Socket, Type};
 
 use super::end_to_end::synproxy_rules;
 use super::frames::forged_syn;
-use super::report::Table;
 use crate::harness::anonymous_netns::index;
 use crate::harness::fleet::{Fleet, Options};
 use crate::harness::netns::{Netns, mac};
@@ -25,9 +26,11 @@ use crate::harness::process::{Process, eventually};
 use crate::protection::{PATIENCE, SERVER, Site, protection_above};
 use crate::traffic::frame_sender::Sender;
 use crate::traffic::http;
+pub use curves::{chart, tables};
 
+const DEFENCES: [&str; 3] = ["Sluice", "nftables' SYNPROXY", "only the kernel's cookies"];
 const PORT: u16 = 8080;
-const LENGTH: Duration = Duration::from_secs(30);
+const LENGTH: Duration = Duration::from_secs(20);
 const REQUESTS_PER_SECOND: u32 = 100;
 /// A client gives up after this time.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,12 +44,12 @@ pub struct OverloadFigures {
     pub defence: &'static str,
     pub syns_per_second: f64,
     pub share_served: f64,
-    /// Percentiles include failed requests. `None` means that the request at this rank failed.
+    /// It includes failed requests, and is `None` if half of them fail.
     pub median_ms: Option<f64>,
-    pub p90_ms: Option<f64>,
 }
 
-pub fn measure(syns_per_second: u64) -> anyhow::Result<Vec<OverloadFigures>> {
+/// Measures each of the defences on a new node.
+pub fn measure(syns_per_second: u64) -> anyhow::Result<[OverloadFigures; 3]> {
     let directory = tempfile::tempdir()?;
     let site = Site::start(
         Options::unique("bo", 1, directory.path()),
@@ -56,28 +59,21 @@ pub fn measure(syns_per_second: u64) -> anyhow::Result<Vec<OverloadFigures>> {
     let _queue = route_through_queue(fleet)?;
     let _nginx = start_nginx(node, directory.path())?;
     load_rules(node, CONNTRACK)?;
-    let mut figures =
-        vec![flood(fleet, "no flood", 0, LENGTH / 6)?, flood(fleet, "Sluice", syns_per_second, LENGTH)?];
+    let sluice = flood(fleet, DEFENCES[0], syns_per_second)?;
     std::fs::remove_file(fleet.policies().join("protection.yaml"))?;
     eventually(PATIENCE, || Ok((!fleet.is_attached(0)?).then_some(())))
         .context("the program stays attached")?;
     node.sysctl("net.netfilter.nf_conntrack_tcp_loose", "0")?;
     load_rules(node, &synproxy_rules(PORT))?;
-    figures.push(flood(fleet, "nftables' SYNPROXY", syns_per_second, LENGTH)?);
+    let synproxy = flood(fleet, DEFENCES[1], syns_per_second)?;
     load_rules(node, "delete table ip synproxy_rules")?;
     node.sysctl("net.netfilter.nf_conntrack_tcp_loose", "1")?;
-    figures.push(flood(fleet, "only the kernel's cookies", syns_per_second, LENGTH)?);
-    Ok(figures)
+    Ok([sluice, synproxy, flood(fleet, DEFENCES[2], syns_per_second)?])
 }
 
 /// Counts the requests from the flood's first packet on.
-fn flood(
-    fleet: &Fleet,
-    defence: &'static str,
-    rate: u64,
-    length: Duration,
-) -> anyhow::Result<OverloadFigures> {
-    eprintln!("overload: {defence}");
+fn flood(fleet: &Fleet, defence: &'static str, rate: u64) -> anyhow::Result<OverloadFigures> {
+    eprintln!("overload: {defence}, {rate} SYNs per second");
     let (destination, server) =
         (mac(&fleet.edges[0].netns, "eth0")?, Ipv4Addr::new(203, 0, 113, 10).octets());
     let forge = move |number: u64, buffer: &mut [u8]| {
@@ -88,9 +84,9 @@ fn flood(
     };
     let (started, sender) = (
         Instant::now(),
-        Sender::start(&fleet.hub, "inlet", rate, rate * (length + TIMEOUT).as_secs(), forge),
+        Sender::start(&fleet.hub, "inlet", rate, rate * (LENGTH + TIMEOUT).as_secs(), forge),
     );
-    let clients: Vec<_> = (0..REQUESTS_PER_SECOND * length.as_secs() as u32)
+    let clients: Vec<_> = (0..REQUESTS_PER_SECOND * LENGTH.as_secs() as u32)
         .map(|number| {
             std::thread::sleep(
                 (Duration::from_secs(number.into()) / REQUESTS_PER_SECOND).saturating_sub(started.elapsed()),
@@ -103,13 +99,10 @@ fn flood(
     let syns_per_second = sender.sent() as f64 / started.elapsed().as_secs_f64();
     sender.stop()?;
     times.sort_unstable();
-    let at = |percent: usize| {
-        Some(times[times.len() * percent / 100])
-            .filter(|time| *time < TIMEOUT)
-            .map(|time| time.as_secs_f64() * 1e3)
-    };
+    let median_ms =
+        Some(times[times.len() / 2]).filter(|time| *time < TIMEOUT).map(|time| time.as_secs_f64() * 1e3);
     let share_served = times.partition_point(|time| *time < TIMEOUT) as f64 / times.len() as f64;
-    Ok(OverloadFigures { defence, syns_per_second, share_served, median_ms: at(50), p90_ms: at(90) })
+    Ok(OverloadFigures { defence, syns_per_second, share_served, median_ms })
 }
 
 /// Each request has a new connection from a random address.
@@ -187,20 +180,4 @@ fn load_rules(node: &Netns, rules: &str) -> anyhow::Result<()> {
     let output = node.command("nft").arg(rules).output()?;
     ensure!(output.status.success(), "nft: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
-}
-
-pub fn table(figures: &[OverloadFigures]) -> Table {
-    let time = |time: Option<f64>| time.map_or("fails".to_owned(), |time| format!("{time:.1}"));
-    let row = |one: &OverloadFigures| {
-        let served = format!("{:.1} %", one.share_served * 100.0);
-        vec![
-            one.defence.to_owned(),
-            served,
-            time(one.median_ms),
-            time(one.p90_ms),
-            format!("{:.0}", one.syns_per_second),
-        ]
-    };
-    let heads = vec!["defence", "requests served", "median, ms", "90th percentile, ms", "SYNs per second"];
-    Table { heads, rows: figures.iter().map(row).collect() }
 }

@@ -10,6 +10,8 @@ use sluice_e2e::bench::{detector, floods, overload, scale};
 
 const MARKS: (&str, &str) =
     ("<!-- measured: from here on written by `make bench-protection` -->\n", "<!-- measured: to here -->\n");
+const OVERLOAD_MARKS: (&str, &str) =
+    ("<!-- overload: from here on written by `make bench-protection` -->\n", "<!-- overload: to here -->\n");
 
 #[derive(Parser)]
 struct Arguments {
@@ -19,11 +21,11 @@ struct Arguments {
     /// Simulated agents that send samples. Each needs an open file in this process and in the operator.
     #[arg(long, default_value_t = 5_000)]
     agents: usize,
-    /// SYNs per second of the flood that overloads a node.
-    #[arg(long, default_value_t = 170_000)]
-    syn_rate: u64,
-    /// Measure only that flood.
-    #[arg(long, conflicts_with_all = ["write", "json"])]
+    /// SYNs per second of the floods that overload a node, in ascending order.
+    #[arg(long, value_delimiter = ',', default_value = "40000,70000,100000,130000,160000,190000")]
+    syn_rate: Vec<u64>,
+    /// Measure only those floods.
+    #[arg(long, conflicts_with = "json")]
     only_overload: bool,
     /// Measure only the floods without an operator.
     #[arg(long, conflicts_with_all = ["write", "json", "only_overload"])]
@@ -48,9 +50,25 @@ fn main() -> anyhow::Result<()> {
         println!("{}", floods::table(STANDBY, &floods::measure_without_operator()?).aligned());
         return Ok(());
     }
-    let overload = overload::measure(arguments.syn_rate)?;
+    let kernel = nix::sys::utsname::uname()?.release().to_string_lossy().into_owned();
+    let build = if cfg!(debug_assertions) { "debug" } else { "release" };
+    let conditions = format!("Linux {kernel}, {}, {build} build.", machine());
+    let write = |marks, tables: &[Table]| {
+        let measured: String =
+            tables.iter().map(|table| format!("\n{}", without_targets(table).markdown())).collect();
+        arguments.write.iter().try_for_each(|directory| {
+            replace_measured(&directory.join("protection.md"), marks, &format!("{conditions}\n{measured}"))
+        })
+    };
+    let overload =
+        arguments.syn_rate.iter().map(|rate| overload::measure(*rate)).collect::<anyhow::Result<Vec<_>>>()?;
+    let curves = overload::tables(&overload);
+    write(OVERLOAD_MARKS, &curves)?;
+    arguments.write.iter().try_for_each(|directory| {
+        std::fs::write(directory.join("overload.svg"), overload::chart(&overload))
+    })?;
     if arguments.only_overload {
-        println!("{}", overload::table(&overload).aligned());
+        curves.iter().for_each(|table| println!("{}\n", table.aligned()));
         return Ok(());
     }
     eprintln!("detector");
@@ -61,27 +79,19 @@ fn main() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
     let traffic = runtime.block_on(scale::samples::measure(arguments.agents))?;
     let tables = [
-        overload::table(&overload),
         floods::table("flood", &floods),
         floods::table(STANDBY, &standby),
         floods::surge_table(&surges),
         detector.table(),
         traffic.table(),
     ];
-    let kernel = nix::sys::utsname::uname()?.release().to_string_lossy().into_owned();
-    let build = if cfg!(debug_assertions) { "debug" } else { "release" };
-    let conditions = format!("Linux {kernel}, {}, {build} build.", machine());
-    if let Some(directory) = &arguments.write {
-        let measured: String =
-            tables.iter().map(|table| format!("\n{}", without_targets(table).markdown())).collect();
-        replace_measured(&directory.join("protection.md"), MARKS, &format!("{conditions}\n{measured}"))?;
-    }
+    write(MARKS, &tables)?;
     if arguments.json {
         let report = serde_json::json!({"conditions": conditions, "overload": overload, "floods": floods, "standby": standby, "surges": surges, "detector": detector, "traffic": traffic});
         println!("{report:#}");
     } else {
         println!("{conditions}");
-        tables.iter().for_each(|table| println!("\n{}", table.aligned()));
+        curves.iter().chain(&tables).for_each(|table| println!("\n{}", table.aligned()));
     }
     Ok(())
 }
