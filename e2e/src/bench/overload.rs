@@ -21,7 +21,7 @@ use super::end_to_end::synproxy_rules;
 use super::frames::forged_syn;
 use crate::harness::anonymous_netns::index;
 use crate::harness::fleet::{Fleet, Options};
-use crate::harness::netns::{Netns, mac};
+use crate::harness::netns::{Netns, ip, mac};
 use crate::harness::process::{Process, eventually};
 use crate::protection::{PATIENCE, SERVER, Site, protection_above};
 use crate::traffic::frame_sender::Sender;
@@ -135,7 +135,8 @@ fn route_through_queue(fleet: &Fleet) -> anyhow::Result<OwnedFd> {
     // This coalesces interrupts as a NIC does. Waking the queue's thread for each frame would slow the sender down.
     let coalesce =
         "cd /sys/class/net/inlet-peer; echo 200000 >gro_flush_timeout; echo 2 >napi_defer_hard_irqs";
-    ensure!(hub.command("sh").args(["-ec", coalesce]).status()?.success(), "{coalesce}");
+    // Only this command mounts the namespace's own sysfs.
+    ip(&["netns", "exec", hub.name(), "sh", "-ec", coalesce])?;
     let text = |mac: [u8; 6]| mac.map(|byte| format!("{byte:02x}")).join(":");
     let (node_mac, hub_mac) = (text(mac(node, "eth0")?), text(mac(hub, "to-edge-1")?));
     for command in [
