@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that the figures in the README's section Performance equal the benchmark results that they copy.
 
-A figure is a number with a decimal point. A comment in that section lists the source of each figure, in their order:
+A figure is a number with a decimal point, or a number of SYNs. A comment in that section lists the source of each figure, in their order:
 
     <!-- figures:
     PAGE.md: FIRST CELL OF THE ROW
@@ -18,14 +18,15 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 SECTION = re.compile(r"^## Performance\n(.*?)(?=^## |\Z)", re.MULTILINE | re.DOTALL)
 SOURCES = re.compile(r"<!-- figures:\n(.*?)-->", re.DOTALL)
-FIGURE = re.compile(r"\d+\.\d+")
+FIGURE = re.compile(r"\d+\.\d+|\d+,000(?=\sSYNs)")
+RESULT = r"\d+\.\d+|\d+,000"
 
 
 def measured(source: str) -> str | None:
     name, _, row = source.partition(": ")
     page = ROOT / "docs/performance" / name
     text = page.read_text(encoding="utf-8") if page.is_file() else ""
-    found = re.search(rf"^\| {re.escape(row)} \|[^|\d]*({FIGURE.pattern})", text, re.MULTILINE)
+    found = re.search(rf"^\| {re.escape(row)} \|[^|\d]*({RESULT})", text, re.MULTILINE)
     return found[1] if found else None
 
 
