@@ -186,8 +186,8 @@ fn refresh(index: u32, packet: FlowEntry) -> bool {
     is_stale
 }
 
-/// Updates the flow's entry or adds one, and makes the summary show it. Two CPUs that race lose one update, which the flow's next packet repeats. The result is
-/// unused.
+/// Updates the flow's entry or adds one, and makes the summary show it. Two CPUs that race lose one update, which the flow's next
+/// packet repeats. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
