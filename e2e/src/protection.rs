@@ -21,7 +21,8 @@ use crate::harness::process::eventually;
 use clients::Clients;
 use servers::Servers;
 
-pub const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 10));
+pub const SERVER4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
+pub const SERVER: IpAddr = IpAddr::V4(SERVER4);
 pub const SERVER6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0x100, 0, 0, 0, 0, 0x10));
 /// The name of the protection.
 pub const PROTECTION: &str = "edge";

@@ -1,4 +1,4 @@
-//! The clocks of the rate limits, the flow table and the defences. A test can replace all of them with its own.
+//! The clocks of the rate limits, the flow table, the retry test and the challenge. A test can replace them with its own.
 
 use aya_ebpf::helpers::generated::{bpf_jiffies64, bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
 use sluice_abi::Feature;

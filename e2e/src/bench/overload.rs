@@ -23,7 +23,7 @@ use crate::harness::anonymous_netns::index;
 use crate::harness::fleet::{Fleet, Options};
 use crate::harness::netns::{Netns, ip, mac};
 use crate::harness::process::{Process, eventually};
-use crate::protection::{PATIENCE, SERVER, Site, protection_above};
+use crate::protection::{PATIENCE, SERVER, SERVER4, Site, protection_above};
 use crate::traffic::frame_sender::Sender;
 use crate::traffic::http;
 pub use curves::{chart, tables};
@@ -74,8 +74,7 @@ pub fn measure(syns_per_second: u64) -> anyhow::Result<[OverloadFigures; 3]> {
 /// Counts the requests from the flood's first packet on.
 fn flood(fleet: &Fleet, defence: &'static str, rate: u64) -> anyhow::Result<OverloadFigures> {
     eprintln!("overload: {defence}, {rate} SYNs per second");
-    let (destination, server) =
-        (mac(&fleet.edges[0].netns, "eth0")?, Ipv4Addr::new(203, 0, 113, 10).octets());
+    let (destination, server) = (mac(&fleet.edges[0].netns, "eth0")?, SERVER4.octets());
     let forge = move |number: u64, buffer: &mut [u8]| {
         let frame = forged_syn(number, (server, PORT));
         buffer[..frame.len()].copy_from_slice(&frame);

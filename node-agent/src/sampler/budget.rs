@@ -58,14 +58,14 @@ impl Budget {
             let (current, kept) = (packets as f64 / seconds, (-seconds / DECAY_SECONDS).exp());
             *estimate = current.max(*estimate * kept + current * (1.0 - kept));
         };
-        let dropped = samples.iter().filter(|sample| sample.verdict == SampleVerdict::Drop).count();
+        let has_drops = samples.iter().any(|sample| sample.verdict == SampleVerdict::Drop);
         let passed = samples
             .iter()
             .filter(|sample| sample.verdict != SampleVerdict::Drop)
             .map(|sample| u64::from(sample.rate));
         follow(&mut self.packets_per_second, packets);
-        // A flood that fills the ring leaves too few samples for an estimate.
-        follow(&mut self.passed_per_second, if dropped == 0 { packets } else { passed.sum() });
+        // The exact count is better if nothing is dropped, because a full ring loses samples.
+        follow(&mut self.passed_per_second, if has_drops { passed.sum() } else { packets });
         self.debt = (self.debt - 2.0 * self.samples_per_second * seconds).max(0.0);
     }
 

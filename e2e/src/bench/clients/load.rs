@@ -19,12 +19,13 @@ use crate::bench::uninterrupted;
 use crate::harness::anonymous_netns::index;
 use crate::harness::fleet::Fleet;
 use crate::harness::netns::Netns;
+use crate::protection::SERVER4;
 
 /// A load that nobody stops ends after this time.
 const LONGEST: Duration = Duration::from_secs(60);
 /// The kernel pauses around each run, so a run must be long. The load follows a new program after the current run.
 const MAX_RUN: u32 = 1_500_000;
-const SERVER: [u8; 4] = [203, 0, 113, 10];
+const SERVER: [u8; 4] = SERVER4.octets();
 /// The capacity of the smallest counter array.
 const SLOTS: u32 = 256;
 
