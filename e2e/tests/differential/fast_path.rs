@@ -125,7 +125,8 @@ fn exempt_sources_are_found_in_sets_of_every_size() {
         return;
     }
     let mut rng = StdRng::seed_from_u64(1);
-    for size in [0, 1, 5, 40, 3_000, 20_000] {
+    // The last set needs the large front.
+    for size in [0, 1, 5, 40, 3_000, 20_000, 600_000] {
         // Every other address is crowded into one /16. The set of 5 and larger ones include the last address.
         let mut addresses: Vec<u32> =
             (0..size).map(|number| rng.random::<u32>() >> (number % 2 * 16)).collect();
