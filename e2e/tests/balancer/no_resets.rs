@@ -130,6 +130,12 @@ impl Test {
         [1, 2].into_iter().find(is_owner).expect("a balancer node answers ARP")
     }
 
+    fn tcp_counter(&self, number: usize, name: &str) -> u64 {
+        sh(self.lan.node(number), &format!("nstat -asz TcpExt{name} | awk 'NR > 1 {{print $2}}'"))
+            .parse()
+            .unwrap()
+    }
+
     /// SYNs from addresses that do not exist fill the listeners' queues, so that the backends use SYN cookies.
     fn flood(&self) -> Sender {
         sh(&self.lan.fleet.hub, "ip route replace blackhole 198.18.0.0/15");
@@ -162,13 +168,11 @@ fn no_planned_change_resets_a_connection() {
     test.verify("two backends", FIRST);
     let flood = test.flood();
     test.set_backends(&[(3, 1), (4, 1), (5, 1)], 1);
+    test.lan
+        .wait_until("the flood fills the new backend's queue", || test.tcp_counter(5, "SyncookiesSent") > 0);
     assert!(test.verify("a backend is added during a SYN flood", 3 * ADDED).contains_key(&5));
     flood.stop().unwrap();
-    assert_ne!(
-        sh(test.lan.node(5), "nstat -asz TcpExtSyncookiesRecv | awk 'NR > 1 {print $2}'"),
-        "0",
-        "the flood forced SYN cookies"
-    );
+    assert_ne!(test.tcp_counter(5, "SyncookiesRecv"), 0, "the flood forced SYN cookies");
 
     test.set_backends(&[(3, 1), (4, 5), (5, 2)], 1);
     test.verify("the weights change", ADDED);
