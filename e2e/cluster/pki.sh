@@ -41,6 +41,7 @@ leaf proxy ca /CN=system:kube-proxy clientAuth
 openssl genrsa -out service-accounts.key 2048 2>/dev/null
 openssl rsa -in service-accounts.key -pubout -out service-accounts.pub 2>/dev/null
 for name in admin controller-manager scheduler proxy; do kubeconfig $name $name https://$CONTROL_PLANE_IP; done
+kubeconfig local admin https://127.0.0.1
 
 last=10
 for node in "$@"; do

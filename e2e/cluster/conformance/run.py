@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the LoadBalancers tests of the Kubernetes e2e suite against Sluice, and prints one line for each test.
 
-See docs/development/conformance.md.
+See docs/development/test-suites.md.
 """
 import argparse
 import json
@@ -101,7 +101,9 @@ def start_cluster(name: str, suite: Path, arguments: argparse.Namespace) -> Clus
     options += ["--dual-stack"] if arguments.dual_stack else []
     command = [HERE / "up.sh", arguments.programs, arguments.chart, suite / "agnhost.tar", *options]
     facts = dict(line.split("=", 1) for line in output(command).splitlines())
-    return Cluster(name, facts["KUBECONFIG"], facts["KUBECTL"], int(facts["NODES"]))
+    # The suite runs in the client's namespace, where the printed kubeconfig's loopback port does not exist.
+    kubeconfig = Path(facts["KUBECONFIG"]).with_name("admin.kubeconfig")
+    return Cluster(name, str(kubeconfig), facts["KUBECTL"], int(facts["NODES"]))
 
 
 def run_test(test: str, suite: Path, cluster: Cluster, logs: Path, minutes: int) -> Result:
