@@ -225,7 +225,7 @@ cli:
 
 tracing:
   # OTLP/gRPC endpoint for traces of policy changes, such as http://collector.observability:4317. Empty: no tracing.
-  # Agents connect to it from the node's network. See docs/operations/tracing.md.
+  # Agents connect to it from the node's network. See docs/operations/logging.md.
   endpoint: ""
   # Approximate number of nodes that are traced for each change.
   nodes: 100
