@@ -156,7 +156,7 @@ impl Detector {
         let (age, settings) = (self.first_batch.map_or(0, |first| now - first), &self.settings);
         self.senders.forget_silent(now);
         self.backends.forget_silent(now);
-        self.watches.iter_mut().for_each(|watch| watch.tick(interval));
+        self.watches.iter_mut().for_each(|watch| watch.tick(interval, settings.floor()));
         self.targets.tick(now, interval, |net| Limits {
             floor: floor_of(settings, net),
             factor: settings.threshold.baseline_factor.into(),

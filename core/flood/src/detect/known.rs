@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use sluice_policy::Defence;
 
 use crate::detect::flow_spec::FlowSpecVerdict;
-use crate::detect::rate::{Interval, Meter, Rate};
+use crate::detect::rate::{CONTINUES, Interval, Meter, Rate};
 use crate::detect::regulars::Regulars;
 use crate::detect::sample::{Fate, Sample, Witness};
 use crate::mine::{MAX_EXCEPTIONS, Name, Packet, Pattern, Reaction};
@@ -85,6 +85,8 @@ pub(crate) struct FloodWatch {
     /// Counts the samples that got through and were not taken up, each as one packet.
     ignored_samples: Meter,
     has_new_reactions: bool,
+    /// The last interval had too few matching packets for a flood.
+    is_quiet: bool,
     defence: Option<Defence>,
     regulars: Regulars,
     existing_names: BTreeSet<Name>,
@@ -127,7 +129,9 @@ impl FloodWatch {
             self.regulars.add(packet, sample.packets(), is_accepted && has_passed, pattern);
         }
         // A challenge lets only clients through, so their reactions say nothing about the rest.
-        if !has_passed || sample.reaction == Reaction::Unknown || is_challenge {
+        // The same holds for the retry test between two pulses.
+        let admits_only_clients = is_challenge || (self.is_quiet && pattern.admits_retries());
+        if !has_passed || sample.reaction == Reaction::Unknown || admits_only_clients {
             return;
         }
         self.has_new_reactions = true;
@@ -137,7 +141,9 @@ impl FloodWatch {
         self.no_longer_rejected = self.no_longer_rejected << 1 | u32::from(is_received);
     }
 
-    pub fn tick(&mut self, interval: Interval) {
+    /// `floor` is the protection's threshold.
+    pub fn tick(&mut self, interval: Interval, floor: Rate) {
+        self.is_quiet = !self.all.latest(interval).exceeds(floor.scaled(CONTINUES));
         [
             &mut self.all,
             &mut self.of_nodes,

@@ -82,8 +82,14 @@ impl Meter {
         self.counted = self.counted.plus(Rate::of(packets, length));
     }
 
+    /// Returns the rate of the interval that is about to end, without smoothing.
+    pub fn latest(&self, interval: Interval) -> Rate {
+        self.counted.scaled(1.0 / interval.seconds)
+    }
+
     pub fn tick(&mut self, interval: Interval) {
-        self.rate.approach(std::mem::take(&mut self.counted).scaled(1.0 / interval.seconds), interval.weight);
+        self.rate.approach(self.latest(interval), interval.weight);
+        self.counted = Rate::default();
     }
 }
 

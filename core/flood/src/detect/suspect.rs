@@ -222,9 +222,7 @@ impl Suspect {
                 };
                 (patterns, self.defend(droppable, &[], &[]).map(reason).or(remainder))
             }
-            [only] if !disabled.contains(&Defence::UnrequestedUdp) => {
-                (vec![only.clone().admitting_retries()], remainder)
-            }
+            _ if !disabled.contains(&Defence::UnrequestedUdp) => (admitting_retries(patterns), remainder),
             _ => (patterns, remainder),
         }
     }
@@ -272,6 +270,15 @@ impl Suspect {
     fn share(&self, samples: usize) -> f64 {
         samples as f64 / self.attack.len() as f64
     }
+}
+
+/// Adds the retry test to the patterns that need it. That makes them defences, and a defence is a mitigation of its own. The plain
+/// patterns therefore come first, and the next analysis finds the rest again.
+fn admitting_retries(patterns: Vec<Pattern>) -> Vec<Pattern> {
+    let (mut defences, plain): (Vec<_>, Vec<_>) =
+        patterns.into_iter().map(Pattern::admitting_retries).partition(Pattern::admits_retries);
+    defences.truncate(1);
+    if plain.is_empty() { defences } else { plain }
 }
 
 /// Returns the destination of nearly all packets, if there is one.

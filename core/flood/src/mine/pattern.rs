@@ -167,6 +167,11 @@ impl Pattern {
         }
     }
 
+    /// Whether its rule lets a sender in that retries.
+    pub(crate) fn admits_retries(&self) -> bool {
+        self.connection == Some(Connection::Unknown)
+    }
+
     /// Adds a sender that has turned out to be real. Returns `None` if the pattern has it already, or has no room.
     pub fn also_sparing(&self, source: IpAddr) -> Option<Pattern> {
         (!self.spared.contains(&source) && self.spared.len() < one_way::MAX_SPARED).then_some(())?;

@@ -275,3 +275,37 @@ fn a_flood_at_the_failsafe_gets_a_defence_instead_of_a_pattern() {
     assert_eq!((defences(&world), world.settings.known.len()), (vec![Defence::SynChallenge], 1));
     assert!(!world.detector.known_floods().next().unwrap().1.is_overridden);
 }
+
+#[test]
+fn junk_at_a_served_port_admits_retries_beside_another_vector() {
+    let mut world = World::with_baseline(SERVER, Settings::default());
+    let vectors = [Flood::RandomUdp, Flood::Gre];
+    world.run(2_000, 500, |number, server| vectors[number as usize % 2].frame(number, server));
+    for vector in vectors {
+        assert!(world.dropped(|number, server| vector.frame(number, server)) > 0.95, "{vector:?}");
+    }
+    assert_eq!(defences(&world), [Defence::UnrequestedUdp]);
+}
+
+#[test]
+fn the_retry_test_is_lifted_by_a_crowd_and_not_by_the_clients_between_two_pulses() {
+    let (junk, client) = (imitation(7, Reaction::Unanswered), imitation(7, Reaction::Answered));
+    let is_lifted = |world: &World| world.detector.known_floods().next().unwrap().1.mistake.is_some();
+    let mut world = World::with_baseline(SERVER, Settings::default());
+    world.run_with(1_500, 500, &junk);
+    for tick in 0..100 {
+        // The rule drops the start of the next pulse, and its trickle has no reactions yet.
+        let dropped = |number, server| {
+            let sampled = junk(number, server);
+            Sampled { sample: Sample { fate: Fate::Dropped, ..sampled.sample }, ..sampled }
+        };
+        if tick < 97 {
+            world.run_with(100, 2, &client)
+        } else {
+            world.run_with(100, 500, dropped)
+        }
+        assert!(!is_lifted(&world), "after {tick} ticks");
+    }
+    world.run_with(5_000, 500, &client);
+    assert!(is_lifted(&world));
+}

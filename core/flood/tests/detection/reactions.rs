@@ -132,12 +132,17 @@ fn a_burst_from_a_known_one_way_sender_is_no_finding() {
 
 #[test]
 fn a_rule_is_wrong_once_the_node_takes_up_what_gets_through() {
-    let mut world = world();
-    world.run_with(1_000, 500, flood(Flood::RandomUdp, Reaction::Unanswered));
-    world.run_with(1_000, 500, flood(Flood::RandomUdp, Reaction::Wanted));
-    assert_eq!(mistake(&world), None, "wanted flows are spared, so they do not make a rule wrong");
-    world.run_with(2_000, 5, flood(Flood::RandomUdp, Reaction::Answered));
-    assert_eq!(mistake(&world), Some(Mistake::Accepted));
+    // The rule for UDP admits retries, so a few clients are what it expects.
+    for (kind, admits_clients) in [(Flood::Gre, false), (Flood::RandomUdp, true)] {
+        let mut world = world();
+        world.run_with(1_000, 500, flood(kind, Reaction::Unanswered));
+        world.run_with(1_000, 500, flood(kind, Reaction::Wanted));
+        assert_eq!(mistake(&world), None, "wanted flows are spared, so they do not make a rule wrong");
+        world.run_with(2_000, 5, flood(kind, Reaction::Answered));
+        assert_eq!(mistake(&world), (!admits_clients).then_some(Mistake::Accepted), "{kind:?}");
+        world.run_with(2_000, 500, flood(kind, Reaction::Answered));
+        assert_eq!(mistake(&world), Some(Mistake::Accepted), "{kind:?}");
+    }
 }
 
 #[test]
