@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use sluice_plan::{Failsafe, Fleet};
+use sluice_plan::{Failsafe, Fleet, MITIGATION_KIND};
 use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, PortRange, PrefixSet, Rule};
 
 /// Returns the failsafe and the filters that a node with `filters` enforces.
 ///
-/// A restricted port leaves the failsafe. Each filter that could drop its packets first passes them from the cluster and from
+/// A restricted port leaves the failsafe. Each filter or mitigation that could drop its packets first exempts them from the cluster and from
 /// `adminNetworks`. An offloaded filter cannot match the cluster's address set, so its node keeps the ports open.
 pub fn restrict_ports<'a>(fleet: &Fleet, filters: &[&'a Filter]) -> (Failsafe, Vec<Cow<'a, Filter>>) {
     let mut filters: Vec<Cow<Filter>> = filters.iter().copied().map(Cow::Borrowed).collect();
@@ -16,23 +16,23 @@ pub fn restrict_ports<'a>(fleet: &Fleet, filters: &[&'a Filter]) -> (Failsafe, V
         return (fleet.failsafe.clone(), filters);
     }
     for filter in filters.iter_mut().filter(|filter| can_cut_off(filter)) {
-        let (at, rules) = (usize::from(filter.allows_cluster()), rules(fleet, filter.hook));
+        // A mitigation comes and goes, so it must not change what the other filters see.
+        let action = if filter.object.kind == MITIGATION_KIND { Action::Next } else { Action::Pass };
+        let (at, rules) = (usize::from(filter.allows_cluster()), rules(fleet, filter.hook, action));
         filter.to_mut().rules.splice(at..at, rules);
     }
     (fleet.unrestricted_failsafe(), filters)
 }
 
-/// Mitigations are left alone, because they already spare the cluster.
 fn can_cut_off(filter: &Filter) -> bool {
     let can_drop = |action| {
         matches!(action, Action::Drop | Action::RateLimit(_) | Action::Redirect(_) | Action::Challenge)
     };
-    filter.object.kind != "XdpMitigation"
-        && (can_drop(filter.default_action) || filter.rules.iter().any(|rule| can_drop(rule.action)))
+    can_drop(filter.default_action) || filter.rules.iter().any(|rule| can_drop(rule.action))
 }
 
-/// Returns one Pass rule for each protocol that has restricted ports.
-fn rules(fleet: &Fleet, hook: Hook) -> Vec<Rule> {
+/// Returns one rule for each protocol that has restricted ports.
+fn rules(fleet: &Fleet, hook: Hook, action: Action) -> Vec<Rule> {
     let restricted = || fleet.failsafe.ports.iter().filter(|entry| fleet.restricts(entry));
     let admins: PrefixSet = fleet.admin_networks.iter().copied().collect();
     let trusted = PrefixSet { sets: vec![CLUSTER.to_owned()], ..admins };
@@ -45,7 +45,7 @@ fn rules(fleet: &Fleet, hook: Hook) -> Vec<Rule> {
             Hook::TcEgress => Match { destinations: remote, source_ports: ports, ..any },
         };
         let name = if protocol == 6 { "_failsafe-tcp" } else { "_failsafe-udp" };
-        Rule { name: name.to_owned(), matches, ..Rule::allow_cluster(hook) }
+        Rule { name: name.to_owned(), action, matches, ..Rule::allow_cluster(hook) }
     };
     restricted().map(|entry| entry.protocol).collect::<BTreeSet<_>>().into_iter().map(rule).collect()
 }
