@@ -43,7 +43,7 @@ impl Planner<'_> {
     pub fn class(&mut self, key: &str, class: &Class) {
         let class = &*self.without_reserved_hooks(key, class);
         let class = &*self.without_conflicts(key, class);
-        let class = &*self.fit_standby(class);
+        let class = &*self.fit_standby(key, class);
         self.find_earlier_sets(class);
         let class = &*self.fit_mitigations(key, class);
         if self.snapshot.rejected_edits.is_empty() {

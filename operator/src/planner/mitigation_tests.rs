@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use sluice_crds::{Kind, reason};
 use sluice_index::{Capabilities, IndexEntry, IndexState, Node, Policy};
-use sluice_plan::{Schema, Sections};
-use sluice_policy::Filter;
+use sluice_plan::{Fleet, Schema, Sections};
+use sluice_policy::{Action, CLUSTER, Filter, PortRange, PrefixSet, Rule};
 
 use super::capability_tests::{ALL, Operator, filter, names, object, set};
 use crate::fleet_status::expected::ExpectedState;
@@ -150,4 +150,31 @@ fn a_large_fleet_shares_the_sampling_budget() {
     let mut operator = Operator::with(&nodes.iter().map(|node| (node.as_str(), ALL)).collect::<Vec<_>>());
     operator.save(&[protection(json!({}))]);
     assert_eq!(operator.plan_of("node-7").map(|plan| plan.sampling.samples_per_second), Some(16));
+}
+
+#[test]
+fn a_protection_reports_that_its_sets_have_no_room() {
+    let mut operator = Operator::with(&[("edge", Capabilities { set_prefixes: 8, ..ALL })]);
+    for (prefixes, fits) in [(9, false), (2, true)] {
+        operator.save(&[protection(json!({"sets": ["partners"]})), set("partners", prefixes, 0)]);
+        let guard = operator.planned.snapshot.classes.values().flat_map(|class| &class.filters).next();
+        let reasons = reasons(&operator, guard.expect("the protection"));
+        assert_eq!(operator.plan_of("edge").map(|plan| plan.standby.len()), Some(usize::from(fits)));
+        assert_eq!(reasons.iter().any(|why| why.contains("standby defences are off")), !fits, "{reasons:?}");
+    }
+}
+
+#[test]
+fn a_mitigation_skips_administrators_at_restricted_ports() {
+    let admins = vec!["203.0.113.0/24".parse().expect("a prefix")];
+    let fleet = Fleet { admin_networks: admins.clone(), restrict_failsafe_ports: true, ..Fleet::default() };
+    let flood = mitigation(&filter("flood", "Xdp", 1));
+    let (_, filters) = sluice_compile::restrict_ports(&fleet, &[&flood]);
+    let Rule { action, matches, .. } = &filters[0].rules[0];
+    assert_eq!(*action, Action::Next);
+    assert_eq!(
+        matches.sources,
+        Some(PrefixSet { sets: vec![CLUSTER.to_owned()], ..admins.into_iter().collect() })
+    );
+    assert!(matches.destination_ports.contains(&PortRange { first: 6443, last: 6443 }), "{matches:?}");
 }

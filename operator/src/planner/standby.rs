@@ -5,27 +5,44 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sluice_abi::MAX_SETS;
+use sluice_crds::reason::TOO_MANY_PREFIXES;
 use sluice_index::Class;
 
 use super::capabilities::weight;
 use super::classes::Planner;
 
+/// The reason that an agent reports for the same limit.
+const SET_PLACES_EXHAUSTED: &str = "SetPlacesExhausted";
+
 impl Planner<'_> {
-    pub(super) fn fit_standby<'c>(&self, class: &'c Class) -> Cow<'c, Class> {
+    /// Each protection that loses its defences reports the reason.
+    pub(super) fn fit_standby<'c>(&mut self, key: &str, class: &'c Class) -> Cow<'c, Class> {
         if class.filters.iter().all(|filter| filter.standby.is_none()) {
             return Cow::Borrowed(class);
         }
-        let sets: BTreeSet<&String> = class.filters.iter().flat_map(|filter| filter.sets()).collect();
-        let prefixes = weight(sets.iter().copied(), &self.snapshot.sets);
-        if sets.len() <= MAX_SETS
-            && class.nodes.iter().all(|node| prefixes <= self.capabilities(node).set_prefixes)
-        {
-            return Cow::Borrowed(class);
-        }
+        let Some((reason, problem)) = self.excess_of_sets(class) else { return Cow::Borrowed(class) };
+        let message = format!("its standby defences are off, because the node's policies need {problem}");
         let mut class = class.clone();
         for filter in class.filters.iter_mut().filter(|filter| filter.standby.is_some()) {
             Arc::make_mut(filter).standby = None;
+            let place = (key.to_owned(), filter.object.uid.clone());
+            self.fleet_plan.unfit.insert(place, (reason.to_owned(), message.clone()));
         }
         Cow::Owned(class)
+    }
+
+    /// Returns a reason and a description if some node of the class cannot hold all its address sets.
+    fn excess_of_sets(&self, class: &Class) -> Option<(&'static str, String)> {
+        let sets: BTreeSet<&String> = class.filters.iter().flat_map(|filter| filter.sets()).collect();
+        if sets.len() > MAX_SETS {
+            let problem =
+                format!("{} address sets, and the limit is {MAX_SETS}: combine some of them", sets.len());
+            return Some((SET_PLACES_EXHAUSTED, problem));
+        }
+        let prefixes = weight(sets, &self.snapshot.sets);
+        let limit = class.nodes.iter().map(|node| self.capabilities(node).set_prefixes).min()?;
+        let fix = "shorten the lists, or give the agents more memory";
+        (prefixes > limit)
+            .then(|| (TOO_MANY_PREFIXES, format!("{prefixes} prefixes, and the limit is {limit}: {fix}")))
     }
 }
