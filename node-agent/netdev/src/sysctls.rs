@@ -57,9 +57,18 @@ impl Sysctl {
 
     /// Reads the value under `all`, which no link message contains.
     fn value_of_all(self) -> i32 {
-        let text = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/all/{}", self.name()));
-        text.unwrap_or_default().trim().parse().unwrap_or_default()
+        read("all", self.name())
     }
+}
+
+/// Whether `route_localnet` applies to the loopback. The kernel then treats its addresses with host scope as addresses of a link.
+pub fn loopback_is_routed() -> bool {
+    ["all", "lo"].into_iter().any(|interface| read(interface, "route_localnet") != 0)
+}
+
+fn read(interface: &str, sysctl: &str) -> i32 {
+    let text = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{interface}/{sysctl}"));
+    text.unwrap_or_default().trim().parse().unwrap_or_default()
 }
 
 impl Netlink {

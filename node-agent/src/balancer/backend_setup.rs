@@ -101,7 +101,8 @@ impl Setup {
                 .context("cannot remove a VIP from the loopback")?;
         }
         let values = self.netlink.sysctls().await.context("cannot read this node's sysctls")?;
-        let sysctls = self.set_sysctls(&values, needs.sysctls(&addresses)).await;
+        let sysctls =
+            self.set_sysctls(&values, needs.sysctls(&addresses, sluice_netdev::loopback_is_routed())).await;
         let placeholders = self.netlink.set_placeholders(&needs.addressed_interfaces(&values)).await;
         let placeholders = placeholders.context("cannot change an interface's placeholder address");
         self.hold(&needs.vips, &present).await.and(sysctls).and(placeholders)

@@ -70,6 +70,12 @@ fn a_backend_is_set_up_repaired_and_restored() {
         await_metric(&network, r#"drift_total{what="vip_removed"} 1"#);
         await_metric(&network, r#"drift_total{what="sysctl_changed"} 1"#);
 
+        // With this setting of kube-proxy, the kernel would answer ARP for an address with host scope.
+        set("1 > all/route_localnet");
+        within(2, "the stricter value", || state() == ("1 2 2".to_owned(), 2));
+        set("0 > all/route_localnet");
+        within(2, "the usual value", || state() == set_up);
+
         agent.signal(Signal::SIGKILL);
         assert_eq!(state(), set_up, "connections outlive the agent");
         let agent = node.start();

@@ -65,7 +65,8 @@ impl Needs {
         needs
     }
 
-    pub fn sysctls(&self, addresses: &BTreeSet<NodeAddr>) -> SysctlNeeds {
+    /// Host scope does not hide a VIP while the loopback is routed, which kube-proxy turns on in iptables mode.
+    pub fn sysctls(&self, addresses: &BTreeSet<NodeAddr>, loopback_is_routed: bool) -> SysctlNeeds {
         let asymmetric = self.tunnel_interfaces.union(&self.off_link_interfaces);
         let mut needs: SysctlNeeds = asymmetric.map(|index| ((*index, Sysctl::RpFilter), LOOSE)).collect();
         // IPv6 needs nothing, because the kernel answers solicitations only for the receiving interface's addresses.
@@ -73,7 +74,11 @@ impl Needs {
             let ipv4 = || addresses.iter().filter(|own| own.address.is_ipv4());
             let has_foreign_copy = self.has_ipvs_copy
                 || ipv4().any(|own| own.global && !own.vip && self.vips.contains(&own.address));
-            let ignore = if has_foreign_copy { IGNORE_OTHER_INTERFACES } else { IGNORE_HOST_SCOPE };
+            let ignore = if has_foreign_copy || loopback_is_routed {
+                IGNORE_OTHER_INTERFACES
+            } else {
+                IGNORE_HOST_SCOPE
+            };
             for index in ipv4().map(|own| own.index).chain(self.off_link_interfaces.iter().copied()) {
                 needs.insert((index, Sysctl::ArpIgnore), ignore);
                 needs.insert((index, Sysctl::ArpAnnounce), ANNOUNCE_OWN_ADDRESS);
@@ -112,7 +117,7 @@ mod tests {
     fn of_backend(mut view: NodeView) -> (BTreeSet<IpAddr>, Vec<(u32, &'static str, i32)>) {
         view.facts.addresses.insert(address(7, BACKEND, 24));
         let needs = Needs::of(&view);
-        let sysctls = needs.sysctls(&view.facts.addresses).into_iter();
+        let sysctls = needs.sysctls(&view.facts.addresses, false).into_iter();
         (needs.vips, sysctls.map(|((index, sysctl), value)| (index, sysctl.name(), value)).collect())
     }
 
