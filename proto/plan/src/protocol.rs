@@ -49,6 +49,17 @@ const NAMES: &[(u8, &str)] = &[
     (122, "SM"), (123, "PTP"), (124, "ISIS over IPv4"), (125, "FIRE"), (126, "CRTP"), (127, "CRUDP"),
     (128, "SSCOPMCE"), (129, "IPLT"), (130, "SPS"), (131, "PIPE"), (132, "SCTP"), (133, "FC"),
     (134, "RSVP-E2E-IGNORE"), (135, "Mobility Header"), (136, "UDPLite"), (137, "MPLS-in-IP"),
-    (138, "manet"), (139, "Shim6"), (140, "WESP"), (141, "ROHC"), (142, "Ethernet"), (143, "AGGFRAG"),
-    (144, "NSH"), (145, "Homa"),
+    (138, "manet"), (139, "HIP"), (140, "Shim6"), (141, "WESP"), (142, "ROHC"), (143, "Ethernet"),
+    (144, "AGGFRAG"), (145, "NSH"), (146, "Homa"),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_names_after_manet_have_their_assigned_numbers() {
+        let numbers = ["manet", "hip", "shim6", "rohc", "ethernet"].map(protocol_number);
+        assert_eq!(numbers, [138, 139, 140, 142, 143].map(Some));
+    }
+}
