@@ -44,7 +44,9 @@ pub fn diagnose(asked: &DiagnoseInput) -> NodeDiagnosis {
     let enforced = enforced(asked);
     let (programmed, by, reason, message) = found_for(asked);
     let stays = enforced.filter(|(generation, _)| !programmed && *generation != asked.input.generation);
-    let stays = stays.map(|(generation, _)| format!("; the node enforces generation {generation}"));
+    let stays = stays.map(|(generation, _)| format!("generation {generation}"));
+    let stays =
+        stays.filter(|kept| !message.ends_with(kept)).map(|kept| format!("; the node enforces {kept}"));
     NodeDiagnosis { programmed, by, reason, message: message + &stays.unwrap_or_default(), enforced }
 }
 
