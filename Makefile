@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image dist clean
+.PHONY: help setup build demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni test-chaos
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
@@ -9,7 +9,7 @@ TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 ARCH := $(shell uname -m)-unknown-linux-gnu
 STATIC := $(TARGET_DIR)/$(ARCH)/release
 DIST := $(TARGET_DIR)/dist
-# PREBUILT=DIRECTORY makes `release` and `test-dist` take the three programs from there, and compile nothing.
+# PREBUILT=DIRECTORY makes `release`, `push` and `test-dist` take the three programs from there, and compile nothing.
 PROGRAMS := $(or $(PREBUILT),$(STATIC))
 ARM64 := ARCH=aarch64-unknown-linux-gnu DIST=$(DIST)-arm64
 CLIENTS ?= darwin-arm64 darwin-amd64 windows-amd64
@@ -41,6 +41,13 @@ demo-up: build ## start the demo's nodes and leave them running
 demo-down: build ## remove the demo's nodes
 	cargo run -q --bin demo -- down
 
+demo-cluster: build ## start a Kubernetes cluster in namespaces, with Sluice, a Service and a client, and leave it running
+	./setup.sh cluster
+	CLUSTER=sluice-demo e2e/cluster/demo/up.sh $(TARGET_DIR)/debug
+
+demo-cluster-down: ## remove that cluster
+	CLUSTER=sluice-demo e2e/cluster/down.sh
+
 build-tests: ## build every program and test
 	./setup.sh test
 	@# In one command, or libraries whose features the tests add to are compiled twice.
@@ -58,11 +65,12 @@ test-full: build-tests ## also the long fault, upgrade and simulation suites, an
 	packaging/tests/dockerfile.sh $(TARGET_DIR)/debug
 
 test-dist: release ## install the release's tarball, .deb and manifest, and `cargo install --git`, and drop packets with each
-	./setup.sh test kernels images packages
+	./setup.sh test kernels images packages push
 	packaging/tests/archives.sh $(DIST)
 	packaging/tests/images.sh $(DIST)
 	packaging/tests/deb.sh $(DIST)/sluice_*.deb
 	packaging/tests/dockerfile.sh $(PROGRAMS)
+	packaging/tests/push.sh $(PROGRAMS)
 	packaging/tests/kubernetes.sh $(DIST)
 	packaging/tests/systemd.sh $(DIST)/sluice_*.deb
 	$(if $(PREBUILT),@echo "skipped with PREBUILT: cargo install",packaging/tests/cargo-install.sh $(TARGET_DIR))
@@ -128,7 +136,7 @@ fuzz-decoders: ## fuzz every decoder of network input with libFuzzer (SECONDS=60
 	./setup.sh build fuzz
 	fuzz/run.sh $(or $(SECONDS),60)
 
-soak: build ## run the longest tests (docs/development/soak-tests.md)
+soak: build ## run the longest tests (docs/development/test-suites.md)
 	SLUICE_REPLACEMENTS=200 cargo test --workspace --test datapath -- replace:: --nocapture
 	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
 	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test e2e -- decoders:: $(ALONE)
@@ -189,6 +197,12 @@ static: ## build the operator, agent and CLI as static release programs, with th
 
 image: static ## build the operator, agent and CLI images in TARGET/images, without a container engine
 	e2e/cluster/images.py $(STATIC) $(TARGET_DIR)/images
+
+push: ## build the images and push them (REGISTRY=registry.example.com/sluice, TAG=, SKOPEO=--dest-tls-verify=false)
+	@test -n "$(REGISTRY)" || { echo "name your registry, as in: make push REGISTRY=registry.example.com/sluice" >&2; exit 2; }
+	./setup.sh push
+	$(if $(PREBUILT),,$(MAKE) static)
+	packaging/push.sh $(PROGRAMS) $(REGISTRY) $(SKOPEO)
 
 dist: static ## build a tarball, a .deb, the packaged chart and a krew manifest in TARGET/dist (DIST_URL=download address)
 	./setup.sh dist

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|test|verify|generate|kernels|bench|fuzz|dist|images|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni]…
+#   ./setup.sh [build|cluster|test|verify|generate|kernels|bench|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni]…
 #
-#   The default is the first three.
+#   The default is test and verify.
 #
 #     build    Rust for the kernel side (a compiler with the sources of core, LLVM, bpf-linker), libpcap, network tools
-#     test     build, cargo-nextest, promtool, tshark, sFlow collectors, BIRD, GoBGP, FRR, and a real Kubernetes with runc and CNI plugins
+#     cluster  build, and a real Kubernetes with runc and CNI plugins, curl, BIRD
+#     test     cluster, cargo-nextest, promtool, tshark, sFlow collectors, GoBGP, FRR
 #     verify   generate, cargo-deny and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
@@ -14,8 +15,9 @@
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #     dist     the tools that make packages: dpkg-deb, envsubst, Helm
 #     images   buildah, to test the Dockerfile
+#     push     skopeo, to push the images
 #     browser  Chromium, to test the live page
-#     packages the tools that test packages: systemd-analyze, ping, git
+#     packages the tools that test packages: systemd-analyze, ping, git, a registry
 #     docs     mdBook and the link checker lychee
 #     release  dist, and Syft for the SBOM
 #     arm64    a cross compiler, Debian's libraries for arm64, and qemu to run the programs
@@ -36,8 +38,8 @@ LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 # Debian's second Rust brings the sources of core, which rustup's stable cannot be relied on to have.
 KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
 BUILD_PACKAGES=(gcc libc6-dev libpcap0.8-dev iproute2 bpftool ethtool tcpdump procps)
-TEST_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping xdp-tools
-  tshark p0f iperf3 xz-utils)
+CLUSTER_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping curl)
+TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
 FUZZ_PACKAGES=(g++)
@@ -65,13 +67,14 @@ Install by hand:
   build    Rust >= $RUST_MIN with its sources (rustup component add rust-src), a C compiler,
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            binutils, libpcap 1.10 as a static library (libpcap.a), ip, bpftool, ethtool, tcpdump
-  test     Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, xdp-loader, tshark,
-           sfcapd, nfdump, sfacctd, promtool, BIRD 2, GoBGP, p0f, fail2ban,
+  cluster  Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, ping, curl, BIRD 2
+  test     xdp-loader, tshark, sfcapd, nfdump, sfacctd, promtool, GoBGP, p0f, fail2ban,
            the files of Debian's packages frr and libyang2 in $CACHE/tools/frr
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm
   images   buildah
-  packages systemd-analyze, ping, git
+  push     skopeo
+  packages systemd-analyze, ping, git, docker-registry
   kernels  Debian 12 only: it boots Debian's kernel packages
 TEXT
   exit 1
@@ -177,18 +180,11 @@ sflow_collectors() {
   if [ ${#services[@]} -gt 0 ] && [ -d /run/systemd/system ]; then quietly systemctl disable --now "${services[@]}"; fi
 }
 
-# bgp_daemon PACKAGE SERVICE: the tests also start BIRD and GoBGP themselves.
-bgp_daemon() {
-  ! installed "$1" || return 0
-  packages "BGP" "$1"
-  if [ -d /run/systemd/system ]; then quietly systemctl disable --now "$2"; fi
-}
-
-# The tests also start fail2ban themselves. Its service would ban SSH clients of this machine.
-fail2ban_server() {
-  ! installed fail2ban || return 0
-  packages "fail2ban" fail2ban
-  if [ -d /run/systemd/system ]; then quietly systemctl disable --now fail2ban; fi
+# daemon WHAT-FOR PACKAGE SERVICE: the tests start these programs themselves too. fail2ban's service would ban SSH clients of this machine.
+daemon() {
+  ! installed "$2" || return 0
+  packages "$1" "$2"
+  if [ -d /run/systemd/system ]; then quietly systemctl disable --now "$3"; fi
 }
 
 # Debian ships promtool with the Prometheus server. Installing that package would start the server, so it is only unpacked.
@@ -228,21 +224,30 @@ cluster_binaries() {
   }
 }
 
-setup_test() {
+setup_cluster() {
   setup_build
-  cargo_tool cargo-nextest $NEXTEST
   if on_debian; then
-    packages "a real Kubernetes" "${TEST_PACKAGES[@]}"
-    sflow_collectors
-    bgp_daemon bird2 bird
-    bgp_daemon gobgpd gobgpd
-    frr_from_debian
-    fail2ban_server
-    promtool_from_debian
+    packages "a real Kubernetes" "${CLUSTER_PACKAGES[@]}"
+    daemon BGP bird2 bird
   else
-    commands runc socat openssl python3 iptables nft ping xdp-loader tshark sfcapd nfdump sfacctd promtool bird gobgpd gobgp fail2ban-client
+    commands runc socat openssl python3 iptables nft ping curl bird
   fi
   cluster_binaries
+}
+
+setup_test() {
+  setup_cluster
+  cargo_tool cargo-nextest $NEXTEST
+  if on_debian; then
+    packages "the tests" "${TEST_PACKAGES[@]}"
+    sflow_collectors
+    daemon BGP gobgpd gobgpd
+    frr_from_debian
+    daemon fail2ban fail2ban fail2ban
+    promtool_from_debian
+  else
+    commands xdp-loader tshark sfcapd nfdump sfacctd promtool gobgpd gobgp fail2ban-client
+  fi
 }
 
 setup_generate() {
@@ -273,7 +278,7 @@ setup_kernels() {
 setup_bench() {
   setup_build
   ! on_debian || packages "programs to measure beside Sluice" "${BENCH_PACKAGES[@]}"
-  ! on_debian || bgp_daemon bird2 bird
+  ! on_debian || daemon BGP bird2 bird
 }
 
 setup_fuzz() {
@@ -288,6 +293,10 @@ setup_dist() {
 
 setup_images() {
   if on_debian; then packages "building images" buildah; else commands buildah; fi
+}
+
+setup_push() {
+  if on_debian; then packages "pushing images" skopeo; else commands skopeo; fi
 }
 
 setup_browser() {
@@ -306,7 +315,8 @@ setup_cni() {
 }
 
 setup_packages() {
-  if on_debian; then packages "testing packages" systemd iputils-ping git; else commands systemd-analyze ping git; fi
+  if on_debian; then packages "testing packages" systemd iputils-ping git; else commands systemd-analyze ping git docker-registry; fi
+  ! on_debian || daemon "testing make push" docker-registry docker-registry
 }
 
 setup_docs() {
@@ -367,8 +377,8 @@ main() {
   for part in "${parts[@]}"; do
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
-      release | arm64 | clients | wine | workflows | conformance | cni) ;;
-      *) sed -n '2,29s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      cluster | push | release | arm64 | clients | wine | workflows | conformance | cni) ;;
+      *) sed -n '2,31s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

@@ -26,7 +26,7 @@ case $cni in ptp | overlay | cilium) ;; *) die "--cni $cni: use ptp, overlay or 
 [ "$cni" = ptp ] || [ -z "$dual" ] || die "--dual-stack needs --cni ptp"
 [ "$cni" != cilium ] || [ -d "$CILIUM" ] || die "Cilium is not built: run ./setup.sh cni"
 [ "$(id -u)" = 0 ] || die "run as root: nodes are network, mount and process namespaces"
-"$SRC/binaries.sh" --there || die "the binaries are not built: run ./setup.sh test"
+"$SRC/binaries.sh" --there || die "the binaries are not built: run ./setup.sh cluster"
 
 dismantle
 trap 'say "taking down what was started"; dismantle' EXIT

@@ -60,6 +60,11 @@ impl Cluster {
         Cluster::start(name, "up.sh", &arguments.collect::<Vec<_>>())
     }
 
+    /// Starts the cluster of `make demo-cluster`.
+    pub fn demo(name: &str) -> anyhow::Result<Cluster> {
+        Cluster::start(name, "demo/up.sh", &[&Release::this()?.programs.display().to_string()])
+    }
+
     fn start(prefix: &str, script: &str, nodes: &[&str]) -> anyhow::Result<Cluster> {
         let pid = std::process::id().to_string();
         let mut cluster =
@@ -78,18 +83,11 @@ impl Cluster {
 
     /// Builds `e2e/cluster/web.c` and loads it onto every node. Returns the image's name.
     pub fn load_web_image(&self) -> anyhow::Result<&'static str> {
-        const IMAGE: &str = "localhost/web:1";
         let directory = tempfile::tempdir()?;
-        let [program, archive] =
-            ["web", "web.tar"].map(|name| directory.path().join(name).display().to_string());
-        output(
-            Command::new("cc")
-                .args(["-Os", "-static", "-pthread", "-o", &program])
-                .arg(self.scripts.join("web.c")),
-        )?;
-        self.script("mkimage.py", &[&archive, IMAGE, "/web", &format!("{program}=/web")])?;
+        let archive = directory.path().join("web.tar").display().to_string();
+        self.script("web-image.sh", &[&archive])?;
         self.script("load.sh", &[&archive])?;
-        Ok(IMAGE)
+        Ok("localhost/web:1")
     }
 
     /// Returns the path of the audit log for the service accounts in `sluice-system`. Each line is a JSON event.

@@ -3,6 +3,7 @@
 //! The demo removes everything that it created when it ends.
 
 mod balance;
+mod cluster_flood;
 mod flood;
 mod http_client;
 mod persistent;
@@ -31,6 +32,8 @@ enum Command {
     Up,
     /// Removes the nodes that `up` created
     Down,
+    /// Sends a flood from the client of `make demo-cluster`
+    Flood(cluster_flood::Arguments),
     /// A web server for the demo's nodes
     #[command(hide = true)]
     Serve { port: u16, name: String },
@@ -41,6 +44,7 @@ fn main() -> anyhow::Result<()> {
         Some(Command::Serve { port, name }) => http::serve(port, &name),
         Some(Command::Up) => persistent::up(),
         Some(Command::Down) => persistent::down(),
+        Some(Command::Flood(arguments)) => cluster_flood::send(arguments),
         None => demo(),
     }
 }

@@ -1,0 +1,5 @@
+apiVersion: sluice.dev/v1alpha1
+kind: XdpProtection
+metadata: {name: edge}
+spec:
+  interfaces: {defaultRoute: true}

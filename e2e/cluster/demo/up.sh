@@ -1,0 +1,74 @@
+#!/usr/bin/env bash
+# Starts the cluster of `make demo-cluster`: three nodes with Sluice, a Service and a client.
+# Usage: up.sh [--owner PID] PROGRAMS
+set -euo pipefail
+export CLUSTER=${CLUSTER:-sluice-demo}
+# shellcheck source=/dev/null
+. "$(dirname "$(readlink -f "$0")")/../lib.sh"
+owner=()
+[ "${1:-}" != --owner ] || { owner=("$1" "$2"); shift 2; }
+[ $# = 1 ] || die "usage: demo/up.sh [--owner PID] PROGRAMS"
+programs=$(readlink -f "$1")
+
+step() { printf '==> [%3d s] %s\n' "$SECONDS" "$*" >&2; }
+
+# A reboot removes the namespaces but leaves the state, which ../up.sh then replaces.
+if [ -e "/run/netns/$CONTROL_PLANE" ]; then
+  step "the demo cluster is already running: remove it with make demo-cluster-down"
+  cat "$SRC/demo/welcome.txt" >&2
+  exit
+fi
+
+# add_command NAME WORD...: writes a command for the PATH that env.sh prints.
+add_command() {
+  printf '#!/usr/bin/env bash\nexec %s"$@"\n' "$(printf '%q ' "${@:2}")" >"$STATE/bin/$1"
+  chmod +x "$STATE/bin/$1"
+}
+
+add_commands() {
+  mkdir "$STATE/bin"
+  ln -s "$BIN/kubectl" "$BIN/helm" "$programs/kubectl-sluice" "$STATE/bin/"
+  # A proxy of the machine is out of the client's reach.
+  add_command client env no_proxy='*' NO_PROXY='*' nsenter "--net=/run/netns/$CLUSTER.client"
+  add_command router nsenter "--net=/run/netns/$CONTROL_PLANE"
+  add_command flood "$STATE/bin/client" "$programs/demo" flood --cluster "$CLUSTER"
+}
+
+# The router forwards packets from forged sources, and their replies vanish, as on the internet.
+connect_client() {
+  "$SRC/client.sh"
+  in_netns "$CONTROL_PLANE" sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.v-client.rp_filter=0
+  ip -n "$CONTROL_PLANE" route add blackhole 100.64.0.0/10
+}
+
+scratch=$(mktemp -d)
+trap 'say "taking down what was started"; rm -rf "$scratch"; dismantle' EXIT
+trap 'exit 130' INT TERM
+step "building the images"
+env -u REGISTRY -u TAG "$SRC/images.py" "$programs" "$scratch" >/dev/null
+"$SRC/web-image.sh" "$scratch/web.tar"
+images=()
+for image in "$scratch"/*.tar; do images+=(--image "$image"); done
+
+step "starting Kubernetes with three nodes"
+"$SRC/up.sh" "${owner[@]}" "${images[@]}" node-a node-b node-c >/dev/null
+connect_client
+add_commands
+eval "$("$SRC/demo/env.sh")"
+
+step "installing the Helm chart"
+"$SRC/node-exec.sh" node-a /usr/bin/mkdir /var/lib/sluice-operator
+kubectl apply -f "$SRC/demo/storage.yaml" >/dev/null
+helm install sluice "$SRC/../../charts/sluice" --namespace sluice-system --create-namespace --wait --timeout 5m \
+  --values "$SRC/demo/values.yaml" >/dev/null
+
+step "exposing a web server"
+kubectl apply -f "$SRC/demo/web.yaml" >/dev/null
+kubectl rollout status deployment/web --timeout 2m >/dev/null
+kubectl wait service/web --for condition=sluice.dev/Ready --timeout 2m >/dev/null
+await 30 client curl --max-time 2 172.30.0.200 || die "the Service does not answer the client"
+
+trap 'rm -rf "$scratch"' EXIT
+step "ready"
+echo "KUBECONFIG=$KUBECONFIG"
+cat "$SRC/demo/welcome.txt" >&2
