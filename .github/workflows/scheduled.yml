@@ -1,0 +1,31 @@
+# This workflow has never run. `make check-workflows` checks it with actionlint.
+# It runs the suites that a release needs and that are too slow for each change.
+name: Release suites
+
+on:
+  schedule:
+  - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  suite:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    # setup.sh needs Debian 12. The tests create namespaces and load BPF programs.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    strategy:
+      fail-fast: false
+      matrix:
+        # test-chaos picks a new seed each week, and prints it.
+        target: [test-full, test-upgrade, test-kernels, test-cni, test-chaos, test-dist]
+    steps:
+    # The upgrade and chaos tests build the previous release from the history.
+    - uses: actions/checkout@v4
+      with: {fetch-depth: 0, persist-credentials: false}
+    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    - run: make ${{ matrix.target }}
