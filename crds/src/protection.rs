@@ -59,7 +59,7 @@ pub struct XdpProtectionSpec {
     /// When traffic to a host or prefix counts as a flood.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub threshold: Option<Threshold>,
-    /// Source addresses that no mitigation drops. XdpFilters still apply to them.
+    /// Source addresses that no mitigation on a node drops. XdpFilters and a router's rules still apply to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub never_drop: Option<NeverDrop>,
     /// A mitigation ends this long after its flood, from 1s to 1h. Default: 60s.
