@@ -35,7 +35,7 @@ ca:
   # The ca.crt of existingSecret, as PEM. Needed only without cluster access; otherwise Helm reads it from the Secret.
   certificate: ""
 
-# Fleet-wide settings that policies cannot override. A change restarts the operator.
+# Fleet-wide settings that policies cannot override. A change restarts the operator. See docs/reference/fleet.md.
 fleet:
   # Traffic that passes before any rule, so that a filter cannot lock you out.
   failsafe:

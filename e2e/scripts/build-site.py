@@ -15,7 +15,14 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = Path("docs/README.md")
 # The pages and the files that they link to. They keep their paths, so links work both here and in the repository.
-SOURCES = (":(glob)*.md", "docs", "charts/sluice/README.md", "charts/sluice/values.yaml", "charts/sluice/ci/*.yaml")
+SOURCES = (
+    ":(glob)*.md",
+    "docs",
+    "charts/sluice/README.md",
+    "charts/sluice/values.yaml",
+    "charts/sluice/ci/*.yaml",
+    "e2e/cluster/README.md",
+)
 TITLE = re.compile(r"^# (.+)$", re.MULTILINE)
 PART_OR_PAGE = re.compile(r"^\*\*(.+)\*\*$|\]\(([^)#]+\.md)\)", re.MULTILINE)
 

@@ -9,6 +9,7 @@ mod cli;
 mod cluster;
 mod decoders;
 mod differential;
+mod doc_steps;
 mod faults;
 mod filter;
 mod kernels;

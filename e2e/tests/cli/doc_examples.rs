@@ -7,18 +7,13 @@ use std::process::{Command, Output};
 use sluice_e2e::harness::process::program;
 
 use super::run::without_cli_env;
+use crate::doc_steps::{Step, steps};
 
 const WRITING_FILTERS: &str = include_str!("../../../docs/guides/writing-filters.md");
 const LIMITS: &str = include_str!("../../../docs/reference/limits.md");
 const ROLLOUTS: &str = include_str!("../../../docs/guides/rollouts.md");
 const PATTERNS: &str = include_str!("../../../docs/guides/patterns.md");
 const ADDRESS_SETS: &str = include_str!("../../../docs/guides/address-sets.md");
-
-/// A fenced code block. `info` holds the language and an optional file name.
-struct Block<'p> {
-    info: Vec<&'p str>,
-    text: String,
-}
 
 #[test]
 fn writing_filters_guide_shows_the_real_output() {
@@ -41,6 +36,11 @@ fn patterns_guide_shows_the_real_output() {
 #[test]
 fn countries_guide_shows_the_real_output() {
     assert_eq!(follow(include_str!("../../../docs/guides/countries.md")), (3, 2));
+}
+
+#[test]
+fn fleet_reference_shows_the_real_output() {
+    assert_eq!(follow(include_str!("../../../docs/reference/fleet.md")), (2, 2));
 }
 
 #[test]
@@ -86,7 +86,10 @@ fn documented_limits_match_the_code() {
         ("Filters", sluice_compile::MAX_FILTERS as u64),
         ("Upcoming expiry times stored", sluice_proto::MAX_SUCCESSORS as u64),
         ("Rules and default actions", sluice_abi::MAX_ENTRIES as u64),
-        ("Count, RateLimit, Mark, Shape and Audit rules", sluice_compile::MAX_CONTINUING_RULES as u64),
+        (
+            "Count, RateLimit, Mark, Shape, Challenge and Audit rules",
+            sluice_compile::MAX_CONTINUING_RULES as u64,
+        ),
         ("MAC address ranges", sluice_compile::MAX_MAC_RANGES as u64),
         ("Distinct payload patterns", sluice_abi::MAX_PATTERNS as u64),
         ("Redirect rules", sluice_abi::MAX_REDIRECTS as u64),
@@ -123,47 +126,27 @@ fn follow(page: &str) -> (usize, usize) {
     std::fs::write(&kubectl, format!("#!/bin/sh\nshift\nexec {} \"$@\"\n", plugin.display())).unwrap();
     std::fs::set_permissions(&kubectl, PermissionsExt::from_mode(0o755)).unwrap();
     let (mut files, mut commands) = (0, 0);
-    for block in blocks(page) {
-        match block.info[..] {
-            ["yaml" | "text", file] => {
-                let file = place.path().join(file);
-                std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-                std::fs::write(file, block.text).unwrap();
+    for step in steps(page) {
+        match step {
+            Step::Save(file) => {
+                file.write_in(place.path());
                 files += 1;
             }
-            // These examples need a running fleet.
-            ["shown"] => {}
-            ["console"] => commands += run_all(place.path(), &block.text),
-            _ => panic!("unknown block type {:?}", block.info),
+            Step::Run { command, output } => {
+                assert_eq!(run(place.path(), command), output, "$ {command}");
+                commands += 1;
+            }
+            // The examples marked `shown` need a running fleet.
+            Step::Skip { info } => assert_eq!(info, "shown"),
         }
     }
     (files, commands)
 }
 
-fn blocks(page: &str) -> Vec<Block<'_>> {
-    let mut blocks = Vec::new();
-    let mut lines = page.lines();
-    while let Some(line) = lines.next() {
-        let Some(info) = line.strip_prefix("```") else { continue };
-        let text: String =
-            lines.by_ref().take_while(|line| *line != "```").flat_map(|line| [line, "\n"]).collect();
-        blocks.push(Block { info: info.split_whitespace().collect(), text });
-    }
-    blocks
-}
-
-/// A line that starts with `$` is a command. The lines up to the next command are its expected output.
-fn run_all(place: &Path, text: &str) -> usize {
-    let mut commands = 0;
-    for one in text.split("$ kubectl ").skip(1) {
-        let (command, expected) = one.split_once('\n').unwrap();
-        let path = format!("{}:{}", place.display(), std::env::var("PATH").unwrap());
-        let mut shell = without_cli_env(Command::new("sh"));
-        shell.arg("-c").arg(format!("kubectl {command}")).current_dir(place).env("PATH", path);
-        let Output { stdout, stderr, .. } = shell.output().unwrap();
-        let found = String::from_utf8([stdout, stderr].concat()).unwrap();
-        assert_eq!(found, expected, "$ kubectl {command}");
-        commands += 1;
-    }
-    commands
+fn run(place: &Path, command: &str) -> String {
+    let path = format!("{}:{}", place.display(), std::env::var("PATH").unwrap());
+    let mut shell = without_cli_env(Command::new("sh"));
+    let Output { stdout, stderr, .. } =
+        shell.args(["-c", command]).current_dir(place).env("PATH", path).output().unwrap();
+    String::from_utf8([stdout, stderr].concat()).unwrap()
 }
