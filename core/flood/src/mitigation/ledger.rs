@@ -98,7 +98,8 @@ impl Ledger {
         std::mem::take(&mut self.changes)
     }
 
-    /// Starts a mitigation, unless an active one already describes the finding.
+    /// Starts a mitigation, unless an active one already describes the finding. A finding with a pattern ends its target's
+    /// record in the phase Unmitigated.
     pub fn add(&mut self, protection: &Protection, mut finding: Finding, now: i64) {
         let uid = &protection.object.uid;
         let covering = self.active(|record| {
@@ -140,6 +141,15 @@ impl Ledger {
                 if !self.records[at].patterns.is_empty() && self.records[at].message.is_some() {
                     self.edit(at).message = None;
                 }
+            }
+            // The flood has a rule now. If a part of it still has none, the detector reports that again.
+            for at in self.active(|record| {
+                record.protection_uid == *uid
+                    && record.phase == MitigationPhase::Unmitigated
+                    && record.target == finding.target
+            }) {
+                self.edit(at).message = Some("a later mitigation has a rule for this flood".to_owned());
+                self.end(at, now);
             }
         }
         let record = Mitigation::new(protection, finding, now);

@@ -178,7 +178,19 @@ fn at_the_limit_a_new_flood_is_reported_until_an_old_one_pauses() {
     assert_eq!(phases(&ledger), [Enforced, Unmitigated]);
     assert!(ledger.records()[1].summary().contains("raise spec.maxMitigations"));
     ledger.add(&protection, finding(Flood::Ssdp), 2_000);
-    assert_eq!(phases(&ledger), [Expired, Unmitigated, Enforced]);
+    assert_eq!(phases(&ledger), [Expired, Expired, Enforced]);
+}
+
+#[test]
+fn a_rule_ends_the_report_of_its_own_target_as_unmitigated() {
+    let (protection, mut ledger) = (protection(json!({})), Ledger::default());
+    let unknown = Finding { patterns: Vec::new(), ..finding(Flood::Ntp) };
+    ledger.add(&protection, Finding { target: "203.0.113.11/32".parse().unwrap(), ..unknown.clone() }, 0);
+    ledger.add(&protection, unknown.clone(), 0);
+    ledger.add(&protection, finding(Flood::Ntp), 500);
+    assert_eq!(phases(&ledger), [Unmitigated, Expired, Enforced]);
+    ledger.add(&protection, unknown, 3_000);
+    assert_eq!(phases(&ledger), [Unmitigated, Expired, Enforced, Unmitigated]);
 }
 
 #[test]
