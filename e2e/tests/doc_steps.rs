@@ -1,4 +1,5 @@
 //! Reads the steps that a page of the manual gives in its code blocks.
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::path::Path;
 

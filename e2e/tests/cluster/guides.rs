@@ -116,9 +116,10 @@ fn follow(cluster: &Cluster, page: &str) -> usize {
 #[test]
 fn the_guides_show_the_real_output_of_the_demo_cluster() {
     let cluster = Cluster::demo("sld").unwrap();
+    let loopback = Regex::new(r"^https://127\.0\.0\.1(:[0-9]+)?$").unwrap();
     for kubectl in ["kubectl".to_owned(), repository().join("e2e/cluster/k").display().to_string()] {
         let servers = run(&cluster, repository(), &format!("{kubectl} config view -o jsonpath={{..server}}"));
-        assert!(Regex::new(r"^https://127\.0\.0\.1(:[0-9]+)?$").unwrap().is_match(&servers), "{servers}");
+        assert!(loopback.is_match(&servers), "{servers}");
     }
     for page in PAGES {
         assert_ne!(follow(&cluster, page), 0, "{page} has no commands");
