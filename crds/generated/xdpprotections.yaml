@@ -144,7 +144,9 @@ spec:
                 - Observe
                 type: string
               neverDrop:
-                description: Source addresses that no mitigation on a node drops. XdpFilters and a router's rules still apply to them.
+                description: >-
+                  Source addresses that no mitigation on a node drops. XdpFilters and a router's
+                  rules still apply to them.
                 nullable: true
                 properties:
                   cidrs:
