@@ -88,7 +88,14 @@ pub fn a_service_is_served_edited_and_released(server: &Server) {
     expect_event(server, "brief", "AddressAssigned");
     apply(server, "brief", json!({"ports": [{"port": 81}]}));
     expect_generated(server, "brief", ".spec.ports[*].port", "81");
-    expect(server, "brief", Some(&ip), "NoNodes");
+    // No node has an agent. Such nodes count only once they are a minute old, and this test can take that long to get here.
+    let lacks_nodes = |service: &Value| {
+        let condition = &service["status"]["conditions"][0];
+        address(service) == Some(&ip)
+            && condition["type"] == "sluice.dev/Ready"
+            && matches!(condition["reason"].as_str(), Some("NoNodes" | "Unreachable"))
+    };
+    server.cluster.wait_for("service", "brief", PATIENCE, lacks_nodes).unwrap();
     apply(server, "brief", json!({"type": "ClusterIP", "loadBalancerClass": null}));
     expect_generated(server, "brief", ".metadata.name", "");
     let is_clean = |service: &Value| service["status"] == json!({"loadBalancer": {}});
