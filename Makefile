@@ -86,7 +86,7 @@ test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 
 
 test-upgrade: build-tests ## upgrade from the programs of the previous release and roll back, under traffic (needs the git history)
 	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
-	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster:: $(ALONE)
+	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster::install_upgrade $(ALONE)
 	$(WITH_FORMER) cargo test --workspace --test e2e -- faults::upgrade:: $(ALONE)
 
 test-cni: build-tests ## filters, Services and protection on real Cilium and on a network like Flannel's (TESTS=filter)
