@@ -194,8 +194,8 @@ impl World {
 
     /// Copies the logs of Sluice's pods, the objects and the LAN's capture to a directory that outlives the cluster.
     pub fn save_logs(&self) -> PathBuf {
-        let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("chaos-{}", self.seed));
-        _ = std::fs::remove_dir_all(&directory);
+        let name = format!("chaos-{}-{}", self.seed, jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S"));
+        let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         std::fs::create_dir_all(&directory).unwrap();
         self.keep_logs();
         for log in std::fs::read_dir(self.lan.cluster.state().join("kept-logs")).unwrap().map(Result::unwrap)
