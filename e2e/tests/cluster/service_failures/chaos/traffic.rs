@@ -23,7 +23,7 @@ use crate::cluster::{NODES, address};
 const TICK: Duration = Duration::from_millis(125);
 /// Allows for one lost SYN.
 pub const CONNECT_TIMEOUT: f64 = 1.8;
-/// Longer than TCP's backoff after the longest partition.
+/// Longer than TCP's backoff after the longest single outage.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
 const HELD_FOR: f64 = 45.0;
 /// Each connection takes the next one. On a reused port, conntrack would send it to the pod of a failed earlier connection, with or

@@ -1,6 +1,7 @@
 //! Checks that a VIP does as well as the node port of a healthy node, and that Ready tells the truth.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 
 use super::super::history::Node;
 use super::super::journal::{Attempt, Entries, Interruption, Pod, Span, State, Target};
@@ -43,7 +44,8 @@ pub fn faults(journal: &Entries) -> Vec<Fault> {
         journal.interruptions.iter().filter(|one| one.node.is_none() && !may_be_interrupted(journal, one))
     {
         let kind = if one.error.is_some() { FaultKind::ConnectionLost } else { FaultKind::ConnectionStalled };
-        let outcome = one.error.clone().unwrap_or_else(|| format!("{:.0} s", one.until - one.from));
+        let outcome =
+            format!("{} after {:.1} s", one.error.as_deref().unwrap_or("answered"), one.until - one.from);
         let path = format!(
             "opened at {:.1} from port {} through {:?} to {}",
             one.opened, one.port, one.carrier, one.pod
@@ -119,15 +121,17 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
     if pod.deleted < one.until + CHANGE_TIME || target.until < one.until {
         return true;
     }
+    let is_on_path =
+        |node: Node| pod.node == node || (one.carrier == Some(node) && !was_avoidable(journal, one, node));
+    let outages = journal.spans.iter().filter(|span| {
+        span.touches(one.opened, one.until, 0.0) && span.state.failed_node().is_some_and(is_on_path)
+    });
     let excuses = |span: &Span| {
-        let Some(node) = span.state.failed_node().filter(|_| span.touches(one.opened, one.until, 0.0)) else {
-            return false;
-        };
-        let is_on_path =
-            pod.node == node || (one.carrier == Some(node) && !was_avoidable(journal, one, node));
         let loses_state = matches!(span.state, State::Off(_) | State::Replaced(_));
-        is_on_path && (loses_state || (one.error.is_none() && span.touches(one.from, one.until, MAX_STALL)))
+        loses_state || (one.error.is_none() && span.touches(one.from, one.until, MAX_STALL))
     };
+    let timed_out_in_backoff = one.error == Some(ErrorKind::TimedOut.to_string())
+        && one.until < retransmission_due(one.from, outages.clone());
     let fails_alike = |control: &Interruption| {
         let is_same_path = control.pod == one.pod && control.node == one.carrier.or(control.node);
         let overlaps = control.from < one.until + NEAR && one.from < control.until + NEAR;
@@ -144,8 +148,16 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
         || has_stale_record
         || lacks_agents(journal, one.from, one.until)
         || relies_on_outdated_node(journal, one.from)
-        || journal.spans.iter().any(excuses)
+        || outages.clone().any(excuses)
+        || timed_out_in_backoff
         || journal.interruptions.iter().any(fails_alike)
+}
+
+/// Returns the time by which a request that was sent at `from` must have met a working path. `outages` are sorted by their start.
+///
+/// TCP doubles its pause after each loss, so the next attempt after an outage may take as long again.
+fn retransmission_due<'a>(from: f64, outages: impl Iterator<Item = &'a Span>) -> f64 {
+    outages.fold(from, |due, span| if span.from <= due { due.max(2.0 * span.until - from) } else { due })
 }
 
 /// Whether a node is silent while the one that attracts the traffic may have no agent to lead around it.
@@ -221,4 +233,15 @@ fn ready_while_down(journal: &Entries, target: usize) -> Option<f64> {
         let due = journal.after_outages(from, MAX_DOWN_WHILE_READY, |_| false);
         run.iter().find(|one| one.error.is_some() && one.at > due && is_ready(one.at)).map(|one| one.at)
     })
+}
+
+#[test]
+fn only_outages_that_the_backoff_can_meet_postpone_a_retransmission() {
+    let due = |outages: &[(f64, f64)]| {
+        let spans = outages.iter().map(|&(from, until)| Span { state: State::Partitioned("a"), from, until });
+        retransmission_due(10.0, Vec::from_iter(spans).iter())
+    };
+    assert_eq!(due(&[(1.0, 5.0), (12.0, 40.0)]), 10.0);
+    assert_eq!(due(&[(9.0, 30.0), (51.0, 80.0)]), 50.0);
+    assert_eq!(due(&[(9.0, 30.0), (31.0, 55.0)]), 100.0);
 }
