@@ -79,17 +79,39 @@ impl Detours {
                 _ => receivers.push(own),
             }
         }
+        if is_udp {
+            receivers.truncate(1);
+            return receivers;
+        }
         earlier.retain(|standby| !matches!(standby, Receiver::Backend(gone) if !backends.all.contains(gone)));
-        // The last receiver stays last, because it takes the connections that no receiver has recorded.
         for standby in earlier {
-            if !receivers.contains(&standby) && receivers.len() <= MAX_PREVIOUS {
-                receivers.extend((receivers.len() == 1).then(|| receivers[0]));
-                receivers.insert(receivers.len() - 1, standby);
+            if receivers.contains(&standby) {
+                continue;
+            }
+            // The last receiver stays last, because it takes the connections that no receiver has recorded.
+            let mut extended = receivers.clone();
+            extended.extend((receivers.len() == 1).then(|| receivers[0]));
+            extended.insert(extended.len() - 1, standby);
+            if self.compacted(extended.clone()).len() <= 1 + MAX_PREVIOUS {
+                receivers = extended;
             }
         }
-        if !is_udp {
-            self.bypass_silent(&mut receivers);
+        let mut receivers = self.compacted(receivers);
+        if receivers.len() > 1 + MAX_PREVIOUS {
+            receivers.drain(MAX_PREVIOUS..receivers.len() - 1);
+        } else if let ([only], Some(owner)) = (&receivers[..], planned.first())
+            && *only != Receiver::Backend(*owner)
+            && self.backends.get(owner).is_some_and(|detour| !detour.has_connections)
+        {
+            // A standby records its connections only if it is asked, and it needs the records once the owner answers.
+            receivers.push(*only);
         }
+        receivers
+    }
+
+    /// Removes the receivers that a TCP slot must not ask: silent ones, and those that it has asked already.
+    fn compacted(&self, mut receivers: Vec<Receiver>) -> Vec<Receiver> {
+        self.bypass_silent(&mut receivers);
         // A returned packet continues behind the sender's first entry, so a second request to that backend would loop.
         let last = receivers.pop();
         let mut asked = Vec::new();
@@ -100,17 +122,6 @@ impl Detours {
         });
         receivers.extend(last);
         receivers.dedup();
-        if is_udp {
-            receivers.truncate(1);
-        } else if receivers.len() > 1 + MAX_PREVIOUS {
-            receivers.drain(MAX_PREVIOUS..receivers.len() - 1);
-        } else if let ([only], Some(owner)) = (&receivers[..], planned.first())
-            && *only != Receiver::Backend(*owner)
-            && self.backends.get(owner).is_some_and(|detour| !detour.has_connections)
-        {
-            // A standby records its connections only if it is asked, and it needs the records once the owner answers.
-            receivers.push(*only);
-        }
         receivers
     }
 
@@ -202,6 +213,32 @@ mod tests {
                     detours.receivers(slot, &planned, &backends, false),
                     expected.map(Receiver::Backend)
                 );
+            }
+        }
+    }
+
+    #[test]
+    fn a_standby_keeps_its_connections_when_one_of_two_failed_backends_recovers() {
+        let all @ [failed, live, silent] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
+        let chain = |is_over: bool, slot: u32, planned: &[IpAddr]| {
+            let usable = if is_over { vec![failed, live] } else { vec![live] };
+            let detours = Detours {
+                backends: [(failed, is_over), (silent, false)]
+                    .map(|(backend, is_over)| (backend, Detour { is_over, has_connections: true }))
+                    .into(),
+                silent: [silent].into(),
+                standby_sets: [(failed, vec![vec![live]]), (silent, vec![usable.clone(), vec![live]])].into(),
+                ..Detours::default()
+            };
+            detours.receivers(slot, planned, &Backends { all: all.to_vec(), usable }, false)
+        };
+        // Each number stands for one list of backends, in base 3.
+        for (length, number) in (1..=4).flat_map(|length| (0..3_usize.pow(length)).map(move |n| (length, n)))
+        {
+            let planned = Vec::from_iter((0..length).map(|digit| all[number / 3_usize.pow(digit) % 3]));
+            for slot in 0..8 {
+                let (during, after) = (chain(false, slot, &planned), chain(true, slot, &planned));
+                assert!(after.contains(&during[0]), "{planned:?}: {during:?} became {after:?}");
             }
         }
     }
