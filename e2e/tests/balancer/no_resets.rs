@@ -97,9 +97,13 @@ impl Test {
         new.iter().for_each(|(_, node)| *shares.entry(*node).or_default() += 1);
         let mut held = self.held.lock().unwrap();
         held.open.extend(new);
+        let assert_intact = |held: &Held| {
+            assert!(held.broken.is_empty(), "{step}: {:?}{}", held.broken, self.lan.fleet.log_tails());
+        };
+        assert_intact(&held);
         for _ in 0..held.open.len() {
             held.exchange_one();
-            assert!(held.broken.is_empty(), "{step}: {:?}{}", held.broken, self.lan.fleet.log_tails());
+            assert_intact(&held);
         }
         println!("{step}: {} connections, 0 broken; the new ones went to {shares:?}", held.open.len());
         shares
@@ -220,4 +224,30 @@ fn no_planned_change_resets_a_connection() {
         held.broken.iter().find(|(node, _)| *node != 5)
     );
     assert_eq!(held.broken.len(), own, "a killed backend costs its own connections");
+}
+
+#[test]
+fn a_backend_that_dropped_a_syn_does_not_claim_the_connection_later() {
+    let mut test = Test::start();
+    let _servers = [3, 4].map(|number| test.lan.serve(number, "::", 80));
+    test.set_backends(&[(3, 1)], 1);
+    test.set_backends(&[(3, 0), (4, 1)], 1);
+    let rule = "ip saddr 198.51.100.2 tcp dport 80 tcp flags syn counter drop";
+    sh(
+        test.lan.node(4),
+        &format!("nft 'table inet lost {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}'"),
+    );
+    let open = || Connection::open(SocketAddr::new(VIPS[0].parse().unwrap(), 80), PATIENCE).unwrap();
+    let opening = test.lan.client.spawn(open);
+    test.lan.wait_until("node 4 drops the SYN", || {
+        !sh(test.lan.node(4), "nft list ruleset").contains("packets 0")
+    });
+    let dropped = Instant::now();
+    test.set_backends(&[(3, 1), (4, 0)], 1);
+    test.held.lock().unwrap().open.push_back((opening.join().unwrap(), 3));
+    test.verify("the repeated SYN reached another backend", 0);
+    sh(test.lan.node(4), "nft delete table inet lost");
+    std::thread::sleep(Duration::from_millis(5_500).saturating_sub(dropped.elapsed()));
+    test.set_backends(&[(3, 0), (4, 1)], 1);
+    test.verify("the slot returns", 0);
 }

@@ -1,4 +1,4 @@
-//! Keeps the program's records of this node's connections equal to conntrack.
+//! Keeps the program's records of this node's connections equal to conntrack, and expires the records of SYNs.
 //!
 //! The program does not see every connection end. With a stale record, this node would take a later connection from the same
 //! client port away from the backend that has it. Nor has it recorded the connections that are older than their slot's drain. This
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use sluice_datapath::{ConnectionRecords, tracked_connections};
+use sluice_datapath::{ConnectionRecords, HandshakeAges, tracked_connections};
 use sluice_plan::NodePlan;
 use sluice_plan::protocol::TCP;
 use tokio::sync::watch;
@@ -26,8 +26,26 @@ use crate::datapath_thread::DatapathHandle;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The agent adds records only up to this number, so that they displace none that the program has made.
 const MAX_RECORDS: usize = sluice_abi::MAX_CONNECTIONS as usize / 2;
+/// TCP repeats a SYN-ACK after 1 and 3 s, so a handshake that a failover interrupts ends within this time.
+const HANDSHAKE_SECONDS: u32 = 4;
 
-/// Runs until the data plane's thread ends.
+/// Forgets the SYNs that no second packet has followed. Runs until the data plane's thread ends.
+///
+/// A backend may drop a SYN, and the client's next one may reach another backend. If the slot returned, the first backend would claim
+/// that connection and reset it. This needs no conntrack, which a CNI may bypass and which is slow to read on a busy node.
+pub async fn expire_handshakes(kernel: DatapathHandle) -> anyhow::Result<()> {
+    let (mut ages, mut last_failure) = (HandshakeAges::default(), LastFailure::default());
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        let Some(handshakes) = kernel.call(|datapath| datapath.handshakes()).await? else { continue };
+        let expired;
+        (expired, ages) =
+            spawn_blocking(move || (handshakes.expire(&mut ages, HANDSHAKE_SECONDS), ages)).await?;
+        last_failure.note(expired.context("cannot expire the records of SYNs"));
+    }
+}
+
+/// Compares the records with conntrack until the data plane's thread ends.
 pub async fn run(
     kernel: DatapathHandle,
     plan: watch::Receiver<Arc<NodePlan>>,

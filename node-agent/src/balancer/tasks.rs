@@ -103,6 +103,7 @@ impl BalancerTasks {
         );
         tasks.spawn(empty_services::run(VipRoutes::open()?, plan.clone()));
         tasks.spawn(connection_records::run(datapath.clone(), plan.clone(), assessed.clone()));
+        tasks.spawn(connection_records::expire_handshakes(datapath.clone()));
         tasks.spawn(service_states::run(datapath.clone(), plan, assessed, telemetry.clone()));
         tasks.spawn(fragments::run(datapath.clone()));
         tasks.spawn(backend_setup::run(Netlink::open()?, store, view, telemetry.clone()));

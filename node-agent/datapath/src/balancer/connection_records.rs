@@ -4,26 +4,21 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
-use sluice_abi::MAX_HANDSHAKES;
-
+use super::Handshakes;
 use crate::bpf;
-
-/// The low bit of a handshake entry, which is not part of the fingerprint.
-const CLOSING: u64 = 1;
 
 pub struct ConnectionRecords {
     /// The seed of the fingerprints.
     pub seed: u64,
     pub(crate) connections: OwnedFd,
-    pub(crate) handshakes: OwnedFd,
+    pub(crate) handshakes: Handshakes,
 }
 
 impl ConnectionRecords {
     pub fn fingerprints(&self) -> io::Result<BTreeSet<u64>> {
-        let (open, changing) =
-            (bpf::read_all(self.connections.as_fd())?, bpf::array_values(self.handshakes.as_fd())?);
-        let words = open.iter().filter_map(|(key, _)| key.first_chunk()).chain(changing.as_chunks().0);
-        Ok(words.map(|word| u64::from_ne_bytes(*word) & !CLOSING).filter(|word| *word != 0).collect())
+        let open = bpf::read_all(self.connections.as_fd())?;
+        let open = open.iter().filter_map(|(key, _)| key.first_chunk()).map(|word| u64::from_ne_bytes(*word));
+        Ok(open.chain(self.handshakes.fingerprints()?).collect())
     }
 
     pub fn add(&self, fingerprint: u64) -> io::Result<()> {
@@ -31,11 +26,7 @@ impl ConnectionRecords {
     }
 
     pub fn remove(&self, fingerprint: u64) -> io::Result<()> {
-        let (index, mut entry) = (((fingerprint >> 32) as u32 % MAX_HANDSHAKES).to_ne_bytes(), [0; 8]);
-        bpf::lookup(self.handshakes.as_fd(), &index, &mut entry)?;
-        if u64::from_ne_bytes(entry) & !CLOSING == fingerprint {
-            bpf::update(self.handshakes.as_fd(), &index, &[0; 8])?;
-        }
+        self.handshakes.remove(fingerprint)?;
         match bpf::delete(self.connections.as_fd(), &fingerprint.to_ne_bytes()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,

@@ -10,7 +10,7 @@ use sluice_plan::{BalancerPart, Hash, Hook, NodePlan};
 use super::loaded_program::{LoadedProgram, Serving};
 use super::{Datapath, Staged};
 use crate::balancer::{
-    ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Detours, Image, KernelImage,
+    ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Detours, Handshakes, Image, KernelImage,
 };
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
@@ -88,8 +88,13 @@ impl Datapath {
         Some(ConnectionRecords {
             seed: self.state.limit_seed,
             connections: self.pinned.on_demand(SharedMap::Connections)?,
-            handshakes: self.pinned.on_demand(SharedMap::Handshakes)?,
+            handshakes: self.handshakes()?,
         })
+    }
+
+    /// Returns the recorded SYNs of all backends, or `None` if no load balancer has run on this node.
+    pub fn handshakes(&self) -> Option<Handshakes> {
+        self.pinned.on_demand(SharedMap::Handshakes).map(Handshakes)
     }
 
     /// Returns the program's own record of the slots in use, if another program may forward connections without conntrack.

@@ -2,7 +2,7 @@
 
 use etherparse::{PacketBuilder, TcpOptionElement};
 use sluice_compile::balance::Flow;
-use sluice_datapath::{Datapath, LocalInterface};
+use sluice_datapath::{Datapath, HandshakeAges, LocalInterface};
 use sluice_policy::VipPort;
 
 use crate::balancer::{BACKEND, VIP, balancer, plan_of};
@@ -32,6 +32,14 @@ fn connect_from(port: u16) {
     let mut frame = Vec::new();
     let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(CLIENT, VIP.octets(), 64);
     header.tcp(port, 80, 1, 1000).syn().write(&mut frame, &[]).unwrap();
+    assert!(passes("eth0", &frame));
+}
+
+fn acknowledge_from(port: u16, is_last: bool) {
+    let mut frame = Vec::new();
+    let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(CLIENT, VIP.octets(), 64);
+    let header = header.tcp(port, 80, 2, 1000).ack(1);
+    (if is_last { header.fin() } else { header }).write(&mut frame, &[]).unwrap();
     assert!(passes("eth0", &frame));
 }
 
@@ -93,15 +101,30 @@ fn beside_another_program_connections_are_recorded_in_slots_that_do_not_drain() 
         let eth = interface(world);
         let (_cni, datapath) = (attach_last_at_egress(&eth[0]), node(world, &eth));
         let recorded_after = |is_last| {
-            let mut frame = Vec::new();
-            let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(CLIENT, VIP.octets(), 64);
-            let header = header.tcp(5000, 80, 2, 1000).ack(1);
-            (if is_last { header.fin() } else { header }).write(&mut frame, &[]).unwrap();
-            assert!(passes("eth0", &frame));
+            acknowledge_from(5000, is_last);
             datapath.own_connection_records().unwrap().fingerprints().unwrap().len()
         };
         assert_eq!(recorded_after(false), 0, "an ACK without a SYN");
         connect_from(5000);
         assert_eq!([false, true].map(recorded_after), [1, 0]);
+    });
+}
+
+#[test]
+fn only_a_syn_without_a_second_packet_expires() {
+    world::run(|world| {
+        let eth = interface(world);
+        let (_cni, datapath) = (attach_last_at_egress(&eth[0]), node(world, &eth));
+        let mut ages = HandshakeAges::default();
+        let mut recorded_after = |calls| {
+            (0..calls).for_each(|_| datapath.handshakes().unwrap().expire(&mut ages, 4).unwrap());
+            datapath.own_connection_records().unwrap().fingerprints().unwrap().len()
+        };
+        [5000, 5001].into_iter().for_each(connect_from);
+        assert_eq!(recorded_after(4), 2);
+        acknowledge_from(5000, false);
+        assert_eq!(recorded_after(1), 1, "the slow handshake stays");
+        connect_from(5001);
+        assert_eq!([4, 1, 10].map(recorded_after), [2, 1, 1], "a repeated SYN gets a new lifetime");
     });
 }

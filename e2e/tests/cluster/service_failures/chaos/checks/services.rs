@@ -20,7 +20,7 @@ const AGENT_RESTART_TIME: f64 = 10.0;
 /// A failure of the node ports this close to one of the VIP has the same cause.
 const NEAR: f64 = 2.0;
 /// The time for which a node remembers a SYN that its Service proxy has dropped.
-const RECORD_TIME: f64 = 10.0;
+const RECORD_TIME: f64 = 5.0;
 /// The time that the nodes' own checks need to find a node without a pod, and one with a new pod.
 const POD_CHECK_TIME: f64 = 8.0;
 /// A VIP that answers nothing for this long must not be Ready.
