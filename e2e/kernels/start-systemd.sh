@@ -14,7 +14,8 @@ mkdir /etc/systemd/system/multi-user.target.wants
 ln -s ../job.service /etc/systemd/system/multi-user.target.wants/
 cat > /etc/systemd/system/job.service <<UNIT
 [Unit]
-After=multi-user.target
+# The job configures the network. multi-user.target does not wait for units without default dependencies.
+After=multi-user.target network-pre.target
 [Service]
 Environment=PATH=$PATH HOME=$HOME
 ExecStart=/bin/bash /run/job/command
