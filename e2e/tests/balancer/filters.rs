@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::clients::Clients;
+use sluice_proto::v1::ListRequest;
 
 use super::fixture::{CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 use super::traffic::to_vip;
@@ -20,6 +22,7 @@ spec:
 ";
 
 pub fn a_pass_reaches_the_balancer_and_a_drop_does_not(shop: &Shop) {
+    let unfiltered = applied_plan(shop).unwrap();
     shop.fleet.write_policy("front.yaml", FILTER).unwrap();
     shop.fleet.wait_ready("front", 1, "", PATIENCE).unwrap();
     let balanced = |port: &str| -> u64 {
@@ -48,4 +51,15 @@ pub fn a_pass_reaches_the_balancer_and_a_drop_does_not(shop: &Shop) {
         panic!("{error:#}: {passed} passed, {balanced} balanced{}", shop.log_tails())
     });
     std::fs::remove_file(shop.fleet.policies().join("front.yaml")).unwrap();
+    // The node drops datagrams until it has applied the deletion, and later steps count every datagram.
+    eventually(PATIENCE, || Ok((applied_plan(shop)? == unfiltered).then_some(())))
+        .unwrap_or_else(|error| panic!("the deleted filter remains: {error:#}{}", shop.log_tails()));
+}
+
+/// Returns the hash of the plan that the balancer node has applied.
+fn applied_plan(shop: &Shop) -> anyhow::Result<String> {
+    shop.fleet.ask(async |mut operator| {
+        let nodes = operator.list_nodes(ListRequest::default()).await?.into_inner().nodes;
+        Ok(nodes.into_iter().find(|node| node.name == "edge-1").context("edge-1 is unknown")?.plan_hash)
+    })
 }

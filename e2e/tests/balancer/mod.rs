@@ -33,8 +33,8 @@ fn a_balancer_follows_its_spec_from_creation_to_deletion() {
     traffic::shares_follow_the_weights_and_counters_are_exact(&shop);
     traffic::packets_to_other_addresses_arrive_unchanged(&shop);
     filters::a_pass_reaches_the_balancer_and_a_drop_does_not(&shop);
-    tunnels::a_backend_decapsulates_only_packets_from_its_balancers(&shop);
     tunnels::oversize_packets_are_dropped_and_counted(&shop);
+    tunnels::a_backend_decapsulates_only_packets_from_its_balancers(&shop);
     health::a_killed_backend_is_removed_in_time_and_affects_only_its_clients(&mut shop);
     health::a_recovered_backend_gets_traffic_again(&mut shop);
     health::without_a_healthy_backend_packets_are_dropped_and_counted(&mut shop);
