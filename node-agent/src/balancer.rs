@@ -16,6 +16,7 @@ mod health_checks;
 mod last_failure;
 pub mod next_hops;
 mod node_view;
+mod scan_pause;
 mod service_states;
 mod tasks;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use sluice_datapath::{ConnectionRecords, HandshakeAges, tracked_connections};
@@ -20,7 +20,8 @@ use tokio::time::sleep;
 
 use super::assessment::Assessment;
 use super::last_failure::LastFailure;
-use super::service_states::{DrainingSlots, SCAN_BACKOFF_FACTOR, flow_of};
+use super::scan_pause::with_pause;
+use super::service_states::{DrainingSlots, flow_of};
 use crate::datapath_thread::DatapathHandle;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -70,13 +71,12 @@ pub async fn run(
         let Some(records) = tracked.await? else {
             continue;
         };
-        let begun = Instant::now();
         let (plan, states) = (plan.borrow().clone(), assessment.borrow().clone());
-        let swept =
-            spawn_blocking(move || sweep(&records, &before, &DrainingSlots::asked(&plan, &states))).await?;
+        let scan = move || sweep(&records, &before, &DrainingSlots::asked(&plan, &states));
+        let swept;
+        (swept, pause) = spawn_blocking(move || with_pause(INTERVAL, scan)).await?;
         last_failure
             .note(swept.map(|now| untracked = now).context("cannot update the records of connections"));
-        pause = INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);
     }
 }
 

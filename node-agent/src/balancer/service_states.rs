@@ -17,12 +17,11 @@ use tokio::time::{Instant, sleep_until};
 
 use super::assessment::{Assessment, BackendState, Proxy};
 use super::last_failure::LastFailure;
+use super::scan_pause::with_pause;
 use crate::datapath_thread::DatapathHandle;
 
 /// Conntrack is read this often while a slot drains from this node.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
-/// With a large table, a scan waits this multiple of its own duration instead.
-pub const SCAN_BACKOFF_FACTOR: u32 = 50;
 /// Without conntrack, a slot is busy for this long after a packet. Cilium forgets an idle TCP connection after 8,000 s.
 const TCP_IDLE_TIME: Duration = Duration::from_secs(8_192);
 /// Conntrack's default for a UDP session.
@@ -44,10 +43,11 @@ pub async fn run(
         if Instant::now() >= scan_at {
             let (begun, plan, states) = (Instant::now(), plan.borrow().clone(), states.clone());
             let active = kernel.call(|datapath| datapath.active_slots()).await?;
-            let scanned = tokio::task::spawn_blocking(move || scan(&plan, &states, active.as_ref())).await?;
+            let paced = move || with_pause(SCAN_INTERVAL, || scan(&plan, &states, active.as_ref()));
+            let (scanned, pause) = tokio::task::spawn_blocking(paced).await?;
             idle = scanned.as_ref().cloned().unwrap_or_default();
             last_failure.note(scanned.map(drop));
-            scan_at = begun + SCAN_INTERVAL.max(begun.elapsed() * SCAN_BACKOFF_FACTOR);
+            scan_at = begun + pause;
         }
         let has_kube_proxy = states.values().any(|state| state.has_kube_proxy);
         let has_cilium = states.values().any(|state| state.has_cilium);
