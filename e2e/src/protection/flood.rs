@@ -4,6 +4,7 @@
 
 use std::io::Read;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -49,8 +50,11 @@ pub struct Outcome {
 }
 
 impl Flooding {
+    /// Each call sends other frames. A node would take repeated ones for the retries of an earlier flood, and admit some.
     pub fn of(fleet: &Fleet, flood: Flood, target: IpAddr) -> anyhow::Result<Flooding> {
-        Flooding::start(fleet, move |number| flood.frame(number, target))
+        static STARTED: AtomicU64 = AtomicU64::new(0);
+        let first = STARTED.fetch_add(1, Ordering::Relaxed) << 40;
+        Flooding::start(fleet, move |number| flood.frame(first | number, target))
     }
 
     /// Sends the frames that `frame` makes from their numbers, at [`FLOOD_RATE`] over all edges.
