@@ -16,6 +16,7 @@ use sluice_plan::{ControlEndpoint, Fleet};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
 use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 pub use self::client::{short_watches, watching_client};
@@ -115,9 +116,32 @@ pub fn watch_cluster(
     receiver
 }
 
+/// Everything from which a [`Desired`] is built.
+struct Reader {
+    stores: Stores,
+    config_maps: ConfigMaps,
+    given: StaticConfig,
+    seen: Seen,
+}
+
+impl Reader {
+    /// Reads on a blocking thread. A large list takes seconds to parse, and raft heartbeats share the runtime.
+    async fn read(mut self) -> Option<(Reader, Desired)> {
+        let read = spawn_blocking(move || {
+            let mut desired = self.stores.desired(&self.given, &mut self.seen);
+            desired.listed = desired.listed.min(self.config_maps.listed());
+            desired.lists = lists(&desired, &mut self.config_maps);
+            (self, desired)
+        });
+        let (mut reader, mut desired) = read.await.ok()?;
+        reader.stores.pods.read(&mut desired, EXTRAS).await;
+        Some((reader, desired))
+    }
+}
+
 async fn publish(
-    mut stores: Stores,
-    mut config_maps: ConfigMaps,
+    stores: Stores,
+    config_maps: ConfigMaps,
     given: StaticConfig,
     mut changes: mpsc::Receiver<()>,
     mut endpoint_changes: mpsc::Receiver<()>,
@@ -133,12 +157,9 @@ async fn publish(
         return;
     }
     stores.wait_for_extras().await;
-    let mut seen = Seen::default();
-    loop {
-        let mut desired = stores.desired(&given, &mut seen);
-        desired.listed = desired.listed.min(config_maps.listed());
-        desired.lists = lists(&desired, &mut config_maps);
-        stores.pods.read(&mut desired, EXTRAS).await;
+    let mut reader = Reader { stores, config_maps, given, seen: Seen::default() };
+    while let Some((next, desired)) = reader.read().await {
+        reader = next;
         let next_batch = sleep(MAX_BATCH_TIME.min(BATCH_TIME_PER_SERVICE * desired.endpoints.len() as u32));
         sender.send_if_modified(|current| {
             let changed = **current != desired;

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use notify::{RecursiveMode, Watcher};
 use sluice_index::{Desired, Problem};
 use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::scan::Directory;
@@ -81,6 +82,7 @@ struct Followed {
 }
 
 impl Followed {
+    /// Scans after each change, on a blocking thread. A large list takes seconds to parse, and raft heartbeats share the runtime.
     async fn follow(mut self, mut events: mpsc::Receiver<()>, sender: watch::Sender<Arc<Desired>>) {
         loop {
             tokio::select! {
@@ -95,7 +97,13 @@ impl Followed {
             if self.directory.lacks_a_file() {
                 sleep(DELETION_GRACE).await;
             }
-            self.refresh(&sender);
+            let sender = sender.clone();
+            let scan = spawn_blocking(move || {
+                self.refresh(&sender);
+                self
+            });
+            let Ok(scanned) = scan.await else { return };
+            self = scanned;
         }
     }
 
@@ -226,6 +234,24 @@ mod tests {
             drop(writer);
             assert_eq!(names_with(&mut desired, "c").await, ["a", "c", "other"]);
         }
+    }
+
+    /// A reader of the channel stands in for a large list or a slow disk: it keeps the scan from ending.
+    #[tokio::test]
+    async fn other_tasks_run_during_a_scan() {
+        let place = tempfile::tempdir().expect("a directory");
+        let mut desired = watch(place.path(), None, None).await.expect("watched");
+        let (reader, (release, released)) = (desired.clone(), std::sync::mpsc::sync_channel(0));
+        let holder = std::thread::spawn(move || {
+            let _held = reader.borrow();
+            released.iter().next().is_some() && released.recv_timeout(PATIENCE).is_ok()
+        });
+        release.send(()).expect("held");
+        fs::write(place.path().join("a.yaml"), filter("a")).expect("written");
+        sleep(20 * QUIET).await;
+        _ = release.send(());
+        assert!(holder.join().expect("no panic"), "the scan blocked the runtime");
+        assert_eq!(names_with(&mut desired, "a").await, ["a"]);
     }
 
     #[tokio::test]
