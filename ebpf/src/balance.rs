@@ -95,7 +95,7 @@ fn without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry) -> Op
 #[inline(always)]
 fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
     if packet.decapsulated != signal::ASK || has_connection(context, packet, THIS_NODE) != 0 {
-        delivery::record(packet, service);
+        delivery::record(context, packet, service);
         return None;
     }
     let entropy = Flow::of(packet).ring_hash(service) as u32;
@@ -157,7 +157,7 @@ fn forward(
     signal: u32,
 ) -> (u32, Counted) {
     if target.hop.state == HopState::Local as u8 {
-        delivery::record(packet, service);
+        delivery::record(context, packet, service);
         return (XDP_PASS, Counted::Pass);
     }
     if target.hop.state != HopState::Resolved as u8 {

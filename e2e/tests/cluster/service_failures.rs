@@ -166,16 +166,21 @@ impl Lan {
     /// A node must not mistake another node's connection for its own earlier one from the same port.
     fn connections_from_reused_ports_survive_a_scale_up(&self, pod: &str, vip: SocketAddr) {
         let reaches_pod = || self.client.open(vip, 10).is_ok_and(|all| all.iter().any(|one| one.pod == pod));
+        let avoids_pod = || self.client.open(vip, 10).is_ok_and(|all| all.iter().all(|one| one.pod != pod));
         self.set_ready(pod, true);
         self.wait("the pod gets connections", reaches_pod);
         self.client.reuse_ports(100);
-        self.open(&[vip], 80);
-        self.set_ready(pod, false);
-        sleep(Duration::from_secs(12));
-        let mut held = self.open(&[vip], 80);
-        self.set_ready(pod, true);
-        self.wait("the pod gets connections again", reaches_pod);
-        self.check(&mut held, "the node became a backend again");
+        // After 12 s the agent has removed the node's records. Without a pause they are still there.
+        for pause in [12, 0] {
+            self.open(&[vip], 80);
+            self.set_ready(pod, false);
+            self.wait("the pod gets no connections", avoids_pod);
+            sleep(Duration::from_secs(pause));
+            let mut held = self.open(&[vip], 80);
+            self.set_ready(pod, true);
+            self.wait("the pod gets connections again", reaches_pod);
+            self.check(&mut held, &format!("the node became a backend again after {pause} s"));
+        }
     }
 
     fn assert_refused(&self, vips: &[SocketAddr]) {

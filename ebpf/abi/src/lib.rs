@@ -17,6 +17,7 @@ mod failsafe;
 mod feature;
 mod flow;
 pub mod handover;
+pub mod handshake;
 mod headers;
 mod large;
 mod limit;

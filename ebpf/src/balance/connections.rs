@@ -9,12 +9,12 @@ use core::ptr::{read_volatile, write_volatile};
 
 use aya_ebpf::bindings::{BPF_TCP_LISTEN, BPF_TCP_TIME_WAIT, bpf_sock, xdp_md};
 use aya_ebpf::helpers::generated::bpf_tcp_check_syncookie;
-use sluice_abi::{Feature, MAX_HANDSHAKES, Target};
+use sluice_abi::{Feature, Target, handshake};
 
 use super::hash::Flow;
 use crate::constants::{enabled, limit_seed};
 use crate::established::Connection;
-use crate::frame::Frame;
+use crate::frame::{Access, Frame};
 use crate::hash::mix;
 use crate::maps::{CONNECTIONS, HANDSHAKES, SCRATCH};
 use crate::packet::{Packet, SPECIAL};
@@ -27,8 +27,6 @@ const FIN: u32 = 0x01;
 const SYN: u32 = 0x02;
 const RST: u32 = 0x04;
 const ACK: u32 = 0x10;
-/// The low bit of a handshake entry. The other bits are the fingerprint.
-const CLOSING: u64 = 1;
 
 /// Returns the `backend` of [`has_connection`] for a backend without an agent.
 #[inline(always)]
@@ -47,9 +45,37 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
     if !enabled(Feature::Balancer) {
         return 0;
     }
-    let key = key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63);
-    (track(key, flags(packet)) || (backend == THIS_NODE && packet.staged == 0 && has_socket(context, packet)))
-        as u32
+    let key = packet_key(packet, backend);
+    let is_recorded = if note_opening(key, flags(packet)) {
+        close(context, packet, key);
+        true
+    } else {
+        is_closing(context, packet, key)
+    };
+    (is_recorded || (backend == THIS_NODE && packet.staged == 0 && has_socket(context, packet))) as u32
+}
+
+/// Closes the record of this node's connection, if it has one and the packet is a FIN or RST. The result is unused.
+///
+/// A connection often ends while no balancer asks this node about it. Its record would then claim the next connection from the
+/// client's port.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn close_connection(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Balancer)) else {
+        return 0;
+    };
+    let key = packet_key(packet, THIS_NODE);
+    if CONNECTIONS.get_ptr(&key).is_some() {
+        close(context, packet, key);
+    }
+    1
+}
+
+#[inline(always)]
+pub fn is_last(packet: &Packet) -> bool {
+    flags(packet) & (FIN | RST) != 0
 }
 
 /// Updates the record of a connection that this node serves, in any slot. The result is unused.
@@ -62,17 +88,12 @@ pub extern "C" fn record_connection(packet: *const Packet) -> u32 {
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Deliveries)) else {
         return 0;
     };
-    let (key, flags) = (key(&Flow::of(packet), THIS_NODE), flags(packet));
-    if flags & (FIN | RST) == 0 {
-        return track(key, flags) as u32;
+    let key = key(&Flow::of(packet), THIS_NODE);
+    if !is_last(packet) {
+        return note_opening(key, flags(packet)) as u32;
     }
-    if let Some(handshake) = HANDSHAKES.get_ptr_mut((key >> 32) as u32 % MAX_HANDSHAKES) {
-        // SAFETY: an aligned word, which other CPUs may overwrite.
-        unsafe {
-            if read_volatile(handshake) == key {
-                write_volatile(handshake, 0);
-            }
-        }
+    if entry(key) == key {
+        set_entry(key, 0);
     }
     CONNECTIONS.remove(&key).is_ok() as u32
 }
@@ -87,39 +108,80 @@ fn flags(packet: &Packet) -> u32 {
 #[inline(always)]
 pub fn is_recorded(flow: &Flow, flags: u32, backend: u64) -> Option<bool> {
     let key = key(flow, backend);
-    let handshake = HANDSHAKES.get_ptr((key >> 32) as u32 % MAX_HANDSHAKES)?;
-    // SAFETY: an aligned word, which other CPUs may overwrite.
-    let is_unchanged =
-        flags & (SYN | FIN | RST) == 0 && unsafe { read_volatile(handshake) } & !CLOSING != key;
+    let is_unchanged = flags & (SYN | FIN | RST) == 0 && !handshake::is_of(entry(key), key);
     is_unchanged.then(|| CONNECTIONS.get_ptr(&key).is_some())
 }
 
 #[inline(always)]
 fn key(flow: &Flow, backend: u64) -> u64 {
-    flow.hash(flow.ports() ^ backend ^ limit_seed()) & !CLOSING
+    flow.hash(flow.ports() ^ backend ^ limit_seed()) & !handshake::CLOSING
 }
 
-/// A connection enters `CONNECTIONS` with the client's second packet, and leaves it with the client's FIN or RST.
+/// Test runs have records of their own.
 #[inline(always)]
-fn track(key: u64, flags: u32) -> bool {
-    let Some(handshake) = HANDSHAKES.get_ptr_mut((key >> 32) as u32 % MAX_HANDSHAKES) else { return false };
+fn packet_key(packet: &Packet, backend: u64) -> u64 {
+    key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63)
+}
+
+#[inline(always)]
+fn entry(key: u64) -> u64 {
     // SAFETY: an aligned word, which other CPUs may overwrite.
-    let (entry, set) =
-        (unsafe { read_volatile(handshake) }, |value| unsafe { write_volatile(handshake, value) });
+    HANDSHAKES.get_ptr(handshake::index(key)).map_or(0, |entry| unsafe { read_volatile(entry) })
+}
+
+#[inline(always)]
+fn set_entry(key: u64, value: u64) {
+    if let Some(entry) = HANDSHAKES.get_ptr_mut(handshake::index(key)) {
+        // SAFETY: an aligned word, which other CPUs may overwrite.
+        unsafe { write_volatile(entry, value) };
+    }
+}
+
+/// Records a SYN, and moves the record to `CONNECTIONS` with the client's second packet. Returns whether the connection is recorded
+/// as opening or open.
+#[inline(always)]
+fn note_opening(key: u64, flags: u32) -> bool {
     if flags & (SYN | ACK) == SYN {
-        set(key);
+        set_entry(key, key);
         return true;
     }
-    if entry & !CLOSING != key && CONNECTIONS.get_ptr(&key).is_none() {
-        return false;
+    if entry(key) != key {
+        return CONNECTIONS.get_ptr(&key).is_some();
     }
-    if flags & (FIN | RST) != 0 {
-        set(key | CLOSING);
-        _ = CONNECTIONS.remove(&key);
-    } else if entry == key && CONNECTIONS.insert(&key, &1, 0).is_ok() {
-        set(0);
+    if flags & (FIN | RST) == 0 && CONNECTIONS.insert(&key, &1, 0).is_ok() {
+        set_entry(key, 0);
     }
     true
+}
+
+/// Moves a record back to `HANDSHAKES` if the packet is a FIN or RST. The server may still be sending, so the record must stay.
+#[inline(always)]
+fn close(context: *mut xdp_md, packet: &Packet, key: u64) {
+    if is_last(packet)
+        && let Some((_, end)) = sequence_numbers(context, packet)
+    {
+        set_entry(key, handshake::closing(key, end.wrapping_add(1)));
+        _ = CONNECTIONS.remove(&key);
+    }
+}
+
+/// Whether the packet belongs to a connection that the client has closed. ICMP errors and later fragments have no sequence number,
+/// so their ports decide.
+#[inline(always)]
+fn is_closing(context: *mut xdp_md, packet: &Packet, key: u64) -> bool {
+    let entry = entry(key);
+    handshake::is_of(entry, key)
+        && sequence_numbers(context, packet).is_none_or(|(first, _)| handshake::admits(entry, key, first))
+}
+
+/// Returns the segment's sequence number, and the one after its data.
+#[inline(always)]
+fn sequence_numbers(context: *mut xdp_md, packet: &Packet) -> Option<(u32, u32)> {
+    (packet.tcp_flags & SPECIAL == 0).then_some(())?;
+    let frame = Frame::new(context).by(Access::Helper);
+    let [first, _, offset] = frame.read::<[u32; 3]>(packet.transport as usize + 4)?.map(u32::from_be);
+    let length = packet.end.wrapping_sub(packet.transport + (offset >> 28) * 4);
+    Some((first, first.wrapping_add(length)))
 }
 
 #[inline(always)]

@@ -1,9 +1,10 @@
 //! Records the packets that the balancer delivers to this node, for the MSS clamp, for drains and for detours.
 
+use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{ClientEnd, DELIVERY_TIME_SHIFT, Feature, Service, SlotOfVip};
 
-use super::connections::record_connection;
+use super::connections::{close_connection, is_last, record_connection};
 use super::hash::Flow;
 use crate::constants::enabled;
 use crate::maps::{ACTIVE_SLOTS, VIP_SYNS};
@@ -13,7 +14,7 @@ const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
 
 #[inline(always)]
-pub fn record(packet: &Packet, service: &Service) {
+pub fn record(context: *mut xdp_md, packet: &Packet, service: &Service) {
     if enabled(Feature::Deliveries) && packet.staged == 0 {
         record_slot(packet, service.first, (Flow::of(packet).ring_hash(service) >> 32) as u32 & service.mask);
         if packet.protocol == protocol::TCP {
@@ -22,6 +23,8 @@ pub fn record(packet: &Packet, service: &Service) {
                 record_syn(packet);
             }
         }
+    } else if is_last(packet) {
+        close_connection(context, packet);
     }
 }
 

@@ -93,7 +93,8 @@ async fn falls_silent(assessment: &mut watch::Receiver<Arc<Assessment>>, known: 
 }
 
 /// Removes the records that conntrack lacks now and lacked `before`, and returns the others that it lacks. Adds the missing records
-/// of the `draining` slots. A connection with a socket on this node needs no record.
+/// of the `draining` slots. A closing record does not count, because it may be of an earlier connection with the same ports. A
+/// connection with a socket on this node needs no record.
 fn sweep(
     records: &ConnectionRecords,
     before: &BTreeSet<u64>,
@@ -105,11 +106,12 @@ fn sweep(
         tracked_connections(|connection| {
             let fingerprint = flow_of(&connection).fingerprint(records.seed);
             let is_wanted = || connection.protocol == TCP && draining.slot_of(&connection).is_some();
-            if !untracked.remove(&fingerprint) && unrecorded.len() < room && is_wanted() {
+            if untracked.remove(&fingerprint) != Some(true) && unrecorded.len() < room && is_wanted() {
                 unrecorded.push(fingerprint);
             }
         })?;
     }
+    let untracked: BTreeSet<u64> = untracked.into_keys().collect();
     untracked.intersection(before).try_for_each(|fingerprint| records.remove(*fingerprint))?;
     unrecorded.into_iter().try_for_each(|fingerprint| records.add(fingerprint))?;
     Ok(&untracked - before)

@@ -1,6 +1,6 @@
 //! Reads and changes the records of the connections in draining slots (`ebpf/src/balance/connections.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -15,10 +15,13 @@ pub struct ConnectionRecords {
 }
 
 impl ConnectionRecords {
-    pub fn fingerprints(&self) -> io::Result<BTreeSet<u64>> {
+    /// Returns each fingerprint with whether its connection is recorded as open. The others are opening or closing.
+    pub fn fingerprints(&self) -> io::Result<BTreeMap<u64, bool>> {
         let open = bpf::read_all(self.connections.as_fd())?;
         let open = open.iter().filter_map(|(key, _)| key.first_chunk()).map(|word| u64::from_ne_bytes(*word));
-        Ok(open.chain(self.handshakes.fingerprints()?).collect())
+        let mut all: BTreeMap<u64, bool> = self.handshakes.fingerprints()?.map(|key| (key, false)).collect();
+        all.extend(open.map(|key| (key, true)));
+        Ok(all)
     }
 
     pub fn add(&self, fingerprint: u64) -> io::Result<()> {

@@ -55,7 +55,11 @@ impl Fleet {
 
     /// Returns the backend that keeps the client's packet.
     fn deliver(&self, port: u16, flags: u8) -> usize {
-        let mut frame = to_vip().frame(&tcp(port, 80, flags));
+        self.deliver_segment(&tcp(port, 80, flags))
+    }
+
+    fn deliver_segment(&self, segment: &[u8]) -> usize {
+        let mut frame = to_vip().frame(segment);
         for _ in 0..4 {
             let sent = run(&self.balancer.loaded, &frame);
             let backend = self.balancer.backend_of(sent.trace.target);
@@ -66,7 +70,7 @@ impl Fleet {
             }
             let received = run(&self.backends[number].loaded, &sent.frame_out);
             if received.verdict == XdpAction::Pass {
-                assert_eq!(received.frame_out[34..], tcp(port, 80, flags));
+                assert_eq!(received.frame_out[34..], *segment);
                 return number;
             }
             assert_eq!((received.verdict, self.has_agents), (XdpAction::Tx, true));
@@ -74,6 +78,13 @@ impl Fleet {
             frame = received.frame_out;
         }
         panic!("the packet circles");
+    }
+
+    /// Like [`Fleet::deliver`], for a segment with a sequence number and `length` bytes of data.
+    fn deliver_at(&self, port: u16, flags: u8, sequence: u32, length: usize) -> usize {
+        let mut segment = [tcp(port, 80, flags), vec![0; length]].concat();
+        segment[4..8].copy_from_slice(&sequence.to_be_bytes());
+        self.deliver_segment(&segment)
     }
 
     fn connect(&self, port: u16) -> usize {
@@ -116,6 +127,46 @@ fn connections_keep_their_backend_through_overlapping_changes() {
             [2, 2],
             "a half-closed connection stays"
         );
+    }
+}
+
+#[test]
+fn a_half_closed_connection_keeps_its_backend() {
+    for mut fleet in fleets() {
+        fleet.set(&[1, 0]);
+        for (port, last) in (1000..).zip([5_000, 0x4321_ff00, 0x4321_ffff - 1_000, u32::MAX - 500]) {
+            assert_eq!(fleet.connect(port), 1);
+            assert_eq!(fleet.deliver_at(port, FIN | ACK, last, 1_000), 1);
+            // An ACK, a repeated FIN, and data that was lost before the FIN.
+            for (flags, offset) in [(ACK, 1_001), (FIN | ACK, 0), (ACK, -4_000_000), (ACK, 1_001)] {
+                assert_eq!(fleet.deliver_at(port, flags, last.wrapping_add_signed(offset), 0), 1, "{last:x}");
+            }
+        }
+    }
+}
+
+/// Linux starts 65,537 after the end of a connection whose port it reuses from TIME_WAIT. Other starts are anywhere.
+#[test]
+fn a_backend_that_returns_does_not_claim_the_next_connection_from_a_port() {
+    const END: u32 = 0x4321_0000;
+    for mut fleet in fleets() {
+        // Backend 1 is asked about the last packet as the current backend, and not asked as the oldest one.
+        let chains = if fleet.has_agents { vec![[1, 0], [2, 1]] } else { vec![[1, 0]] };
+        let mut ports = 1000..;
+        for (chain, close) in chains.iter().flat_map(|chain| [(chain, FIN | ACK), (chain, RST)]) {
+            for (start, port) in [END + 65_537, END + (1 << 30), END - (1 << 30)].into_iter().zip(&mut ports)
+            {
+                fleet.set(&[1, 0]);
+                assert_eq!(fleet.connect(port), 1);
+                fleet.set(chain);
+                assert_eq!(fleet.deliver_at(port, close, END - 1, 0), 1);
+                fleet.set(&[2, 1]);
+                assert_eq!(fleet.deliver_at(port, SYN, start, 0), 2);
+                assert_eq!(fleet.deliver_at(port, ACK, start + 1, 0), 2);
+                fleet.set(&[1, 2]);
+                assert_eq!(fleet.deliver_at(port, ACK, start + 1, 0), 2, "{chain:?} {close} {start:x}");
+            }
+        }
     }
 }
 

@@ -5,6 +5,7 @@ pub use sluice_frames::{icmp, tcp, udp_carrying as udp};
 
 pub const FIN: u8 = 1;
 pub const SYN: u8 = 2;
+pub const RST: u8 = 4;
 pub const ACK: u8 = 16;
 pub const MORE_FRAGMENTS: u16 = 0x2000;
 
