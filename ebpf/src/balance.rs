@@ -3,7 +3,8 @@
 //! A steady ring slot needs no state, so every node chooses the same backend. `docs/design/balancer.md` describes draining.
 
 pub mod choice;
-mod connections;
+pub mod claims;
+pub mod connections;
 mod delivery;
 mod fast;
 pub mod forwarded;

@@ -5,13 +5,14 @@ use aya_ebpf::btf_maps::{Array, ArrayOfMaps, HashMap, LpmTrie, LruHashMap, PerCp
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
     ARMED_BUCKETS, Address, ArmedRules, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, Budget,
-    CLIENT_BUCKETS, ClientEnd, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS, FlowBucket,
-    FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit, LogBucket, MAX_ACTIVE_SLOTS,
-    MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS,
-    MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node, NodeAddress, PEER_BUCKETS, Pattern,
-    ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK,
-    SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS,
-    TapState, TargetKey, Trace, TrustedSource, defence_word, table,
+    CLIENT_BUCKETS, Claim, ClientEnd, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS,
+    FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit, LogBucket,
+    MAX_ACTIVE_SLOTS, MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES,
+    MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node,
+    NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
+    SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample,
+    SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, defence_word,
+    table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -180,6 +181,9 @@ pub static CONNECTIONS: LruHashMap<u64, u8, { MAX_CONNECTIONS as usize }> = LruH
 /// The same while a connection opens or closes. A SYN flood only overwrites these.
 #[btf_map]
 pub static HANDSHAKES: Array<u64, { MAX_HANDSHAKES as usize }> = Array::new();
+/// The segments that those records have just kept on this node, by acknowledgment number.
+#[btf_map]
+pub static CLAIMS: Array<Claim, { MAX_CLAIMS as usize }> = Array::new();
 /// The time of the last packet that each ring slot has delivered to this node.
 #[btf_map]
 pub static ACTIVE_SLOTS: LruHashMap<SlotOfVip, u64, { MAX_ACTIVE_SLOTS as usize }> = LruHashMap::new();

@@ -3,11 +3,15 @@
 //! It also drops a packet to such a VIP that the node routes back out of the receiving interface. That happens while kube-proxy has no
 //! rule for the VIP, and the packet would circle until its TTL ends. It drops the kernel's ICMP redirect for that packet too,
 //! which would send a client on the LAN to the node's gateway for minutes.
+//!
+//! Finally, it drops a reset that a stale connection record has caused, and removes the record. The client's next packet then reaches
+//! the backend that has the connection.
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use sluice_abi::ClientEnd;
 
+use crate::balance::{claims, connections};
 use crate::barrier::opaque;
 use crate::maps::{VIP_MSS, VIP_SYNS};
 use crate::packet::{address, ether_type, mapped, protocol};
@@ -30,6 +34,10 @@ const MAX_OPTIONS: usize = 8;
 #[inline(always)]
 pub fn sluice_clamp(context: TcContext) -> i32 {
     if is_routed_back(&context).is_some() || is_redirect(&context).is_some() {
+        return DROP;
+    }
+    if let Some(key) = claims::refuted(&context) {
+        connections::forget(key);
         return DROP;
     }
     _ = clamp(&context);

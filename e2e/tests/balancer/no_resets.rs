@@ -228,6 +228,15 @@ fn no_planned_change_resets_a_connection() {
 
 #[test]
 fn a_backend_that_dropped_a_syn_does_not_claim_the_connection_later() {
+    slot_returns_after_a_dropped_syn(Duration::from_secs(5));
+}
+
+#[test]
+fn a_backend_that_still_remembers_a_dropped_syn_does_not_reset_the_connection() {
+    slot_returns_after_a_dropped_syn(Duration::ZERO);
+}
+
+fn slot_returns_after_a_dropped_syn(pause: Duration) {
     let mut test = Test::start();
     let _servers = [3, 4].map(|number| test.lan.serve(number, "::", 80));
     test.set_backends(&[(3, 1)], 1);
@@ -242,12 +251,11 @@ fn a_backend_that_dropped_a_syn_does_not_claim_the_connection_later() {
     test.lan.wait_until("node 4 drops the SYN", || {
         !sh(test.lan.node(4), "nft list ruleset").contains("packets 0")
     });
-    let dropped = Instant::now();
     test.set_backends(&[(3, 1), (4, 0)], 1);
     test.held.lock().unwrap().open.push_back((opening.join().unwrap(), 3));
     test.verify("the repeated SYN reached another backend", 0);
     sh(test.lan.node(4), "nft delete table inet lost");
-    std::thread::sleep(Duration::from_millis(5_500).saturating_sub(dropped.elapsed()));
+    std::thread::sleep(pause);
     test.set_backends(&[(3, 0), (4, 1)], 1);
     test.verify("the slot returns", 0);
 }

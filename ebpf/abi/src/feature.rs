@@ -62,7 +62,7 @@ features! {
 
     Failsafe: Node 1 << 0, Handled, [NodeAddresses, Peers, PeerPorts, FailsafeBuckets];
     /// The program has a balancer image: it balances, or its node is a backend.
-    Balancer: Node 1 << 1, Handled, [Connections, Handshakes, Fragments, Probes];
+    Balancer: Node 1 << 1, Handled, [Connections, Handshakes, Claims, Fragments, Probes];
     /// The program is loaded for a packet capture.
     Capture: Node 1 << 2, Handled, [];
     /// Packets leave by the interface, so this node's end is their source.

@@ -104,8 +104,9 @@ pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect,
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};
 pub use tunnel::{
-    DEFER, Diverted, FIRST_GUE_SOURCE_PORT, FIRST_PROBE_PORT, FRAGMENT_ETHER_TYPE, GUE_PORT, MAX_CONNECTIONS,
-    MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, PROBE_ETHER_TYPE, ProbeKey, proxy, signal,
+    Claim, DEFER, Diverted, FIRST_GUE_SOURCE_PORT, FIRST_PROBE_PORT, FRAGMENT_ETHER_TYPE, GUE_PORT,
+    MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, PROBE_ETHER_TYPE, ProbeKey,
+    proxy, signal,
 };
 
 /// An IP address as 16 bytes in network order; an IPv4 address is `::ffff:a.b.c.d`, so that one key serves both.

@@ -16,7 +16,9 @@ use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
 use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
-use crate::tunnel::{MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey};
+use crate::tunnel::{
+    Claim, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey,
+};
 
 macro_rules! shared_maps {
     ($($(#[$doc:meta])* $map:ident: $name:literal, $pin:literal, $pinning:ident, $shape:expr, $private:expr;)*) => {
@@ -73,9 +75,10 @@ shared_maps! {
     SetFronts: "SET_FRONTS", "set_fronts", Always, of_maps(2 * SET_PLACES, &SET_FRONT_MAP), Full;
     SetLargeFronts: "LARGE_FRONTS", "set_large_fronts", Always, of_maps(2 * SET_PLACES, &SET_LARGE_FRONT_MAP), Full;
     Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
-    /// The balancer's three maps take about 11 MiB.
+    /// The balancer's four maps take about 11 MiB.
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
     Handshakes: "HANDSHAKES", "handshakes", OnDemand, array::<u64>(MAX_HANDSHAKES), Full;
+    Claims: "CLAIMS", "claims", OnDemand, array::<Claim>(MAX_CLAIMS), Full;
     Fragments: "FRAGMENTS", "fragments", OnDemand, array::<u64>(MAX_FRAGMENTED), Full;
     ActiveSlots: "ACTIVE_SLOTS", "active_slots", OnDemand, lru::<SlotOfVip, u64>(MAX_ACTIVE_SLOTS), Entries(4096);
     VipSyns: "VIP_SYNS", "vip_syns", OnDemand, lru::<ClientEnd, Address>(MAX_VIP_SYNS), Entries(4096);

@@ -108,9 +108,20 @@ pub struct Diverted {
     pub target: Target,
 }
 
+/// A segment that a backend has kept because of a connection record (`ebpf/src/balance/claims.rs`).
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct Claim {
+    /// The record's key.
+    pub key: u64,
+    pub acknowledgment: u32,
+    pub time: u32,
+}
+
 /// Capacities of the balancer's state. The arrays' are powers of two.
 pub const MAX_CONNECTIONS: u32 = 1 << 17;
 pub const MAX_HANDSHAKES: u32 = 1 << 16;
+pub const MAX_CLAIMS: u32 = 1 << 14;
 pub const MAX_FRAGMENTED: u32 = 1 << 14;
 pub const MAX_PROBES: u32 = 1 << 14;
 

@@ -11,6 +11,7 @@ use aya_ebpf::bindings::{BPF_TCP_LISTEN, BPF_TCP_TIME_WAIT, bpf_sock, xdp_md};
 use aya_ebpf::helpers::generated::bpf_tcp_check_syncookie;
 use sluice_abi::{Feature, Target, handshake};
 
+use super::claims;
 use super::hash::Flow;
 use crate::constants::{enabled, limit_seed};
 use crate::established::Connection;
@@ -45,14 +46,9 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
     if !enabled(Feature::Balancer) {
         return 0;
     }
-    let key = packet_key(packet, backend);
-    let is_recorded = if note_opening(key, flags(packet)) {
-        close(context, packet, key);
-        true
-    } else {
-        is_closing(context, packet, key)
-    };
-    (is_recorded || (backend == THIS_NODE && packet.staged == 0 && has_socket(context, packet))) as u32
+    let is_local = backend == THIS_NODE && packet.staged == 0;
+    (has_record(context, packet, packet_key(packet, backend), is_local)
+        || (is_local && has_socket(context, packet))) as u32
 }
 
 /// Closes the record of this node's connection, if it has one and the packet is a FIN or RST. The result is unused.
@@ -67,10 +63,21 @@ pub extern "C" fn close_connection(context: *mut xdp_md, packet: *const Packet) 
         return 0;
     };
     let key = packet_key(packet, THIS_NODE);
-    if CONNECTIONS.get_ptr(&key).is_some() {
-        close(context, packet, key);
+    if CONNECTIONS.get_ptr(&key).is_some()
+        && let Some(segment) = Segment::of(context, packet)
+    {
+        close(key, &segment);
     }
     1
+}
+
+/// Removes a record in any state.
+#[inline(always)]
+pub fn forget(key: u64) {
+    if handshake::is_of(entry(key), key) {
+        set_entry(key, 0);
+    }
+    _ = CONNECTIONS.remove(&key);
 }
 
 #[inline(always)]
@@ -154,34 +161,52 @@ fn note_opening(key: u64, flags: u32) -> bool {
     true
 }
 
-/// Moves a record back to `HANDSHAKES` if the packet is a FIN or RST. The server may still be sending, so the record must stay.
+/// Updates the connection's record, and returns whether the packet belongs to it.
 #[inline(always)]
-fn close(context: *mut xdp_md, packet: &Packet, key: u64) {
-    if is_last(packet)
-        && let Some((_, end)) = sequence_numbers(context, packet)
-    {
-        set_entry(key, handshake::closing(key, end.wrapping_add(1)));
-        _ = CONNECTIONS.remove(&key);
+fn has_record(context: *mut xdp_md, packet: &Packet, key: u64, is_local: bool) -> bool {
+    let (is_open, entry) = (note_opening(key, flags(packet)), entry(key));
+    if !is_open && !handshake::is_of(entry, key) {
+        return false;
     }
+    // ICMP errors and later fragments have no sequence numbers, so their ports decide.
+    let Some(segment) = Segment::of(context, packet) else { return true };
+    if !is_open && !handshake::admits(entry, key, segment.first) {
+        return false;
+    }
+    if is_open && is_last(packet) {
+        close(key, &segment);
+    }
+    if is_local && flags(packet) & ACK != 0 {
+        claims::note(key, segment.acknowledgment);
+    }
+    true
 }
 
-/// Whether the packet belongs to a connection that the client has closed. ICMP errors and later fragments have no sequence number,
-/// so their ports decide.
+/// Moves a record back to `HANDSHAKES` at the client's FIN or RST. The server may still be sending, so the record must stay.
 #[inline(always)]
-fn is_closing(context: *mut xdp_md, packet: &Packet, key: u64) -> bool {
-    let entry = entry(key);
-    handshake::is_of(entry, key)
-        && sequence_numbers(context, packet).is_none_or(|(first, _)| handshake::admits(entry, key, first))
+fn close(key: u64, last: &Segment) {
+    set_entry(key, handshake::closing(key, last.end.wrapping_add(1)));
+    _ = CONNECTIONS.remove(&key);
 }
 
-/// Returns the segment's sequence number, and the one after its data.
-#[inline(always)]
-fn sequence_numbers(context: *mut xdp_md, packet: &Packet) -> Option<(u32, u32)> {
-    (packet.tcp_flags & SPECIAL == 0).then_some(())?;
-    let frame = Frame::new(context).by(Access::Helper);
-    let [first, _, offset] = frame.read::<[u32; 3]>(packet.transport as usize + 4)?.map(u32::from_be);
-    let length = packet.end.wrapping_sub(packet.transport + (offset >> 28) * 4);
-    Some((first, first.wrapping_add(length)))
+/// The sequence numbers of a TCP segment.
+struct Segment {
+    first: u32,
+    /// The number after the segment's data.
+    end: u32,
+    acknowledgment: u32,
+}
+
+impl Segment {
+    #[inline(always)]
+    fn of(context: *mut xdp_md, packet: &Packet) -> Option<Segment> {
+        (packet.tcp_flags & SPECIAL == 0).then_some(())?;
+        let frame = Frame::new(context).by(Access::Helper);
+        let [first, acknowledgment, offset] =
+            frame.read::<[u32; 3]>(packet.transport as usize + 4)?.map(u32::from_be);
+        let length = packet.end.wrapping_sub(packet.transport + (offset >> 28) * 4);
+        Some(Segment { first, end: first.wrapping_add(length), acknowledgment })
+    }
 }
 
 #[inline(always)]

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use aya::maps::MapData;
-use sluice_abi::{SharedMap, Target, target};
+use sluice_abi::{Target, target};
 use sluice_plan::Balancers;
 use sluice_plan::protocol::TCP;
 
@@ -15,7 +15,7 @@ use crate::balancer::Site;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
 use crate::error::{Context, Result};
-use crate::load::{load_mss_clamp, open_shared};
+use crate::load::load_mss_clamp;
 use crate::object::MSS_CLAMP;
 use crate::select::LocalInterface;
 
@@ -103,7 +103,7 @@ impl MssClamp {
         let (program, map) = match &mut self.loaded {
             _ if needs.sizes.is_empty() => return Ok(()),
             Some(loaded) => loaded,
-            missing => missing.insert(load_mss_clamp(open_shared(&self.root, SharedMap::VipSyns)?.as_fd())?),
+            missing => missing.insert(load_mss_clamp(&self.root)?),
         };
         for (vip, _) in self.sizes.extract_if(.., |vip, size| needs.sizes.get(vip) != Some(size)) {
             bpf::delete(map.fd().as_fd(), &address_bytes(vip))

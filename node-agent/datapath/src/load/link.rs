@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::path::Path;
 
 use aya::maps::MapData;
 use aya_obj::Object;
@@ -11,6 +12,7 @@ use sluice_plan::{Hook, NodePlan};
 use super::elf_cache::{self, btf, parsed};
 use super::fast_path::{FastPath, Symbols};
 use super::instruction::Instruction;
+use super::maps::open_shared;
 use super::prog_load::ProgramKind;
 use super::spec::LoadSpec;
 use super::specialise::{Constants, specialise};
@@ -135,10 +137,14 @@ pub fn load_trace_programs() -> Result<TracePrograms, LoadError> {
     Ok(TracePrograms { counts, programs })
 }
 
-/// Returns the program and its empty map of sizes. `syns` is the map `VIP_SYNS`.
-pub fn load_mss_clamp(syns: BorrowedFd<'_>) -> Result<(OwnedFd, MapData), LoadError> {
+/// Returns the program and its empty map of sizes. The maps that it shares with the XDP program are pinned in `pins`.
+pub fn load_mss_clamp(pins: &Path) -> Result<(OwnedFd, MapData), LoadError> {
     let sizes = own_map(MSS_MAP)?;
-    let maps = [(MSS_MAP, sizes.fd().as_fd()), (SharedMap::VipSyns.name(), syns)];
+    let shared = [SharedMap::VipSyns, SharedMap::Claims, SharedMap::Handshakes, SharedMap::Connections];
+    let shared = shared.into_iter().map(|map| Ok((map.name(), open_shared(pins, map)?)));
+    let shared = shared.collect::<Result<Vec<_>, LoadError>>()?;
+    let mut maps = vec![(MSS_MAP, sizes.fd().as_fd())];
+    maps.extend(shared.iter().map(|(name, map)| (*name, map.as_fd())));
     Ok((load_alone(MSS_CLAMP, ProgramKind::Tcx, &maps)?, sizes))
 }
 

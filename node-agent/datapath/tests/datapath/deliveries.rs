@@ -1,13 +1,16 @@
 //! Tests a backend whose CNI translates VIPs in eBPF, so that neither conntrack nor the source of a reply shows the VIP.
 
+use std::net::IpAddr;
+
 use etherparse::{PacketBuilder, TcpOptionElement};
 use sluice_compile::balance::Flow;
 use sluice_datapath::{Datapath, HandshakeAges, LocalInterface};
-use sluice_policy::VipPort;
+use sluice_plan::Drain;
+use sluice_policy::{Backend, VipPort};
 
 use crate::balancer::{BACKEND, VIP, balancer, plan_of};
 use crate::chain::attach_last_at_egress;
-use crate::traffic::{Wire, passes};
+use crate::traffic::{Wire, passes, udp};
 use crate::world::{self, World};
 
 const CLIENT: [u8; 4] = [192, 0, 2, 1];
@@ -15,12 +18,24 @@ const POD: [u8; 4] = [10, 244, 0, 5];
 
 /// Starts a node that is the only backend of its own VIP.
 fn node(world: &World, eth: &[LocalInterface]) -> Datapath {
+    node_after(world, eth, None)
+}
+
+/// Starts a node whose slots all drain from `previous`, if that is given.
+fn node_after(world: &World, eth: &[LocalInterface], previous: Option<IpAddr>) -> Datapath {
     let mut balancer = balancer();
     balancer.ports = vec![VipPort { name: "http".into(), protocol: 6, port: 80, end_port: None }];
     balancer.backends.truncate(1);
+    balancer.backends.extend(previous.map(|address| Backend { address, weight: 0 }));
+    let mut plan = plan_of(balancer, true);
+    let settings = &mut plan.balancers.parts[0].settings;
+    if let Some(previous) = previous {
+        settings.drains.push(Drain { vip: 0, previous: vec![previous], slots: (0..256).collect() });
+        settings.agents.extend([BACKEND.into(), previous]);
+    }
     let mut datapath = world.open();
     datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
-    datapath.apply(&plan_of(balancer, true), eth).unwrap();
+    datapath.apply(&plan, eth).unwrap();
     datapath
 }
 
@@ -56,6 +71,44 @@ fn announced_mss(port: u16) -> u16 {
         left.is_some()
     });
     u16::from_be_bytes(*left.unwrap().last_chunk().unwrap())
+}
+
+/// Returns whether the pod's reset leaves the node.
+fn reset_leaves(sequence: u32, has_ack: bool) -> bool {
+    let (mut frame, marker, peer) = (Vec::new(), udp(65_000, b"marker"), Wire::on("xeth0"));
+    let header =
+        PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(POD, CLIENT, 64).tcp(8080, 5000, sequence, 0).rst();
+    (if has_ack { header.ack(2) } else { header }).write(&mut frame, &[]).unwrap();
+    let (wire, mut left) = (Wire::on("eth0"), Vec::new());
+    _ = wire.try_send(&frame);
+    wire.send(&marker);
+    world::eventually("the marker's arrival", || {
+        left.extend(peer.arrived());
+        left.contains(&marker)
+    });
+    left.contains(&frame)
+}
+
+#[test]
+fn only_a_reset_that_answers_a_claimed_segment_is_dropped() {
+    world::run(|world| {
+        let eth = interface(world);
+        let _cni = attach_last_at_egress(&eth[0]);
+        let datapath = node_after(world, &eth, Some([10, 9, 0, 2].into()));
+        let recorded = || datapath.own_connection_records().unwrap().fingerprints().unwrap().len();
+        connect_from(5000);
+        acknowledge_from(5000, false);
+        assert!(reset_leaves(1, true), "a server aborts its connection");
+        assert!(reset_leaves(1 + sluice_abi::MAX_CLAIMS, false), "the answer to another segment");
+        assert_eq!(recorded(), 1);
+        // A claim may expire while this thread waits for a CPU.
+        world::eventually("a dropped reset", || {
+            acknowledge_from(5000, false);
+            !reset_leaves(1, false)
+        });
+        assert_eq!(recorded(), 0);
+        world::eventually("the claim's expiry", || reset_leaves(1, false));
+    });
 }
 
 #[test]

@@ -1,0 +1,55 @@
+//! Notices that this node has kept a packet because of a stale connection record.
+//!
+//! TCP answers a segment of an unknown connection with a reset that has no ACK flag, and whose sequence number is the segment's
+//! acknowledgment number (RFC 9293, section 3.10.7). That number therefore links the reset to the record, whatever a Service proxy does
+//! to addresses and ports.
+
+use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
+use aya_ebpf::programs::TcContext;
+use sluice_abi::{Claim, MAX_CLAIMS};
+
+use crate::maps::CLAIMS;
+use crate::packet::{ether_type, protocol};
+
+const NETWORK: usize = 14;
+const RST: u8 = 0x04;
+const ACK: u8 = 0x10;
+/// A claim lasts one to two units of 2^27 ns, or 134 to 268 ms. Later resets pass, so a client still learns of a lost connection.
+const TIME_SHIFT: u32 = 27;
+
+/// Notes that the record with this key has kept a segment on this node.
+#[inline(always)]
+pub fn note(key: u64, acknowledgment: u32) {
+    if let Some(claim) = CLAIMS.get_ptr_mut(acknowledgment % MAX_CLAIMS) {
+        // SAFETY: plain numbers, which other CPUs may overwrite.
+        unsafe { claim.write_volatile(Claim { key, acknowledgment, time: now() }) };
+    }
+}
+
+/// Returns the key of the record that a departing reset proves to be stale.
+#[inline(always)]
+pub fn refuted(context: &TcContext) -> Option<u64> {
+    // SAFETY: the bounds are checked. The flags of TCP over IPv4 end at byte 48.
+    let start = (context.data() + 48 <= context.data_end())
+        .then(|| unsafe { &*(context.data() as *const [u8; 48]) })?;
+    let transport = match u16::from_be_bytes([start[12], start[13]]) as u32 {
+        ether_type::IPV4
+            if start[14] == 0x45 && start[23] as u32 == protocol::TCP && start[47] & RST != 0 =>
+        {
+            NETWORK + 20
+        }
+        ether_type::IPV6 if start[20] as u32 == protocol::TCP => NETWORK + 40,
+        _ => return None,
+    };
+    (context.load::<u8>(transport + 13).ok()? & (RST | ACK) == RST).then_some(())?;
+    let sequence = u32::from_be(context.load(transport + 4).ok()?);
+    // SAFETY: plain numbers, which other CPUs may overwrite.
+    let claim = unsafe { CLAIMS.get_ptr(sequence % MAX_CLAIMS)?.read_volatile() };
+    (claim.acknowledgment == sequence && now().wrapping_sub(claim.time) <= 1).then_some(claim.key)
+}
+
+#[inline(always)]
+fn now() -> u32 {
+    // SAFETY: a helper without arguments.
+    (unsafe { bpf_ktime_get_coarse_ns() } >> TIME_SHIFT) as u32
+}
