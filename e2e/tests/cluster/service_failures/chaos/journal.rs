@@ -98,8 +98,6 @@ pub struct Interruption {
     pub node: Option<Node>,
     pub port: u16,
     pub opened: f64,
-    /// The time of the first answer.
-    pub answered: f64,
     pub pod: String,
     /// The node whose Service proxy forwards the connection, if it is not the pod's node.
     pub carrier: Option<Node>,

@@ -128,7 +128,6 @@ async fn connect(
     let error = first.as_ref().err().map(|error| error.kind().to_string());
     journal.write().attempts.push(Attempt { at: opened, target, node, port, error });
     let Some(((pod, source), mut stream)) = first.ok().filter(|_| holds) else { return };
-    let answered = journal.now();
     journal.write().held_connections += 1;
     while journal.now() < opened + HELD_FOR {
         sleep(Duration::from_millis(rand::random_range(200..2_000))).await;
@@ -143,7 +142,6 @@ async fn connect(
                 node,
                 port,
                 opened,
-                answered,
                 pod,
                 carrier,
                 from,

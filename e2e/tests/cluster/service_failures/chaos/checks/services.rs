@@ -19,8 +19,6 @@ const PROXY_RESTART_TIME: f64 = 10.0;
 const AGENT_RESTART_TIME: f64 = 10.0;
 /// A failure of the node ports this close to one of the VIP has the same cause.
 const NEAR: f64 = 2.0;
-/// The time for which a node remembers a SYN that its Service proxy has dropped.
-const RECORD_TIME: f64 = 5.0;
 /// The time that the nodes' own checks need to find a node without a pod, and one with a new pod.
 const POD_CHECK_TIME: f64 = 8.0;
 /// A VIP that answers nothing for this long must not be Ready.
@@ -137,15 +135,12 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
         let overlaps = control.from < one.until + NEAR && one.from < control.until + NEAR;
         control.node.is_some() && is_same_path && overlaps && control.error.is_some() && one.error.is_some()
     };
-    let has_stale_record =
-        target.is_local && one.answered > one.opened + 1.0 && one.from < one.opened + RECORD_TIME;
     let had_pod = |node: Node| {
         journal.pods.values().any(|pod| pod.node == node && one.opened < pod.deleted + CHANGE_TIME)
     };
     let was_handed_off = target.service == "own" && one.carrier.is_some_and(|node| !had_pod(node));
     (one.error.is_none() && one.until - one.from <= MAX_STALL)
         || was_handed_off
-        || has_stale_record
         || lacks_agents(journal, one.from, one.until)
         || relies_on_outdated_node(journal, one.from)
         || outages.clone().any(excuses)
