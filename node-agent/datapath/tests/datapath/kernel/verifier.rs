@@ -1,7 +1,5 @@
 //! Tests that the verifier accepts the program for all kinds of plans, within an instruction budget.
 
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::time::TimeValLike;
 use sluice_abi::{
     Bit, EntryAction, Feature, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern, Straight,
     TREES, WORDS, dimension::*, family, features, kind, leaf, tests,
@@ -158,19 +156,23 @@ fn plans_with_every_tree_are_verified() {
     }
 }
 
-/// Excludes the verifier's time, which depends on the kernel and is bounded by the instruction budget.
+/// Parsing the kernel's BTF, which has megabytes, would take longer than all other steps of a load together.
 #[test]
-fn a_load_takes_milliseconds_in_user_space() {
-    const LOADS: i64 = 10;
+fn a_load_does_not_read_the_kernels_btf() {
     let plan = plan(200, true, 100, |_| true);
-    let used = || getrusage(UsageWho::RUSAGE_THREAD).expect("this thread").user_time().num_milliseconds();
-    // The first load parses the object file.
+    // The first load parses the object file and probes the kernel's features.
     verified(&plan);
-    let before = used();
-    (0..LOADS).for_each(|_| _ = verified(&plan));
-    let each = (used() - before) / LOADS;
-    println!("{each} ms in user space for a load");
-    // The limit is generous enough for a slow machine, but parsing the kernel's BTF on each load would exceed
-    // it.
-    assert!(each < 150, "{each} ms");
+    let by_load = bytes_read_by(|| _ = verified(&plan));
+    let by_parser = bytes_read_by(|| _ = aya::Btf::from_sys_fs().unwrap());
+    assert!(by_load < by_parser / 10, "a load read {by_load} bytes, and the BTF has {by_parser}");
+}
+
+fn bytes_read_by(work: impl FnOnce()) -> u64 {
+    let total = || -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+    };
+    let before = total();
+    work();
+    total() - before
 }
