@@ -12,9 +12,12 @@ use crate::constants::enabled;
 use crate::packet::connection::{FORWARDED, RETRY_TESTED};
 use crate::packet::{Packet, protocol};
 
+/// Of TCP, a capacity matches only SYNs. Each opens a new connection, even if the table has an earlier one with the same ports.
 #[inline(always)]
 pub fn is_new_flow(packet: &Packet) -> bool {
-    packet.connection & FORWARDED == 0 && is_complete() && !is_wanted(packet, OR_FORWARDED | TWO_SIDED)
+    packet.connection & FORWARDED == 0
+        && is_complete()
+        && (packet.protocol == protocol::TCP || !is_wanted(packet, OR_FORWARDED | TWO_SIDED))
 }
 
 /// Returns the packet's [`flow_rank`], and remembers the attempt.

@@ -106,6 +106,22 @@ fn forged_syns_above_a_capacity_get_the_challenge_below_the_threshold() {
 }
 
 #[test]
+fn syns_from_reused_ports_arm_a_limit_and_established_connections_do_not() {
+    let mut settings = with_capacity(200, None).guard.settings().clone();
+    (settings.capacities[0].protocol, settings.capacities[0].ports) = (6, 443..=443);
+    let known = Stream { per_second: 1_000, treatment: Treatment::Wanted, ..SYNS };
+    for (stream, expected) in [
+        (known, vec![Traffic::NewFlows { protocol: 6, port: 443 }]),
+        (Stream { per_second: 150, ..known }, vec![]),
+        (Stream { header: ACKS.header, ..known }, vec![]),
+    ] {
+        let mut world = World::with(&settings);
+        world.run(&[stream], 2_000);
+        assert_eq!(world.armed(), expected);
+    }
+}
+
+#[test]
 fn a_stream_that_the_node_has_requested_is_not_doubtful() {
     let mut world = World::new();
     world.run(&[Stream { to: POD, ..PLAYERS }], 60_000);

@@ -5,13 +5,14 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use etherparse::PacketBuilder;
 use sluice_abi::{armed_action, armed_flags, packet_class};
 use sluice_datapath::{Datapath, KernelSet, SlotKey, StandbyRule, receivers};
 use sluice_plan::{Hash, Standby, StandbyDefence};
 use sluice_policy::{Action, Filter, Match};
 
 use crate::plans::{compile, filter, protection, rule};
-use crate::traffic::{passes, udp_from};
+use crate::traffic::{Wire, passes, udp_from};
 use crate::world::{self, World};
 
 const NODE: [u8; 4] = [198, 51, 100, 1];
@@ -140,6 +141,38 @@ fn a_capacity_limits_each_source_and_keeps_room_for_retries() {
             [false, false, true]
         );
     });
+}
+
+/// Builds a TCP segment without data.
+fn segment(source: ([u8; 4], u16), destination: ([u8; 4], u16), flags: u8) -> Vec<u8> {
+    const FLAGS: usize = 47;
+    let builder = PacketBuilder::ethernet2([2, 0, 0, 0, 0, 2], [2, 0, 0, 0, 0, 1])
+        .ipv4(source.0, destination.0, 64)
+        .tcp(source.1, destination.1, 1, 1_000);
+    let mut frame = Vec::new();
+    builder.write(&mut frame, &[]).unwrap();
+    frame[FLAGS] = flags;
+    frame
+}
+
+#[test]
+fn a_capacity_limits_a_syn_that_reuses_the_ports_of_an_earlier_connection() {
+    const FIN: u8 = 0x01;
+    const SYN: u8 = 0x02;
+    const ACK: u8 = 0x10;
+    for last_sent in [ACK, FIN | ACK] {
+        world::run(move |world| {
+            let (datapath, rule) = node(world, &[]);
+            let (client, service) = ((STRANGER, 40_000), (NODE, 9));
+            Wire::on("eth0").send(&segment(service, client, last_sent));
+            let (defence, action) = (StandbyDefence::Capacity, armed_action::CAPACITY);
+            let capacity = StandbyRule { defence, action, class: packet_class::SYN, protocol: 6, ..rule };
+            datapath.arm(&[capacity], &BTreeSet::new()).unwrap();
+            // The first SYN uses up the capacity of one flow per second.
+            let passed = [SYN, SYN, ACK].map(|flags| passes("eth0", &segment(client, service, flags)));
+            assert_eq!(passed, [true, false, true], "after flags {last_sent:#x}");
+        });
+    }
 }
 
 #[test]

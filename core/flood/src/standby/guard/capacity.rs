@@ -29,6 +29,8 @@ impl Guard {
         let is_service = has_capacity || self.crowds.knows(&rule);
         let is_new = match sample.treatment {
             Treatment::Passed => has_capacity,
+            // The sample is a SYN that reuses the ports of an earlier connection.
+            Treatment::Wanted if packet.protocol() == TCP => is_service,
             Treatment::Wanted => is_service && sample.flow.is_some_and(|flow| node.is_one_sided(flow)),
             _ => false,
         };
