@@ -46,7 +46,12 @@ impl Raft {
     /// quorum. The commit also orders any unfinished proposals of an earlier `Leadership` before the new one starts.
     async fn is_confirmed(&self, term: u64) -> bool {
         let nothing = Command::PutBlobs { blobs: BTreeMap::new() };
-        let agreed = self.write(nothing.fenced_to(term)).await;
+        let agreed = tokio::select! {
+            biased;
+            agreed = self.write(nothing.fenced_to(term)) => agreed,
+            // This replica may win the next election before the write fails.
+            () = self.term_ended(term) => return false,
+        };
         agreed.is_ok_and(|applied| !applied.void) && holds(&self.inner.raft.metrics().borrow(), term)
     }
 

@@ -116,7 +116,7 @@ impl Raft {
     ///
     /// # Errors
     ///
-    /// After [`ProposeError::Unreachable`], the command may have been committed anyway.
+    /// After [`ProposeError::Unreachable`] or [`ProposeError::NotLeader`], the command may have been committed anyway.
     pub async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
         let deadline = Instant::now() + self.inner.propose_timeout;
         loop {
@@ -141,8 +141,21 @@ impl Raft {
     }
 
     /// Commits `command` as a single log entry.
+    ///
+    /// openraft never answers a write whose entry a later leader replaces with a snapshot. The write therefore fails some time after
+    /// this replica is deposed.
     pub(crate) async fn write_one(&self, command: Command) -> Result<Applied, ProposeError> {
-        match self.inner.raft.client_write(command).await {
+        let term = self.inner.raft.metrics().borrow().current_term;
+        let abandoned = async {
+            self.term_ended(term).await;
+            sleep(self.inner.propose_timeout).await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.inner.raft.client_write(command) => response,
+            () = abandoned => return Err(ProposeError::NotLeader),
+        };
+        match response {
             Ok(response) => {
                 self.cut_a_large_log().await;
                 Ok(response.data)
@@ -152,6 +165,11 @@ impl Raft {
             }
             Err(error) => Err(ProposeError::Stopped(error.to_string())),
         }
+    }
+
+    /// Waits until this replica learns of a later term, or until raft has stopped.
+    pub(crate) async fn term_ended(&self, term: u64) {
+        drop(self.inner.raft.metrics().wait_for(|metrics| metrics.current_term > term).await);
     }
 
     /// Sends `command` to the leader. Returns `None` if no leader is known, or if the called replica is not the leader.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use fleet::{Fleet, PATIENCE, all_vote, has, ids, leader, plan, text};
 use sluice_raft::{ProposeError, Raft};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -206,6 +207,54 @@ async fn lagging_replica_catches_up_from_a_snapshot_without_stale_keys() {
     let (caught_up, leads) = (rafts[away].state().borrow().clone(), rafts[leads].state().borrow().clone());
     assert_eq!(caught_up, leads);
     assert!(!caught_up.blobs.contains_key("old"));
+    shut(rafts).await;
+}
+
+/// Partitions the leader, starts `pending` on it, and lets it catch up from a snapshot. Returns its index and its successor's.
+async fn depose_by_snapshot<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    fleet: &Fleet,
+    rafts: &[Raft],
+    pending: impl FnOnce(Raft) -> F,
+) -> (JoinHandle<T>, usize, usize) {
+    let (former, _) = leader(&all(rafts)).await;
+    fleet.cut(former);
+    let pending = tokio::spawn(pending(rafts[former].clone()));
+    let (_, leadership) = leader(&others(rafts, former)).await;
+    let big = "x".repeat(1 << 20);
+    let mut epoch = sluice_plan::Epoch::default();
+    for round in 0..40 {
+        epoch = leadership.propose(plan(&format!("{round} {big}"))).await.unwrap().epoch;
+    }
+    fleet.heal();
+    has(&rafts[former], epoch).await;
+    let successor = rafts.iter().position(|raft| raft.identity() == leadership.raft().identity());
+    (pending, former, successor.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn former_leader_that_caught_up_from_a_snapshot_can_lead_again() {
+    let (fleet, rafts) = Fleet::founded(3).await;
+    let (waiting, former, successor) =
+        depose_by_snapshot(&fleet, &rafts, |raft| async move { raft.lead().await }).await;
+    // The third replica misses an entry, so only the former leader can win the next election.
+    fleet.cut(3 - former - successor);
+    rafts[successor].propose(plan("missed")).await.unwrap();
+    fleet.stop(successor, &rafts[successor]).await;
+    fleet.heal();
+    let leadership = timeout(PATIENCE, waiting).await.expect("it leads again").unwrap().unwrap();
+    leadership.propose(plan("after")).await.unwrap();
+    for raft in others(&rafts, successor) {
+        raft.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proposal_fails_when_a_snapshot_replaces_its_entry() {
+    let (fleet, rafts) = Fleet::founded(3).await;
+    let (proposal, ..) =
+        depose_by_snapshot(&fleet, &rafts, |raft| async move { raft.propose(plan("lost")).await }).await;
+    let outcome = timeout(PATIENCE, proposal).await.expect("it ends").unwrap();
+    assert!(matches!(outcome, Err(ProposeError::NotLeader)), "{outcome:?}");
     shut(rafts).await;
 }
 
