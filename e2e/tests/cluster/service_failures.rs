@@ -6,6 +6,7 @@ mod bgp;
 mod chaos;
 mod cni;
 mod floods;
+mod partition;
 mod router;
 
 use std::io::ErrorKind;

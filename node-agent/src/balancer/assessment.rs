@@ -1,5 +1,6 @@
 //! Turns the results of this node's checks into the state of each load balancer's backends. No I/O.
 
+mod outages;
 mod proxies;
 mod standby_sets;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use sluice_plan::{BalancerPart, NodePlan, Probe};
 use super::health_checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
 use super::health_checks::routes::{check_id, is_ping};
 use super::next_hops::Paths;
+use outages::Outages;
 use proxies::Proxies;
 use standby_sets::StandbySets;
 use troubles::{GRACE, Trouble, follow};
@@ -103,6 +105,7 @@ pub struct Assessor {
     /// By uid and backend.
     troubles: BTreeMap<(String, IpAddr), Trouble>,
     standby_sets: StandbySets,
+    outages: Outages,
 }
 
 type Results<'a> = BTreeMap<CheckId, &'a Health>;
@@ -123,6 +126,14 @@ struct Round<'a> {
     troubles: BTreeMap<(String, IpAddr), Trouble>,
     awaited: BTreeMap<CheckId, Instant>,
     now: Instant,
+}
+
+impl Round<'_> {
+    /// Whether this node led around the backend after the previous round.
+    fn avoids(&self, uid: &str, backend: IpAddr) -> bool {
+        let detour = self.troubles.get(&(uid.to_owned(), backend)).and_then(|trouble| trouble.detour);
+        detour.is_some_and(|detour| !detour.is_over)
+    }
 }
 
 impl Assessor {
@@ -185,6 +196,7 @@ impl Assessor {
         let mut findings = Findings { proxies: round.proxies.own, ..Findings::default() };
         plan.balancers.parts.iter().for_each(|part| self.assess_balancer(part, &round, &mut findings));
         self.standby_sets.retain(|key| self.troubles.contains_key(key));
+        self.outages.retain(|key| self.troubles.contains_key(key));
         findings
     }
 
@@ -241,7 +253,20 @@ impl Assessor {
                 trouble = Some(Trouble::recovered(now));
                 self.standby_sets.note(&key, with_slots.iter().copied());
             }
-            let trouble = follow(trouble, current, has_connections, grace, now);
+            // With the policy Local, the proxy forwards only to its own pods.
+            let uses_remote_pods = part.settings.is_service && part.service.health_port == 0;
+            self.outages.note(
+                &key,
+                uses_remote_pods && is_silent && has_connections && !round.was_absent,
+                now,
+            );
+            let is_catching_up = current == BackendState::Open
+                && self.outages.may_be_outdated(&key, now)
+                && round.avoids(uid, backend)
+                && with_slots.iter().any(|other| !round.avoids(uid, *other));
+            if !is_catching_up {
+                trouble = follow(trouble, current, has_connections, grace, now);
+            }
             let may_return = is_silent && trouble.is_some_and(|trouble| trouble.may_return(now));
             state.silent.extend(may_return.then_some(backend));
             // A vote against the backend ends its connections.
@@ -253,7 +278,7 @@ impl Assessor {
             }));
             let matters = |trouble: &Trouble| {
                 let is_needed = |detour: Detour| is_in_use || !detour.has_connections;
-                has_slots || is_silent || trouble.detour.is_some_and(is_needed)
+                has_slots || is_silent || is_catching_up || trouble.detour.is_some_and(is_needed)
             };
             let Some(trouble) = trouble.filter(matters) else { continue };
             self.troubles.insert(key, trouble);

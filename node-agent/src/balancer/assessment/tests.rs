@@ -87,6 +87,39 @@ fn a_silent_backend_is_avoided_at_once_and_voted_out_late() {
     }
 }
 
+/// Each step has the second, and whether [`BACKEND`] and [`OTHER`] answer. Returns `A` while the node avoids the first, and `.` otherwise.
+fn avoidance(mut node: Node, steps: &[(u64, &str)]) -> String {
+    let step = |&(second, answers): &(u64, &str)| {
+        let found = [ping(BACKEND, answers.starts_with('+')), ping(OTHER, answers.ends_with('+'))];
+        let detour = node.assess(second, &found).detour();
+        if detour.is_some_and(|detour| !detour.is_over) { 'A' } else { '.' }
+    };
+    steps.iter().map(step).collect()
+}
+
+#[test]
+fn a_backend_that_was_cut_off_is_avoided_for_as_long_again() {
+    let short = [(0, "++"), (1, "-+"), (11, "++"), (20, "++"), (21, "++")];
+    assert_eq!(avoidance(Node::new(0), &short), ".AAA.");
+    assert_eq!(avoidance(Node::new(30_000), &short), ".A...", "the policy Local");
+    let mut without_slots = Node::new(0);
+    std::sync::Arc::make_mut(&mut without_slots.plan).balancers.parts[0].targets[0].healthy = false;
+    let long = [(0, "++"), (1, "-+"), (100, "++"), (129, "++"), (130, "++")];
+    assert_eq!(avoidance(without_slots, &long), ".AAA.");
+}
+
+#[test]
+fn a_backend_that_was_cut_off_serves_early_if_no_other_can() {
+    let steps = [(0, "++"), (1, "-+"), (21, "++"), (22, "+-"), (23, "+-"), (24, "++"), (30, "++")];
+    assert_eq!(avoidance(Node::new(0), &steps), ".AAA...");
+}
+
+#[test]
+fn a_node_does_not_blame_the_others_for_its_own_outage() {
+    let steps = [(0, "++"), (1, "--"), (20, "-+"), (21, "++"), (22, "++")];
+    assert_eq!(avoidance(Node::new(0), &steps), ".AAA.");
+}
+
 #[test]
 fn a_backend_that_was_silent_before_the_agent_started_keeps_its_connections() {
     let (mut node, expected) = (Node::new(0), Some(Detour { is_over: false, has_connections: true }));

@@ -1,0 +1,46 @@
+//! Tests the return of a node whose Service proxy has missed a change.
+
+use std::net::SocketAddr;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use sluice_e2e::harness::cluster::output;
+
+use super::Lan;
+use crate::cluster::{NODES, address};
+
+const OUTAGE: Duration = Duration::from_secs(10);
+
+#[test]
+fn a_node_gets_no_new_connections_right_after_a_partition() {
+    let lan = Lan::start("slp", true);
+    let with_operator = lan.operator_node();
+    let cut_off = NODES.into_iter().find(|node| *node != with_operator).unwrap();
+    lan.add_pod("old", &with_operator);
+    let vip = lan.expose("web", "Cluster", json!({}));
+    let carries = || lan.open(&[vip], 30).iter().any(|one| one.source == address(cut_off).to_string());
+    lan.wait("the node forwards connections", carries);
+    let node_port = lan.kubectl("get service web -o=jsonpath={.spec.ports[0].nodePort}");
+    let node_port = SocketAddr::from((address(cut_off), node_port.parse().unwrap()));
+
+    // TCP's backoff delays the watch by a random time. The firewall makes that time certain.
+    let firewall = |verb| {
+        let rule = [verb, "INPUT", "-p", "tcp", "--sport", "443", "-j", "DROP"];
+        output(lan.cluster.netns(cut_off).command("iptables").args(rule)).unwrap();
+    };
+    let (switch, port) = (lan.cluster.netns("cp"), format!("v-{cut_off}"));
+    switch.ip(&["link", "set", &port, "nomaster"]).unwrap();
+    let end = Instant::now() + OUTAGE;
+    firewall("-I");
+    lan.add_pod("new", &with_operator);
+    lan.kubectl("delete pod old");
+    sleep(end.saturating_duration_since(Instant::now()));
+    switch.ip(&["link", "set", &port, "master", "br0"]).unwrap();
+    lan.client.requests_during(vip, "the node returns", || sleep(OUTAGE / 2));
+    assert!(lan.client.open(node_port, 1).is_err(), "the node's kube-proxy must still have the old pod");
+
+    firewall("-D");
+    lan.wait("kube-proxy has caught up", || lan.client.open(node_port, 1).is_ok());
+    lan.wait("the node forwards connections again", carries);
+}
