@@ -41,6 +41,7 @@ fn a_node_gets_no_new_connections_right_after_a_partition() {
     assert!(lan.client.open(node_port, 1).is_err(), "the node's kube-proxy must still have the old pod");
 
     firewall("-D");
-    lan.wait("kube-proxy has caught up", || lan.client.open(node_port, 1).is_ok());
+    // kube-proxy may first add the new pod, and remove the old one in its next update.
+    lan.wait("kube-proxy has caught up", || lan.client.open(node_port, 30).is_ok());
     lan.wait("the node forwards connections again", carries);
 }
