@@ -45,6 +45,13 @@ pub struct Context<'a> {
     pub unix_time: u32,
 }
 
+impl Context<'_> {
+    /// The time that a node needs to hear an existing owner.
+    fn listen_time(&self) -> Duration {
+        if self.has_all_claims { LISTEN } else { MAX_LISTEN }
+    }
+}
+
 #[derive(Debug)]
 pub struct Election {
     vip: IpAddr,
@@ -59,11 +66,13 @@ pub struct Election {
 #[derive(Debug)]
 enum Role {
     Standby(Standby),
-    /// `rival` is the stage of another claim that has redirected the neighbours.
     Owner {
         tenure: Tenure,
         since: u32,
+        /// The stage of another claim that has redirected the neighbours.
         rival: Option<Stage>,
+        /// When this node stopped being alone on the link. Cleared once it has listened for other owners.
+        rejoined_at: Option<Instant>,
     },
 }
 
@@ -106,6 +115,14 @@ impl Election {
         self.asked_at = Some(now);
     }
 
+    /// An owner that has heard no peer may have been cut off. Another node may then have redirected the neighbours and failed since, so
+    /// the owner broadcasts again unless it loses the VIP.
+    pub fn on_first_peer(&mut self, now: Instant) {
+        if let Role::Owner { rejoined_at, .. } = &mut self.role {
+            *rejoined_at = Some(now);
+        }
+    }
+
     /// An agent of release 0.3.0 cannot hear this node's claims, so it always wins. Returns true if this node was the owner.
     pub fn on_legacy_heartbeat(&mut self, sender: Mac, now: Instant) -> bool {
         self.legacy_owner = Some((sender, now));
@@ -129,7 +146,7 @@ impl Election {
     /// Whether a timer may end by `time`.
     pub fn has_work_by(&self, time: Instant) -> bool {
         match &self.role {
-            Role::Owner { tenure, .. } => tenure.has_work_by(time),
+            Role::Owner { tenure, rejoined_at, .. } => rejoined_at.is_some() || tenure.has_work_by(time),
             Role::Standby(standby) => {
                 standby.vacant_since.or(standby.unfit_since).is_some()
                     || standby.behind.is_some_and(|(_, since)| since + STALE_AFTER <= time)
@@ -164,8 +181,9 @@ impl Election {
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
-    fn poll_owner(&mut self, own: &Contender, &Context { peers, now, .. }: &Context) {
-        let Role::Owner { tenure, rival, .. } = &mut self.role else { return };
+    fn poll_owner(&mut self, own: &Contender, context: &Context) {
+        let &Context { peers, now, .. } = context;
+        let Role::Owner { tenure, rival, rejoined_at, .. } = &mut self.role else { return };
         let wins = |other: &Contender| other.claim.stage != Stage::Yielded && other.outranks(own, self.vip);
         if let Some(winner) = peers.contenders(self.vip).find(wins) {
             let notice_until = tenure.answers(now).then(|| now + YIELD_NOTICE);
@@ -174,7 +192,9 @@ impl Election {
         }
         let stages = peers.contenders(self.vip).map(|other| other.claim.stage);
         let redirecting = stages.filter(|stage| *stage != Stage::Pending).max();
-        if std::mem::replace(rival, redirecting) != redirecting && redirecting.is_some() {
+        let has_new_rival = std::mem::replace(rival, redirecting) != redirecting && redirecting.is_some();
+        let has_rejoined = rejoined_at.take_if(|at| now >= *at + context.listen_time()).is_some();
+        if has_new_rival || has_rejoined {
             tenure.rebroadcast();
         }
         if tenure.holder().is_some_and(|holder| peers.is_sluice_node(holder)) {
@@ -194,7 +214,7 @@ impl Election {
         if self.candidacy.holds_back && owner.is_some() {
             return;
         }
-        let listened = self.candidate_since + if context.has_all_claims { LISTEN } else { MAX_LISTEN };
+        let listened = self.candidate_since + context.listen_time();
         // All fit standbys with a current plan get their turn before the others.
         let is_worse = !own.claim.is_fit || standby.owner.is_some_and(|owner| owner.has_newer_plan_than(own));
         let handicap = MAX_SKEW * if self.candidacy.holds_back { 2 } else { is_worse.into() };
@@ -208,8 +228,8 @@ impl Election {
             self.asked_at = self.demand(now).or(now.checked_sub(DEMAND / 2)).or(Some(now));
         }
         let is_inherited = previous.map_or(self.legacy_owner.is_some(), |claim| claim.stage == Stage::Active);
-        self.role =
-            Role::Owner { tenure: Tenure::new(is_inherited, now), since: context.unix_time, rival: None };
+        let tenure = Tenure::new(is_inherited, now);
+        self.role = Role::Owner { tenure, since: context.unix_time, rival: None, rejoined_at: None };
     }
 }
 

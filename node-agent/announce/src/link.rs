@@ -133,6 +133,9 @@ impl Link {
         if heartbeat.resend.iter().any(|node| [self.mac, EVERY_NODE].contains(node)) {
             self.own_claims.request_resend();
         }
+        if self.peers.is_empty() {
+            self.elections.values_mut().for_each(|election| election.on_first_peer(now));
+        }
         let effects = self.peers.on_heartbeat(sender, heartbeat, now);
         self.has_work |= effects.affects_elections;
         self.is_heartbeat_urgent |= effects.needs_response;

@@ -172,6 +172,10 @@ impl Peers {
         self.live.values().any(|peer| peer.epoch > epoch && ![0, revision].contains(&peer.revision))
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.live.is_empty()
+    }
+
     pub fn is_sluice_node(&self, mac: Mac) -> bool {
         self.live.contains_key(&mac) || self.former.contains(&mac)
     }

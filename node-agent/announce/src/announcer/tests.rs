@@ -131,6 +131,41 @@ fn the_senior_owner_wins_after_a_partition_and_corrects_the_router() {
     }
 }
 
+/// Cuts node 0 off until node 1 has taken its VIPs over. Node 2 only sends heartbeats.
+fn with_isolated_owner() -> Lan {
+    let mut lan = with_standbys(2);
+    let vips = BTreeSet::from_iter(lan.vips.iter().copied());
+    lan.edit(2, |wanted| wanted.vips.clear());
+    lan.nodes[0].side = 1;
+    lan.edit(0, |wanted| (wanted.held_back, wanted.was_cut_off) = (vips, true));
+    lan.run(10_000);
+    assert!(lan.cache.values().all(|known| *known == mac(1)));
+    lan
+}
+
+#[test]
+fn an_isolated_owner_corrects_the_router_if_its_successor_is_gone_when_it_returns() {
+    let mut lan = with_isolated_owner();
+    lan.power_off(1);
+    lan.nodes[0].side = 0;
+    lan.run(2500);
+    assert_owner(&lan, 0);
+}
+
+#[test]
+fn an_isolated_owner_does_not_redirect_the_router_from_a_live_successor() {
+    for delay in (0..500).step_by(25) {
+        let mut lan = with_isolated_owner();
+        lan.run(delay);
+        lan.nodes[0].side = 0;
+        for _ in 0..120 {
+            lan.run(25);
+            assert!(lan.cache.values().all(|known| *known == mac(1)), "{delay}");
+        }
+        assert_owner(&lan, 1);
+    }
+}
+
 #[test]
 fn a_last_resort_owner_yields_only_to_a_fit_node() {
     let mut lan = with_standbys(2);
