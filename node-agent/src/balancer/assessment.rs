@@ -102,11 +102,13 @@ pub struct Assessor {
     awaited: BTreeMap<CheckId, Instant>,
     /// Since when the port of a kube-proxy that has answered is closed.
     proxy_closed_at: Option<Instant>,
-    /// By uid and backend.
-    troubles: BTreeMap<(String, IpAddr), Trouble>,
+    troubles: BTreeMap<Key, Trouble>,
     standby_sets: StandbySets,
     outages: Outages,
 }
+
+/// A balancer's uid and a backend.
+type Key = (String, IpAddr);
 
 type Results<'a> = BTreeMap<CheckId, &'a Health>;
 
@@ -123,7 +125,7 @@ struct Round<'a> {
     /// The other nodes may have led around this one.
     was_absent: bool,
     /// The assessor's state after the previous round.
-    troubles: BTreeMap<(String, IpAddr), Trouble>,
+    troubles: BTreeMap<Key, Trouble>,
     awaited: BTreeMap<CheckId, Instant>,
     now: Instant,
 }
@@ -287,12 +289,8 @@ impl Assessor {
             detours.silent.extend(is_silent.then_some(backend));
         }
         self.standby_sets.update(uid, &with_slots, &mut detours);
-        for (backend, detour) in detours.backends.iter().filter(|_| part.settings.is_service) {
-            if detour.has_connections && state.backends.get(backend) != Some(&BackendState::Dead) {
-                state
-                    .recovered
-                    .insert(*backend, detours.standby_sets.get(backend).cloned().unwrap_or_default());
-            }
+        if part.settings.is_service {
+            state.recovered = recovered(&detours, &state.backends);
         }
         findings.detours.extend((!detours.backends.is_empty()).then(|| (uid.clone(), detours)));
         findings.assessment.insert(uid.clone(), state);
@@ -346,6 +344,21 @@ impl Assessor {
             _ => Proxy::Unknown,
         }
     }
+}
+
+/// Returns the live backends that have or had a detour, with the sets from which their standbys came.
+fn recovered(
+    detours: &Detours,
+    states: &BTreeMap<IpAddr, BackendState>,
+) -> BTreeMap<IpAddr, Vec<Vec<IpAddr>>> {
+    detours
+        .backends
+        .iter()
+        .filter(|(backend, detour)| {
+            detour.has_connections && states.get(backend) != Some(&BackendState::Dead)
+        })
+        .map(|(backend, _)| (*backend, detours.standby_sets.get(backend).cloned().unwrap_or_default()))
+        .collect()
 }
 
 /// A port that cannot be reached says nothing about pods, because a firewall may be in the way.

@@ -4,14 +4,12 @@
 //! long again as the outage has lasted.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
+
+use super::Key;
 
 /// The longest backoff of a Kubernetes watch, without its random part.
 const MAX_WAIT: Duration = Duration::from_secs(30);
-
-/// A balancer's uid and a backend.
-type Key = (String, IpAddr);
 
 #[derive(Default)]
 pub struct Outages(BTreeMap<Key, Outage>);

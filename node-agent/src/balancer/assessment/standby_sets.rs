@@ -7,11 +7,10 @@ use std::net::IpAddr;
 
 use sluice_datapath::Detours;
 
+use super::Key;
+
 /// A slot cannot ask more standbys than this.
 const MAX_SETS: usize = sluice_abi::MAX_PREVIOUS;
-
-/// A balancer's uid and a backend.
-type Key = (String, IpAddr);
 
 /// The newest set comes first.
 #[derive(Default)]
