@@ -18,6 +18,9 @@ use crate::balancer::bgp::{has_working_tunnel, tunnelled_vips};
 const UPDATE_WAIT: Duration = Duration::from_secs(5);
 /// A node waits this long for the operator, or for its first pong. An agent reconnects in half of this time.
 const PATIENCE: Duration = Duration::from_mins(1);
+/// The owners of a VIP have settled their claims this long after a partition. A node that still owns it then has its clients'
+/// connections, so it must not give way to a node that returns later or has an older plan.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
 /// The first check of a tunnel has ended by then.
 const CHECK_WAIT: Duration = Duration::from_secs(6);
 
@@ -90,7 +93,7 @@ impl Standing {
             || self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT)
             || !is_patient;
         self.has_joined |= self.tunnels_have_worked && self.has_current_plan && !lacks_answers;
-        self.was_cut_off &= !self.has_joined;
+        self.was_cut_off &= !self.has_joined && now < self.since + SETTLING_TIME;
         let is_waiting = self.is_new == Some(true) && is_patient && lacks_answers;
         let holds_back = !self.has_joined && (self.tunnels_have_worked || is_waiting);
         let is_checking = states.contains(&None) || has_backend(BackendState::Unknown);
@@ -159,6 +162,12 @@ mod tests {
     fn a_node_that_was_cut_off_waits_again() {
         let steps = [(0, "++"), (90, "--"), (100, "--"), (101, "++"), (106, "++")];
         assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, 'u'))), ".CCC.");
+    }
+
+    #[test]
+    fn without_the_operator_a_node_stops_giving_way_soon_after_a_partition_and_still_holds_back() {
+        let steps = [(0, "++"), (90, "--"), (120, "--"), (121, "++"), (124, "++"), (126, "++"), (181, "++")];
+        assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, '-'))), "HCCCCH.");
     }
 
     #[test]
