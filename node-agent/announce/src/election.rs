@@ -18,6 +18,9 @@ const MAX_LISTEN: Duration = Duration::from_secs(2);
 const MAX_SKEW: Duration = Duration::from_millis(250);
 /// A fit standby waits this long for a last-resort owner to become fit too.
 const UNFIT_AFTER: Duration = Duration::from_millis(500);
+/// An owner that was alone waits this long before it broadcasts again. A fit standby has replaced a dead successor by then: it needs
+/// [`SILENCE`], [`UNFIT_AFTER`] and [`MAX_SKEW`].
+const REJOIN_WAIT: Duration = Duration::from_millis(2500);
 /// An owner is stale once it has lacked a standby's plan for this long.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 /// A lost claim stays visible for this long.
@@ -45,13 +48,6 @@ pub struct Context<'a> {
     pub unix_time: u32,
 }
 
-impl Context<'_> {
-    /// The time that a node needs to hear an existing owner.
-    fn listen_time(&self) -> Duration {
-        if self.has_all_claims { LISTEN } else { MAX_LISTEN }
-    }
-}
-
 #[derive(Debug)]
 pub struct Election {
     vip: IpAddr,
@@ -71,7 +67,7 @@ enum Role {
         since: u32,
         /// The stage of another claim that has redirected the neighbours.
         rival: Option<Stage>,
-        /// When this node stopped being alone on the link. Cleared once it has listened for other owners.
+        /// When this node stopped being alone on the link. Cleared after [`REJOIN_WAIT`].
         rejoined_at: Option<Instant>,
     },
 }
@@ -181,8 +177,7 @@ impl Election {
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
-    fn poll_owner(&mut self, own: &Contender, context: &Context) {
-        let &Context { peers, now, .. } = context;
+    fn poll_owner(&mut self, own: &Contender, &Context { peers, now, .. }: &Context) {
         let Role::Owner { tenure, rival, rejoined_at, .. } = &mut self.role else { return };
         let wins = |other: &Contender| other.claim.stage != Stage::Yielded && other.outranks(own, self.vip);
         if let Some(winner) = peers.contenders(self.vip).find(wins) {
@@ -193,7 +188,7 @@ impl Election {
         let stages = peers.contenders(self.vip).map(|other| other.claim.stage);
         let redirecting = stages.filter(|stage| *stage != Stage::Pending).max();
         let has_new_rival = std::mem::replace(rival, redirecting) != redirecting && redirecting.is_some();
-        let has_rejoined = rejoined_at.take_if(|at| now >= *at + context.listen_time()).is_some();
+        let has_rejoined = rejoined_at.take_if(|at| now >= *at + REJOIN_WAIT).is_some();
         if has_new_rival || has_rejoined {
             tenure.rebroadcast();
         }
@@ -214,7 +209,7 @@ impl Election {
         if self.candidacy.holds_back && owner.is_some() {
             return;
         }
-        let listened = self.candidate_since + context.listen_time();
+        let listened = self.candidate_since + if context.has_all_claims { LISTEN } else { MAX_LISTEN };
         // All fit standbys with a current plan get their turn before the others.
         let is_worse = !own.claim.is_fit || standby.owner.is_some_and(|owner| owner.has_newer_plan_than(own));
         let handicap = MAX_SKEW * if self.candidacy.holds_back { 2 } else { is_worse.into() };

@@ -131,7 +131,7 @@ fn the_senior_owner_wins_after_a_partition_and_corrects_the_router() {
     }
 }
 
-/// Cuts node 0 off until node 1 has taken its VIPs over. Node 2 only sends heartbeats.
+/// Cuts node 0 off until node 1 has taken its VIPs over. Node 2 is no candidate, and only sends heartbeats.
 fn with_isolated_owner() -> Lan {
     let mut lan = with_standbys(2);
     let vips = BTreeSet::from_iter(lan.vips.iter().copied());
@@ -148,21 +148,25 @@ fn an_isolated_owner_corrects_the_router_if_its_successor_is_gone_when_it_return
     let mut lan = with_isolated_owner();
     lan.power_off(1);
     lan.nodes[0].side = 0;
-    lan.run(2500);
+    lan.run(4200);
     assert_owner(&lan, 0);
 }
 
 #[test]
-fn an_isolated_owner_does_not_redirect_the_router_from_a_live_successor() {
-    for delay in (0..500).step_by(25) {
+fn an_isolated_owner_attracts_no_traffic_if_a_fit_node_can_serve_when_it_returns() {
+    for (delay, next_owner) in (0..500).step_by(100).flat_map(|delay| [(delay, 1), (delay, 3)]) {
         let mut lan = with_isolated_owner();
-        lan.run(delay);
-        lan.nodes[0].side = 0;
-        for _ in 0..120 {
-            lan.run(25);
-            assert!(lan.cache.values().all(|known| *known == mac(1)), "{delay}");
+        lan.join();
+        lan.run(4000 + delay);
+        if next_owner != 1 {
+            lan.power_off(1);
         }
-        assert_owner(&lan, 1);
+        lan.nodes[0].side = 0;
+        for _ in 0..200 {
+            lan.run(25);
+            assert!(lan.cache.values().all(|known| *known != mac(0)), "{delay} {next_owner}");
+        }
+        assert_owner(&lan, next_owner);
     }
 }
 
