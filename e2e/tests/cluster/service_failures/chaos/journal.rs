@@ -109,6 +109,7 @@ pub struct Interruption {
 #[derive(Clone, Debug)]
 pub struct Pod {
     pub node: String,
+    pub scheduled: f64,
     pub deleted: f64,
 }
 

@@ -114,7 +114,7 @@ fn pod(journal: &Journal, pod: &Value, is_deleted: bool) {
     };
     let (now, mut entries) = (journal.now(), journal.write());
     if !entries.pods.contains_key(name) {
-        entries.pods.insert(name.to_owned(), Pod { node: node.to_owned(), deleted: NEVER });
+        entries.pods.insert(name.to_owned(), Pod { node: node.to_owned(), scheduled: now, deleted: NEVER });
         entries.notes.push((now, format!("pod {name} is on {node}")));
     }
     let known = entries.pods.get_mut(name).unwrap();

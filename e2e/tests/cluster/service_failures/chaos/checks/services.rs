@@ -136,7 +136,10 @@ fn may_be_interrupted(journal: &Entries, one: &Interruption) -> bool {
         control.node.is_some() && is_same_path && overlaps && control.error.is_some() && one.error.is_some()
     };
     let had_pod = |node: Node| {
-        journal.pods.values().any(|pod| pod.node == node && one.opened < pod.deleted + CHANGE_TIME)
+        journal
+            .pods
+            .values()
+            .any(|pod| pod.node == node && (pod.scheduled..pod.deleted + CHANGE_TIME).contains(&one.opened))
     };
     let was_handed_off = target.service == "own" && one.carrier.is_some_and(|node| !had_pod(node));
     (one.error.is_none() && one.until - one.from <= MAX_STALL)
