@@ -43,6 +43,8 @@ pub struct Backends {
     pub all: Vec<IpAddr>,
     /// Those that have slots and pass this node's checks.
     pub usable: Vec<IpAddr>,
+    /// Those of a Service that have slots or drain.
+    pub in_use: Vec<IpAddr>,
 }
 
 impl Detours {
@@ -83,6 +85,7 @@ impl Detours {
             receivers.truncate(1);
             return receivers;
         }
+        earlier.extend(self.possible_holders(&backends.in_use).map(Receiver::Backend));
         earlier.retain(|standby| !matches!(standby, Receiver::Backend(gone) if !backends.all.contains(gone)));
         for standby in earlier {
             if receivers.contains(&standby) {
@@ -107,6 +110,17 @@ impl Detours {
             receivers.push(*only);
         }
         receivers
+    }
+
+    /// Returns every backend that answers, if a slot can ask them all.
+    ///
+    /// With so few backends, a failure can leave the VIP to a node with an outdated plan. That node may have chosen any of them.
+    fn possible_holders(&self, in_use: &[IpAddr]) -> impl Iterator<Item = IpAddr> {
+        let answers = |backend: &IpAddr| {
+            !self.silent.contains(backend)
+                && self.backends.get(backend).is_none_or(|detour| detour.has_connections)
+        };
+        in_use.iter().copied().filter(|_| in_use.len() <= 1 + MAX_PREVIOUS).filter(answers)
     }
 
     /// Removes the receivers that a TCP slot must not ask: silent ones, and those that it has asked already.
@@ -143,7 +157,7 @@ mod tests {
     use super::*;
 
     fn standbys(usable: &[IpAddr]) -> Backends {
-        Backends { all: usable.to_vec(), usable: usable.to_vec() }
+        Backends { all: usable.to_vec(), usable: usable.to_vec(), in_use: Vec::new() }
     }
 
     /// Backends are letters, and `.` is this node's kube-proxy. The detour concerns `A`.
@@ -207,7 +221,7 @@ mod tests {
             (vec![a], vec![a], [a, b, a]),
             (vec![a], vec![a, b, c], [a, b, a]),
         ] {
-            let backends = Backends { all: vec![a, b, c], usable };
+            let backends = Backends { all: vec![a, b, c], usable, in_use: Vec::new() };
             for slot in 0..16 {
                 assert_eq!(
                     detours.receivers(slot, &planned, &backends, false),
@@ -230,7 +244,12 @@ mod tests {
                 standby_sets: [(failed, vec![vec![live]]), (silent, vec![usable.clone(), vec![live]])].into(),
                 ..Detours::default()
             };
-            detours.receivers(slot, planned, &Backends { all: all.to_vec(), usable }, false)
+            detours.receivers(
+                slot,
+                planned,
+                &Backends { all: all.to_vec(), usable, in_use: all.to_vec() },
+                false,
+            )
         };
         // Each number stands for one list of backends, in base 3.
         for (length, number) in (1..=4).flat_map(|length| (0..3_usize.pow(length)).map(move |n| (length, n)))
@@ -241,6 +260,26 @@ mod tests {
                 assert!(after.contains(&during[0]), "{planned:?}: {during:?} became {after:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_detour_of_a_small_service_asks_every_backend_that_answers() {
+        let all @ [owner, standby, draining, other, _] =
+            [1, 2, 3, 4, 5].map(|host| IpAddr::from([10, 0, 0, host]));
+        let chain = |is_over: bool, silent: &[IpAddr], count: usize| {
+            let detours = Detours {
+                backends: [(owner, Detour { is_over, has_connections: true })].into(),
+                silent: silent.iter().copied().collect(),
+                ..Detours::default()
+            };
+            let backends =
+                Backends { all: all.to_vec(), usable: vec![standby], in_use: all[..count].to_vec() };
+            detours.receivers(0, &[owner], &backends, false)
+        };
+        assert_eq!(chain(false, &[owner], 3), [standby, draining, owner].map(Receiver::Backend));
+        assert_eq!(chain(true, &[], 3), [owner, standby, draining, owner].map(Receiver::Backend));
+        assert_eq!(chain(false, &[owner, draining], 4), [standby, other, owner].map(Receiver::Backend));
+        assert_eq!(chain(false, &[owner], 5), [standby, owner].map(Receiver::Backend));
     }
 
     #[test]

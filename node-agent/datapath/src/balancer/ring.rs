@@ -1,11 +1,11 @@
 //! Lays out the ring of one port from the plan and the node's detours. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::{MAX_PREVIOUS, NO_BACKEND};
 use sluice_plan::protocol::UDP;
-use sluice_plan::{BalancerPart, TargetRef};
+use sluice_plan::{BalancerPart, Drain, Probe, TargetRef};
 
 use super::detours::{Backends, Detours, Receiver};
 
@@ -16,6 +16,25 @@ pub struct Port<'a> {
     pub position: (u32, usize),
     /// Each with its position among the targets of all parts.
     pub targets: Vec<(&'a TargetRef, usize)>,
+}
+
+impl Port<'_> {
+    fn drains(&self) -> impl Iterator<Item = &Drain> {
+        self.part.settings.drains.iter().filter(|drain| drain.vip == self.position.0)
+    }
+
+    /// Returns the nodes of a Service that have slots or drain, provided that pings show whether they can be asked.
+    fn nodes_in_use(&self) -> Vec<IpAddr> {
+        if !self.part.settings.is_service || self.part.settings.probe != Probe::Tunnel {
+            return Vec::new();
+        }
+        let draining: BTreeSet<&IpAddr> = self.drains().flat_map(|drain| &drain.previous).collect();
+        let targets = self.targets.iter().map(|(target, _)| target);
+        targets
+            .filter(|target| target.healthy || draining.contains(&target.backend))
+            .map(|target| target.backend)
+            .collect()
+    }
 }
 
 /// See [`Service`](sluice_abi::Service) for the encoding.
@@ -51,7 +70,7 @@ impl Ring {
         ring.slots = planned.iter().map(|slot| number(slot).into()).collect();
         let numbers: BTreeMap<IpAddr, u16> =
             port.targets.iter().map(|(target, _)| target.backend).zip(0..).collect();
-        for drain in port.part.settings.drains.iter().filter(|drain| drain.vip == port.position.0) {
+        for drain in port.drains() {
             let previous: Vec<u16> =
                 drain.previous.iter().filter_map(|backend| numbers.get(backend)).copied().collect();
             let position = ring.position_of(&previous);
@@ -70,7 +89,8 @@ impl Ring {
         let healthy =
             port.targets.iter().filter(|(target, _)| target.healthy).map(|(target, _)| target.backend);
         let usable = healthy.filter(|backend| detours.allows(*backend)).collect();
-        let backends = Backends { all: numbers.keys().copied().collect(), usable };
+        let backends =
+            Backends { all: numbers.keys().copied().collect(), usable, in_use: port.nodes_in_use() };
         let is_udp = port.part.vips[port.position.0 as usize].protocol == UDP;
         let backend = |number: u16| port.targets.get(usize::from(number)).map(|(target, _)| target.backend);
         let number = |receiver: Receiver| match receiver {
