@@ -255,11 +255,9 @@ impl Assessor {
                 trouble = Some(Trouble::recovered(now));
                 self.standby_sets.note(&key, with_slots.iter().copied());
             }
-            // With the policy Local, the proxy forwards only to its own pods.
-            let uses_remote_pods = part.settings.is_service && part.service.health_port == 0;
             self.outages.note(
                 &key,
-                uses_remote_pods && is_silent && has_connections && !round.was_absent,
+                part.settings.is_service && is_silent && has_connections && !round.was_absent,
                 now,
             );
             let is_catching_up = current == BackendState::Open

@@ -101,7 +101,7 @@ fn avoidance(mut node: Node, steps: &[(u64, &str)]) -> String {
 fn a_backend_that_was_cut_off_is_avoided_for_as_long_again() {
     let short = [(0, "++"), (1, "-+"), (11, "++"), (20, "++"), (21, "++")];
     assert_eq!(avoidance(Node::new(0), &short), ".AAA.");
-    assert_eq!(avoidance(Node::new(30_000), &short), ".A...", "the policy Local");
+    assert_eq!(avoidance(Node::new(30_000), &short), ".AAA.", "the policy Local");
     let mut without_slots = Node::new(0);
     std::sync::Arc::make_mut(&mut without_slots.plan).balancers.parts[0].targets[0].healthy = false;
     let long = [(0, "++"), (1, "-+"), (100, "++"), (129, "++"), (130, "++")];
@@ -112,6 +112,7 @@ fn a_backend_that_was_cut_off_is_avoided_for_as_long_again() {
 fn a_backend_that_was_cut_off_serves_early_if_no_other_can() {
     let steps = [(0, "++"), (1, "-+"), (21, "++"), (22, "+-"), (23, "+-"), (24, "++"), (30, "++")];
     assert_eq!(avoidance(Node::new(0), &steps), ".AAA...");
+    assert_eq!(avoidance(Node::new(30_000), &steps), ".AAA...", "the policy Local");
 }
 
 #[test]
