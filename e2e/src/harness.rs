@@ -6,4 +6,5 @@ pub mod cluster;
 pub mod disk;
 pub mod fleet;
 pub mod netns;
+pub mod ports;
 pub mod process;

@@ -1,11 +1,12 @@
 //! Starts an API server with the chart's service accounts and RBAC roles, and an operator under one of those accounts.
 
-use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::ports::unused_address;
 use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::traffic::http::ask;
 use sluice_proto::OPERATOR_NAME;
@@ -105,7 +106,7 @@ impl Server {
     /// `name` must be unique among the tests.
     pub fn start(name: &str) -> Server {
         let (cluster, directory) = (Cluster::api(name).unwrap(), TempDir::new().unwrap());
-        let sflow = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let sflow = unused_address();
         let server = Server { cluster, directory, sflow };
         server.kubectl(&["create", "namespace", NAMESPACE]);
         server.kubectl(&["create", "namespace", LISTS]);
@@ -138,7 +139,7 @@ impl Server {
         let fleet = self.directory.path().join("fleet.yaml");
         let sflow = format!("sflow: {{listen: '{}', senders: [127.0.0.1/32]}}", self.sflow);
         std::fs::write(&fleet, format!("addressPools: {pools}\n{sflow}\n")).unwrap();
-        let [address, metrics] = [free_address(), free_address()];
+        let [address, metrics] = [(); 2].map(|()| unused_address().to_string());
         let mut command = Command::new(program("sluice-operator").unwrap());
         command.env("KUBECONFIG", &kubeconfig);
         command
@@ -211,8 +212,4 @@ fn read(file: &Path) -> Option<String> {
 
 fn connects(address: &str) -> bool {
     std::net::TcpStream::connect(address).is_ok()
-}
-
-fn free_address() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }

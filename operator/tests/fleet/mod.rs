@@ -10,6 +10,8 @@ mod join_tokens;
 mod limits;
 mod lost_store;
 mod operator;
+#[path = "../../../e2e/src/harness/ports.rs"]
+mod ports;
 mod revocations;
 mod rollouts;
 mod three_replicas;

@@ -1,6 +1,6 @@
 //! Test fixture that runs a complete operator in directory mode.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admin_client::Port;
 use super::agent::Agent;
+use super::ports::unused_address;
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -35,9 +36,7 @@ impl Operator {
         let data = place.path().join("data");
         std::fs::create_dir(&data).expect("made");
         sluice_operator::token("first", &data).expect("a token");
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let free = TcpListener::bind(any).and_then(|listener| listener.local_addr());
-        Operator::over(place, free.expect("a free port"))
+        Operator::over(place, unused_address())
     }
 
     fn over(place: TempDir, address: SocketAddr) -> Operator {

@@ -1,6 +1,6 @@
 //! Test fixture that runs three operator replicas on loopback with shared policies and a shared CA.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admin_client::Port;
 use super::operator::PATIENCE;
+use super::ports::unused_address;
 
 pub struct Trio {
     place: TempDir,
@@ -24,11 +25,6 @@ pub struct Trio {
     metrics: Vec<SocketAddr>,
     /// Each on a runtime of its own, that dies with all that it did.
     running: Vec<Option<Runtime>>,
-}
-
-fn free() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("bound")
 }
 
 impl Trio {
@@ -41,7 +37,7 @@ impl Trio {
     pub fn first() -> Trio {
         let place = tempfile::tempdir().expect("a directory");
         std::fs::create_dir(place.path().join("policies")).expect("made");
-        let three = || (0..3).map(|_| free()).collect();
+        let three = || (0..3).map(|_| unused_address()).collect();
         let pki = place.path().join("data-0/pki");
         let mut trio = Trio { place, pki, replicas: three(), metrics: three(), running: vec![] };
         // Whoever comes first makes the authority.

@@ -1,6 +1,6 @@
 //! Runs the operator process and measures its resource usage.
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use nix::unistd::{SysconfVar, sysconf};
 
+use crate::harness::ports::unused_address;
 use crate::harness::process::{Process, eventually, program};
 use crate::traffic::http;
 
@@ -41,14 +42,17 @@ pub fn authority(place: &Path) -> PathBuf {
     place.join("pki")
 }
 
-pub fn free() -> anyhow::Result<SocketAddr> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
-}
-
 impl Operator {
     pub fn new(place: &Path, name: &str) -> anyhow::Result<Operator> {
         let (place, name) = (place.to_owned(), name.to_owned());
-        Ok(Operator { address: free()?, metrics: free()?, place, name, others: vec![], process: None })
+        Ok(Operator {
+            address: unused_address(),
+            metrics: unused_address(),
+            place,
+            name,
+            others: vec![],
+            process: None,
+        })
     }
 
     /// Configures three replicas without starting them.

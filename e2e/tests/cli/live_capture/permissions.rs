@@ -1,9 +1,9 @@
 //! Tests the capture permission with a real API server and the chart's roles.
 
-use std::net::TcpListener;
 use std::process::Command;
 
 use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::ports::unused_address;
 use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_proto::OPERATOR_NAME;
 use sluice_proto::v1::CaptureRequest;
@@ -51,7 +51,7 @@ fn only_the_capture_permission_allows_a_capture() {
     });
     kubectl("wait --for=condition=Established --timeout=30s crd --all");
 
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = unused_address().to_string();
     let mut command = Command::new(program("sluice-operator").unwrap());
     command.env(
         "KUBECONFIG",
