@@ -102,6 +102,8 @@ pub mod role {
     pub const OWN: u32 = 16;
     /// A port that hashes only the client's address.
     pub const AFFINITY: u32 = 32;
+    /// A TCP port whose new connections the program records in all slots, because no agent can copy them from conntrack.
+    pub const RECORDED: u32 = 64;
 }
 
 /// One port or port range of a VIP.

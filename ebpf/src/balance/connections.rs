@@ -2,8 +2,8 @@
 //!
 //! Sockets answer that for servers on this node. Connections that kube-proxy forwards to pods have no socket here, and the
 //! conntrack kfuncs need `CAP_SYS_ADMIN` where conntrack is a module. Connections that begin in a draining slot are therefore
-//! recorded, in tables of fixed size. The agent adds older connections from conntrack. Where a CNI may bypass conntrack, the program
-//! records the connections of all slots instead.
+//! recorded, in tables of fixed size. The agent adds older connections from conntrack. Where a CNI may bypass conntrack, and after
+//! the agent's exit, the program records the connections of all slots instead.
 
 use core::ptr::{read_volatile, write_volatile};
 
@@ -92,7 +92,7 @@ pub fn is_last(packet: &Packet) -> bool {
 #[inline(never)]
 pub extern "C" fn record_connection(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Deliveries)) else {
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Balancer)) else {
         return 0;
     };
     let key = key(&Flow::of(packet), THIS_NODE);

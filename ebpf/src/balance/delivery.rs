@@ -2,7 +2,7 @@
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
-use sluice_abi::{ClientEnd, DELIVERY_TIME_SHIFT, Feature, Service, SlotOfVip};
+use sluice_abi::{ClientEnd, DELIVERY_TIME_SHIFT, Feature, Service, SlotOfVip, role};
 
 use super::connections::{close_connection, is_last, record_connection};
 use super::hash::Flow;
@@ -25,6 +25,8 @@ pub fn record(context: *mut xdp_md, packet: &Packet, service: &Service) {
         }
     } else if is_last(packet) {
         close_connection(context, packet);
+    } else if service.roles & role::RECORDED != 0 && packet.staged == 0 {
+        record_connection(packet);
     }
 }
 

@@ -80,7 +80,8 @@ fn balance_as<N: Network>(frame: Frame, image: Image, packet: &mut Headers<N, [u
     let (size, hop) = (network.size(), &target.hop);
     if hop.state != HopState::Resolved as u8 {
         // Only the compiled program records deliveries.
-        (hop.state == HopState::Local as u8 && !enabled(Feature::Deliveries)).then_some(())?;
+        let is_recorded = enabled(Feature::Deliveries) || service.roles & role::RECORDED != 0;
+        (hop.state == HopState::Local as u8 && !is_recorded).then_some(())?;
         count_live(target.slot as u32, Counted::Pass, frame.first_length());
         return Some(XDP_PASS);
     }

@@ -16,7 +16,7 @@ use sluice_plan::NodePlan;
 use sluice_plan::protocol::TCP;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::assessment::Assessment;
 use super::last_failure::LastFailure;
@@ -29,6 +29,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const MAX_RECORDS: usize = sluice_abi::MAX_CONNECTIONS as usize / 2;
 /// TCP repeats a SYN-ACK after 1 and 3 s, so a handshake that a failover interrupts ends within this time.
 const HANDSHAKE_SECONDS: u32 = 4;
+/// The longest wait for the last scan. The chart gives the agent 10 s to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Forgets the SYNs that no second packet has followed. Runs until the data plane's thread ends.
 ///
@@ -46,37 +48,69 @@ pub async fn expire_handshakes(kernel: DatapathHandle) -> anyhow::Result<()> {
     }
 }
 
-/// Compares the records with conntrack until the data plane's thread ends.
-pub async fn run(
-    kernel: DatapathHandle,
-    plan: watch::Receiver<Arc<NodePlan>>,
-    mut assessment: watch::Receiver<Arc<Assessment>>,
-) -> anyhow::Result<()> {
-    let (mut untracked, mut pause, mut last_failure) = (BTreeSet::new(), INTERVAL, LastFailure::default());
-    let mut silent = BTreeSet::new();
-    loop {
-        tokio::select! {
-            () = sleep(pause) => {}
-            () = falls_silent(&mut assessment, &mut silent) => {}
+#[derive(Clone)]
+pub struct RecordKeeper {
+    pub kernel: DatapathHandle,
+    pub plan: watch::Receiver<Arc<NodePlan>>,
+    pub assessment: watch::Receiver<Arc<Assessment>>,
+}
+
+impl RecordKeeper {
+    /// Compares the records with conntrack until the data plane's thread ends.
+    pub async fn run(mut self) -> anyhow::Result<()> {
+        let (mut untracked, mut pause, mut last_failure) =
+            (BTreeSet::new(), INTERVAL, LastFailure::default());
+        let mut silent = BTreeSet::new();
+        loop {
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = falls_silent(&mut self.assessment, &mut silent) => {}
+            }
+            let before = std::mem::take(&mut untracked);
+            let Some(records) = self.tracked_records().await? else { continue };
+            let (plan, states) = (self.plan.borrow().clone(), self.assessment.borrow().clone());
+            let scan = move || sweep(&records, &before, &DrainingSlots::asked(&plan, &states));
+            let swept;
+            (swept, pause) = spawn_blocking(move || with_pause(INTERVAL, scan)).await?;
+            last_failure
+                .note(swept.map(|now| untracked = now).context("cannot update the records of connections"));
         }
-        let before = std::mem::take(&mut untracked);
+    }
+
+    /// Records all connections of Services, because another node may fall silent while this one has no agent.
+    pub async fn prepare_exit(&self) {
+        if self.has_services()
+            && let Err(error) = timeout(EXIT_TIMEOUT, self.record_all()).await.map_err(Into::into).flatten()
+        {
+            tracing::warn!(%error, "cannot record this node's connections before the agent exits");
+        }
+    }
+
+    /// The program starts recording before the scan, so that no connection falls between the two.
+    async fn record_all(&self) -> anyhow::Result<()> {
+        self.kernel.call(|datapath| datapath.record_all_slots()).await??;
+        let Some(records) = self.tracked_records().await? else { return Ok(()) };
+        let (plan, states) = (self.plan.borrow().clone(), self.assessment.borrow().clone());
+        spawn_blocking(move || sweep(&records, &BTreeSet::new(), &DrainingSlots::all(&plan, &states)))
+            .await??;
+        Ok(())
+    }
+
+    fn has_services(&self) -> bool {
+        self.plan.borrow().balancers.parts.iter().any(|part| part.settings.is_service)
+    }
+
+    /// Returns the records if conntrack knows all of their connections.
+    async fn tracked_records(&self) -> anyhow::Result<Option<ConnectionRecords>> {
         // A replacement for kube-proxy may forward connections without conntrack.
-        let has_services = plan.borrow().balancers.parts.iter().any(|part| part.settings.is_service);
-        if !assessment.borrow().values().any(|state| state.has_kube_proxy || !has_services) {
-            continue;
+        let has_services = self.has_services();
+        if !self.assessment.borrow().values().any(|state| state.has_kube_proxy || !has_services) {
+            return Ok(None);
         }
         // The same holds for a CNI's eBPF program, even while kube-proxy runs beside it or the CNI answers on its port.
-        let tracked = kernel
-            .call(|datapath| datapath.own_connection_records().filter(|_| datapath.active_slots().is_none()));
-        let Some(records) = tracked.await? else {
-            continue;
-        };
-        let (plan, states) = (plan.borrow().clone(), assessment.borrow().clone());
-        let scan = move || sweep(&records, &before, &DrainingSlots::asked(&plan, &states));
-        let swept;
-        (swept, pause) = spawn_blocking(move || with_pause(INTERVAL, scan)).await?;
-        last_failure
-            .note(swept.map(|now| untracked = now).context("cannot update the records of connections"));
+        self.kernel
+            .call(|datapath| datapath.own_connection_records().filter(|_| datapath.active_slots().is_none()))
+            .await
     }
 }
 

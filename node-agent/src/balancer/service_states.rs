@@ -15,7 +15,7 @@ use sluice_proto::v1::{ServiceState, ServiceStates, StandbySet};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::assessment::{Assessment, BackendState, Proxy};
+use super::assessment::{Assessment, BackendState, BalancerState, Proxy};
 use super::last_failure::LastFailure;
 use super::scan_pause::with_pause;
 use crate::datapath_thread::DatapathHandle;
@@ -144,15 +144,24 @@ struct Port<'a> {
 
 impl<'a> DrainingSlots<'a> {
     pub fn of(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
-        DrainingSlots::select(plan, states, false)
+        DrainingSlots::select(plan, states, |_| false)
     }
 
     /// Returns the slots in which this node may be asked for its connections. While a backend is silent, that can be any slot.
     pub fn asked(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
-        DrainingSlots::select(plan, states, true)
+        DrainingSlots::select(plan, states, |state| !state.silent.is_empty())
     }
 
-    fn select(plan: &'a NodePlan, states: &Assessment, includes_detours: bool) -> DrainingSlots<'a> {
+    /// Returns every slot of the Services that have this node as a backend.
+    pub fn all(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
+        DrainingSlots::select(plan, states, |_| true)
+    }
+
+    fn select(
+        plan: &'a NodePlan,
+        states: &Assessment,
+        wants_all: fn(&BalancerState) -> bool,
+    ) -> DrainingSlots<'a> {
         let rings = sluice_datapath::vips(plan).unwrap_or_default();
         let sizes: BTreeMap<u32, u32> =
             rings.into_iter().map(|(_, vip)| (vip.balancer, vip.mask + 1)).collect();
@@ -166,7 +175,7 @@ impl<'a> DrainingSlots<'a> {
                 draining.add(part, drain.vip, size, drain.slots.iter().copied());
             }
             // The plan does not say which UDP slots drain. A report covers all ports, so it must then consider all of their slots.
-            let needs_all = part.service.drains_udp || (includes_detours && !state.silent.is_empty());
+            let needs_all = part.service.drains_udp || wants_all(state);
             for position in (0..part.vips.len() as u32).filter(|_| needs_all) {
                 draining.add(part, position, size, 0..size);
             }
@@ -225,7 +234,6 @@ mod tests {
     use sluice_plan::Drain;
 
     use super::*;
-    use crate::balancer::assessment::BalancerState;
     use crate::balancer::node_view::fixtures::{BACKEND, VIP, ip, view};
 
     #[test]

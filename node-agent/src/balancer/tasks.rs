@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::advertise::{Advertiser, RouteKeeper};
 use super::bgp::Bgp;
+use super::connection_records::RecordKeeper;
 use super::health_checks::Checker;
 use super::next_hops::Paths;
 use super::{
@@ -42,7 +43,8 @@ pub struct BalancerTasks {
 impl BalancerTasks {
     /// The plan and the view must already describe the restored plan.
     ///
-    /// Returns the BGP speaker, which prepares its routers for a restart once the other tasks have ended.
+    /// Returns the two parts that prepare the agent's exit. The record keeper does so while the other tasks still run. The BGP speaker
+    /// prepares its routers for a restart once they have ended.
     pub fn spawn(
         self,
         tasks: &mut JoinSet<anyhow::Result<()>>,
@@ -50,7 +52,7 @@ impl BalancerTasks {
         datapath: &DatapathHandle,
         store: Arc<Store>,
         has_booted: bool,
-    ) -> anyhow::Result<AbortOnDropHandle<()>> {
+    ) -> anyhow::Result<(RecordKeeper, AbortOnDropHandle<()>)> {
         let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed } = self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted) = watch::channel(Announcements::default());
@@ -102,7 +104,9 @@ impl BalancerTasks {
             .run(),
         );
         tasks.spawn(empty_services::run(VipRoutes::open()?, plan.clone()));
-        tasks.spawn(connection_records::run(datapath.clone(), plan.clone(), assessed.clone()));
+        let records =
+            RecordKeeper { kernel: datapath.clone(), plan: plan.clone(), assessment: assessed.clone() };
+        tasks.spawn(records.clone().run());
         tasks.spawn(connection_records::expire_handshakes(datapath.clone()));
         tasks.spawn(service_states::run(datapath.clone(), plan, assessed, telemetry.clone()));
         tasks.spawn(fragments::run(datapath.clone()));
@@ -116,6 +120,6 @@ impl BalancerTasks {
                 Ok(())
             });
         }
-        Ok(AbortOnDropHandle::new(speaker))
+        Ok((records, AbortOnDropHandle::new(speaker)))
     }
 }

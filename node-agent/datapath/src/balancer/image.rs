@@ -8,6 +8,7 @@ use sluice_abi::{
     AddressEntry, AddressTable, HopState, ImageHeader, NO_BACKEND, NextHop, Service, Target, Vip, VipKey,
     role, target,
 };
+use sluice_plan::protocol::TCP;
 use sluice_plan::{BalancerPart, Balancers};
 
 use super::address_table;
@@ -30,6 +31,8 @@ pub struct Site {
     pub detours: BTreeMap<String, Detours>,
     /// The [`proxy`](sluice_abi::proxy) flags for this node's pongs.
     pub proxies: u16,
+    /// The program records the new connections of Services in all slots.
+    pub records_all_slots: bool,
 }
 
 /// The counter slots of a plan's balancers, in the order of [`CounterNames`](crate::CounterNames).
@@ -102,11 +105,14 @@ impl<'a> Image<'a> {
         }
         own.into_iter().for_each(|address| self.add_peer(address, role::OWN));
         let (vip, settings) = (&port.part.vips[port.position.0 as usize], &port.part.settings);
+        let is_recorded = self.site.records_all_slots && settings.is_service && vip.protocol == TCP;
         let mut service = Service {
             first: u32::from(vip.protocol) << 16 | u32::from(vip.port),
             span: settings.end_port(port.position.0).map_or(0, |last| last.saturating_sub(vip.port)),
             slot: self.slots.vips[port.position.1] as u16,
-            roles: roles | flag(settings.has_client_affinity, role::AFFINITY),
+            roles: roles
+                | flag(settings.has_client_affinity, role::AFFINITY)
+                | flag(is_recorded, role::RECORDED),
             ..Service::default()
         };
         if let Some(ring) = ring {

@@ -37,6 +37,12 @@ impl Datapath {
         self.refresh_images()
     }
 
+    /// Makes the program record the new connections of Services in all slots, until the next process adopts it.
+    pub fn record_all_slots(&mut self) -> Result<()> {
+        self.node_maps.site.records_all_slots = true;
+        self.refresh_images()
+    }
+
     fn refresh_images(&self) -> Result<()> {
         let Some(current) = &self.current else { return Ok(()) };
         for member in &self.programs {

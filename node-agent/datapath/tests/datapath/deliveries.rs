@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use etherparse::{PacketBuilder, TcpOptionElement};
 use sluice_compile::balance::Flow;
 use sluice_datapath::{Datapath, HandshakeAges, LocalInterface};
-use sluice_plan::Drain;
+use sluice_plan::{Drain, NodePlan};
 use sluice_policy::{Backend, VipPort};
 
 use crate::balancer::{BACKEND, VIP, balancer, plan_of};
@@ -23,6 +23,10 @@ fn node(world: &World, eth: &[LocalInterface]) -> Datapath {
 
 /// Starts a node whose slots all drain from `previous`, if that is given.
 fn node_after(world: &World, eth: &[LocalInterface], previous: Option<IpAddr>) -> Datapath {
+    node_with(world, eth, &plan_after(previous))
+}
+
+fn plan_after(previous: Option<IpAddr>) -> NodePlan {
     let mut balancer = balancer();
     balancer.ports = vec![VipPort { name: "http".into(), protocol: 6, port: 80, end_port: None }];
     balancer.backends.truncate(1);
@@ -33,9 +37,13 @@ fn node_after(world: &World, eth: &[LocalInterface], previous: Option<IpAddr>) -
         settings.drains.push(Drain { vip: 0, previous: vec![previous], slots: (0..256).collect() });
         settings.agents.extend([BACKEND.into(), previous]);
     }
+    plan
+}
+
+fn node_with(world: &World, eth: &[LocalInterface], plan: &NodePlan) -> Datapath {
     let mut datapath = world.open();
     datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
-    datapath.apply(&plan, eth).unwrap();
+    datapath.apply(plan, eth).unwrap();
     datapath
 }
 
@@ -179,5 +187,26 @@ fn only_a_syn_without_a_second_packet_expires() {
         assert_eq!(recorded_after(1), 1, "the slow handshake stays");
         connect_from(5001);
         assert_eq!([4, 1, 10].map(recorded_after), [2, 1, 1], "a repeated SYN gets a new lifetime");
+    });
+}
+
+#[test]
+fn without_another_program_a_service_is_recorded_in_all_slots_only_on_request() {
+    world::run(|world| {
+        let (eth, mut plan) = (interface(world), plan_after(None));
+        plan.balancers.parts[0].settings.is_service = true;
+        let mut datapath = node_with(world, &eth, &plan);
+        let records = datapath.own_connection_records().unwrap();
+        let open_after = |port, is_last| {
+            acknowledge_from(port, is_last);
+            records.fingerprints().unwrap().into_values().filter(|is_open| *is_open).count()
+        };
+        connect_from(5000);
+        assert_eq!(open_after(5000, false), 0);
+        datapath.record_all_slots().unwrap();
+        datapath.leave();
+        assert_eq!(open_after(5001, false), 0, "an ACK without a SYN");
+        connect_from(5001);
+        assert_eq!([false, true].map(|is_last| open_after(5001, is_last)), [1, 0]);
     });
 }
