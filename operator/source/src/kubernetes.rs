@@ -51,6 +51,7 @@ const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
 const EXTRAS: Duration = Duration::from_secs(5);
 
 use approvals::Approvals;
+use endpoints::EndpointWatch;
 use namespaces::NamespaceWatch;
 use nodes::Node;
 use objects::{ObjectStore, Seen};
@@ -94,7 +95,8 @@ pub fn watch_cluster(
     let (nodes, nodes_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
     listed.push(nodes_listed);
     let (endpoints_changed, endpoint_changes) = mpsc::channel(1);
-    let services = ServiceWatch::start(client.clone(), endpoints_changed, changed.clone(), asked.clone());
+    let endpoints = EndpointWatch::new(endpoints_changed);
+    let services = ServiceWatch::start(client.clone(), endpoints.clone(), changed.clone(), asked.clone());
     let stores = Stores {
         objects,
         approvals: Approvals::watch(client.clone(), changed.clone()),
@@ -107,7 +109,7 @@ pub fn watch_cluster(
         ),
         services,
         namespaces: NamespaceWatch::start(client.clone(), changed.clone(), asked.clone()),
-        pods: PodWatch::new(client.clone(), changed.clone()),
+        pods: PodWatch::new(client.clone(), endpoints, changed.clone()),
         cni: cni::poll(client.clone(), changed.clone()),
     };
     let config_maps = ConfigMaps::new(client, changed, asked.clone());

@@ -1,4 +1,6 @@
-//! Watches EndpointSlices and keeps only the number of endpoints on each node.
+//! Watches EndpointSlices and sums up the endpoints of each Service on each node.
+
+mod slice;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -6,86 +8,56 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kube::api::{Api, ObjectMeta};
 use kube::runtime::watcher::{Event, watcher};
-use kube::{Client, Resource, ResourceExt};
-use serde::Deserialize;
+use kube::{Client, ResourceExt};
 use sluice_index::{Endpoints, ServiceKey};
 use tokio::sync::{mpsc, watch};
 
 use super::reflector::{drive, events};
 use super::short_watches;
+use slice::{Slice, Summary};
 
-const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 /// kube-proxy ignores headless Services.
 const SELECTOR: &str = "kubernetes.io/service-name,!service.kubernetes.io/headless";
 
-pub struct EndpointWatch(Arc<Mutex<Slices>>);
+#[derive(Clone)]
+pub struct EndpointWatch {
+    slices: Arc<Mutex<Slices>>,
+    changed: mpsc::Sender<()>,
+}
 
 impl EndpointWatch {
     /// Signals `changed` only for the Services that the last [`EndpointWatch::read`] asked for.
-    pub fn start(client: Client, changed: mpsc::Sender<()>, relist: watch::Receiver<u64>) -> EndpointWatch {
-        let slices = Arc::<Mutex<Slices>>::default();
-        let (api, shared, request) = (Api::<Slice>::all(client), slices.clone(), relist.clone());
+    pub fn new(changed: mpsc::Sender<()>) -> EndpointWatch {
+        EndpointWatch { slices: Arc::default(), changed }
+    }
+
+    pub fn start(self, client: Client, relist: watch::Receiver<u64>) -> EndpointWatch {
+        let (api, slices, request) = (Api::<Slice>::all(client), self.slices.clone(), relist.clone());
         let stream = events(move || watcher(api.clone(), short_watches().labels(SELECTOR)), relist);
-        tokio::spawn(drive(stream, move |event| lock(&shared).take(event, *request.borrow()), changed));
-        EndpointWatch(slices)
+        let take = move |event| lock(&slices).take(event, *request.borrow());
+        tokio::spawn(drive(stream, take, self.changed.clone()));
+        self
+    }
+
+    /// Counts a deleted pod as terminating before its EndpointSlices say so.
+    ///
+    /// After an API server outage, the EndpointSlice controller may still be backing off when the kubelet stops the pod.
+    pub fn note_deletion(&self, pod: &ObjectMeta) {
+        if let (Some(namespace), Some(uid)) = (&pod.namespace, &pod.uid)
+            && lock(&self.slices).note_deletion(namespace, uid)
+        {
+            _ = self.changed.try_send(());
+        }
     }
 
     /// Returns the endpoints of each Service, or nothing until a list has followed the relist request `listed`.
     pub fn read(&self, services: BTreeSet<ServiceKey>, listed: u64) -> BTreeMap<ServiceKey, Endpoints> {
-        lock(&self.0).read(services, listed)
+        lock(&self.slices).read(services, listed)
     }
 }
 
 fn lock(slices: &Mutex<Slices>) -> MutexGuard<'_, Slices> {
     slices.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The fields of an EndpointSlice that are decoded.
-#[derive(Clone, Debug, Deserialize, Resource)]
-#[resource(inherit = k8s_openapi::api::discovery::v1::EndpointSlice)]
-#[serde(rename_all = "camelCase")]
-struct Slice {
-    metadata: ObjectMeta,
-    address_type: String,
-    endpoints: Option<Vec<Endpoint>>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Endpoint {
-    node_name: Option<String>,
-    conditions: Conditions,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-struct Conditions {
-    ready: Option<bool>,
-    serving: Option<bool>,
-    terminating: Option<bool>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Summary {
-    service: String,
-    is_ipv6: bool,
-    nodes: Endpoints,
-}
-
-impl Slice {
-    /// Unset conditions have the defaults of the EndpointSlice API.
-    fn summary(&self) -> Option<Summary> {
-        let service = self.labels().get(SERVICE_LABEL).filter(|_| self.address_type != "FQDN")?.clone();
-        let mut nodes = Endpoints::new();
-        for Endpoint { node_name, conditions } in self.endpoints.iter().flatten() {
-            let counts = nodes.entry(node_name.clone().unwrap_or_default()).or_default();
-            if conditions.ready != Some(false) {
-                counts.ready += 1;
-            } else if conditions.serving != Some(false) && conditions.terminating == Some(true) {
-                counts.terminating += 1;
-            }
-        }
-        Some(Summary { service, is_ipv6: self.address_type == "IPv6", nodes })
-    }
 }
 
 /// Summaries by namespace and by the slice's name.
@@ -110,20 +82,38 @@ impl Slices {
                 return false;
             }
             Event::InitApply(slice) => {
-                replace(&mut self.listing.0, slice, slice.summary());
+                let summary = self.summary(slice);
+                replace(&mut self.listing.0, slice, summary);
                 return false;
             }
             Event::InitDone => {
                 (self.known, self.listed) = (mem::take(&mut self.listing.0), Some(self.listing.1));
                 return !self.wanted.is_empty();
             }
-            Event::Apply(slice) => (slice, slice.summary()),
+            Event::Apply(slice) => (slice, self.summary(slice)),
             Event::Delete(slice) => (slice, None),
         };
         let previous = replace(&mut self.known, slice, summary.clone());
         let namespace = slice.namespace().unwrap_or_default();
         let is_wanted = |one: &Summary| self.wanted.contains(&ServiceKey::new(&namespace, &one.service));
-        previous != summary && previous.iter().chain(&summary).any(is_wanted)
+        previous.as_ref().map(Summary::counts) != summary.as_ref().map(Summary::counts)
+            && previous.iter().chain(&summary).any(is_wanted)
+    }
+
+    fn summary(&self, slice: &Slice) -> Option<Summary> {
+        let in_namespace = self.known.get(&slice.namespace().unwrap_or_default());
+        slice.summary(in_namespace.and_then(|slices| slices.get(&slice.name_any())))
+    }
+
+    /// Returns true if the pod was a ready endpoint of a wanted Service.
+    fn note_deletion(&mut self, namespace: &str, uid: &str) -> bool {
+        let in_namespace = [&mut self.known, &mut self.listing.0].map(|all| all.get_mut(namespace));
+        let mut has_changed = false;
+        for slice in in_namespace.into_iter().flatten().flat_map(BTreeMap::values_mut) {
+            has_changed |=
+                slice.note_deletion(uid) && self.wanted.contains(&ServiceKey::new(namespace, &slice.service));
+        }
+        has_changed
     }
 
     fn read(&mut self, wanted: BTreeSet<ServiceKey>, listed: u64) -> BTreeMap<ServiceKey, Endpoints> {

@@ -1,4 +1,4 @@
-//! Addresses that pods have.
+//! Watches pods for their addresses and their deletions.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::endpoints::EndpointWatch;
 use super::reflector::{drive, events, never, owner};
 use super::short_watches;
 
@@ -25,6 +26,7 @@ type Owners = Option<BTreeMap<IpAddr, String>>;
 /// Watches pods once there is a pool. It forgets those without an address in a pool as soon as it has read them.
 pub struct PodWatch {
     client: Client,
+    endpoints: EndpointWatch,
     changed: mpsc::Sender<()>,
     /// It only grows, because an earlier version of a pool may still be active.
     ranges: Vec<AddressRange>,
@@ -33,9 +35,9 @@ pub struct PodWatch {
 }
 
 impl PodWatch {
-    pub fn new(client: Client, changed: mpsc::Sender<()>) -> PodWatch {
+    pub fn new(client: Client, endpoints: EndpointWatch, changed: mpsc::Sender<()>) -> PodWatch {
         let owners = watch::channel(Some(BTreeMap::new())).1;
-        PodWatch { client, changed, ranges: Vec::new(), owners, task: JoinSet::new() }
+        PodWatch { client, endpoints, changed, ranges: Vec::new(), owners, task: JoinSet::new() }
     }
 
     /// If the pools have new addresses, it first lists the pods again and waits up to `patience` for them.
@@ -59,7 +61,11 @@ impl PodWatch {
     fn restart(&mut self) {
         let (sender, owners) = watch::channel(None);
         let mut pods = Pods { ranges: self.ranges.clone(), ..Pods::default() };
+        let endpoints = self.endpoints.clone();
         let take = move |event| {
+            if let Some(pod) = deleted_pod(&event) {
+                endpoints.note_deletion(&pod.metadata);
+            }
             let changed = pods.take(event);
             if changed {
                 sender.send_replace(Some(pods.owners()));
@@ -73,7 +79,16 @@ impl PodWatch {
     }
 }
 
-/// What matters of a pod: nothing else of it is decoded.
+/// Returns the event's pod if it is terminating or gone.
+fn deleted_pod(event: &Event<Pod>) -> Option<&Pod> {
+    match event {
+        Event::Apply(pod) | Event::InitApply(pod) => pod.metadata.deletion_timestamp.is_some().then_some(pod),
+        Event::Delete(pod) => Some(pod),
+        Event::Init | Event::InitDone => None,
+    }
+}
+
+/// The fields of a pod that are decoded.
 #[derive(Clone, Debug, Deserialize, Resource)]
 #[resource(inherit = k8s_openapi::api::core::v1::Pod)]
 struct Pod {

@@ -29,13 +29,13 @@ pub struct ServiceWatch {
 impl ServiceWatch {
     pub fn start(
         client: Client,
-        endpoints_changed: mpsc::Sender<()>,
+        endpoints: EndpointWatch,
         changed: mpsc::Sender<()>,
         relist: watch::Receiver<u64>,
     ) -> ServiceWatch {
         let (store, listed) =
             reflect_anew(Api::all(client.clone()), short_watches(), changed, relist.clone());
-        let start = move || EndpointWatch::start(client, endpoints_changed, relist);
+        let start = move || endpoints.start(client, relist);
         ServiceWatch { store, listed, endpoints: LazyLock::new(Box::new(start)) }
     }
 

@@ -1,5 +1,6 @@
 use serde_json::{Value, json};
 
+use super::slice::SERVICE_LABEL;
 use super::*;
 
 fn slice(name: &str, service: &str, family: &str, endpoints: Value) -> Slice {
@@ -69,4 +70,24 @@ fn endpoints_are_unread_until_a_list_follows_the_relist_request() {
     slices.take(Event::Init, 1);
     assert!(slices.take(Event::InitDone, 1));
     assert_eq!(shop(&mut slices, 1), Some(Vec::new()));
+}
+
+#[test]
+fn a_deleted_pod_counts_as_terminating_until_its_slice_catches_up() {
+    let with = |conditions: Value| {
+        let pod = json!({"nodeName": "one", "targetRef": {"uid": "old"}, "conditions": conditions});
+        slice("a", "shop", "IPv4", json!([pod]))
+    };
+    let outdated = || with(json!({"ready": true}));
+    let mut slices = listed([outdated()]);
+    shop(&mut slices, 0);
+    assert_eq!(["other", "old", "old"].map(|uid| slices.note_deletion("web", uid)), [false, true, false]);
+    for event in [Event::Apply(outdated()), Event::Init, Event::InitApply(outdated()), Event::InitDone] {
+        slices.take(event, 0);
+        assert_eq!(shop(&mut slices, 0).expect("listed"), ["one 0/1"]);
+    }
+    assert!(!slices.take(Event::Apply(with(json!({"ready": false, "terminating": true}))), 0));
+    slices.take(Event::Apply(with(json!({"ready": true, "terminating": true}))), 0);
+    assert!(!slices.note_deletion("web", "old"), "the Service publishes addresses that are not ready");
+    assert_eq!(shop(&mut slices, 0).expect("listed"), ["one 1/0"]);
 }
