@@ -1,5 +1,6 @@
 //! Turns the results of this node's checks into the state of each load balancer's backends. No I/O.
 
+mod backend;
 mod outages;
 mod proxies;
 mod standby_sets;
@@ -13,19 +14,18 @@ use std::time::{Duration, Instant};
 
 use sluice_abi::proxy::{CILIUM, KUBE_PROXY};
 use sluice_datapath::{Detour, Detours};
-use sluice_health::{CheckId, Checks, Health, Route};
-use sluice_plan::{BalancerPart, NodePlan, Probe};
+use sluice_health::{CheckId, Checks, Health};
+use sluice_plan::{BalancerPart, NodePlan};
 
 use super::health_checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
-use super::health_checks::routes::{check_id, is_ping};
+use super::health_checks::routes::is_ping;
 use super::next_hops::Paths;
+use backend::Planned;
 use outages::Outages;
 use proxies::Proxies;
 use standby_sets::StandbySets;
-use troubles::{GRACE, Trouble, follow};
+use troubles::Trouble;
 
-/// If other backends answer pings, one that is in use counts as silent after this time without its first answer.
-const FIRST_PONG_WAIT: Duration = Duration::from_secs(1);
 /// A kube-proxy whose port has been closed for this long counts as removed. A restart takes less time.
 const PROXY_REMOVAL_TIME: Duration = Duration::from_secs(30);
 
@@ -203,7 +203,7 @@ impl Assessor {
     }
 
     fn assess_balancer(&mut self, part: &BalancerPart, round: &Round, findings: &mut Findings) {
-        let (uid, now, is_pinged) = (&part.policy.uid, round.now, part.settings.probe == Probe::Tunnel);
+        let uid = &part.policy.uid;
         let mut state = BalancerState {
             proxy: self.proxy(part, round),
             has_kube_proxy: self.passed.contains(&healthz_id()),
@@ -211,105 +211,36 @@ impl Assessor {
             ..BalancerState::default()
         };
         let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
-        let draining: BTreeSet<&IpAddr> =
-            part.settings.drains.iter().flat_map(|drain| &drain.previous).collect();
-        let backends = backends(part);
-        let with_slots =
-            Vec::from_iter(backends.iter().filter(|(_, has_slots)| **has_slots).map(|(backend, _)| *backend));
-        for (backend, has_slots) in backends {
-            let is_own = round.own.contains(&backend);
-            state.own_backend = state.own_backend.or(is_own.then_some(backend));
-            state.has_slots |= is_own && has_slots;
-            let id = check_id(part, backend);
-            let Some(check) = round.checks.get(&id).filter(|_| part.balances) else { continue };
-            let will_be_checked = check.route != Route::Unknown || !round.paths.contains_key(&backend);
-            let is_in_use = has_slots || draining.contains(&backend);
-            let owes_pong = is_pinged
-                && will_be_checked
-                && is_in_use
-                && !is_own
-                && !part.service.without_tunnel
-                && !self.passed.contains(&id);
-            state.lacks_answers |= owes_pong;
-            // The backend has failed before this agent started, and other nodes have given it connections.
-            let is_missed = owes_pong && round.working_tunnels.contains(&id.policy);
-            let current = match round.results.get(&id) {
-                None if is_missed && self.is_overdue(&id, round) => BackendState::Dead,
-                None => BackendState::Unknown,
-                Some(health) if !health.healthy => BackendState::Dead,
-                Some(_) if is_own && matches!(state.proxy, Proxy::Closed(_)) => BackendState::Closed,
-                Some(_) if is_own => BackendState::Open,
-                Some(health) => self.remote_state(part, health, round),
-            };
-            state.backends.extend(will_be_checked.then_some((backend, current)));
-            let has_connections = !part.settings.is_service || self.passed.contains(&id) || is_missed;
-            let is_silent = current == BackendState::Dead && is_pinged;
-            let key = (uid.clone(), backend);
-            let grace =
-                if is_silent || !has_connections || self.lacks_operator { Duration::ZERO } else { GRACE };
-            let is_returning =
-                is_own && is_pinged && has_slots && round.was_absent && !part.service.without_tunnel;
-            let mut trouble = round.troubles.get(&key).copied();
-            if is_returning && trouble.and_then(|trouble| trouble.detour).is_none_or(|detour| detour.is_over)
-            {
-                trouble = Some(Trouble::recovered(now));
-                self.standby_sets.note(&key, with_slots.iter().copied());
+        let planned = Planned::of(part);
+        for &address in &planned.backends {
+            if round.own.contains(&address) {
+                state.own_backend.get_or_insert(address);
+                state.has_slots |= planned.has_slots(address);
             }
-            self.outages.note(
-                &key,
-                part.settings.is_service && is_silent && has_connections && !round.was_absent,
-                now,
-            );
-            let is_catching_up = current == BackendState::Open
-                && self.outages.may_be_outdated(&key, now)
-                && round.avoids(uid, backend)
-                && with_slots.iter().any(|other| !round.avoids(uid, *other));
-            if !is_catching_up {
-                trouble = follow(trouble, current, has_connections, grace, now);
-            }
-            let may_return = is_silent && trouble.is_some_and(|trouble| trouble.may_return(now));
-            state.silent.extend(may_return.then_some(backend));
+            let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
+            state.lacks_answers |= backend.owes_pong;
+            state.backends.extend(backend.will_be_checked.then_some((address, backend.state)));
+            let trouble = self.update_trouble(&planned, &backend, round);
+            let may_return =
+                backend.is_silent && trouble.is_some_and(|trouble| trouble.may_return(round.now));
+            state.silent.extend(may_return.then_some(address));
             // A vote against the backend ends its connections.
-            findings.votes.extend(round.results.get(&id).map(|health| Health {
+            findings.votes.extend(round.results.get(&backend.check).map(|health| Health {
                 policy: uid.clone(),
                 healthy: health.healthy || may_return,
                 proxies: None,
                 ..Health::clone(health)
             }));
-            let matters = |trouble: &Trouble| {
-                let is_needed = |detour: Detour| is_in_use || !detour.has_connections;
-                has_slots || is_silent || is_catching_up || trouble.detour.is_some_and(is_needed)
-            };
-            let Some(trouble) = trouble.filter(matters) else { continue };
-            self.troubles.insert(key, trouble);
-            let Some(detour) = trouble.detour else { continue };
-            detours.backends.insert(backend, detour);
-            detours.silent.extend(is_silent.then_some(backend));
+            let Some(detour) = trouble.and_then(|trouble| trouble.detour) else { continue };
+            detours.backends.insert(address, detour);
+            detours.silent.extend(backend.is_silent.then_some(address));
         }
-        self.standby_sets.update(uid, &with_slots, &mut detours);
+        self.standby_sets.update(uid, &planned.with_slots, &mut detours);
         if part.settings.is_service {
             state.recovered = recovered(&detours, &state.backends);
         }
         findings.detours.extend((!detours.backends.is_empty()).then(|| (uid.clone(), detours)));
         findings.assessment.insert(uid.clone(), state);
-    }
-
-    /// Whether a backend has owed its first pong for too long.
-    fn is_overdue(&mut self, id: &CheckId, round: &Round) -> bool {
-        let since = round.awaited.get(id).copied().unwrap_or(round.now);
-        self.awaited.insert(id.clone(), since);
-        round.now >= since + FIRST_PONG_WAIT
-    }
-
-    /// Returns the state of another node that passes its check.
-    fn remote_state(&self, part: &BalancerPart, health: &Health, round: &Round) -> BackendState {
-        let id = pod_check_id(part, health.address);
-        // A port that used to answer is not behind a firewall.
-        let is_closed = |pods: &&Health| has_refused(pods) || (!pods.healthy && self.passed.contains(&id));
-        if round.results.get(&id).is_some_and(is_closed) {
-            return BackendState::Closed;
-        }
-        health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags))
     }
 
     fn forget_removed_proxy(&mut self, is_closed: bool, now: Instant) {
@@ -370,11 +301,4 @@ fn may_hand_off(part: &BalancerPart, proxy: &Proxy) -> bool {
         Proxy::Unknown | Proxy::Absent(_) => part.settings.is_service && part.service.health_port == 0,
         Proxy::Closed(_) => false,
     }
-}
-
-/// Returns each backend, and whether the plan gives it slots.
-fn backends(part: &BalancerPart) -> BTreeMap<IpAddr, bool> {
-    let mut backends = BTreeMap::new();
-    part.targets.iter().for_each(|target| *backends.entry(target.backend).or_default() |= target.healthy);
-    backends
 }

@@ -1,5 +1,5 @@
 use sluice_abi::proxy::CHECKED;
-use sluice_plan::TargetRef;
+use sluice_plan::{Probe, TargetRef};
 
 use super::*;
 use crate::balancer::health_checks::kube_proxy::cilium_id;
