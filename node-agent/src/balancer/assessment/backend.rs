@@ -133,9 +133,8 @@ impl Assessor {
             && planned.with_slots.iter().any(|other| !round.avoids(uid, *other));
         let is_urgent = backend.is_silent || !backend.has_connections || self.lacks_operator;
         let grace = if is_urgent { Duration::ZERO } else { GRACE };
-        if !is_catching_up {
-            trouble = follow(trouble, backend.state, backend.has_connections, grace, now);
-        }
+        let state = if is_catching_up { BackendState::Closed } else { backend.state };
+        let trouble = follow(trouble, state, backend.has_connections, grace, now);
         let is_needed = |detour: Detour| planned.uses(address) || !detour.has_connections;
         let trouble = trouble.filter(|trouble| {
             has_slots || backend.is_silent || is_catching_up || trouble.detour.is_some_and(is_needed)

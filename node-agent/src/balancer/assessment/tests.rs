@@ -87,6 +87,21 @@ fn a_silent_backend_is_avoided_at_once_and_voted_out_late() {
     }
 }
 
+#[test]
+fn an_earlier_failure_does_not_shorten_the_time_until_the_vote() {
+    let (works, silent) = (pong(BACKEND, KUBE_PROXY | CHECKED), ping(BACKEND, false));
+    let without_proxy = pong(BACKEND, CHECKED);
+    for [first, then] in [[&silent, &works], [&without_proxy; 2]] {
+        let mut node = Node::new(0);
+        let steps =
+            [(0, &works), (1, first), (31, then), (50, then), (50, &silent), (94, &silent), (95, &silent)];
+        for (second, health) in steps {
+            let findings = node.assess(second, &[health.clone(), pong(OTHER, KUBE_PROXY | CHECKED)]);
+            assert_eq!(findings.votes[0].healthy, second < 95, "{second}");
+        }
+    }
+}
+
 /// Each step has the second, and whether [`BACKEND`] and [`OTHER`] answer. Returns `A` while the node avoids the first, and `.` otherwise.
 fn avoidance(mut node: Node, steps: &[(u64, &str)]) -> String {
     let step = |&(second, answers): &(u64, &str)| {

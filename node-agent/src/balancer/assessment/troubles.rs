@@ -17,7 +17,7 @@ const RETURN_TIME: Duration = Duration::from_hours(1);
 /// A backend that fails or has recently failed.
 #[derive(Clone, Copy)]
 pub struct Trouble {
-    /// The start of the failure during the grace period, and then the start or the end of the detour.
+    /// The start of the failure during the grace period. During the detour, its start or the backend's last answer. Afterwards, its end.
     pub since: Instant,
     /// `None` during the grace period.
     pub detour: Option<Detour>,
@@ -52,6 +52,7 @@ pub fn follow(
         }
         (_, Some(detour)) if !detour.is_over => {
             let has_connections = detour.has_connections || has_connections;
+            let since = if state == BackendState::Dead { since } else { now };
             Some(Trouble { since, detour: Some(Detour { has_connections, ..detour }) })
         }
         (_, detour) => {
