@@ -124,6 +124,8 @@ struct Round<'a> {
     working_tunnels: BTreeSet<String>,
     /// The other nodes may have led around this one.
     was_absent: bool,
+    /// Several nodes are silent and none answers, so the fault is probably this node's.
+    is_cut_off: bool,
     /// The assessor's state after the previous round.
     troubles: BTreeMap<Key, Trouble>,
     awaited: BTreeMap<CheckId, Instant>,
@@ -182,10 +184,12 @@ impl Assessor {
         let working_tunnels: BTreeSet<String> = of_others.map(|id| id.policy.clone()).collect();
         let is_remote_ping =
             |id: &CheckId| is_ping(id) && working_tunnels.contains(&id.policy) && !own.contains(&id.backend);
-        let answers = results.iter().filter(|(id, _)| is_remote_ping(id)).map(|(_, health)| health.healthy);
+        let pings = results.iter().filter(|(id, _)| is_remote_ping(id));
+        let hears_nobody = pings.clone().map(|(_, health)| health.healthy).max() == Some(false);
         let round = Round {
             proxies: Proxies::of(&results, &self.passed, self.has_cni_program),
-            was_absent: std::mem::take(&mut self.has_booted) || answers.max() == Some(false),
+            was_absent: std::mem::take(&mut self.has_booted) || hears_nobody,
+            is_cut_off: hears_nobody && BTreeSet::from_iter(pings.map(|(id, _)| id.backend)).len() > 1,
             working_tunnels,
             troubles: std::mem::take(&mut self.troubles),
             awaited: std::mem::take(&mut self.awaited),
@@ -198,7 +202,7 @@ impl Assessor {
         let mut findings = Findings { proxies: round.proxies.own, ..Findings::default() };
         plan.balancers.parts.iter().for_each(|part| self.assess_balancer(part, &round, &mut findings));
         self.standby_sets.retain(|key| self.troubles.contains_key(key));
-        self.outages.retain(|key| self.troubles.contains_key(key));
+        self.outages.retain(|ping| checks.contains_key(ping));
         findings
     }
 

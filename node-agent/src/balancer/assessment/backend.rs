@@ -125,13 +125,15 @@ impl Assessor {
             trouble = Some(Trouble::recovered(now));
             self.standby_sets.note(&key, planned.with_slots.iter().copied());
         }
-        let is_cut_off = planned.part.settings.is_service && backend.is_silent && backend.has_connections;
-        self.outages.note(&key, is_cut_off && !round.was_absent, now);
-        let is_catching_up = backend.state == BackendState::Open
-            && self.outages.may_be_outdated(&key, now)
-            && round.avoids(uid, address)
-            && planned.with_slots.iter().any(|other| !round.avoids(uid, *other));
-        let is_urgent = backend.is_silent || !backend.has_connections || self.lacks_operator;
+        if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {
+            let is_cut_off =
+                if backend.is_own { round.is_cut_off } else { backend.is_silent && !round.was_absent };
+            self.outages.note(&backend.check, is_cut_off, now);
+        }
+        let is_catching_up =
+            backend.state == BackendState::Open && self.has_fresher_peer(planned, backend, round);
+        let is_urgent =
+            backend.is_silent || is_catching_up || !backend.has_connections || self.lacks_operator;
         let grace = if is_urgent { Duration::ZERO } else { GRACE };
         let state = if is_catching_up { BackendState::Closed } else { backend.state };
         let trouble = follow(trouble, state, backend.has_connections, grace, now);
@@ -141,5 +143,15 @@ impl Assessor {
         })?;
         self.troubles.insert(key, trouble);
         Some(trouble)
+    }
+
+    /// Whether the backend's Service proxy may be outdated, and that of a usable backend is current or catches up sooner.
+    fn has_fresher_peer(&self, planned: &Planned, backend: &Observed, round: &Round) -> bool {
+        let (part, until) = (planned.part, self.outages.outdated_until(&backend.check, round.now));
+        let is_fresher = |&other: &IpAddr| {
+            !round.avoids(&part.policy.uid, other)
+                && self.outages.outdated_until(&check_id(part, other), round.now) < until
+        };
+        until.is_some() && part.settings.is_service && planned.with_slots.iter().any(is_fresher)
     }
 }

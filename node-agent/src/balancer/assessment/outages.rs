@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::Key;
+use sluice_health::CheckId;
 
 /// The longest backoff of a Kubernetes watch, without its random part.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
+/// By ping, which all Services share.
 #[derive(Default)]
-pub struct Outages(BTreeMap<Key, Outage>);
+pub struct Outages(BTreeMap<CheckId, Outage>);
 
 struct Outage {
     /// `None` once the outage has ended.
@@ -21,22 +22,23 @@ struct Outage {
 }
 
 impl Outages {
-    pub fn note(&mut self, key: &Key, is_cut_off: bool, now: Instant) {
+    pub fn note(&mut self, ping: &CheckId, is_cut_off: bool, now: Instant) {
         if is_cut_off {
-            let outage = self.0.entry(key.clone()).or_insert(Outage { since: None, caught_up_at: now });
+            let outage = self.0.entry(ping.clone()).or_insert(Outage { since: None, caught_up_at: now });
             outage.since.get_or_insert(now);
         }
-        let Some(outage) = self.0.get_mut(key) else { return };
+        let Some(outage) = self.0.get_mut(ping) else { return };
         let Some(since) = outage.since else { return };
         outage.caught_up_at = outage.caught_up_at.max(now + MAX_WAIT.min(now - since));
         outage.since = is_cut_off.then_some(since);
     }
 
-    pub fn may_be_outdated(&self, key: &Key, now: Instant) -> bool {
-        self.0.get(key).is_some_and(|outage| now < outage.caught_up_at)
+    /// Returns `None` if the node has caught up.
+    pub fn outdated_until(&self, ping: &CheckId, now: Instant) -> Option<Instant> {
+        self.0.get(ping).map(|outage| outage.caught_up_at).filter(|until| now < *until)
     }
 
-    pub fn retain(&mut self, is_needed: impl Fn(&Key) -> bool) {
-        self.0.retain(|key, _| is_needed(key));
+    pub fn retain(&mut self, is_needed: impl Fn(&CheckId) -> bool) {
+        self.0.retain(|ping, _| is_needed(ping));
     }
 }

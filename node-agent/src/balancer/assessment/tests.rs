@@ -20,12 +20,20 @@ struct Node {
 
 impl Node {
     fn new(health_port: u16) -> Node {
+        Node::with_others(health_port, &[OTHER])
+    }
+
+    fn with_others(health_port: u16, others: &[&str]) -> Node {
         let check =
             sluice_plan::HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
         let plan = view(|part| {
             (part.settings.is_service, part.settings.probe) = (true, Probe::Tunnel);
             (part.service.health_port, part.check) = (health_port, Some(check));
-            part.targets.push(TargetRef { vip: 0, backend: ip(OTHER), healthy: true });
+            part.targets.extend(others.iter().map(|other| TargetRef {
+                vip: 0,
+                backend: ip(other),
+                healthy: true,
+            }));
         })
         .plan;
         let paths = [(ip(BACKEND), Path::Resolved { hop: Default::default(), other_source: None })].into();
@@ -124,10 +132,35 @@ fn a_backend_that_was_cut_off_is_avoided_for_as_long_again() {
 }
 
 #[test]
-fn a_backend_that_was_cut_off_serves_early_if_no_other_can() {
+fn a_backend_that_was_cut_off_serves_early_only_while_no_other_can() {
     let steps = [(0, "++"), (1, "-+"), (21, "++"), (22, "+-"), (23, "+-"), (24, "++"), (30, "++")];
-    assert_eq!(avoidance(Node::new(0), &steps), ".AAA...");
-    assert_eq!(avoidance(Node::new(30_000), &steps), ".AAA...", "the policy Local");
+    assert_eq!(avoidance(Node::new(0), &steps), ".AAA..A");
+    assert_eq!(avoidance(Node::new(30_000), &steps), ".AAA..A", "the policy Local");
+}
+
+#[test]
+fn a_new_service_also_avoids_a_backend_that_was_cut_off() {
+    let mut node = Node::new(0);
+    node.assessor.lacks_operator = false;
+    std::sync::Arc::make_mut(&mut node.plan).balancers.parts[0].policy.uid = "older".to_owned();
+    for (second, answers) in [(0, true), (1, false), (11, true)] {
+        node.assess(second, &[ping(BACKEND, answers), ping(OTHER, true)]);
+    }
+    node.plan = Node::new(0).plan;
+    assert_eq!(avoidance(node, &[(12, "++"), (20, "++"), (21, "++")]), "AA.");
+}
+
+#[test]
+fn a_node_that_has_lost_several_peers_avoids_its_own_proxy_afterwards() {
+    for (others, expected) in [(&[OTHER, "192.0.2.9"][..], "....AA."), (&[OTHER], ".......")] {
+        let mut node = Node { own: vec![ip(BACKEND)], ..Node::with_others(0, others) };
+        let step = |second| {
+            let pings = others.iter().map(|other| ping(other, !(1..11).contains(&second)));
+            let detour = node.assess(second, &Vec::from_iter(pings.chain([ping(BACKEND, true)]))).detour();
+            if detour.is_some_and(|detour| !detour.is_over) { 'A' } else { '.' }
+        };
+        assert_eq!(String::from_iter([0, 1, 10, 11, 11, 20, 21].map(step)), expected);
+    }
 }
 
 #[test]
