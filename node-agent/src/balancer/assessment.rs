@@ -273,9 +273,20 @@ impl Assessor {
                 let is_absent = healthz.cannot_connect() && !is_expected;
                 if is_absent { Proxy::Absent(reason) } else { Proxy::Closed(reason) }
             }
+            (Some(pods), _) if self.lacks_service(part, results) => Proxy::Closed(format!(
+                "kube-proxy has not opened the Service's health check port: {}",
+                pods.detail
+            )),
             (_, Some(_)) if part.service.health_port == 0 => Proxy::Open,
             _ => Proxy::Unknown,
         }
+    }
+
+    /// Whether the Service's health check port has never passed on this node, although it passes on another one.
+    fn lacks_service(&self, part: &BalancerPart, results: &Results) -> bool {
+        let passes = |backend| results.get(&pod_check_id(part, backend)).is_some_and(|pods| pods.healthy);
+        !self.passed.contains(&pod_check_id(part, THIS_NODE))
+            && part.targets.iter().any(|target| passes(target.backend))
     }
 }
 

@@ -262,3 +262,15 @@ fn cilium_counts_only_once_it_has_attached_its_programs() {
         assert_eq!(node.assess(0, &[result(cilium_id(), true)]).proxies, expected);
     }
 }
+
+#[test]
+fn a_proxy_lacks_a_service_only_if_its_port_has_never_opened_and_another_nodes_has() {
+    let mut node = Node::new(30_000);
+    let [own, other] = [THIS_NODE, ip(OTHER)].map(|at| pod_check_id(&node.plan.balancers.parts[0], at));
+    for (here, there, is_closed) in
+        [(false, false, false), (false, true, true), (true, true, false), (false, true, false)]
+    {
+        let found = [result(healthz_id(), true), result(own.clone(), here), result(other.clone(), there)];
+        assert_eq!(matches!(node.assess(0, &found).assessment[""].proxy, Proxy::Closed(_)), is_closed);
+    }
+}
