@@ -132,9 +132,7 @@ impl Assessor {
         }
         let is_catching_up =
             backend.state == BackendState::Open && self.has_fresher_peer(planned, backend, round);
-        let is_urgent =
-            backend.is_silent || is_catching_up || !backend.has_connections || self.lacks_operator;
-        let grace = if is_urgent { Duration::ZERO } else { GRACE };
+        let grace = if is_catching_up { Duration::ZERO } else { self.grace(planned, backend) };
         let state = if is_catching_up { BackendState::Closed } else { backend.state };
         let trouble = follow(trouble, state, backend.has_connections, grace, now);
         let is_needed = |detour: Detour| planned.uses(address) || !detour.has_connections;
@@ -143,6 +141,14 @@ impl Assessor {
         })?;
         self.troubles.insert(key, trouble);
         Some(trouble)
+    }
+
+    /// Returns the time that the operator gets to move a failing backend's slots.
+    fn grace(&self, planned: &Planned, backend: &Observed) -> Duration {
+        // The operator leaves a Service its last node, so only this node's own proxy can stand in.
+        let is_last = backend.state == BackendState::Closed && planned.with_slots == [backend.check.backend];
+        let can_wait = backend.has_connections && !backend.is_silent;
+        if can_wait && !self.lacks_operator && !is_last { GRACE } else { Duration::ZERO }
     }
 
     /// Whether the backend's Service proxy may be outdated, and that of a usable backend is current or catches up sooner.

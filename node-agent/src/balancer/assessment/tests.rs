@@ -274,3 +274,13 @@ fn a_proxy_lacks_a_service_only_if_its_port_has_never_opened_and_another_nodes_h
         assert_eq!(matches!(node.assess(0, &found).assessment[""].proxy, Proxy::Closed(_)), is_closed);
     }
 }
+
+#[test]
+fn a_node_does_not_wait_for_the_operator_if_the_last_backend_lacks_its_proxy() {
+    for (others, is_avoided) in [(&[OTHER][..], false), (&[], true)] {
+        let mut node = Node::with_others(0, others);
+        node.assessor.lacks_operator = false;
+        let findings = node.assess(0, &[result(healthz_id(), true), pong(BACKEND, CHECKED)]);
+        assert_eq!(findings.detour().is_some(), is_avoided);
+    }
+}
