@@ -6,6 +6,7 @@ mod bgp;
 mod chaos;
 mod cni;
 mod floods;
+mod outdated_endpoints;
 mod partition;
 mod router;
 

@@ -1,4 +1,4 @@
-//! Tests the return of a node whose Service proxy has missed a change.
+//! Tests Services while a node is cut off, and after its return.
 
 use std::net::SocketAddr;
 use std::thread::sleep;
@@ -8,7 +8,7 @@ use serde_json::json;
 use sluice_e2e::harness::cluster::output;
 
 use super::Lan;
-use crate::cluster::{NODES, address};
+use crate::cluster::{NAMESPACE, NODES, address};
 
 const OUTAGE: Duration = Duration::from_secs(10);
 
@@ -44,4 +44,41 @@ fn a_node_gets_no_new_connections_right_after_a_partition() {
     // kube-proxy may first add the new pod, and remove the old one in its next update.
     lan.wait("kube-proxy has caught up", || lan.client.open(node_port, 30).is_ok());
     lan.wait("the node forwards connections again", carries);
+}
+
+#[test]
+fn a_node_without_an_agent_keeps_its_connections_while_another_is_cut_off() {
+    let lan = Lan::start("slq", true);
+    let with_operator = lan.operator_node();
+    let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
+    let (unattended, cut_off) = (others[0], others[1]);
+    lan.add_pod("web", &with_operator);
+    let vip = lan.expose("web", "Cluster", json!({}));
+    let open = || {
+        Vec::from_iter(
+            lan.open(&[vip], 30).into_iter().filter(|one| one.source == address(unattended).to_string()),
+        )
+    };
+    lan.wait("the node forwards connections", || !open().is_empty());
+    // A node records the connections of draining slots anyway.
+    lan.wait("no slot drains", || {
+        !lan.kubectl("get xlb -o=jsonpath={.items[0].status.backends}").contains("draining")
+    });
+    let mut held = open();
+
+    lan.kubectl(&format!("label node {with_operator} {cut_off} example.com/agent=yes"));
+    let template = json!({"spec": {"nodeSelector": {"example.com/agent": "yes"}}});
+    let patch = json!({"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}, "template": template}});
+    lan.cluster
+        .kubectl(&["-n", NAMESPACE, "patch", "daemonset/sluice-agent", "--patch", &patch.to_string()])
+        .unwrap();
+    lan.wait("the agent has exited", || {
+        lan.cluster.on_node(unattended, &["/usr/bin/pgrep", "-x", "sluice-agent"]).is_err()
+    });
+    held.extend(open());
+    // The node keeps its VIPs for 10 s, and cannot avoid a failed backend meanwhile.
+    sleep(Duration::from_secs(13));
+    lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{cut_off}"), "nomaster"]).unwrap();
+    lan.wait("new connections avoid the silent node", || lan.client.open(vip, 30).is_ok());
+    lan.check(&mut held, "another node was cut off");
 }

@@ -1,0 +1,43 @@
+//! Tests Services with the policy Local while kube-proxy or the EndpointSlice controller is behind.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::json;
+use sluice_e2e::harness::cluster::output;
+
+use super::Lan;
+use crate::cluster::NODES;
+
+#[test]
+fn a_node_whose_endpoints_are_outdated_gets_no_new_connections() {
+    let lan = Lan::start("slo", true);
+    let with_operator = lan.operator_node();
+    let behind = NODES.into_iter().find(|node| *node != with_operator).unwrap();
+    lan.add_pod("kept", &with_operator);
+    lan.add_pod("deleted", behind);
+    lan.expose("earlier", "Cluster", json!({}));
+
+    let block_api_server = |verb| {
+        let rule = [verb, "INPUT", "-p", "tcp", "--sport", "443", "-j", "DROP"];
+        output(lan.cluster.netns(behind).command("iptables").args(rule)).unwrap();
+    };
+    block_api_server("-I");
+    let vip = lan.expose("web", "Local", json!({}));
+    let backends =
+        || lan.kubectl("get xlb -l sluice.dev/service=web -o=jsonpath={.items[0].status.backends}");
+    lan.wait("the status explains", || backends().contains("has not opened the Service's health check port"));
+    lan.open(&[vip], 30);
+    block_api_server("-D");
+    lan.wait("both pods answer", || {
+        lan.client.open(vip, 30).is_ok_and(|all| all.iter().any(|one| one.pod == "deleted"))
+    });
+
+    lan.cluster.script("control-plane.sh", &["stop", "kube-controller-manager"]).unwrap();
+    lan.client.requests_during(vip, "a pod is deleted", || {
+        lan.kubectl("delete pod deleted");
+        sleep(Duration::from_secs(2));
+    });
+    let listed = lan.kubectl("get endpointslices -o=jsonpath={..targetRef.name}");
+    assert!(listed.contains("deleted"), "the EndpointSlices must still list the pod: {listed}");
+}
