@@ -92,7 +92,10 @@ pub fn balancer_info(
             Discard::Flows(_) => None,
         }),
         conflict: announcers.conflict(vips),
-        unannounced: vips.iter().find_map(|vip| announcers.unannounced(*vip, &fleet_plan.snapshot)),
+        unannounced: vips.iter().find_map(|&vip| {
+            let outdated = || announcers.outdated(vip, &balancer.object, &fleet_plan.snapshot);
+            announcers.unannounced(vip, &fleet_plan.snapshot).or_else(outdated)
+        }),
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod bgp;
 pub(crate) mod counters;
+mod departed;
 pub(crate) mod layer2;
 pub(crate) mod layer2_state;
 pub(crate) mod node;

@@ -33,7 +33,7 @@ pub struct BalancerInfo {
     pub conflict: Option<String>,
     /// A VIP and its announcing node, which has neither a pod of this Local Service nor a tunnel to one.
     pub stranded: Option<(IpAddr, String)>,
-    /// The reason and the message for a VIP that is meant for a LAN or a BGP peer, and that no node announces.
+    /// The reason and the message for a VIP that is meant for a LAN or a BGP peer, and that no node or an outdated node announces.
     pub unannounced: Option<(&'static str, String)>,
     /// A VIP that has a blackhole route.
     pub blackholed: Option<IpAddr>,

@@ -78,7 +78,7 @@ impl<'a> BgpSessions<'a> {
 }
 
 /// An agent before release 0.5.0 reports only the IP families of its routes.
-fn carries(session: &BgpSession, vip: IpAddr) -> bool {
+pub(super) fn carries(session: &BgpSession, vip: IpAddr) -> bool {
     match (&session.routes, vip) {
         (Some(routes), IpAddr::V4(vip)) => routes.ipv4.as_chunks().0.binary_search(&vip.octets()).is_ok(),
         (Some(routes), IpAddr::V6(vip)) => routes.ipv6.as_chunks().0.binary_search(&vip.octets()).is_ok(),

@@ -5,9 +5,10 @@ use std::net::IpAddr;
 
 use sluice_crds::reason;
 use sluice_index::Snapshot;
-use sluice_policy::AddressPool;
+use sluice_policy::{AddressPool, ObjectRef};
 
 use crate::nodes::bgp::BgpSessions;
+use crate::nodes::departed::Departed;
 use crate::nodes::registry::NodeRegistry;
 
 /// Two nodes can both report a VIP for this long during a failover, because their reports are not synchronised.
@@ -17,6 +18,7 @@ const HANDOVER_MS: i64 = 5_000;
 #[derive(Debug, Default)]
 pub struct Announcers<'a> {
     pub bgp: BgpSessions<'a>,
+    departed: Departed<'a>,
     nodes: BTreeMap<IpAddr, &'a str>,
     /// The nodes that have reported the VIP for longer than a failover takes, and still do.
     lasting_owners: BTreeMap<IpAddr, Vec<&'a str>>,
@@ -30,7 +32,11 @@ pub struct Announcers<'a> {
 
 impl<'a> Announcers<'a> {
     pub fn of(registry: &'a NodeRegistry, now: i64) -> Announcers<'a> {
-        let mut all = Announcers { bgp: BgpSessions::of(registry, now), ..Announcers::default() };
+        let mut all = Announcers {
+            bgp: BgpSessions::of(registry, now),
+            departed: Departed::of(registry, now),
+            ..Announcers::default()
+        };
         // A disconnected node may have lost a VIP since its report, so connected nodes come first.
         for is_connected in [true, false] {
             let nodes = registry.nodes().iter().filter(|(_, node)| node.connected == is_connected);
@@ -78,6 +84,22 @@ impl<'a> Announcers<'a> {
             );
             (reason::PENDING, message)
         })
+    }
+
+    /// Returns a reason and a message if a node that has missed an edit of the load balancer may still attract the VIP's traffic.
+    pub fn outdated(
+        &self,
+        vip: IpAddr,
+        balancer: &ObjectRef,
+        snapshot: &Snapshot,
+    ) -> Option<(&'static str, String)> {
+        let node =
+            self.departed.outdated(vip, self.nodes.contains_key(&vip), balancer, &snapshot.bgp_peers)?;
+        let message = format!(
+            "node {node} has missed this change and may still receive traffic for {vip}: waiting until its agent returns or its \
+             announcement expires"
+        );
+        Some((reason::PENDING, message))
     }
 
     fn obstacle(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<String> {

@@ -1,0 +1,88 @@
+//! Finds the nodes that may still attract a VIP's traffic, although their agents get no plans.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use sluice_policy::{BgpPeer, ObjectRef};
+use sluice_proto::v1::BgpSession;
+
+use crate::nodes::bgp::carries;
+use crate::nodes::node::NodeState;
+use crate::nodes::registry::NodeRegistry;
+
+/// A node keeps its VIPs on a LAN for 10 s after its agent has stopped. The election then takes a moment.
+const LAN_RESTART_MS: i64 = 12_000;
+
+/// Each unreachable node, with its name and the milliseconds since it disconnected.
+#[derive(Debug, Default)]
+pub struct Departed<'a>(Vec<(&'a str, &'a NodeState, i64)>);
+
+impl<'a> Departed<'a> {
+    pub fn of(registry: &'a NodeRegistry, now: i64) -> Departed<'a> {
+        let unreachable = registry.nodes().iter().filter(|(_, node)| node.is_unreachable(now));
+        Departed(unreachable.map(|(name, node)| (name.as_str(), &**node, now - node.last_seen)).collect())
+    }
+
+    /// Returns a node that may attract the VIP, and lacks this generation of its load balancer. `has_owner` means that a reachable
+    /// node announces the VIP on the LAN.
+    pub fn outdated(
+        &self,
+        vip: IpAddr,
+        has_owner: bool,
+        balancer: &ObjectRef,
+        peers: &[Arc<BgpPeer>],
+    ) -> Option<&'a str> {
+        self.0.iter().find_map(|&(name, node, away_ms)| {
+            let keeps_route = |session: &BgpSession| {
+                let peer = peers.iter().find(|peer| peer.object.uid == session.peer_uid);
+                let restart_time = peer.and_then(|peer| peer.settings.graceful_restart).unwrap_or_default();
+                session.is_established && away_ms < restart_time.as_millis() as i64 && carries(session, vip)
+            };
+            let keeps_claim =
+                !has_owner && away_ms < LAN_RESTART_MS && node.layer2.announced.contains_key(&vip);
+            let generation = || node.policies.get(&balancer.uid).map(|result| result.generation);
+            ((keeps_claim || node.bgp.iter().any(keeps_route)) && generation() != Some(balancer.generation))
+                .then_some(name)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use sluice_crds::XdpBgpPeer;
+    use sluice_proto::v1::PolicyVerdict;
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_has_missed_an_edit_counts_until_its_announcement_ends() {
+        let vip = IpAddr::from([192, 0, 2, 200]);
+        let spec = json!({"address": "192.0.2.1", "asn": 64512, "localAsn": 64513});
+        let peer = XdpBgpPeer::new("border", serde_json::from_value(spec).unwrap());
+        let peers = [Arc::new(sluice_admit::admit_bgp_peer(&peer).unwrap())];
+        let mut standby = NodeState::default();
+        standby.policies =
+            standby.policies.next([PolicyVerdict { generation: 1, ..Default::default() }].into(), 0);
+        let layer2 = crate::Layer2State { announced: [(vip, 0)].into(), ..Default::default() };
+        let owner = NodeState { layer2: layer2.into(), ..standby.clone() };
+        let session = BgpSession { is_established: true, announces_ipv4: true, ..BgpSession::default() };
+        let speaker = NodeState { bgp: [session].into(), ..standby.clone() };
+        for (case, node, away_ms, has_owner, generation, expected) in [
+            ("an owner", &owner, 6_000, false, 2, Some("a")),
+            ("no edit", &owner, 6_000, false, 1, None),
+            ("a successor", &owner, 6_000, true, 2, None),
+            ("an expired claim", &owner, 12_000, false, 2, None),
+            ("a standby", &standby, 6_000, false, 2, None),
+            ("a graceful restart", &speaker, 29_000, false, 2, Some("a")),
+            ("an expired route", &speaker, 30_000, false, 2, None),
+        ] {
+            let balancer = ObjectRef { generation, ..ObjectRef::default() };
+            assert_eq!(
+                Departed(vec![("a", node, away_ms)]).outdated(vip, has_owner, &balancer, &peers),
+                expected,
+                "{case}"
+            );
+        }
+    }
+}
