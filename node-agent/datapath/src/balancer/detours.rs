@@ -34,7 +34,7 @@ pub struct Detour {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Receiver {
     Backend(IpAddr),
-    /// The kube-proxy of this node, which need not be a backend.
+    /// The kube-proxy of this node, if the node is not a backend.
     ThisNode,
 }
 
@@ -45,6 +45,8 @@ pub struct Backends {
     pub usable: Vec<IpAddr>,
     /// Those of a Service that have slots or drain.
     pub in_use: Vec<IpAddr>,
+    /// The one that is this node.
+    pub own: Option<IpAddr>,
 }
 
 impl Detours {
@@ -62,6 +64,8 @@ impl Detours {
         is_udp: bool,
     ) -> Vec<Receiver> {
         let (mut receivers, mut earlier) = (Vec::new(), Vec::new());
+        // Under two names, this node would take the place of a backend that has connections.
+        let this_node = backends.own.map_or(Receiver::ThisNode, Receiver::Backend);
         for (position, &backend) in planned.iter().enumerate() {
             let own = Receiver::Backend(backend);
             let Some(detour) = self.backends.get(&backend) else {
@@ -70,7 +74,7 @@ impl Detours {
             };
             let among = |candidates: &Vec<IpAddr>| {
                 let other = standby(slot, candidates.iter().copied().filter(|other| *other != backend));
-                other.map(Receiver::Backend).or(self.may_hand_off.then_some(Receiver::ThisNode))
+                other.map(Receiver::Backend).or(self.may_hand_off.then_some(this_node))
             };
             let sets =
                 self.standby_sets.get(&backend).map_or(std::slice::from_ref(&backends.usable), Vec::as_slice);
@@ -157,7 +161,7 @@ mod tests {
     use super::*;
 
     fn standbys(usable: &[IpAddr]) -> Backends {
-        Backends { all: usable.to_vec(), usable: usable.to_vec(), in_use: Vec::new() }
+        Backends { all: usable.to_vec(), usable: usable.to_vec(), in_use: Vec::new(), own: None }
     }
 
     /// Backends are letters, and `.` is this node's kube-proxy. The detour concerns `A`.
@@ -221,7 +225,7 @@ mod tests {
             (vec![a], vec![a], [a, b, a]),
             (vec![a], vec![a, b, c], [a, b, a]),
         ] {
-            let backends = Backends { all: vec![a, b, c], usable, in_use: Vec::new() };
+            let backends = Backends { all: vec![a, b, c], usable, in_use: Vec::new(), own: None };
             for slot in 0..16 {
                 assert_eq!(
                     detours.receivers(slot, &planned, &backends, false),
@@ -247,7 +251,7 @@ mod tests {
             detours.receivers(
                 slot,
                 planned,
-                &Backends { all: all.to_vec(), usable, in_use: all.to_vec() },
+                &Backends { all: all.to_vec(), usable, in_use: all.to_vec(), own: None },
                 false,
             )
         };
@@ -272,14 +276,32 @@ mod tests {
                 silent: silent.iter().copied().collect(),
                 ..Detours::default()
             };
-            let backends =
-                Backends { all: all.to_vec(), usable: vec![standby], in_use: all[..count].to_vec() };
+            let backends = Backends {
+                all: all.to_vec(),
+                usable: vec![standby],
+                in_use: all[..count].to_vec(),
+                own: None,
+            };
             detours.receivers(0, &[owner], &backends, false)
         };
         assert_eq!(chain(false, &[owner], 3), [standby, draining, owner].map(Receiver::Backend));
         assert_eq!(chain(true, &[], 3), [owner, standby, draining, owner].map(Receiver::Backend));
         assert_eq!(chain(false, &[owner, draining], 4), [standby, other, owner].map(Receiver::Backend));
         assert_eq!(chain(false, &[owner], 5), [standby, owner].map(Receiver::Backend));
+    }
+
+    #[test]
+    fn a_backend_that_hands_off_to_itself_displaces_no_other() {
+        let all @ [avoided, second, third] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
+        let backends = [(avoided, Detour { is_over: false, has_connections: true })].into();
+        let detours = Detours { backends, may_hand_off: true, ..Detours::default() };
+        for own in all {
+            let backends =
+                Backends { all: all.to_vec(), usable: vec![], in_use: all.to_vec(), own: Some(own) };
+            let chain = detours.receivers(0, &[avoided, second, third, avoided], &backends, false);
+            assert!(all.iter().all(|backend| chain.contains(&Receiver::Backend(*backend))), "{chain:?}");
+            assert_eq!([chain[0], chain[3]], [own, avoided].map(Receiver::Backend));
+        }
     }
 
     #[test]

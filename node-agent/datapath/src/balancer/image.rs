@@ -103,7 +103,7 @@ impl<'a> Image<'a> {
         if roles == 0 {
             return;
         }
-        own.into_iter().for_each(|address| self.add_peer(address, role::OWN));
+        own.iter().for_each(|&address| self.add_peer(address, role::OWN));
         let (vip, settings) = (&port.part.vips[port.position.0 as usize], &port.part.settings);
         let is_recorded = self.site.records_all_slots && settings.is_service && vip.protocol == TCP;
         let mut service = Service {
@@ -119,7 +119,7 @@ impl<'a> Image<'a> {
             let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
             let detours = self.site.detours.get(&port.part.policy.uid);
             let Ring { slots, previous, hands_off, .. } =
-                Ring::new(port, &planned[..=ring.mask as usize], detours);
+                Ring::new(port, &planned[..=ring.mask as usize], detours, own.first().copied());
             let mut targets: Vec<Target> = port
                 .targets
                 .iter()

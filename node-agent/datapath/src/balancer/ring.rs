@@ -48,8 +48,8 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// `planned` has each slot's position among the targets of all parts.
-    pub fn new(port: &Port, planned: &[[u8; 4]], detours: Option<&Detours>) -> Ring {
+    /// `planned` has each slot's position among the targets of all parts. `own` is the backend that is this node.
+    pub fn new(port: &Port, planned: &[[u8; 4]], detours: Option<&Detours>, own: Option<IpAddr>) -> Ring {
         let this_node = port.targets.len() as u16;
         let mut ring = Ring {
             slots: Vec::new(),
@@ -77,7 +77,7 @@ impl Ring {
             drain.slots.iter().for_each(|slot| ring.slots[*slot as usize % planned.len()] |= position << 16);
         }
         if let Some(detours) = detours.filter(|detours| !detours.backends.is_empty()) {
-            ring.take_detours(port, detours, &numbers);
+            ring.take_detours(port, detours, &numbers, own);
         }
         let names_this_node = |list: &u64| (0..4).any(|at| (list >> (16 * at)) as u16 == this_node);
         ring.hands_off = ring.slots.iter().any(|slot| *slot as u16 == this_node)
@@ -85,12 +85,18 @@ impl Ring {
         ring
     }
 
-    fn take_detours(&mut self, port: &Port, detours: &Detours, numbers: &BTreeMap<IpAddr, u16>) {
+    fn take_detours(
+        &mut self,
+        port: &Port,
+        detours: &Detours,
+        numbers: &BTreeMap<IpAddr, u16>,
+        own: Option<IpAddr>,
+    ) {
         let healthy =
             port.targets.iter().filter(|(target, _)| target.healthy).map(|(target, _)| target.backend);
         let usable = healthy.filter(|backend| detours.allows(*backend)).collect();
         let backends =
-            Backends { all: numbers.keys().copied().collect(), usable, in_use: port.nodes_in_use() };
+            Backends { all: numbers.keys().copied().collect(), usable, in_use: port.nodes_in_use(), own };
         let is_udp = port.part.vips[port.position.0 as usize].protocol == UDP;
         let backend = |number: u16| port.targets.get(usize::from(number)).map(|(target, _)| target.backend);
         let number = |receiver: Receiver| match receiver {
