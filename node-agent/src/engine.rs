@@ -9,6 +9,7 @@ mod drift;
 mod expiry;
 mod host_events;
 mod initial_state;
+mod owed_turns;
 mod state;
 
 pub use channels::{Inputs, Outputs};
@@ -28,6 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
+use self::owed_turns::OwedTurns;
 use crate::balancer::NodeView;
 use crate::datapath_thread::DatapathHandle;
 use crate::host::{interfaces, node_facts};
@@ -50,8 +52,6 @@ const VERIFY_EVERY: Duration = Duration::from_secs(30);
 /// What was on its way when a plan came into force proves nothing of it. Neither does the word of a replica that the plan has
 /// cut off together with this node, until it has missed its leader.
 const SETTLE: Duration = Duration::from_secs(3);
-/// After an update, the other events that are ready get up to this many turns, so that a stream of updates starves none of them.
-const OWED_TURNS: u32 = 12;
 
 pub struct Engine {
     datapath: DatapathHandle,
@@ -151,18 +151,18 @@ impl Engine {
         let mut drift = ticks(DRIFT_EVERY);
         let mut verify = ticks(VERIFY_EVERY);
         verify.reset();
-        let mut owed_turns = 0_u32;
+        let mut owed_turns = None::<OwedTurns>;
         loop {
             inputs.watchdog.beat();
             let (silence_ends, turn_at) = (self.confirm_deadline(), self.next_expiry());
-            owed_turns = owed_turns.saturating_sub(1);
+            owed_turns = owed_turns.and_then(|turns| turns.next(Instant::now()));
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
                 Some(dialling) = inputs.dialling.recv() => self.allow_operators(dialling).await?,
-                Some(update) = inputs.updates.recv(), if owed_turns == 0 => {
+                Some(update) = inputs.updates.recv(), if owed_turns.is_none() => {
                     self.update(update).await?;
-                    owed_turns = OWED_TURNS;
+                    owed_turns = Some(OwedTurns::starting_at(Instant::now()));
                 }
                 Ok(()) = inputs.last_heartbeat.changed() => {
                     let at = *inputs.last_heartbeat.borrow_and_update();
@@ -192,7 +192,7 @@ impl Engine {
                 changes = inputs.changes.recv() => {
                     self.on_host_event(changes.context("the interface watch has stopped")?).await?;
                 }
-                () = std::future::ready(()), if owed_turns > 0 => owed_turns = 0,
+                () = std::future::ready(()), if owed_turns.is_some() => owed_turns = None,
             }
         }
     }
