@@ -204,10 +204,13 @@ fn was_avoidable(journal: &Entries, one: &Interruption, node: Node) -> bool {
                 || state == State::ProxyStopped(other)
                 || state == State::AgentStopped(other)
         };
-        !journal
-            .spans
-            .iter()
-            .any(|span| impairs(span.state) && span.touches(one.opened, one.opened, CHANGE_TIME))
+        // After a partition, the node may be NotReady until its kubelet reconnects, and Sluice avoids its Service proxy.
+        let is_catching_up = |span: &Span| {
+            span.state == State::Partitioned(other) && (span.until..span.reconnected()).contains(&one.opened)
+        };
+        !journal.spans.iter().any(|span| {
+            is_catching_up(span) || (impairs(span.state) && span.touches(one.opened, one.opened, CHANGE_TIME))
+        })
     };
     journal.targets[one.target].service != "own"
         && journal.spans.iter().any(was_cordoned)
