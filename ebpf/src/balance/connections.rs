@@ -92,7 +92,7 @@ pub fn is_last(packet: &Packet) -> bool {
 #[inline(never)]
 pub extern "C" fn record_connection(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Balancer)) else {
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Deliveries)) else {
         return 0;
     };
     let key = key(&Flow::of(packet), THIS_NODE);

@@ -4,7 +4,7 @@ use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{ClientEnd, DELIVERY_TIME_SHIFT, Feature, Service, SlotOfVip, role};
 
-use super::connections::{close_connection, is_last, record_connection};
+use super::connections::{THIS_NODE, close_connection, has_connection, is_last, record_connection};
 use super::hash::Flow;
 use crate::constants::enabled;
 use crate::maps::{ACTIVE_SLOTS, VIP_SYNS};
@@ -25,8 +25,9 @@ pub fn record(context: *mut xdp_md, packet: &Packet, service: &Service) {
         }
     } else if is_last(packet) {
         close_connection(context, packet);
-    } else if service.roles & role::RECORDED != 0 && packet.staged == 0 {
-        record_connection(packet);
+    } else if service.roles & role::RECORDED != 0 {
+        // The lookup also updates the record. `record_connection` would make every balancer's program larger.
+        has_connection(context, packet, THIS_NODE);
     }
 }
 
