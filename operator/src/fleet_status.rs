@@ -9,6 +9,7 @@ pub mod diagnose;
 mod eligibility;
 pub mod expected;
 mod object_input;
+pub mod pod_losses;
 mod pool_info;
 pub mod rollout_progress;
 pub mod service_reports;
@@ -34,6 +35,7 @@ use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health::HealthVotes;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::object_input::InputBuilder;
+use crate::fleet_status::pod_losses::PodLosses;
 use crate::fleet_status::service_reports::ServiceReports;
 use crate::planner::{BackendStates, FleetPlan};
 use crate::protection::counters::ProtectionCounters;
@@ -124,6 +126,7 @@ pub struct StatusSources<'a> {
     pub fleet_plan: &'a FleetPlan,
     pub expected: &'a ExpectedState,
     pub registry: &'a NodeRegistry,
+    pub pod_losses: &'a PodLosses,
     /// Nodes whose epoch is ahead of this store.
     pub ahead: &'a BTreeMap<String, Epoch>,
     pub protection: ProtectionState<'a>,
@@ -136,11 +139,11 @@ pub fn build(
     epoch: Epoch,
     at: Timestamps,
 ) -> FleetStatus {
-    let StatusSources { index, fleet_plan, expected, registry, ahead, protection } = *sources;
+    let StatusSources { index, fleet_plan, expected, registry, pod_losses, ahead, protection } = *sources;
     let now = at.monotonic;
     let votes = HealthVotes::count(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
     let announcers = Announcers::of(registry, now);
-    let services = ServiceReports::of(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
+    let services = ServiceReports::of(&fleet_plan.snapshot, &fleet_plan.rings, registry, pod_losses, now);
     let inputs = InputBuilder::new(index, fleet_plan, expected, &votes, &services, &announcers, protection);
     let others_turn = index.others_turn(seen, now);
     let (mut objects, mut counter_names) = (BTreeMap::new(), BTreeMap::new());

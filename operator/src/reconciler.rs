@@ -40,6 +40,7 @@ use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
+use crate::fleet_status::pod_losses::PodLosses;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
@@ -90,6 +91,7 @@ pub struct Reconciler {
     addresses: Arc<AddressFacts>,
     /// The backends' state from which the plans were made.
     backends: BackendStates,
+    pod_losses: PodLosses,
     lints: LintCache,
     published_at: Instant,
     /// What the last view took to make.
@@ -129,7 +131,7 @@ pub struct Inputs<'a> {
 }
 
 impl Reconciler {
-    /// Starts from what was agreed before this replica came to decide. `leaderless_for` is for how long nobody did.
+    /// Starts from the committed state. `leaderless_for` is the time for which the cluster had no leader.
     pub fn new(
         leadership: Leadership,
         leaderless_for: Option<Duration>,
@@ -159,6 +161,7 @@ impl Reconciler {
             fleet_plan,
             expected,
             backends: BackendStates::default(),
+            pod_losses: PodLosses::default(),
             lints,
             index,
             registry,
@@ -310,6 +313,7 @@ impl Reconciler {
         self.rejected_edits.add_to(&mut snapshot, &self.registry);
         self.mitigations.watch(&self.index, &snapshot);
         let compiling = self.changes.step("compile");
+        self.pod_losses.update(&self.fleet_plan.snapshot, &snapshot, monotonic_ms());
         self.backends = self.backend_states(&snapshot);
         self.fleet_plan = planner::plan(snapshot, &committed, &self.backends);
         drop(compiling);
@@ -321,7 +325,7 @@ impl Reconciler {
         self.index.set_active(self.fleet_plan.active_balancers(), self.fleet_plan.active_filters());
         self.index.set_kept_filters(self.fleet_plan.kept_filters.values());
         let mut blobs = revisions::new(&self.index, &committed, now());
-        // With the plans: a restart never finds newer policies beside older plans.
+        // The index is committed with the plans, so that a restart finds both at the same version.
         blobs.extend([index_store::entry(self.index.state()), self.fleet_plan.schemas.entry()]);
         if !self.fleet_plan.successors.is_empty() || committed.blobs.contains_key(Successors::KEY) {
             blobs.extend([self.fleet_plan.successors.entry()]);
@@ -380,8 +384,9 @@ impl Reconciler {
     }
 
     fn sources(&self) -> StatusSources<'_> {
-        let Reconciler { index, fleet_plan, expected, registry, ahead, .. } = self;
-        StatusSources { index, fleet_plan, expected, registry, ahead, protection: self.mitigations.state() }
+        let Reconciler { index, fleet_plan, expected, registry, pod_losses, ahead, .. } = self;
+        let protection = self.mitigations.state();
+        StatusSources { index, fleet_plan, expected, registry, pod_losses, ahead, protection }
     }
 
     fn next_publish(&self, is_news: bool) -> Instant {
@@ -392,7 +397,7 @@ impl Reconciler {
             .fold(self.published_at + MAX_STATUS_INTERVAL, Instant::min)
     }
 
-    /// Says what is known, and takes rollouts on by it. True if the plans have to follow.
+    /// Publishes the fleet status and advances the rollouts. Returns true if a new plan is due.
     fn publish_status(&mut self) -> bool {
         let (begun, at) = (Instant::now(), Timestamps::now());
         let now = at.monotonic;
@@ -406,7 +411,7 @@ impl Reconciler {
         let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
         shown.addresses = self.addresses.clone();
         shown.settled &= self.known_nodes.is_listed();
-        // Before a plan, selectors may be held against labels that nobody said yet.
+        // Until the first plan, the snapshot lacks the nodes' labels.
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);
         shown.changes = self.changes.settled(&shown.objects);
         // Confirmations and deadlines change the backends too.
@@ -427,6 +432,7 @@ impl Reconciler {
             .next_deadline(now)
             .into_iter()
             .chain([wave, all_back, overdue, self.handovers.next_end()].into_iter().flatten())
+            .chain(self.pod_losses.next_expiry(now))
             .min();
         self.published_at = Instant::now();
         self.publish_took = self.published_at - begun;

@@ -33,7 +33,7 @@ pub fn balancer_info(
         };
         let objection = evidence.get(&address).and_then(|one| one.objection().zip(one.explain()));
         if let Some((objection, message)) = objection.filter(|_| health != BackendHealth::Unhealthy) {
-            let health = if objection == Objection::Cordoned { health } else { BackendHealth::Unhealthy };
+            let health = if objection <= Objection::Cordoned { health } else { BackendHealth::Unhealthy };
             return BackendInfo { address, health, message };
         }
         let backend = BackendInfo { address, health, message };

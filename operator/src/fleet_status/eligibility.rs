@@ -17,6 +17,8 @@ pub struct Evidence {
     pub has_confirmed: Option<bool>,
     /// The result of the node's check of its Service proxy. `None` while it has none.
     pub proxy: Option<Result<(), String>>,
+    /// The node has just lost its last ready pod, and `proxy` may be older than that.
+    pub has_lost_pods: bool,
     pub is_unready: bool,
     pub lacks_pod_network: bool,
     /// The node is cordoned, and the Service can use other nodes to reach its pods.
@@ -26,6 +28,7 @@ pub struct Evidence {
 /// The reason why a node gets no new connections, from the mildest to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Objection {
+    PodsReplaced,
     Cordoned,
     AgentUnreachable,
     Unready,
@@ -48,6 +51,7 @@ impl Evidence {
             (self.is_unready, Objection::Unready),
             (self.is_agent_unreachable, Objection::AgentUnreachable),
             (self.is_avoidable, Objection::Cordoned),
+            (self.has_lost_pods && !self.is_in_use, Objection::PodsReplaced),
         ];
         objections.into_iter().find_map(|(holds, objection)| holds.then_some(objection))
     }
@@ -59,6 +63,7 @@ impl Evidence {
             (Objection::ProxyFailed | Objection::ProxyUnknown, _) => {
                 "kube-proxy or Cilium has not answered yet"
             }
+            (Objection::PodsReplaced, _) => "kube-proxy or Cilium may not have loaded the node's new pod yet",
             (Objection::Cordoned, _) => "the node is cordoned",
             (Objection::AgentUnreachable, _) => "the node's agent is not responding",
             (Objection::Unready, _) => "the node is not Ready",
@@ -98,6 +103,7 @@ mod tests {
         for lacking in [
             Evidence { has_confirmed: None, ..qualified() },
             Evidence { proxy: None, ..qualified() },
+            Evidence { has_lost_pods: true, ..qualified() },
             Evidence { is_in_use: true, has_confirmed: Some(false), ..qualified() },
             Evidence { is_in_use: true, proxy: Some(Err(String::new())), ..qualified() },
             Evidence { is_in_use: true, is_agent_unreachable: true, ..qualified() },
@@ -122,6 +128,16 @@ mod tests {
             positions([broken, Evidence { proxy: Some(Err(String::new())), ..Evidence::default() }]),
             [0]
         );
+    }
+
+    #[test]
+    fn a_node_that_serves_despite_a_recent_loss_of_pods_keeps_its_slots() {
+        let returning = Evidence { has_lost_pods: true, ..qualified() };
+        assert_eq!(
+            positions([returning.clone(), Evidence { is_agent_unreachable: true, ..qualified() }]),
+            [1]
+        );
+        assert!(positions([Evidence { is_in_use: true, ..returning }, qualified()]).is_empty());
     }
 
     #[test]

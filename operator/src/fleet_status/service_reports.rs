@@ -12,6 +12,7 @@ use sluice_status::{NodeRegistry, NodeState};
 
 use super::backend_health::{Unhealthy, all_backends};
 use super::eligibility::{Evidence, excluded};
+use super::pod_losses::PodLosses;
 use crate::planner::{AllRings, ServiceBackends};
 
 pub struct ServiceReports<'a> {
@@ -19,6 +20,7 @@ pub struct ServiceReports<'a> {
     /// The committed rings.
     rings: &'a AllRings,
     registry: &'a NodeRegistry,
+    pod_losses: &'a PodLosses,
     now: i64,
     /// Some node has kube-proxy. Otherwise the cluster uses a replacement.
     expects_kube_proxy: bool,
@@ -36,6 +38,7 @@ impl<'a> ServiceReports<'a> {
         snapshot: &'a Snapshot,
         rings: &'a AllRings,
         registry: &'a NodeRegistry,
+        pod_losses: &'a PodLosses,
         now: i64,
     ) -> ServiceReports<'a> {
         let connected = || registry.nodes().values().filter(|node| node.connected);
@@ -45,6 +48,7 @@ impl<'a> ServiceReports<'a> {
             snapshot,
             rings,
             registry,
+            pod_losses,
             now,
             expects_kube_proxy,
             expects_cilium: connected().any(|node| node.has_cilium),
@@ -127,6 +131,7 @@ impl<'a> ServiceReports<'a> {
                     .is_some_and(|rings| rings.values().any(|ring| ring.backends().contains(&backend))),
                 is_silent: silences.is_some_and(|count| Some(&(count * 2)) >= self.voters.get(uid)),
                 has_confirmed: Some(false),
+                has_lost_pods: self.pod_losses.is_recent(uid, backend, self.now),
                 ..Evidence::default()
             };
             if let Some((name, node)) = self.node(backend) {
@@ -191,32 +196,73 @@ fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool
 
 #[cfg(test)]
 mod tests {
+    use sluice_index::ServiceFacts;
     use sluice_proto::v1::{Hello, Report, ServiceStates};
 
     use super::*;
     use crate::fleet_status::backend_health::tests::balancer;
 
-    #[test]
-    fn a_node_without_kube_proxy_loses_its_slots_only_to_a_node_that_has_one() {
-        let mut service = balancer(false);
+    /// Returns a Service whose nodes a and b have these numbers of ready pods.
+    fn with_pods(ready: [u16; 2], health_port: u16) -> Snapshot {
+        let (mut service, mut snapshot) = (balancer(false), Snapshot::default());
         service.options.service = Some("shop".to_owned());
         service.backends.truncate(2);
-        let (mut snapshot, mut registry) = (Snapshot::default(), NodeRegistry::default());
-        for (name, backend) in ["a", "b"].into_iter().zip(&service.backends) {
+        for ((name, weight), backend) in ["a", "b"].into_iter().zip(ready).zip(&mut service.backends) {
+            backend.weight = weight;
             snapshot.backend_nodes.insert(backend.address, vec![name.to_owned()]);
+        }
+        snapshot.service_facts.insert("/shop".to_owned(), ServiceFacts { health_port, is_empty: false });
+        snapshot.balancers.push(service.into());
+        snapshot
+    }
+
+    fn connected_nodes() -> NodeRegistry {
+        let mut registry = NodeRegistry::default();
+        for name in ["a", "b"] {
             registry.connected(name, &Hello::default(), 0);
         }
-        let (policy_uid, proxy_failure) = (service.object.uid.clone(), "refused".to_owned());
+        registry
+    }
+
+    #[test]
+    fn a_node_whose_last_pod_is_replaced_waits_until_its_check_could_have_failed() {
+        let (registry, rings) = (connected_nodes(), AllRings::new());
+        for (case, health_port, history, expected) in [
+            ("the last pod is replaced", 30_000, [[1, 1], [0, 1], [1, 1]], 1),
+            ("no other node has a pod", 30_000, [[1, 1], [0, 1], [1, 0]], 0),
+            ("another pod stays ready", 30_000, [[2, 1], [1, 1], [2, 1]], 0),
+            ("the node gets its first pod", 30_000, [[0, 1], [0, 1], [1, 1]], 0),
+            ("the policy is Cluster", 0, [[1, 1], [0, 1], [1, 1]], 0),
+        ] {
+            let [first, second, last] = history.map(|ready| with_pods(ready, health_port));
+            let mut losses = PodLosses::default();
+            losses.update(&first, &second, 0);
+            losses.update(&second, &last, 1_000);
+            let closed = |now| {
+                let states =
+                    ServiceReports::of(&last, &rings, &registry, &losses, now).backends(&BTreeMap::new());
+                states.values().flat_map(|state| &state.closed).count()
+            };
+            assert_eq!([1_000, 3_999, 4_000].map(closed), [expected, expected, 0], "{case}");
+            if expected > 0 {
+                assert_eq!([1_000, 4_000].map(|now| losses.next_expiry(now)), [Some(4_000), None]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_without_kube_proxy_loses_its_slots_only_to_a_node_that_has_one() {
+        let (snapshot, mut registry) = (with_pods([1, 1], 0), connected_nodes());
+        let (policy_uid, proxy_failure) = (snapshot.balancers[0].object.uid.clone(), "refused".to_owned());
         let absent =
             ServiceState { policy_uid, proxy_failure, proxy_is_absent: true, ..ServiceState::default() };
-        snapshot.balancers.push(service.into());
         for (node, services, has_kube_proxy, expected) in
             [("a", vec![absent], false, 0), ("b", vec![], true, 1)]
         {
             let services = Some(ServiceStates { services, has_kube_proxy, has_cilium: false });
             registry.report(node, &Report { services, ..Report::default() }, 0);
-            let states =
-                ServiceReports::of(&snapshot, &AllRings::new(), &registry, 0).backends(&BTreeMap::new());
+            let states = ServiceReports::of(&snapshot, &AllRings::new(), &registry, &PodLosses::default(), 0)
+                .backends(&BTreeMap::new());
             assert_eq!(states.values().flat_map(|state| &state.closed).count(), expected);
         }
     }

@@ -177,7 +177,13 @@ impl Reconciler {
     /// Evaluates the nodes' reports about the backends in `snapshot`.
     pub(super) fn backend_states(&self, snapshot: &Snapshot) -> BackendStates {
         let votes = HealthVotes::count(snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms());
-        let reports = ServiceReports::of(snapshot, &self.fleet_plan.rings, &self.registry, monotonic_ms());
+        let reports = ServiceReports::of(
+            snapshot,
+            &self.fleet_plan.rings,
+            &self.registry,
+            &self.pod_losses,
+            monotonic_ms(),
+        );
         let services = reports.backends(&votes.unhealthy);
         BackendStates { unhealthy: votes.unhealthy, services }
     }
