@@ -196,7 +196,8 @@ agent:
   extraVolumes: []
   extraVolumeMounts: []
   resources:
-    requests: {cpu: 50m, memory: 128Mi}
+    # On a busy node, the CPU request decides how soon the agent applies a change of backends.
+    requests: {cpu: 250m, memory: 128Mi}
     limits: {memory: 512Mi}
   podAnnotations: {}
   podLabels: {}
