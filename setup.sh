@@ -119,7 +119,9 @@ bpf_linker() {
   ! bpf-linker --version 2>/dev/null | grep -q "^bpf-linker ${BPF_LINKER%.*}\." || return 0
   packages "bpf-linker" "${LLVM[@]}"
   step "bpf-linker $BPF_LINKER (about a minute)"
-  LLVM_PREFIX=/usr/lib/llvm-22 quietly cargo install -q bpf-linker@$BPF_LINKER --locked --no-default-features --features llvm-22
+  # Unoptimised: LLVM's library does nearly all the work.
+  CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG=false LLVM_PREFIX=/usr/lib/llvm-22 \
+    quietly cargo install -q bpf-linker@$BPF_LINKER --locked --no-default-features --features llvm-22
 }
 
 # Pins of programs and maps live there; a distribution with systemd mounts it at boot.
