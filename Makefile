@@ -146,38 +146,38 @@ soak: build ## run the longest tests (docs/development/test-suites.md)
 
 bench-bans: ## measure blocking 10,000 addresses, and one more on a full list, and update the docs (BANS=--json)
 	cargo build --release
-	cargo run -q --release --bin bench-bans -- $(or $(BANS),--write docs/guides/blocking-addresses.md)
+	cargo run -q --release --bin bench -- bans $(or $(BANS),--write docs/guides/blocking-addresses.md)
 
 bench-bgp: ## measure announcing 2,000 VIPs to BIRD, and update the docs (BGP=--json)
 	./setup.sh bench
 	cargo build --release
-	cargo run -q --release --bin bench-bgp -- $(or $(BGP),--write docs/design/bgp.md)
+	cargo run -q --release --bin bench -- bgp $(or $(BGP),--write docs/design/bgp.md)
 
 bench-clients: ## measure which clients get in at millions of packets per second, and update the docs (CLIENTS=--json)
 	./setup.sh bench
 	cargo build --release
-	ulimit -n 20000 && cargo run -q --release --bin bench-clients -- $(or $(CLIENTS),--write docs/performance)
+	ulimit -n 20000 && cargo run -q --release --bin bench -- clients $(or $(CLIENTS),--write docs/performance)
 
 bench-protection: ## measure how soon floods are dropped, and the detector, and update the docs (PROTECTION=--json)
 	./setup.sh bench
 	cargo build --release
-	ulimit -n 20000 && cargo run -q --release --bin bench-protection -- $(or $(PROTECTION),--write docs/performance)
+	ulimit -n 20000 && cargo run -q --release --bin bench -- protection $(or $(PROTECTION),--write docs/performance)
 
 bench: $(if $(BENCH),,bench-bans bench-bgp bench-clients bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
 	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former bench
-	$(WITH_FORMER) cargo run -q --release --bin bench -- $(or $(BENCH),--write docs/performance)
+	$(WITH_FORMER) cargo run -q --release --bin bench -- packets $(or $(BENCH),--write docs/performance)
 
 bench-latency: build ## draw latency against offered load under a flood, and update the docs (LATENCY='--policy FILE' writes latency.svg instead)
 	./setup.sh bench
-	cargo run -q --bin bench-latency -- $(or $(LATENCY),--write docs/performance)
+	cargo run -q --bin bench -- latency $(or $(LATENCY),--write docs/performance)
 
 bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCALE='--agents 500 --json' for a smaller run)
 	./setup.sh build
 	cargo build --release
 	# Agents keep their memory, as each would on a machine of its own; the operator's process is not told.
-	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench-scale -- $(or $(SCALE),--write docs/performance)
+	ulimit -n 20000 && _RJEM_MALLOC_CONF=dirty_decay_ms:10000 cargo run -q --release --bin bench -- scale $(or $(SCALE),--write docs/performance)
 
 bench-services: ## measure 2,000 Services against a real API server, and print JSON (SERVICES='--services 500' for a smaller run)
 	./setup.sh test

@@ -1,6 +1,6 @@
 //! Test harness that provides network namespaces, processes, disks, fleets and Kubernetes clusters.
 
-pub(crate) mod anonymous_netns;
+pub mod anonymous_netns;
 pub mod client_certificate;
 pub mod cluster;
 pub mod disk;

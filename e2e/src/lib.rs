@@ -1,9 +1,6 @@
 //! Shared support code for the end-to-end tests, the benchmarks and the demo.
 
-pub mod bench;
-mod chart;
 pub mod harness;
-pub mod latency;
 pub mod oracle;
 pub mod packets;
 pub mod protection;

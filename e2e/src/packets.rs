@@ -13,6 +13,7 @@ pub mod patterns;
 mod random;
 mod services;
 pub mod simple;
+pub mod typical;
 
 pub use build::{Extension, Ipv4, Ipv6, ethernet, icmp, tcp, udp};
 pub use corpus::{Named, corpus};

@@ -223,7 +223,7 @@ impl Drop for Traffic {
 }
 
 /// Raises a traffic thread's priority above that of the programs under test, so that a busy machine does not starve it.
-pub(crate) fn raise_thread_priority() -> anyhow::Result<()> {
+pub fn raise_thread_priority() -> anyhow::Result<()> {
     let thread = nix::unistd::gettid().to_string();
     let status = std::process::Command::new("renice").args(["-n", "-15", "-p", &thread]).output()?.status;
     anyhow::ensure!(status.success(), "renice: root is needed");

@@ -3,7 +3,6 @@
 mod apiserver;
 mod bad_input;
 mod balancer;
-mod bench;
 mod chart;
 mod cli;
 mod cluster;
@@ -16,6 +15,5 @@ mod kernels;
 mod patterns;
 mod protection;
 mod releases;
-mod scale;
 mod telemetry;
 mod workspace;

@@ -7,10 +7,10 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
-use sluice_e2e::bench::frames::udp;
 use sluice_e2e::oracle::{
     Node, Tally, as_mitigation, balancer_alone, compare, live_interface, ports_alone, random_small_node,
 };
+use sluice_e2e::packets::typical::udp;
 use sluice_e2e::packets::{Generator, Ipv4, Named, corpus, tcp};
 use sluice_plan::Drain;
 use sluice_policy::{Action, CLUSTER, Hook, Rule};

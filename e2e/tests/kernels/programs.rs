@@ -10,8 +10,6 @@ use sluice_abi::{Feature, dimension, features};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{Capture, CaptureOptions, ProgramLimits};
-use sluice_e2e::bench::cases::one_port;
-use sluice_e2e::bench::frames::{DESTINATION, syn, udp};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::process::program;
 use sluice_e2e::oracle::build::{admitted, destination_ports, filter, rule};
@@ -19,6 +17,7 @@ use sluice_e2e::oracle::{
     Node, as_mitigation, compare, hand_made, hand_made_among_many, live_interface, one_of_each,
     random_small_node,
 };
+use sluice_e2e::packets::typical::{DESTINATION, syn, udp};
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
 use sluice_frames::patched;
 use sluice_plan::{Standby, StandbyDefence};
@@ -125,7 +124,8 @@ fn generated_code_loads_and_agrees() {
 #[test]
 #[ignore = "runs in a guest: make test-kernels"]
 fn a_mitigation_spares_a_recorded_flow() {
-    let mut mitigation = as_mitigation(one_port(53).unwrap().world.filters.remove(0));
+    let dns = Match { protocols: vec![17], ..destination_ports(&[(53, 53)]) };
+    let mut mitigation = as_mitigation(filter("edge", Action::Pass, vec![rule("one", Action::Drop, dns)]));
     mitigation.rules.insert(0, Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) });
     let mut protection = filter("protection", Action::Next, Vec::new());
     protection.object.kind = "XdpProtection".to_owned();

@@ -1,0 +1,37 @@
+//! Command that benchmarks the block list; see `docs/guides/blocking-addresses.md`.
+//!
+//! Needs root.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use sluice_bench::bans;
+use sluice_bench::report::{conditions, replace_measured};
+
+const MARKS: (&str, &str) =
+    ("<!-- measured: from here on written by `make bench-bans` -->\n", "<!-- measured: to here -->\n");
+
+#[derive(Args)]
+pub struct Arguments {
+    /// Print JSON instead of a table.
+    #[arg(long)]
+    json: bool,
+    /// Write the results into this page.
+    #[arg(long)]
+    write: Option<PathBuf>,
+}
+
+pub fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let times = bans::measure()?;
+    let conditions = conditions()?;
+    if let Some(page) = &arguments.write {
+        replace_measured(page, MARKS, &format!("{conditions}\n\n{}", times.table().markdown()))?;
+    }
+    if arguments.json {
+        let report = serde_json::json!({"conditions": conditions, "times": times});
+        println!("{report:#}");
+    } else {
+        println!("{conditions}\n\n{}", times.table().aligned());
+    }
+    Ok(())
+}
