@@ -1,11 +1,14 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
+.PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni test-chaos
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
+DEBUG := $(TARGET_DIR)/debug
+# The workspace has no examples. The flag makes cargo enable the features that the tests need, so all targets share one build.
+BUILD := cargo build --workspace --examples
 ARCH := $(shell uname -m)-unknown-linux-gnu
 STATIC := $(TARGET_DIR)/$(ARCH)/release
 DIST := $(TARGET_DIR)/dist
@@ -30,28 +33,31 @@ setup: ## install what building, testing and verifying need
 
 build: ## build every program (debug)
 	./setup.sh build
-	cargo build
+	$(BUILD) --bins
 
-demo: build ## show DDoS protection, a filter and a load balancer on three nodes in network namespaces, then clean up
-	cargo run -q --bin demo
+build-demo:
+	./setup.sh build
+	$(BUILD) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice --bin demo
 
-demo-up: build ## start the demo's nodes and leave them running
-	cargo run -q --bin demo -- up
+demo: build-demo ## show DDoS protection, a filter and a load balancer on three nodes in network namespaces, then clean up
+	$(DEBUG)/demo
 
-demo-down: build ## remove the demo's nodes
-	cargo run -q --bin demo -- down
+demo-up: build-demo ## start the demo's nodes and leave them running
+	$(DEBUG)/demo up
 
-demo-cluster: build ## start a Kubernetes cluster in namespaces, with Sluice, a Service and a client, and leave it running
+demo-down: build-demo ## remove the demo's nodes
+	$(DEBUG)/demo down
+
+demo-cluster: build-demo ## start a Kubernetes cluster in namespaces, with Sluice, a Service and a client, and leave it running
 	./setup.sh cluster
-	CLUSTER=sluice-demo e2e/cluster/demo/up.sh $(TARGET_DIR)/debug
+	CLUSTER=sluice-demo e2e/cluster/demo/up.sh $(DEBUG)
 
 demo-cluster-down: ## remove that cluster
 	CLUSTER=sluice-demo e2e/cluster/down.sh
 
 build-tests: ## build every program and test
 	./setup.sh test
-	@# In one command, or libraries whose features the tests add to are compiled twice.
-	cargo build --workspace --bins --tests
+	$(BUILD) --bins --tests
 	@# Pending writes of the build would delay every store that syncs to disk.
 	sync
 
@@ -62,7 +68,7 @@ test-full: build-tests ## also the long fault, upgrade and simulation suites, an
 	./setup.sh images browser bench
 	cargo nextest run --workspace --profile full $(TESTS)
 	cargo test --workspace --doc
-	packaging/tests/dockerfile.sh $(TARGET_DIR)/debug
+	packaging/tests/dockerfile.sh $(DEBUG)
 
 test-dist: release ## install the release's tarball, .deb and manifest, and `cargo install --git`, and drop packets with each
 	./setup.sh test kernels images packages push
@@ -100,7 +106,7 @@ test-chaos: build-tests ## random histories of overlapping events under traffic 
 
 test-conformance: build-tests ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
 	./setup.sh conformance $(if $(findstring cilium,$(CONFORMANCE)),cni)
-	e2e/cluster/conformance/run.py $(TARGET_DIR)/debug --focus '$(TESTS)' $(CONFORMANCE)
+	e2e/cluster/conformance/run.py $(DEBUG) --focus '$(TESTS)' $(CONFORMANCE)
 
 verify: ## check formatting, lints, layers, licences, advisories, generated files, links, the README's figures and rustdoc
 	./setup.sh build verify
@@ -126,11 +132,12 @@ fix: ## apply the automatic formatting and clippy fixes
 
 generate: ## regenerate the CRDs and their reference page
 	./setup.sh generate
-	cargo run -q -p sluice-crds --bin crdgen
+	$(BUILD) --quiet --bin crdgen
+	$(DEBUG)/crdgen
 	$(PYTHON) e2e/scripts/crd-reference.py crds/generated docs/reference/crds.md
 
 fuzz: build ## random packets through kernel and interpreter until they disagree (PACKETS=10000000)
-	cargo run -q --bin fuzz -- --number $(or $(PACKETS),10000000)
+	$(DEBUG)/fuzz --number $(or $(PACKETS),10000000)
 
 fuzz-decoders: ## fuzz every decoder of network input with libFuzzer (SECONDS=60 for each)
 	./setup.sh build fuzz
@@ -171,7 +178,7 @@ bench: $(if $(BENCH),,bench-bans bench-bgp bench-clients bench-protection) ## al
 
 bench-latency: build ## draw latency against offered load under a flood, and update the docs (LATENCY='--policy FILE' writes latency.svg instead)
 	./setup.sh bench
-	cargo run -q --bin bench -- latency $(or $(LATENCY),--write docs/performance)
+	$(DEBUG)/bench latency $(or $(LATENCY),--write docs/performance)
 
 bench-scale: ## measure the operator with 5,000 agents, and update the docs (SCALE='--agents 500 --json' for a smaller run)
 	./setup.sh build
@@ -225,7 +232,7 @@ check-client: ## lint the plugin's client build, which has no daemons and no eBP
 test-client: build ## compare the client build for Linux with the full build, and operate a node with it
 	./setup.sh packages
 	cargo build $(CLIENT_BUILD) --target-dir $(TARGET_DIR)/client
-	packaging/tests/client.sh $(TARGET_DIR)/debug/kubectl-sluice $(TARGET_DIR)/client/debug/kubectl-sluice
+	packaging/tests/client.sh $(DEBUG)/kubectl-sluice $(TARGET_DIR)/client/debug/kubectl-sluice
 
 clients: ## cross-compile the plugin for macOS and Windows, in TARGET/clients (CLIENTS=darwin-arm64, PROFILE=dev)
 	./setup.sh clients
