@@ -1,10 +1,5 @@
-//! Test harness that provides network namespaces, processes, disks, fleets and Kubernetes clusters.
+//! Runs Sluice for tests: fleets in network namespaces, and Kubernetes clusters.
 
-pub mod anonymous_netns;
 pub mod client_certificate;
 pub mod cluster;
-pub mod disk;
 pub mod fleet;
-pub mod netns;
-pub mod ports;
-pub mod process;

@@ -15,9 +15,9 @@ use anyhow::Context;
 use sluice_crds::{XdpMitigation, XdpMitigationStatus};
 use sluice_frames::floods::Flood;
 use sluice_proto::v1::ListRequest;
+use sluice_testkit::process::eventually;
 
 use crate::harness::fleet::{Fleet, Options};
-use crate::harness::process::eventually;
 use clients::Clients;
 use servers::Servers;
 

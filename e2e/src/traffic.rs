@@ -9,7 +9,6 @@
 
 pub mod capture;
 pub mod clients;
-pub mod frame_sender;
 pub mod http;
 mod losses;
 mod numbers;
@@ -23,9 +22,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::eventually;
 
-use crate::harness::netns::Netns;
-use crate::harness::process::eventually;
 use losses::{enable_backpressure, interface_drops};
 use receiver::{Received, receive};
 use sender::{Sent, send};
@@ -220,12 +219,4 @@ impl Drop for Traffic {
         self.shared.stop.store(true, Ordering::Relaxed);
         let _ = self.join();
     }
-}
-
-/// Raises a traffic thread's priority above that of the programs under test, so that a busy machine does not starve it.
-pub fn raise_thread_priority() -> anyhow::Result<()> {
-    let thread = nix::unistd::gettid().to_string();
-    let status = std::process::Command::new("renice").args(["-n", "-15", "-p", &thread]).output()?.status;
-    anyhow::ensure!(status.success(), "renice: root is needed");
-    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use sluice_e2e::harness::process::run;
+use sluice_testkit::process::run;
 
 /// The releases that have a folder in `e2e/fixtures`, the latest first.
 pub const RELEASES: [&str; 3] = ["0.4.0", "0.3.0", "0.2.0"];

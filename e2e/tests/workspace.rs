@@ -6,8 +6,8 @@ use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use sluice_e2e::harness::netns::ip;
-use sluice_e2e::harness::process::run;
+use sluice_testkit::netns::ip;
+use sluice_testkit::process::run;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use serde::Serialize;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_testkit::process::{eventually, program};
 
 use super::report::{Spread, Table};
-use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::{eventually, program};
 
 const BATCH: u32 = 10_000;
 const FULL: u32 = 100_000;

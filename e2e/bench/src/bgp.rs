@@ -1,7 +1,5 @@
 //! Measures the time until a BIRD router has 2,000 new VIPs, which the speaker and a second BIRD announce in turn.
 
-mod bird;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -9,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sluice_bgp::{Attributes, Peer, PeerConfig, Preference, Wanted};
+use sluice_testkit::bird::Bird;
+use sluice_testkit::netns::{self, Netns, ip};
 use tokio::sync::watch;
 
 use super::report::{Spread, Table};
-use bird::Bird;
-use sluice_e2e::harness::anonymous_netns;
-use sluice_e2e::harness::netns::ip;
 
 pub const TARGET_MS: f64 = 2_000.0;
 const VIPS: u32 = 2_000;
@@ -61,7 +58,10 @@ impl AnnounceTimes {
 pub fn measure() -> anyhow::Result<AnnounceTimes> {
     let router = start_router()?;
     let routes: String = vips(VIPS).map(|vip| format!("route {vip}/32 blackhole;\n")).collect();
-    let baseline = Bird::start(&format!("{BASELINE}\nprotocol static vips {{ disabled; ipv4; {routes} }}"))?;
+    let baseline = Bird::start(
+        &Netns::current()?,
+        &format!("{BASELINE}\nprotocol static vips {{ disabled; ipv4; {routes} }}"),
+    )?;
     // The runtime's thread inherits the namespace.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let (speaker, receiver) = watch::channel(wanted(0));
@@ -94,12 +94,12 @@ fn round(router: &Bird, announce: impl Fn(u32) -> anyhow::Result<()>) -> anyhow:
 
 /// Starts the router in a new namespace, and moves the thread into another one that is linked to it.
 fn start_router() -> anyhow::Result<Bird> {
-    let node = anonymous_netns::AnonymousNetns::create()?;
-    anonymous_netns::leave()?;
-    node.connect("node", "02:00:00:00:00:02")?;
+    let node = Netns::without_ipv6()?;
+    netns::enter_new_without_ipv6()?;
+    node.plug("node", "02:00:00:00:00:02")?;
     ip(&["address", "add", "192.0.2.1/24", "dev", "node"])?;
-    let router = Bird::start(ROUTER)?;
-    node.enter()?;
+    let router = Bird::start(&Netns::current()?, ROUTER)?;
+    netns::join(node.name())?;
     // The speaker connects from the first address.
     for address in ["192.0.2.2/24", "192.0.2.3/24"] {
         ip(&["address", "add", address, "dev", "eth0"])?;

@@ -22,12 +22,12 @@ use sluice_datapath::Site;
 use sluice_datapath::bench::{Flows, Foreign, Repeatable, Sampler};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
-use sluice_plan::Hook;
-
-use super::programs::Facts;
 use sluice_e2e::oracle::{Node, live_interface};
 use sluice_e2e::packets::place;
 use sluice_e2e::packets::typical::{DESTINATION, MAC, udp};
+use sluice_plan::Hook;
+
+use super::programs::Facts;
 
 pub use defences::challenging;
 pub use patterns::dropping;

@@ -8,8 +8,8 @@
 //!
 //! Test runs share the attached program's maps. They leave out the NIC and the driver, and a packet that passes goes nowhere.
 
-mod delay_line;
 mod echo;
+mod host;
 mod kinds;
 mod load;
 mod tables;
@@ -18,15 +18,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use serde::Serialize;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::protection::{PATIENCE, PROTECTION, SERVER, protection_above};
 
-use delay_line::DelayLine;
 use echo::{OTHER_PORT, PORT};
 use kinds::Population;
 pub use kinds::{Kind, Served};
 pub use load::Flood;
 use load::Load;
-use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::protection::{PATIENCE, PROTECTION, SERVER, protection_above};
 pub use tables::tables;
 
 /// The load runs for this long before the first client comes. It fills every table, and lets a protection react.
@@ -72,13 +71,13 @@ impl Scenario {
     pub fn measure(&self) -> anyhow::Result<Figures> {
         let directory = tempfile::tempdir()?;
         let fleet = self.start_node(Options::unique("bc", 1, directory.path()))?;
-        let line = DelayLine::build(&fleet)?;
+        let host = host::connect(&fleet)?;
         let _servers = echo::serve(&fleet.edges[0].netns)?;
-        let population = join(line.clients.spawn(Population::before_the_load))?;
+        let population = join(host.netns.spawn(Population::before_the_load))?;
         let load = Load::start(&fleet, self.flood, self.packets_per_second)?;
         std::thread::sleep(LEAD);
         let before = load.totals()?;
-        let clients = join(line.clients.spawn(|| population.during_the_load()))?;
+        let clients = join(host.netns.spawn(|| population.during_the_load()))?;
         let (packets_per_second, share_dropped) = load.totals()?.since(&before);
         load.stop()?;
         Ok(Figures { load: self.name(), packets_per_second, share_dropped, clients })

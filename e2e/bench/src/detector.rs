@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
+use sluice_e2e::protection::{FLOODS, SERVER};
 use sluice_flood::detect::{Capacity, Detector, Reaction, Sample, Sender, Settings};
 use sluice_frames::clients;
 
 use super::report::Table;
-use sluice_e2e::protection::{FLOODS, SERVER};
 
 const TARGETS: u32 = 10_000;
 const TICK_MS: i64 = 100;

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
+use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_proto::v1::ListRequest;
 
 use super::median;
-use sluice_e2e::harness::fleet::{Fleet, Options};
 
 const NODES: u32 = 3;
 const FILE: &str = "edge.yaml";

@@ -11,6 +11,7 @@ mod syn_rows;
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use sluice_datapath::bench::{FrameAction, Generator};
+use sluice_testkit::netns;
 
 use super::cases::Label;
 use super::{CONTROL_SAMPLES, median, uninterrupted};
@@ -18,7 +19,6 @@ use clock::Clock;
 use rows::{Family, Row, Rows};
 use sender::LOOPBACK;
 pub use sender::Source;
-use sluice_e2e::harness::anonymous_netns;
 pub use syn_rows::synproxy_rules;
 
 /// Attempts per sample. Other processes can delay the draining of a queue, and a sample that lost frames is repeated.
@@ -49,7 +49,7 @@ pub struct Ratio {
 
 /// Measures every row and checks its verdicts. Moves the thread into a new network namespace and pins it to its CPU.
 pub fn one_process(rounds: usize) -> anyhow::Result<Wire> {
-    anonymous_netns::leave()?;
+    netns::enter_new_without_ipv6()?;
     let source = Source::best(&rows::frame(rows::DROPPED))?;
     let Rows { drop, pass, rows, missing } = rows::all(source)?;
     let bench = Bench::new(source)?;

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
-use sluice_frames::floods::Flood;
-
-use super::median;
-use super::report::Table;
 use sluice_e2e::harness::fleet::Options;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::surge::{SURGE_RATE, SURGES, Surge};
 use sluice_e2e::protection::workload::{WORKLOADS, Workload};
 use sluice_e2e::protection::{FLOODS, PATIENCE, SERVER, Site, protection};
+use sluice_frames::floods::Flood;
+use sluice_testkit::process::eventually;
+
+use super::median;
+use super::report::Table;
 
 /// How long a flood and the clients are checked once every node drops the flood.
 const OBSERVED: Duration = Duration::from_secs(4);

@@ -15,18 +15,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, ensure};
 use serde::Serialize;
 use sluice_datapath::bench::{Repeatable, attach};
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::packets::typical::forged_syn;
+use sluice_e2e::protection::{PATIENCE, SERVER, SERVER4, Site, protection_above};
+use sluice_e2e::traffic::http;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::index;
+use sluice_testkit::netns::{Netns, ip, mac};
+use sluice_testkit::process::{Process, eventually};
 use socket2::{Domain, Socket, Type};
 
 use super::end_to_end::synproxy_rules;
 pub use curves::{chart, tables};
-use sluice_e2e::harness::anonymous_netns::index;
-use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::{Netns, ip, mac};
-use sluice_e2e::harness::process::{Process, eventually};
-use sluice_e2e::packets::typical::forged_syn;
-use sluice_e2e::protection::{PATIENCE, SERVER, SERVER4, Site, protection_above};
-use sluice_e2e::traffic::frame_sender::Sender;
-use sluice_e2e::traffic::http;
 
 const DEFENCES: [&str; 3] = ["Sluice", "nftables' SYNPROXY", "only the kernel's cookies"];
 const PORT: u16 = 8080;

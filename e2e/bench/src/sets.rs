@@ -9,11 +9,11 @@ use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 use sluice_address_set::AddressSet;
 use sluice_datapath::KernelSet;
+use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_plan::Hash;
 use sluice_policy::ListFormat;
 
 use super::median;
-use sluice_e2e::harness::fleet::{Fleet, Options};
 
 /// Repetitions of the steps that take only milliseconds.
 const ROUNDS: usize = 9;

@@ -14,7 +14,7 @@ const REPEATED: u32 = 100;
 
 #[test]
 fn every_benchmarked_program_returns_the_expected_verdict() {
-    if skips_privileged() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let namespace = || std::fs::read_link("/proc/thread-self/ns/net").unwrap();
@@ -34,7 +34,7 @@ fn every_benchmarked_program_returns_the_expected_verdict() {
 /// A measurement fails unless the kernel's counters confirm every verdict.
 #[test]
 fn every_end_to_end_row_is_measured() {
-    if skips_privileged() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let found = end_to_end::one_process(1).unwrap();
@@ -46,7 +46,7 @@ fn every_end_to_end_row_is_measured() {
 
 #[test]
 fn every_kind_of_client_gets_in_at_a_million_packets_per_second() {
-    if skips_privileged() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let scenario = Scenario { flood: Flood::Udp, packets_per_second: Some(1_000_000), is_automatic: false };
@@ -60,7 +60,7 @@ fn every_kind_of_client_gets_in_at_a_million_packets_per_second() {
 
 #[test]
 fn the_latency_command_draws_three_curves_for_a_policy_file() {
-    if skips_privileged() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -84,7 +84,7 @@ fn the_latency_command_draws_three_curves_for_a_policy_file() {
 
 #[test]
 fn the_latency_command_rejects_filters_with_wrong_verdicts() {
-    if skips_privileged() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -105,8 +105,4 @@ fn bench_latency(directory: &Path, arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bench"));
     command.current_dir(directory).args(["latency", "--steps=1", "--rounds=1", "--sample-ms=10"]);
     command.args(arguments.split(' ')).output().expect("the command is built")
-}
-
-fn skips_privileged() -> bool {
-    std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
 }

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde_json::Value;
-
-use crate::harness::netns::Netns;
-use crate::harness::process::{eventually, program};
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::{eventually, program};
 
 pub struct Cluster {
     name: String,

@@ -4,6 +4,7 @@
 //! interface.
 
 mod admin;
+pub mod distant;
 mod router;
 
 use std::ffi::OsStr;
@@ -15,10 +16,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::{ListRequest, NodeCounters, PolicyStatus};
+use sluice_testkit::netns::{End, Netns, connect};
+use sluice_testkit::process::{Process, eventually, program, run, tail};
 use tonic::transport::Channel;
 
-use crate::harness::netns::{End, Netns, connect};
-use crate::harness::process::{Process, eventually, program, run, tail};
 use crate::traffic::http;
 
 const OPERATOR_PORT: u16 = 9443;
@@ -29,6 +30,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 pub struct Options {
     /// The prefix of namespace and pin names. It must be unique among concurrent fleets.
     pub prefix: String,
+    /// The number of nodes, up to 255.
     pub edges: usize,
     /// Policies, state, logs and certificates.
     pub directory: PathBuf,

@@ -12,12 +12,12 @@ use sluice_datapath::{CounterNames, SlotKey, mask};
 use sluice_interpret::{Counted, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME, Stage};
 use sluice_plan::NodePlan;
 use sluice_policy::Hook;
+use sluice_testkit::netns::{self, Netns};
 
 use super::build::HERE;
 use super::count::{Count, Counts, Key};
 use super::node::Node;
 use super::observed::Observed;
-use crate::harness::anonymous_netns::{self, AnonymousNetns};
 
 pub struct Kernel {
     loaded: Loaded,
@@ -203,15 +203,15 @@ fn has_comparable_live_runs(loaded: &Loaded) -> bool {
 
 /// Returns the index of an ingress interface. The first call moves the thread into a private network namespace.
 pub fn interface() -> anyhow::Result<u32> {
-    thread_local!(static MADE: OnceCell<(u32, AnonymousNetns)> = const { OnceCell::new() });
+    thread_local!(static MADE: OnceCell<(u32, Netns)> = const { OnceCell::new() });
     MADE.with(|made| {
         if let Some((index, _)) = made.get() {
             return Ok(*index);
         }
-        anonymous_netns::leave()?;
-        let other_end = AnonymousNetns::create()?;
-        other_end.connect("eth0", "02:00:00:00:00:01")?;
-        let index = anonymous_netns::index("eth0")?;
+        netns::enter_new_without_ipv6()?;
+        let other_end = Netns::without_ipv6()?;
+        other_end.plug("eth0", "02:00:00:00:00:01")?;
+        let index = netns::index("eth0")?;
         Ok(made.get_or_init(|| (index, other_end)).0)
     })
 }

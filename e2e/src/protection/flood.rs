@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use nix::sys::socket::{setsockopt, sockopt::RcvBufForce};
 use sluice_frames::floods::Flood;
+use sluice_testkit::frame_sender::{Pacing, Sender};
+use sluice_testkit::netns::mac;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::FLOOD_RATE;
 use crate::harness::fleet::Fleet;
-use crate::harness::netns::mac;
-use crate::traffic::frame_sender::Sender;
 
 /// The first two bytes of a flood frame's source address.
 const MARK: [u8; 2] = [0x02, 0xf1];
@@ -71,6 +71,16 @@ impl Flooding {
         per_second: u64,
         frame: impl Fn(u64) -> Vec<u8> + Clone + Send + 'static,
     ) -> anyhow::Result<Flooding> {
+        Flooding::paced(Pacing::Bursts, fleet, per_second, frame)
+    }
+
+    /// Like [`Flooding::at_rate`], with this pacing on each edge.
+    pub fn paced(
+        pacing: Pacing,
+        fleet: &Fleet,
+        per_second: u64,
+        frame: impl Fn(u64) -> Vec<u8> + Clone + Send + 'static,
+    ) -> anyhow::Result<Flooding> {
         let mut prepared = Vec::new();
         for edge in &fleet.edges {
             prepared.push((
@@ -83,7 +93,8 @@ impl Flooding {
         let edges = (0u64..).zip(prepared).map(|(at, (edge, destination, capture))| {
             let sent_at = Arc::<Mutex<Vec<Instant>>>::default();
             let (times, frame) = (sent_at.clone(), frame.clone());
-            let sender = Sender::start(
+            let sender = Sender::paced(
+                pacing,
                 &fleet.hub,
                 &format!("to-{}", edge.name),
                 rate,

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::Context;
 use nix::sys::socket::{setsockopt, sockopt::RcvBufForce};
 use sluice_frames::clients::{DNS_PORT, ECHO_PORT, HTTP_PORT};
+use sluice_testkit::netns::Netns;
 
 use super::{SERVER, SERVER6};
-use crate::harness::netns::Netns;
 use crate::traffic::http;
 
 /// Requests are shorter. The servers ignore longer datagrams, as a real service ignores what it cannot parse.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::{Process, eventually, tail};
 
 use super::SERVER;
 use crate::harness::fleet::Fleet;
-use crate::harness::netns::Netns;
-use crate::harness::process::{Process, eventually, tail};
 
 /// The hub's address in every workload.
 const PEER: &str = "198.18.201.1";

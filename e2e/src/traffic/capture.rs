@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use pnet_datalink::{Channel, Config, DataLinkReceiver};
-
-use crate::harness::netns::Netns;
+use sluice_testkit::netns::Netns;
 
 /// How often the thread checks the stop flag.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

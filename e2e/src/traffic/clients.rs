@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use sluice_testkit::netns::Netns;
 use socket2::{Domain, Socket, Type};
 
-use crate::harness::netns::Netns;
 use crate::traffic::http;
 
 const TIMEOUT: Duration = Duration::from_secs(2);

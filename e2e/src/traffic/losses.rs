@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-
-use crate::harness::netns::ip;
-use crate::harness::process::{eventually, run};
+use sluice_testkit::netns::ip;
+use sluice_testkit::process::{eventually, run};
 
 /// The qdisc's limit in packets, which is more than the sender's socket can have in flight.
 const QUEUE: &str = "10000";

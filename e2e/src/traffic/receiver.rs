@@ -12,10 +12,11 @@ use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg, setsockopt, sockopt};
 use nix::sys::time::TimeSpec;
+use sluice_testkit::process::raise_thread_priority;
 
 use super::losses::socket_drops;
 use super::numbers::Numbers;
-use super::{DRAIN, Shared, raise_thread_priority};
+use super::{DRAIN, Shared};
 
 /// Holds the datagrams that arrive while the reader is not scheduled.
 const BUFFER: usize = 64 << 20;

@@ -8,8 +8,9 @@ use anyhow::Context;
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::unistd::Pid;
+use sluice_testkit::process::raise_thread_priority;
 
-use super::{PAYLOAD, Shared, raise_thread_priority};
+use super::{PAYLOAD, Shared};
 
 /// Datagrams of one burst; few enough for the queue of a veth.
 const BURST: usize = 32;

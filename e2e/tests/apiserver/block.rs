@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
-use sluice_e2e::harness::process::program;
+use sluice_testkit::process::program;
 
 use super::server::Server;
 

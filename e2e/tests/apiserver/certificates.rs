@@ -8,10 +8,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use serde_json::{Value, json};
 use sluice_e2e::harness::client_certificate::ClientCertificate;
-use sluice_e2e::harness::process::eventually;
 use sluice_pki::user_proof;
 use sluice_proto::v1::ListRequest;
 use sluice_proto::v1::admin_client::AdminClient;
+use sluice_testkit::process::eventually;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::{Code, Request, Status};
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::process::{eventually, program};
+use sluice_testkit::process::{eventually, program};
 
 use super::PATIENCE;
 use super::server::Server;

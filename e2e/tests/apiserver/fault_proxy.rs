@@ -9,7 +9,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use sluice_e2e::harness::netns::Netns;
+use sluice_testkit::netns::Netns;
 
 #[derive(Clone, Default)]
 pub struct FaultProxy {

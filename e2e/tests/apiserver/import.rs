@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use serde_json::json;
-use sluice_e2e::harness::process::{eventually, program};
 use sluice_metallb::RESOURCES;
+use sluice_testkit::process::{eventually, program};
 
 use super::PATIENCE;
 use super::server::Server;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde_json::Value;
 use sluice_client::fake::{self, FakeAgent, FakeNode, MemoryIdentity};
 use sluice_client::{ShardStore, Update};
-use sluice_e2e::harness::process::eventually;
 use sluice_plan::Hash;
+use sluice_testkit::process::eventually;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 

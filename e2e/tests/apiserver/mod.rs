@@ -32,7 +32,7 @@ mod watcher;
 use std::time::Duration;
 
 use serde_json::json;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 use tonic::Code;
 
 use agent::{Admitted, Agent};

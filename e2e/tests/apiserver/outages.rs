@@ -13,8 +13,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::traffic::{Route, Traffic};
+use sluice_testkit::process::{Process, eventually, program};
 use tempfile::TempDir;
 
 use super::fault_proxy::FaultProxy;
@@ -252,7 +252,7 @@ impl Site {
 
     fn etcd(&self) -> i32 {
         let netns = self.server.cluster.netns("cp");
-        let pids = sluice_e2e::harness::netns::ip(&["netns", "pids", netns.name()]).unwrap();
+        let pids = sluice_testkit::netns::ip(&["netns", "pids", netns.name()]).unwrap();
         let is_etcd = |pid: &&str| {
             let program = std::fs::read_link(format!("/proc/{pid}/exe"));
             program.is_ok_and(|program| program.ends_with("etcd"))

@@ -4,8 +4,8 @@
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::client_certificate::ClientCertificate;
-use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{Drift, Report};
+use sluice_testkit::process::eventually;
 
 use super::agent::{Agent, Stream};
 use super::certificates::list_nodes;

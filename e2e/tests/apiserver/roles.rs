@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
 use super::server::{LISTS, NAMESPACE, Server};

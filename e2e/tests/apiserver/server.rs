@@ -6,10 +6,10 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::ports::unused_address;
-use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::traffic::http::ask;
 use sluice_proto::OPERATOR_NAME;
+use sluice_testkit::ports::unused_address;
+use sluice_testkit::process::{Process, eventually, program};
 use tempfile::TempDir;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 

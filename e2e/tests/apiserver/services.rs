@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
 use super::roles::Roles;

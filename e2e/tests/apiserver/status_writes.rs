@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{Drift, Report};
+use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
 use super::agent::{Admitted, Agent, Stream};

@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use sluice_e2e::harness::process::eventually;
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
 use sluice_proto::v1::FlowBatch;
 use sluice_sflow::{Encoder, FlowSample, Header, Output};
+use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
 use super::server::{Operator, Server};

@@ -1,7 +1,7 @@
 //! Tests the taint on a node that is waiting for its agent.
 
 use serde_json::Value;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::agent::Agent;
 use super::server::{Operator, Server};

@@ -1,8 +1,8 @@
 //! Tests the permissions of CLI users with and without the chart's user role, and that agents have none.
 
 use etherparse::PacketBuilder;
-use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{DropSample, SampleBatch};
+use sluice_testkit::process::eventually;
 use tonic::{Code, Status};
 
 use super::agent::{Agent, Stream};

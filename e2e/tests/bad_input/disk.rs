@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use sluice_e2e::harness::disk::Disk;
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::tail;
 use sluice_e2e::traffic::{Route, Traffic};
+use sluice_testkit::disk::Disk;
+use sluice_testkit::process::tail;
 
 use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 

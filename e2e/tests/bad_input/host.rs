@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use sluice_e2e::harness::process::{eventually, program, run};
+use sluice_testkit::process::{eventually, program, run};
 
 use super::{PATIENCE, assert_documented, fleet, policy};
 
@@ -38,7 +38,7 @@ fn an_old_version_number_does_not_stop_an_agent() {
     fleet.write_policy("edge.yaml", filter).unwrap();
     let command = fleet.agent_command(0, &["setarch", "--uname-2.6"]).unwrap();
     fleet.edges[0].agent =
-        Some(sluice_e2e::harness::process::Process::start("edge-1", directory.path(), command).unwrap());
+        Some(sluice_testkit::process::Process::start("edge-1", directory.path(), command).unwrap());
     fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
 }
 
@@ -82,7 +82,7 @@ fn a_wrong_certificate_is_reported_and_enforcement_continues() {
     run(&operator, &["token", "edge-1", "--data", &other.display().to_string()]).unwrap();
     let mut command = fleet.agent_command(0, &[]).unwrap();
     command.env("SLUICE_CA", other.join("pki/ca.crt"));
-    let agent = sluice_e2e::harness::process::Process::start("stranger", directory.path(), command).unwrap();
+    let agent = sluice_testkit::process::Process::start("stranger", directory.path(), command).unwrap();
     let said = eventually(PATIENCE, || {
         Ok(agent.log().lines().find(|line| line.contains("invalid peer certificate")).map(str::to_owned))
     });

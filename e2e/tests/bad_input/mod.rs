@@ -13,7 +13,7 @@ mod volume;
 use std::time::Duration;
 
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

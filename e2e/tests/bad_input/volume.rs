@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::Context;
-use sluice_e2e::harness::process::{eventually, program};
+use sluice_testkit::process::{eventually, program};
 
 use super::{PATIENCE, assert_documented, fleet, policy};
 

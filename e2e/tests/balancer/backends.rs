@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::netns::{End, connect};
+use sluice_testkit::netns::{End, connect};
 
 use super::lan::{Lan, VIPS, backends, check, sh, v4, v6};
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::{Process, eventually, program, tail};
 use sluice_e2e::traffic::http;
+use sluice_testkit::bird::Bird;
+use sluice_testkit::process::{Process, eventually, program, tail};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const VIPS: [&str; 2] = ["203.0.113.10", "2001:db8:f::10"];
@@ -60,7 +60,7 @@ fn the_router_uses_exactly_the_nodes_that_can_serve() {
 }
 
 struct Site {
-    birds: Vec<Process>,
+    birds: Vec<Bird>,
     fleet: Fleet,
     _directory: tempfile::TempDir,
 }
@@ -72,12 +72,12 @@ impl Site {
         fleet.edges[0].arguments.extend(labelled("rack=a"));
         fleet.edges[2].arguments = labelled("role=backend");
         fleet.route_between_edges().unwrap();
-        let mut birds = vec![start_bird(&fleet, &fleet.hub, ROUTER_CONFIG)];
+        let mut birds = vec![Bird::start(&fleet.hub, ROUTER_CONFIG).unwrap()];
         for (number, edge) in (1..=2).zip(&fleet.edges) {
             let config = NODE_CONFIG
                 .replace("192.0.2.1", &format!("10.80.{number}.1"))
                 .replace("2001:db8::1", &format!("fd80:{number}::1"));
-            birds.push(start_bird(&fleet, &edge.netns, &config));
+            birds.push(Bird::start(&edge.netns, &config).unwrap());
         }
         fleet.write_policy("fleet.yaml", POOLS).unwrap();
         select(&fleet, BOTH_NODES);
@@ -146,16 +146,6 @@ impl Site {
             self.birds.iter().map(|bird| format!("\n--- BIRD\n{}", tail(&bird.log(), 8))).collect();
         format!("\n{}{}{birds}", self.status(), self.fleet.log_tails())
     }
-}
-
-pub fn start_bird(fleet: &Fleet, netns: &Netns, config: &str) -> Process {
-    let (directory, name) = (&fleet.options.directory, format!("bird-{}", netns.name()));
-    let file = directory.join(format!("{name}.conf"));
-    std::fs::write(&file, config).unwrap();
-    let mut command = netns.command("bird");
-    // -d keeps BIRD in the foreground, with its log on standard error.
-    command.arg("-d").arg("-c").arg(&file).arg("-s").arg(file.with_extension("ctl"));
-    Process::start(&name, directory, command).unwrap()
 }
 
 /// Writes the load balancer for the nodes with these labels.

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::process::{Process, eventually};
+use sluice_testkit::bird::Bird;
+use sluice_testkit::process::{Process, eventually};
 
-use super::bgp::start_bird;
 use super::echo::{Connection, Server};
 use super::fixture::PATIENCE;
 use super::lan::{Lan, backends, check, sh, v4, v6};
@@ -19,7 +19,7 @@ const BACKEND: usize = 4;
 const ALL: [usize; 3] = [1, 2, 3];
 
 struct Site {
-    bird: Process,
+    bird: Bird,
     server: Option<Server>,
     lan: Lan,
 }
@@ -46,7 +46,7 @@ impl Site {
             json!({"addresses": VIPS, "backends": backends([(v4(BACKEND), 1)]), "healthCheck": health_check}),
         );
         Site {
-            bird: start_bird(&lan.fleet, &lan.fleet.hub, &config),
+            bird: Bird::start(&lan.fleet.hub, &config).unwrap(),
             server: Some(lan.serve(BACKEND, "::", 80)),
             lan,
         }
@@ -61,15 +61,7 @@ impl Site {
     }
 
     fn birdc(&self, command: &str) -> String {
-        let fleet = &self.lan.fleet;
-        sh(
-            &fleet.hub,
-            &format!(
-                "birdc -s {}/bird-{}.ctl {command} || true",
-                fleet.options.directory.display(),
-                fleet.hub.name()
-            ),
-        )
+        self.bird.ask(command).unwrap()
     }
 
     /// Returns the nodes to which the router sends each VIP.
@@ -199,10 +191,7 @@ fn bfd_can_be_turned_off_on_the_router_first() {
     let site = Site::start("slbo", "bfd on;");
     site.peer(json!({"bfd": {}}));
     site.wait_until_served();
-    let fleet = &site.lan.fleet;
-    let file = fleet.options.directory.join(format!("bird-{}.conf", fleet.hub.name()));
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("bfd on;", "")).unwrap();
-    site.birdc("configure");
+    site.bird.reconfigure(|config| config.replace("bfd on;", "")).unwrap();
     let keeps_routes_until = |state: &str| {
         site.wait(|| {
             assert_eq!(site.routes(), [ALL; 2], "{}", site.bird.log());

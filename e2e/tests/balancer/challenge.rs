@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use sluice_e2e::harness::netns::{End, Netns, connect, mac};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::{End, Netns, connect, mac};
 
 use super::echo::{Connection, Server};
 use super::fixture::PATIENCE;

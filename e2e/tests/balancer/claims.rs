@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::fixture::PATIENCE;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::clients::Clients;
 use sluice_proto::v1::ListRequest;
+use sluice_testkit::process::eventually;
 
 use super::fixture::{CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 use super::traffic::to_vip;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::{Process, eventually, program};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::{Process, eventually, program};
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 pub const VIP4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::clients::{Clients, ask};
+use sluice_testkit::process::eventually;
 
 use super::fixture::{FALL, INTERVAL, PATIENCE, RISE, Shop, VIP4, WEIGHTS};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
-use sluice_e2e::harness::netns::{End, Netns, connect};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::netns::{End, Netns, connect};
+use sluice_testkit::process::eventually;
 
 use super::echo::{self, Server};
 use super::fixture::PATIENCE;

@@ -4,8 +4,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::traffic::capture::Capture;
+use sluice_testkit::netns::mac;
 
 use super::fixture::PATIENCE;
 use super::lan::{Lan, VIPS, backends, sh, v4, v6};

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::json;
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::{Ipv4, tcp};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
 
 use super::echo::Connection;
 use super::fixture::PATIENCE;

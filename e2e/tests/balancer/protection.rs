@@ -4,10 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::{Ipv4, udp};
 use sluice_e2e::protection::{PROTECTION, protection};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
 
 use super::fixture::PATIENCE;
 use super::lan::{Lan, VIPS, backends, v4};

@@ -6,8 +6,8 @@ mod interfaces;
 mod peers;
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::netns::{End, connect};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::netns::{End, connect};
+use sluice_testkit::process::eventually;
 
 use self::frr::Frr;
 use super::echo::Server;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use pcap_file::pcap::{PcapPacket, PcapWriter};
 use serde_json::{Value, json};
-use sluice_e2e::harness::process::{program, run};
 use sluice_e2e::packets::{Ipv4, Ipv6, tcp, udp};
+use sluice_testkit::process::{program, run};
 
 use super::fixture::{CLIENT, VIP4, VIP6};
 

@@ -3,10 +3,10 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::{Ipv4, udp};
 use sluice_e2e::traffic::capture::Capture;
 use sluice_e2e::traffic::clients::Clients;
+use sluice_testkit::process::eventually;
 
 use super::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 

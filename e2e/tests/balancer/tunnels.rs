@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::{Ipv4, udp};
+use sluice_testkit::process::eventually;
 
 use super::fixture::{BALANCER, CLIENT, PATIENCE, Shop, VIP4, WEIGHTS};
 

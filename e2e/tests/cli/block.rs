@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 use tempfile::TempDir;
 
 use super::fleet::{Cli, PATIENCE};

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use sluice_e2e::harness::process::program;
+use sluice_testkit::process::program;
 
 use super::run::without_cli_env;
 use crate::doc_steps::{Step, steps};

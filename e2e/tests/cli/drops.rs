@@ -6,7 +6,7 @@ use std::time::Instant;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::{Process, eventually, run};
+use sluice_testkit::process::{Process, eventually, run};
 
 use super::fleet::{Cli, PATIENCE, send};
 use super::wireshark;

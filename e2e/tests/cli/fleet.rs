@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::{Netns, mac};
-use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::{Netns, mac};
+use sluice_testkit::process::{eventually, program};
 
 use super::run::{CliOutput, without_cli_env};
 use super::{drops, metrics, promtool};

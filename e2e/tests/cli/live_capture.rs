@@ -8,10 +8,10 @@ use std::path::Path;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::{Process, eventually, program, run};
 
 use super::fleet::{Cli, PATIENCE, send};
 use super::run::{CliOutput, cli};

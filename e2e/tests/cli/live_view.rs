@@ -10,10 +10,10 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::packets::build::{Ipv4, udp_carrying};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::{Process, eventually, program};
 use tempfile::TempDir;
 
 use super::fleet::{Cli, PATIENCE};

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use sluice_e2e::harness::netns::Netns;
+use sluice_testkit::netns::Netns;
 
 pub type Labels = BTreeMap<String, String>;
 /// Values by metric name and labels.

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::{End, Netns, connect};
+use sluice_testkit::netns::{End, Netns, connect};
 
 use super::fleet::Cli;
 

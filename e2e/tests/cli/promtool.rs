@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::traffic::http;
+use sluice_testkit::netns::Netns;
 
 use super::metrics;
 

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output, Stdio};
 
-use sluice_e2e::harness::process::program;
+use sluice_testkit::process::program;
 
 /// Returns the CLI command without the environment variables that would configure it.
 pub fn cli() -> Command {

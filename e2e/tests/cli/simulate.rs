@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use sluice_e2e::harness::process::program;
 use sluice_e2e::packets::place::{CLIENT4, NODE4, VIP4};
 use sluice_e2e::packets::{Generator, Ipv4, Ipv6, corpus, ethernet, tcp, udp};
+use sluice_testkit::process::program;
 
 use super::captures::{Format, WIRELESS};
 use super::run::{CliOutput, cli, without_cli_env};

@@ -15,12 +15,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use sluice_e2e::harness::netns::{End, Netns, connect, mac};
-use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::packets::simple;
 use sluice_e2e::protection::{FLOOD_RATE, SERVER, protection};
-use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_frames::floods::Flood;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::{End, Netns, connect, mac};
+use sluice_testkit::process::{Process, eventually, program};
 
 use super::fleet::unique_netns;
 use super::run::{CliOutput, without_cli_env};

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::fleet::{Cli, PATIENCE};
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::eventually;
 
 use super::users::User;
 use super::{NODES, PATIENCE, address};

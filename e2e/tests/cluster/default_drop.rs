@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::http;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::eventually;
 use socket2::{Domain, Socket, Type};
 
 use super::{NODES, PATIENCE, address};

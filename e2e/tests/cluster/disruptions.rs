@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::http::ask;
 use sluice_e2e::traffic::{Route, Traffic};
+use sluice_testkit::process::eventually;
 
 use super::ready_checker::{ReadyChecker, an_edit_reaches_every_node};
 use super::recovery::node_of;

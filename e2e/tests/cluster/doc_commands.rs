@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use sluice_e2e::harness::cluster::{Cluster, output};
-use sluice_e2e::harness::process::program;
+use sluice_testkit::process::program;
 use tempfile::TempDir;
 
 pub const OPERATE: &str = include_str!("../../../docs/operations/upgrade-backup-restore.md");

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
 use crate::doc_steps::{Step, steps};

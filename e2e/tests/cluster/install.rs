@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use sluice_e2e::harness::cluster::{Cluster, output};
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::http;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::eventually;
 
 use super::upgrades::{is_real, previous_chart};
 use super::{NAMESPACE, NODES, PATIENCE};

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use sluice_e2e::harness::cluster::{Cluster, output};
-use sluice_e2e::harness::netns::{End, Netns, connect};
+use sluice_testkit::netns::{End, Netns, connect};
 use socket2::{Domain, Socket, Type};
 
 use super::NODES;

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::{Cluster, Release};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::disruptions::{Floods, UNREACHABLE_TIMEOUT, condition, ready_everywhere};
 use super::recovery::node_of;

@@ -13,8 +13,8 @@ use kube::{Client, Config};
 use serde_json::Value;
 use sluice_crds::XdpFilter;
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::eventually;
 use tokio::time::timeout;
 
 use super::disruptions::ready_everywhere;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::NAMESPACE;
 use super::disruptions::{Floods, ready_everywhere, ready_within};

@@ -1,7 +1,7 @@
 //! Tests the documented procedures for restoring a cluster that lost all its objects and for replacing the CA.
 
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::disruptions::Floods;
 use super::doc_commands::{OPERATE, SECURITY, Terminal, commands};

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::doc_commands::Terminal;
 use super::ready_checker::open_on;

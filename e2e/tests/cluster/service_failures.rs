@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::{Cluster, Release, output};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::lan_client::{Client, Connection};
 use super::services::{describe, kubectl};

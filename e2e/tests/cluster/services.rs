@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::{Cluster, Release};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::lan_client::{CLIENT, Client, Connection};
 use super::{NODES, PATIENCE, smoke};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::{Cluster, Release};
-use sluice_e2e::harness::process::{eventually, run};
+use sluice_testkit::process::{eventually, run};
 
 use super::disruptions::{Floods, ready_everywhere};
 use super::install::{PATIENT_HELM, chart, values};

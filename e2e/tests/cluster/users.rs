@@ -10,7 +10,7 @@ use std::thread;
 use serde_json::{Value, json};
 use sluice_e2e::harness::client_certificate::ClientCertificate;
 use sluice_e2e::harness::cluster::{Cluster, output};
-use sluice_e2e::harness::process::{eventually, program};
+use sluice_testkit::process::{eventually, program};
 
 use super::{NAMESPACE, PATIENCE};
 

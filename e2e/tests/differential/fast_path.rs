@@ -15,8 +15,6 @@ use sluice_e2e::packets::{Generator, Ipv4, Named, corpus, tcp};
 use sluice_plan::Drain;
 use sluice_policy::{Action, CLUSTER, Hook, Rule};
 
-use super::skipped;
-
 /// `SLUICE_SEEDS` overrides it.
 const SEEDS: u64 = 24;
 
@@ -26,7 +24,7 @@ fn has_fast_path(node: &Node) -> bool {
 
 #[test]
 fn generated_code_agrees_with_the_interpreter() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let seeds = std::env::var("SLUICE_SEEDS").map_or(SEEDS, |text| text.parse().expect("a number"));
@@ -52,7 +50,7 @@ fn generated_code_agrees_with_the_interpreter() {
 /// A staged run takes the compiled program and a live run the fast path. Both must send the same bytes.
 #[test]
 fn the_fast_path_balances_as_the_compiled_program_does() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let alone = balancer_alone().expect("the policies compile");
@@ -90,7 +88,7 @@ fn the_fast_path_balances_as_the_compiled_program_does() {
 /// Staged runs take the compiled program and keep their own record of connections, so both must make the same choices.
 #[test]
 fn the_fast_path_keeps_connections_on_draining_backends_without_an_agent() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let ingress = live_interface().expect("an interface");
@@ -121,7 +119,7 @@ fn the_fast_path_keeps_connections_on_draining_backends_without_an_agent() {
 /// Rules that defer have their own code for ruling out members. A wrong miss would drop a packet from an exempt source.
 #[test]
 fn exempt_sources_are_found_in_sets_of_every_size() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let mut rng = StdRng::seed_from_u64(1);

@@ -23,7 +23,7 @@ const SEED: u64 = 20_260_101;
 
 #[test]
 fn kernel_and_interpreter_agree_on_hand_made_cases() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let packets = corpus();
@@ -42,7 +42,7 @@ fn kernel_and_interpreter_agree_on_hand_made_cases() {
 /// Some drivers put few or none of the headers in the first buffer, as mlx5 does at a jumbo MTU.
 #[test]
 fn verdicts_do_not_depend_on_how_a_frame_is_split() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let packets = corpus();
@@ -64,7 +64,7 @@ fn verdicts_do_not_depend_on_how_a_frame_is_split() {
 
 #[test]
 fn hand_made_policies_decide_the_same_among_a_thousand_rules() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let packets = corpus();
@@ -88,7 +88,7 @@ fn node_at(hook: Hook) -> anyhow::Result<Node> {
 
 #[test]
 fn the_failsafe_agrees_at_every_hook() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let packets = corpus();
@@ -102,7 +102,7 @@ fn the_failsafe_agrees_at_every_hook() {
 
 #[test]
 fn disabled_failsafe_exceptions_agree() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let packets = corpus();
@@ -121,7 +121,7 @@ fn disabled_failsafe_exceptions_agree() {
 /// An agent validates a plan, self-tests its program and reads it back. None of these steps may reject a valid plan.
 #[test]
 fn every_plan_can_replace_another() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let made = hand_made().expect("the policies compile").into_iter();
@@ -142,7 +142,7 @@ const RANDOM_PLANS: u64 = 40;
 /// The agent's self-test normally requires that ARP passes, and its read-back must find the switches again.
 #[test]
 fn an_agent_accepts_a_plan_without_failsafe_exceptions() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let filters = one_of_each().expect("the policies compile").world.filters.into_iter();
@@ -154,7 +154,7 @@ fn an_agent_accepts_a_plan_without_failsafe_exceptions() {
 
 #[test]
 fn kernel_and_interpreter_agree_on_random_cases() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     match fuzz(SEED, 0, RANDOM, PER_ROUND) {
@@ -187,7 +187,7 @@ fn assert_covers_every_stage(tally: &Tally) {
 
 #[test]
 fn a_mismatch_report_has_the_data_to_reproduce_it() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let node = hand_made().expect("the policies compile").swap_remove(1).1;
@@ -198,9 +198,4 @@ fn a_mismatch_report_has_the_data_to_reproduce_it() {
     for part in ["frame: ", "kernel: ", "interpreter: ", "filter: {\"object\":"] {
         assert!(text.contains(part), "{part:?} is missing in {text}");
     }
-}
-
-/// Loading a program needs CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON. Without them, the tests fail unless they are skipped.
-fn skipped() -> bool {
-    std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
 }

@@ -27,7 +27,7 @@ const IF_ABOVE: u8 = 0x25;
 
 #[test]
 fn the_unmodified_program_agrees() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let Setting { node, packets } = setting();
@@ -37,7 +37,7 @@ fn the_unmodified_program_agrees() {
 
 #[test]
 fn every_parser_branch_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = setting();
@@ -77,7 +77,7 @@ fn every_parser_branch_is_noticed() {
 
 #[test]
 fn every_inverted_entry_action_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = setting();
@@ -94,7 +94,7 @@ fn every_inverted_entry_action_is_noticed() {
 /// Inverts every rule's bit in one bitmap at a time.
 #[test]
 fn every_row_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = setting();
@@ -112,7 +112,7 @@ fn every_row_is_noticed() {
 
 #[test]
 fn every_bound_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = setting();
@@ -148,7 +148,7 @@ fn every_bound_is_noticed() {
 
 #[test]
 fn a_port_range_that_ends_too_early_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = setting();
@@ -161,7 +161,7 @@ fn a_port_range_that_ends_too_early_is_noticed() {
 
 #[test]
 fn rows_of_packets_without_the_field_are_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = setting();
@@ -176,7 +176,7 @@ fn rows_of_packets_without_the_field_are_noticed() {
 /// Mutates the match and the action of decision-tree records in a plan with a thousand rules.
 #[test]
 fn every_record_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = Setting { node: one_of_each_among_many().expect("the policies compile"), ..setting() };
@@ -225,7 +225,7 @@ fn every_record_is_noticed() {
 /// Mutates the split points and the children of a decision tree whose rules differ only in their ports.
 #[test]
 fn every_node_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = Setting { node: ports_alone().expect("the policy compiles"), ..setting() };
@@ -244,7 +244,7 @@ fn every_node_is_noticed() {
 /// membership test.
 #[test]
 fn every_set_is_noticed() {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let setting = Setting { node: one_of_each_set().expect("the policies compile"), ..setting() };
@@ -309,8 +309,4 @@ fn change<T: bytemuck::Pod>(bytes: &mut [u8], index: usize, by: impl FnOnce(&mut
     let mut changed: T = element(bytes, index);
     by(&mut changed);
     bytes[index * size_of::<T>()..][..size_of::<T>()].copy_from_slice(bytemuck::bytes_of(&changed));
-}
-
-fn skipped() -> bool {
-    std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
 }

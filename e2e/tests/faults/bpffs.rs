@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::{Process, eventually, run};
+use sluice_testkit::process::{Process, eventually, run};
 
 use super::probes;
 use super::{PATIENCE, finish, flow, watch};

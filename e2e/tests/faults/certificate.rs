@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rcgen::{CertificateParams, KeyPair};
 use sluice_agent::store::{IDENTITY, Identity, Store};
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::{eventually, program, run};
 use sluice_pki::{CertificateAuthority, NodeName};
+use sluice_testkit::process::{eventually, program, run};
 
 use super::{PATIENCE, enforcing, finish, flow, probes};
 

@@ -8,8 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::{ListRequest, PolicyStatus};
+use sluice_testkit::process::eventually;
 
 use super::probes::{self, SOURCES};
 use super::{PATIENCE, enforcing, finish, flow};

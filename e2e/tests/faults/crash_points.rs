@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, raise};
 use sluice_agent::args::Cli;
 use sluice_agent::{Config, run};
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::Process;
+use sluice_testkit::process::Process;
 use tokio_util::sync::CancellationToken;
 use tracing::Subscriber;
 use tracing::span::Id;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use sluice_e2e::harness::netns::Netns;
+use sluice_testkit::netns::Netns;
 
 /// The one-way delay of a slow relay. A round trip takes twice as long.
 pub const DELAY: Duration = Duration::from_millis(2_500);

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::netns::{End, Netns, connect};
-use sluice_e2e::harness::process::{Process, eventually, tail};
 use sluice_proto::v1::{ListRequest, ReplicaStatus};
+use sluice_testkit::netns::{End, Netns, connect};
+use sluice_testkit::process::{Process, eventually, tail};
 
 use super::PATIENCE;
 use super::fault_proxy::FaultyLink;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{PROTECTION, SERVER, protection};
 use sluice_frames::floods::Flood;
+use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
 use super::hosts::Hosts;

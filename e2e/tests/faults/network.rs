@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::Traffic;
 use sluice_proto::v1::PolicyStatus;
+use sluice_testkit::process::eventually;
 
 use super::fault_proxy::{ALL, DELAY, FaultyLink, NONE, Relay, THREE_OF_TEN};
 use super::probes::{self, Probes};

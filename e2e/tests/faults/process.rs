@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
 use nix::libc::SIGKILL;
-use sluice_e2e::harness::process::{Process, tail};
+use sluice_testkit::process::{Process, tail};
 
 use super::probes;
 use super::{PATIENCE, enforcing, finish, flow, watch};
@@ -107,7 +107,7 @@ fn an_agent_sets_a_corrupt_store_aside_and_recovers_with_a_new_token() {
     fleet.start_agent(0).unwrap();
     let agent = fleet.edges[0].agent.as_mut().unwrap();
     let has_reported = || Ok(agent.log().contains("is corrupt").then_some(()));
-    sluice_e2e::harness::process::eventually(PATIENCE, has_reported).unwrap();
+    sluice_testkit::process::eventually(PATIENCE, has_reported).unwrap();
     assert!(agent.log().contains("kubectl sluice join"), "{}", tail(&agent.log(), 5));
     assert!(file.with_added_extension("damaged-1").exists());
     flow(&traffic);

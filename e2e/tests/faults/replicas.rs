@@ -3,10 +3,10 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use sluice_e2e::harness::disk::Disk;
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::{eventually, tail};
 use sluice_e2e::traffic::Traffic;
+use sluice_testkit::disk::Disk;
+use sluice_testkit::process::{eventually, tail};
 
 use super::fault_proxy::{ALL, NONE};
 use super::hosts::Hosts;

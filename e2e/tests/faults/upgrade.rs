@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::Serialize;
 use sluice_agent::store::{Key, PLAN, Store};
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_plan::{Epoch, Hash};
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::{Process, eventually, program, run};
 
 use super::probes::{self, Probes};
 use super::{PATIENCE, enforcing, finish, fleet, flow, start};

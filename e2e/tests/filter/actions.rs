@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::{End, connect, mac};
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::{End, connect, mac};
+use sluice_testkit::process::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

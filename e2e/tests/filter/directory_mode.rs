@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -9,9 +9,9 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::{End, connect};
-use sluice_e2e::harness::process::{Process, eventually};
 use sluice_e2e::traffic::{Route, Tally, Traffic};
+use sluice_testkit::netns::{End, connect};
+use sluice_testkit::process::{Process, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const PER_SECOND: u64 = 220_000;
@@ -185,8 +185,7 @@ fn a_deliberate_detach_is_counted() {
     let (mut fleet, _directory) = fleet("slkd");
     let traffic = start(&fleet);
     drain(fleet.edges[0].agent.as_mut().unwrap());
-    let mut detach =
-        fleet.edges[0].netns.command(sluice_e2e::harness::process::program("sluice-agent").unwrap());
+    let mut detach = fleet.edges[0].netns.command(sluice_testkit::process::program("sluice-agent").unwrap());
     detach.arg("detach").arg("--bpffs").arg(fleet.bpffs(0));
     detach.arg("--state").arg(fleet.options.directory.join("state-edge-1"));
     assert!(detach.status().unwrap().success());

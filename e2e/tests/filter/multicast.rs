@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::{End, Netns, connect};
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::netns::{End, Netns, connect};
+use sluice_testkit::process::eventually;
 use socket2::SockRef;
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -6,9 +6,9 @@ mod node;
 
 use std::collections::BTreeSet;
 
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::eventually;
 use sluice_proto::v1::PolicyStatus;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::eventually;
 
 use node::{Listener, Node, PATIENCE, ip, take_test_address};
 

@@ -5,9 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use sluice_crds::XdpMitigation;
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::{eventually, program, run};
 use sluice_e2e::traffic::{Route, Traffic};
 use sluice_proto::v1::ListRequest;
+use sluice_testkit::process::{eventually, program, run};
 use tempfile::TempDir;
 
 use crate::releases::fixture;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::{Process, eventually};
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::{Process, eventually};
 use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_secs(30);

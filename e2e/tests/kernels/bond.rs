@@ -5,10 +5,10 @@ use std::net::UdpSocket;
 use nix::sys::socket::{setsockopt, sockopt::RcvBufForce};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::run;
 use sluice_e2e::packets::{Ipv4, udp};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::run;
 
 use super::guest::{self, CLIENT_MAC, FRAMES, configure, received, wait_for_status};
 

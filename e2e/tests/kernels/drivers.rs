@@ -4,10 +4,10 @@ use std::net::UdpSocket;
 
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::run;
 use sluice_e2e::packets::simple;
 use sluice_e2e::packets::{Ipv4, udp};
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::run;
 
 use super::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
 

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::{Process, run};
 use sluice_e2e::packets::simple;
 use sluice_e2e::packets::{Extension, Ipv6, udp};
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::{Process, run};
 
 use super::guest::{
     self, CLIENT_MAC, FRAMES, TIMEOUT, configure, received, send, wait_for_drops, wait_for_status,

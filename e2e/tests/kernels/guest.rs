@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt::RcvBufForce};
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::{Netns, ip};
-use sluice_e2e::harness::process::{eventually, run};
-use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_proto::v1::PolicyStatus;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::{Netns, ip};
+use sluice_testkit::process::{eventually, run};
 use tempfile::TempDir;
 
 // The NICs that e2e/kernels/run.sh gives the guest. Each belongs to one test.

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::{program, run};
 use sluice_e2e::packets::simple;
+use sluice_testkit::process::{program, run};
 
 use super::guest::{self, CLIENT_MAC, FRAMES, configure, received, send, wait_for_drops, wait_for_status};
 

@@ -6,8 +6,8 @@ mod bench;
 mod differential;
 mod reconcile;
 
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::{Ipv4, udp};
+use sluice_testkit::netns::mac;
 
 use super::guest::{self, CLIENT_MAC, FRAMES};
 

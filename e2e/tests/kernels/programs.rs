@@ -11,7 +11,6 @@ use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{Capture, CaptureOptions, ProgramLimits};
 use sluice_e2e::harness::cluster::output;
-use sluice_e2e::harness::process::program;
 use sluice_e2e::oracle::build::{admitted, destination_ports, filter, rule};
 use sluice_e2e::oracle::{
     Node, as_mitigation, compare, hand_made, hand_made_among_many, live_interface, one_of_each,
@@ -23,6 +22,7 @@ use sluice_frames::patched;
 use sluice_plan::{Standby, StandbyDefence};
 use sluice_policy::pattern::Connection;
 use sluice_policy::{Action, CLUSTER, Filter, Hook, Match, Rule};
+use sluice_testkit::process::program;
 
 /// Bits for the parts of a program that `features` does not name.
 const TC: u64 = 1 << 62;

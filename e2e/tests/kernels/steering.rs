@@ -3,8 +3,8 @@
 use std::fs;
 
 use sluice_datapath::ntuple;
-use sluice_e2e::harness::netns::ip;
 use sluice_plan::QueueRule;
+use sluice_testkit::netns::ip;
 
 use super::guest;
 

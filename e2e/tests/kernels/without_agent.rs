@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::Netns;
+use sluice_testkit::netns::Netns;
 
 use super::guest::{self, configure, poll};
 

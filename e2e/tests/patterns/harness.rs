@@ -41,7 +41,7 @@ impl Matcher {
 
 impl Drop for Matcher {
     fn drop(&mut self) {
-        let is_skipped = std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1");
+        let is_skipped = sluice_testkit::skips_privileged();
         if !std::thread::panicking() && !is_skipped {
             compare(&self.node, &self.node.plan, self.frames.get_mut())
                 .unwrap_or_else(|error| panic!("{error:#}"));

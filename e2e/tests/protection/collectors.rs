@@ -9,12 +9,10 @@ use std::time::Duration;
 use pcap_file::pcap::{PcapPacket, PcapWriter};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::{Process, eventually};
 use sluice_e2e::protection::{PATIENCE, PROTECTION, protection};
-use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_frames::{Ipv4, udp_carrying, udp_of};
-
-use super::is_skipped;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::process::{Process, eventually};
 
 /// The test's own socket records the third copy for tshark. The operator listens for the switch at 127.0.0.2.
 const FLEET: &str = "sampling: {maxSamplesPerSecond: 200}
@@ -97,7 +95,7 @@ fn tshark(capture: &Path, filter: &str, fields: &[&str]) -> String {
 
 #[test]
 fn collectors_agree_on_the_totals_and_the_operator_counts_bad_datagrams() {
-    if is_skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{SERVER, SERVER6, Site, protection};
+use sluice_testkit::process::eventually;
 
 use super::{assert_mitigated, site};
 

@@ -8,10 +8,10 @@ use std::sync::mpsc;
 use serde_json::Value;
 use sluice_crds::MitigationPhase;
 use sluice_e2e::harness::cluster::output;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{PATIENCE, SERVER, Site, protection};
 use sluice_frames::floods::Flood;
+use sluice_testkit::process::eventually;
 
 use super::{SECOND, assert_mitigated, cli, site};
 

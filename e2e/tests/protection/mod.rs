@@ -15,20 +15,16 @@ use std::time::Duration;
 
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::Options;
-use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::protection::flood::{Flooding, Outcome};
 use sluice_e2e::protection::{PATIENCE, Site};
+use sluice_testkit::process::{eventually, program};
 use tempfile::TempDir;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn is_skipped() -> bool {
-    std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
-}
-
 /// Returns `None` if privileged tests are skipped.
 fn site(prefix: &str, edges: usize, files: &[(&str, &str)]) -> Option<(Site, TempDir)> {
-    (!is_skipped()).then(|| {
+    (!sluice_testkit::skips_privileged()).then(|| {
         let directory = tempfile::tempdir().unwrap();
         (Site::start(Options::unique(prefix, edges, directory.path()), files).unwrap(), directory)
     })

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use sluice_crds::MitigationPhase;
 use sluice_e2e::harness::cluster::output;
-use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::surge::SURGES;
 use sluice_e2e::protection::{PATIENCE, SERVER, SERVER6, Site, protection};
 use sluice_frames::clients::ECHO_PORT;
 use sluice_frames::floods::Flood;
+use sluice_testkit::process::{eventually, program};
 use tempfile::TempDir;
 
 use super::{SECOND, assert_mitigated, cli, site, wait_until};

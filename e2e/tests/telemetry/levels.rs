@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::process::{eventually, program};
+use sluice_testkit::process::{eventually, program};
 
 use super::{PATIENCE, filter, fleet};
 

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::Netns;
+use sluice_testkit::netns::Netns;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::{eventually, run};
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::{eventually, run};
 
 use super::{PATIENCE, filter, fleet, page};
 

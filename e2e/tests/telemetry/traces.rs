@@ -1,6 +1,6 @@
 //! Tests the trace of a policy change across a real operator and a real agent.
 
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::process::eventually;
 
 use super::collector::{Collector, PORT, Span};
 use super::{PATIENCE, filter, fleet};

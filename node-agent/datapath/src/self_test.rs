@@ -136,7 +136,7 @@ mod tests {
     /// Only the fast path reads a set's front, so the pipeline alone would pass this test.
     #[test]
     fn a_fault_in_generated_code_fails_the_self_test() {
-        if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
+        if sluice_testkit::skips_privileged() {
             return;
         }
         let filter = Filter {

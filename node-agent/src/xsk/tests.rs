@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use nix::sched::{CloneFlags, unshare};
 use rustix::net::xdp::{SocketAddrXdp, SocketAddrXdpFlags, XdpUmemReg, XdpUmemRegFlags};
 use rustix::net::{AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketType, sockopt};
 use serde_json::{Value, json};
+use sluice_testkit::netns::enter_new;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -117,11 +117,11 @@ fn stalled_clients_are_limited_and_time_out() {
 
 #[test]
 fn only_a_bound_af_xdp_socket_is_registered() {
-    if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let server = Server::start();
-    unshare(CloneFlags::CLONE_NEWNET).unwrap();
+    enter_new().unwrap();
     let memory = vec![0u8; 2 * UMEM_BYTES];
     let socket = rustix::net::socket(AddressFamily::XDP, SocketType::RAW, None).unwrap();
     let umem = XdpUmemReg {

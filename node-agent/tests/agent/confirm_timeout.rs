@@ -56,7 +56,7 @@ fn a_plan_that_costs_the_operator_is_undone_and_not_tried_again() {
         hears_of_taken_back(&mut operator, before, newest).await;
 
         // The operator goes on wanting it, and the agent on refusing, whatever happens to it.
-        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        assert!(agent.end(Signal::SIGKILL).code().is_none());
         let _agent = node.start();
         hears_of_taken_back(&mut operator, before, newest).await;
         assert!(network.answers(WAN));
@@ -87,7 +87,7 @@ fn a_trial_outlives_the_agent_and_what_was_not_the_cause_comes_again() {
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
         operator.plan(2, &on_trial(5_000));
         assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        assert!(agent.end(Signal::SIGKILL).code().is_none());
         operator.stop().await;
     });
     let _agent = node.start();
@@ -169,7 +169,7 @@ fn a_trial_outlives_the_agent_of_a_node_whose_first_plan_was_undone() {
         hears_of_taken_back(&mut operator, NodePlan::default().hash(), first).await;
         operator.plan(2, &NodePlan { confirm_ms: 5_000, ..drops_ping(2, "wan") });
         assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        assert!(agent.end(Signal::SIGKILL).code().is_none());
         operator.stop().await;
     });
     let _agent = node.start();

@@ -97,7 +97,7 @@ fn a_plan_on_trial_is_undone_without_room() {
         // Nothing tells when a heartbeat has ended the trial.
         disk.make_room();
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        assert!(agent.end(Signal::SIGKILL).code().is_none());
         operator.stop().await;
     });
     let _agent = node.start();

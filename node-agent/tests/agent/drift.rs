@@ -1,18 +1,19 @@
 //! Tests that external changes to interfaces, BPF links and pins are repaired within a second, counted and reported.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use aya::programs::links::{FdLink, PinnedLink};
 use aya::programs::xdp::XdpLink;
 use aya::programs::{ProgramError, Xdp};
 use aya_obj::programs::XdpAttachType;
+use nix::sys::signal::Signal;
 use sluice_distribute::AgentEventKind;
 use sluice_plan::Interfaces;
 use sluice_proto::v1::{Drift, VerdictStage};
+use sluice_testkit::process::Process;
 
 use crate::foreign_programs::Foreign;
-use crate::network::{CONTROL, Network, Process, WAN, eventually, inside, run};
+use crate::network::{CONTROL, Network, WAN, eventually, run};
 use crate::operator::Operator;
 use crate::plans::drops_ping;
 use crate::{Node, programmed_everywhere, rejected_policy};
@@ -76,7 +77,7 @@ fn drift(kind: &AgentEventKind, what: &str) -> Option<Drift> {
 }
 
 fn detach(node: &Node<'_>) {
-    let mut command = inside(&node.network.edge, Path::new("bpftool"));
+    let mut command = node.network.edge.command("bpftool");
     let detached = command.args(["link", "detach", "pinned"]).arg(node.only_link()).status();
     assert!(detached.expect("bpftool runs").success());
 }
@@ -88,11 +89,11 @@ fn a_program_that_somebody_detached_is_put_back() {
     network.in_hub(async {
         let (mut operator, agent) = enforcing(&node).await;
         // It must not be faster than the look at what its absence does.
-        agent.pause();
+        agent.signal(Signal::SIGSTOP).unwrap();
         detach(&node);
         assert!(network.answers(WAN), "the detach had an effect");
         let begun = Instant::now();
-        agent.resume();
+        agent.signal(Signal::SIGCONT).unwrap();
         repaired_soon("the program", begun, || network.xdp_on("wan").is_some());
         told_once(&network, &mut operator, "program_detached", "wan", true).await;
         assert!(!network.answers(WAN));
@@ -127,7 +128,10 @@ fn a_pin_that_is_removed_while_the_agent_looks_around_is_put_back() {
         let (operator, _agent) = enforcing(&node).await;
         let link = node.only_link();
         for after in 0..40 {
-            run("ip", &["-n", &network.edge, "link", "set", "lan", "mtu", &format!("{}", 1400 + after)]);
+            run(
+                "ip",
+                &["-n", network.edge.name(), "link", "set", "lan", "mtu", &format!("{}", 1400 + after)],
+            );
             std::thread::sleep(Duration::from_millis(after * 3));
             let begun = Instant::now();
             std::fs::remove_file(&link).expect("a pin");
@@ -167,15 +171,15 @@ fn a_link_in_whose_place_another_was_put_is_told_and_comes_back_after_it() {
         let (mut operator, agent) = enforcing(&node).await;
         let foreign = Foreign::load(&network, "xsk_def_xdp_prog.o");
         // Both are done before it looks.
-        agent.pause();
+        agent.signal(Signal::SIGSTOP).unwrap();
         detach(&node);
         let id = foreign.attach(&network, "xdpdrv", "wan");
-        agent.resume();
+        agent.signal(Signal::SIGCONT).unwrap();
         let told = told_with_rejection(&network, &mut operator, "program_detached", "wan", false);
         assert_eq!(told.await, "ForeignProgram");
         assert_eq!(network.xdp_on("wan"), Some(id), "it is not displaced");
         let begun = Instant::now();
-        run("ip", &["-n", &network.edge, "link", "set", "dev", "wan", "xdpdrv", "off"]);
+        run("ip", &["-n", network.edge.name(), "link", "set", "dev", "wan", "xdpdrv", "off"]);
         repaired_soon("our program", begun, || network.xdp_on("wan").is_some());
         operator.hears(programmed_everywhere).await;
         assert!(!network.answers(WAN));
@@ -190,7 +194,7 @@ fn a_renamed_interface_is_left_and_taken_back_under_its_name() {
     let rename = |from: &str, to: &str| {
         for change in [&["down"][..], &["name", to], &["up"]] {
             let name = if change == ["up"] { to } else { from };
-            run("ip", &[&["-n", &network.edge, "link", "set", name], change].concat());
+            run("ip", &[&["-n", network.edge.name(), "link", "set", name], change].concat());
         }
     };
     network.in_hub(async {
@@ -234,7 +238,7 @@ fn an_interface_that_is_taken_down_and_up_is_counted_and_covered() {
         let (mut operator, _agent) = enforcing(&node).await;
         let ours = network.xdp_on("wan");
         for state in ["down", "up"] {
-            run("ip", &["-n", &network.edge, "link", "set", "wan", state]);
+            run("ip", &["-n", network.edge.name(), "link", "set", "wan", state]);
         }
         told_once(&network, &mut operator, "interface_down", "wan", true).await;
         assert_eq!(network.xdp_on("wan"), ours);
@@ -248,7 +252,7 @@ fn an_interface_that_is_taken_down_and_up_is_counted_and_covered() {
 fn interfaces_that_go_with_their_pods_are_nobodys_deed() {
     let Some(network) = Network::new("pods") else { return };
     let node = Node::new(&network);
-    let edge = network.edge.as_str();
+    let edge = network.edge.name();
     network.plug("lan", "10.95.0");
     for (interface, pod) in [("cali0", "pod0"), ("cali1", "pod1")] {
         run("ip", &["-n", edge, "link", "add", interface, "type", "veth", "peer", "name", pod]);
@@ -268,9 +272,9 @@ fn interfaces_that_go_with_their_pods_are_nobodys_deed() {
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
         assert!(network.xdp_on("cali0").is_some() && network.xdp_on("cali1").is_some());
         // Both are gone before it looks.
-        agent.pause();
+        agent.signal(Signal::SIGSTOP).unwrap();
         ["cali0", "wan"].iter().for_each(|interface| network.unplug(interface));
-        agent.resume();
+        agent.signal(Signal::SIGCONT).unwrap();
         told_once(&network, &mut operator, "interface_gone", "wan", true).await;
         for interface in ["cali1", "lan"] {
             run("ip", &["-n", edge, "link", "set", interface, "down"]);
@@ -285,7 +289,8 @@ fn interfaces_that_go_with_their_pods_are_nobodys_deed() {
 fn a_filter_stays_where_the_default_route_was() {
     let Some(network) = Network::new("route") else { return };
     let node = Node::new(&network);
-    let route = |what: &str| run("ip", &["-n", &network.edge, "route", what, "default", "via", "10.94.0.1"]);
+    let route =
+        |what: &str| run("ip", &["-n", network.edge.name(), "route", what, "default", "via", "10.94.0.1"]);
     route("add");
     let on_the_way_out = |generation| {
         let mut plan = drops_ping(generation, "wan");
@@ -305,7 +310,7 @@ fn a_filter_stays_where_the_default_route_was() {
         assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
         assert!(!network.answers(WAN), "a newer version is there, too");
         // Another uplink gets one.
-        run("ip", &["-n", &network.edge, "route", "add", "default", "via", "10.93.0.1"]);
+        run("ip", &["-n", network.edge.name(), "route", "add", "default", "via", "10.93.0.1"]);
         eventually("the filter there", || network.xdp_on("eth0").is_some());
         operator.plan(3, &on_the_way_out(3));
         assert_eq!(operator.verdict(3).await.stage(), VerdictStage::Programmed);

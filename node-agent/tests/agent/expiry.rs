@@ -87,13 +87,13 @@ fn a_filter_ends_after_a_restart_and_while_the_agent_was_down() {
         let (first, second) = (in_seconds(6), in_seconds(9));
         operator.plan_until(1, &drops(), &[(first, drops_ping(2, "wan")), (second, nothing())]);
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        assert!(agent.end(Signal::SIGKILL).code().is_none());
         (operator.stop().await, first, second)
     });
     let agent = node.start();
     eventually("the first end", || log_counts(&node, "plan applied") == 2);
     assert!(is_over(first) && !is_over(second) && !network.answers(WAN), "one of two filters ended");
-    assert!(agent.signal(Signal::SIGKILL).code().is_none());
+    assert!(agent.end(Signal::SIGKILL).code().is_none());
     wait_until(second);
     assert!(!network.answers(WAN), "nobody is there to end it");
     let agent = node.start();
@@ -150,7 +150,7 @@ fn a_plan_that_is_put_back_has_come_to_its_successor_meanwhile() {
         operator.plan_until(2, &newer(2), &[(moment, NodePlan { confirm_ms: 0, ..drops_ping(3, "wan") })]);
         assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
         network.unplug("eth0");
-        assert!(agent.signal(Signal::SIGKILL).code().is_none());
+        assert!(agent.end(Signal::SIGKILL).code().is_none());
         let _agent = node.start();
         eventually("the end on trial", || log_counts(&node, "switching to the next plan") == 1);
         assert!(!network.answers(WAN) && is_over(moment), "still on trial");

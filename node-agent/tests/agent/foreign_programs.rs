@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::Signal;
 use sluice_proto::v1::{PolicyVerdict, VerdictStage};
 
-use crate::network::{Network, WAN, inside, run};
+use crate::network::{Network, WAN, run};
 use crate::operator::Operator;
 use crate::plans::drops_ping;
 use crate::{Node, hello, programmed_everywhere};
@@ -21,7 +21,7 @@ impl Foreign {
         let libraries = std::fs::read_dir("/usr/lib").expect("libraries").flatten();
         let found = libraries.map(|dir| dir.path().join("bpf").join(object)).find(|file| file.exists());
         let object = found.unwrap_or_else(|| panic!("no {object} below /usr/lib: install libxdp"));
-        let pin = Path::new("/sys/fs/bpf").join(format!("{}-foreign", network.edge));
+        let pin = Path::new("/sys/fs/bpf").join(format!("{}-foreign", network.edge.name()));
         let paths = [object, pin.clone()].map(|path| path.display().to_string());
         run("bpftool", &["prog", "load", &paths[0], &paths[1], "type", "xdp"]);
         Foreign { pin }
@@ -29,7 +29,7 @@ impl Foreign {
 
     /// As tools without libxdp do, by netlink.
     pub fn attach(&self, network: &Network, mode: &str, interface: &str) -> u32 {
-        let mut command = inside(&network.edge, Path::new("bpftool"));
+        let mut command = network.edge.command("bpftool");
         let attached =
             command.args(["net", "attach", mode, "pinned"]).arg(&self.pin).args(["dev", interface]);
         assert!(attached.status().expect("bpftool runs").success());
@@ -56,7 +56,7 @@ fn refused(network: &Network, mode: &str, object: &str) -> (u32, PolicyVerdict) 
         assert_eq!(network.xdp_on("wan"), Some(id), "it is not displaced");
         assert!(network.answers(WAN));
         // Once it is gone, the plan takes the interface without being sent again.
-        run("ip", &["-n", &network.edge, "link", "set", "dev", "wan", mode, "off"]);
+        run("ip", &["-n", network.edge.name(), "link", "set", "dev", "wan", mode, "off"]);
         operator.hears(programmed_everywhere).await;
         assert!(!network.answers(WAN));
         operator.stop().await;
@@ -90,13 +90,13 @@ fn anothers_program_is_named_and_left_alone() {
     let Some(network) = Network::new("foreign") else { return };
     let node = Node::new(&network);
     let mut other = Node::new(&network);
-    other.bpffs = Path::new("/sys/fs/bpf").join(format!("{}-other", network.edge));
+    other.bpffs = Path::new("/sys/fs/bpf").join(format!("{}-other", network.edge.name()));
     network.in_hub(async {
         let mut operator = Operator::start(other.dir.path()).await;
         let first = other.start();
         operator.plan(1, &drops_ping(1, "eth0"));
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        first.signal(Signal::SIGKILL);
+        first.end(Signal::SIGKILL);
         operator.stop().await;
 
         let mut operator = Operator::start(node.dir.path()).await;

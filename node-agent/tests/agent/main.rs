@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use network::{CONTROL, Network, Process, eventually, inside};
+use network::{CONTROL, Network, eventually};
 use nix::sys::signal::Signal;
 use operator::{ADDRESS, NODE, Operator};
 use plans::drops_ping;
@@ -26,6 +26,7 @@ use sluice_distribute::AgentEventKind;
 use sluice_plan::{Hash, NodePlan};
 use sluice_proto::v1::{BackendHealth, PolicyVerdict, VerdictStage};
 use sluice_raft::Bytes;
+use sluice_testkit::process::Process;
 use tempfile::TempDir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_sluice-agent");
@@ -39,7 +40,7 @@ struct Node<'a> {
 
 impl<'a> Node<'a> {
     fn new(network: &'a Network) -> Node<'a> {
-        let bpffs = Path::new("/sys/fs/bpf").join(&network.edge);
+        let bpffs = Path::new("/sys/fs/bpf").join(network.edge.name());
         Node { network, dir: TempDir::new().expect("a directory"), bpffs }
     }
 
@@ -58,11 +59,11 @@ impl<'a> Node<'a> {
         command.arg("--ca").arg(self.dir.path().join("ca.crt"));
         command.arg("--token-file").arg(self.dir.path().join("token"));
         command.arg("--state").arg(self.dir.path().join("state")).arg("--bpffs").arg(&self.bpffs);
-        Process::start(command, &self.dir.path().join("log"))
+        Process::start("agent", self.dir.path(), command).expect("the agent starts")
     }
 
     fn command(&self) -> Command {
-        inside(&self.network.edge, Path::new(PROGRAM))
+        self.network.edge.command(PROGRAM)
     }
 
     fn detach(&self) -> String {
@@ -84,7 +85,7 @@ impl<'a> Node<'a> {
     }
 
     fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.path().join("agent.log")).unwrap_or_default()
     }
 }
 
@@ -147,7 +148,7 @@ fn the_confirmed_plan_is_enforced_from_disk_without_an_operator() {
     let node = Node::new(&network);
     enforce_and_end(&network, &node);
     assert!(!network.edge_answers(), "nothing is detached by an agent that ends");
-    node.start().signal(Signal::SIGKILL);
+    node.start().end(Signal::SIGKILL);
     assert!(!network.edge_answers(), "nor by one that is killed");
 
     // As after a boot: the pins are gone, and what they held with them.
@@ -259,7 +260,7 @@ fn an_agent_that_never_had_a_plan_leaves_nothing() {
     std::fs::write(node.dir.path().join("ca.crt"), "").expect("written");
     let agent = node.start();
     eventually("the pins", || node.bpffs.join("stats").exists());
-    agent.signal(Signal::SIGTERM);
+    agent.end(Signal::SIGTERM);
     assert!(!node.bpffs.exists(), "{}", node.log());
 }
 
@@ -274,7 +275,7 @@ fn a_plan_that_drops_everything_does_not_cut_the_agent_off() {
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
         assert!(!network.edge_answers());
         // A new connection, too, and from a start that knows the operator only from its own store.
-        agent.signal(Signal::SIGKILL);
+        agent.end(Signal::SIGKILL);
         let _agent = node.start();
         let back = operator.hears(hello).await;
         assert_eq!(back.last_epoch.map(|epoch| epoch.index), Some(1));
@@ -294,7 +295,7 @@ fn enforce_and_end(network: &Network, node: &Node<'_>) {
         assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
         operator.stop().await;
         let begun = Instant::now();
-        assert!(agent.signal(Signal::SIGTERM).success(), "{}", node.log());
+        assert!(agent.end(Signal::SIGTERM).success(), "{}", node.log());
         assert!(begun.elapsed() < Duration::from_secs(2), "an agent ends at once: {:?}", begun.elapsed());
     });
 }

@@ -101,7 +101,7 @@ fn sets_are_enforced_from_disk() {
         let agent = node.start();
         let set = operator.plan_with_set(1, &plan(), SET, &crowd().union(&contents(&["10.93.0.1/32"])));
         of_set(&operator.verdicts(1).await);
-        agent.signal(Signal::SIGKILL);
+        agent.end(Signal::SIGKILL);
         assert!(!network.edge_answers(), "without an agent");
 
         // As after a boot: the pins are gone, and what they held with them.

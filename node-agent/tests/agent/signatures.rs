@@ -94,7 +94,7 @@ fn a_plan_in_the_encoding_before_is_enforced_kept_and_followed_by_the_newest() {
 }
 
 /// As after a boot.
-fn without_pins(network: &Network, node: &Node<'_>) -> crate::network::Process {
+fn without_pins(network: &Network, node: &Node<'_>) -> sluice_testkit::process::Process {
     std::fs::remove_dir_all(&node.bpffs).expect("removed");
     network.wait_edge_answers(true);
     node.start()

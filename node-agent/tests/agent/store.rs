@@ -124,7 +124,7 @@ fn shards_persist_until_they_are_pruned() {
 
 #[test]
 fn full_disk_is_reported_and_the_store_recovers() {
-    if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -1,13 +1,13 @@
 //! Backend setup, routes and layer 2 announcements of one agent.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use sluice_plan::NodePlan;
 use sluice_proto::v1::VerdictStage;
+use sluice_testkit::netns::Netns;
 
-use crate::network::{Network, eventually, inside};
+use crate::network::{Network, eventually};
 use crate::operator::Operator;
 use crate::plans::{VIP, balances_vips};
 use crate::{Node, PROGRAM};
@@ -17,8 +17,8 @@ const EDGE: &str = "10.94.0.2";
 const HUB: &str = "10.94.0.1";
 
 /// Runs a command line in a namespace and returns its output, whatever its status.
-fn output(namespace: &str, line: &str) -> String {
-    let output = inside(namespace, Path::new("sh")).args(["-c", line]).output().expect("sh runs");
+fn output(namespace: &Netns, line: &str) -> String {
+    let output = namespace.command("sh").args(["-c", line]).output().expect("sh runs");
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
@@ -76,7 +76,7 @@ fn a_backend_is_set_up_repaired_and_restored() {
         set("0 > all/route_localnet");
         within(2, "the usual value", || state() == set_up);
 
-        agent.signal(Signal::SIGKILL);
+        agent.end(Signal::SIGKILL);
         assert_eq!(state(), set_up, "connections outlive the agent");
         let agent = node.start();
         operator.hears(crate::hello).await;
@@ -85,7 +85,7 @@ fn a_backend_is_set_up_repaired_and_restored() {
 
         apply(&mut operator, 3, &plan).await;
         eventually("the setup", || state() == set_up);
-        agent.signal(Signal::SIGTERM);
+        agent.end(Signal::SIGTERM);
         set("1 > wan/arp_announce");
         node.detach();
         assert_eq!(state(), ("0 1 1".to_owned(), 0), "a value that someone else set stays");
@@ -119,7 +119,7 @@ fn a_route_exists_while_the_node_can_serve_the_vip() {
         eventually("the route", || routes(5353) == route);
 
         let withdrawals = || node.log().matches("route withdrawn").count();
-        agent.signal(Signal::SIGTERM);
+        agent.end(Signal::SIGTERM);
         assert_eq!(routes(5353), route);
         let before = withdrawals();
         let agent = node.start();
@@ -127,10 +127,10 @@ fn a_route_exists_while_the_node_can_serve_the_vip() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(withdrawals() <= before && routes(5353) == route, "a restart withdraws nothing");
 
-        agent.signal(Signal::SIGTERM);
+        agent.end(Signal::SIGTERM);
         let agent = node.start_with(&["--route-table", "77"]);
         eventually("the route in the new table", || routes(77) == route && routes(5353).is_empty());
-        agent.signal(Signal::SIGTERM);
+        agent.end(Signal::SIGTERM);
         node.detach();
         assert_eq!(routes(77), "");
         operator.stop().await;
@@ -160,7 +160,7 @@ fn a_neighbour_resolves_vips_in_its_subnet() {
             await_metric(&network, &format!(r#"vip_advertised{{vip="{vip}",via="layer2"}} 1"#));
             assert!(resolves(vip), "{vip}");
         }
-        agent.signal(Signal::SIGTERM);
+        agent.end(Signal::SIGTERM);
         let _agent = node.start_with(&["--no-layer2"]);
         operator.hears(crate::hello).await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -176,7 +176,7 @@ fn an_agent_without_cap_net_raw_warns_once_and_keeps_its_routes() {
     let node = Node::new(&network);
     network.in_hub(async {
         let mut operator = Operator::start(node.dir.path()).await;
-        let mut command = inside(&network.edge, Path::new("setpriv"));
+        let mut command = network.edge.command("setpriv");
         command.args(["--bounding-set", "-net_raw", PROGRAM]);
         let _agent = node.start_command(command);
         for (index, vip) in [(1, "10.94.0.10"), (2, "10.94.0.11")] {

@@ -10,8 +10,6 @@ mod join_tokens;
 mod limits;
 mod lost_store;
 mod operator;
-#[path = "../../../e2e/src/harness/ports.rs"]
-mod ports;
 mod revocations;
 mod rollouts;
 mod three_replicas;

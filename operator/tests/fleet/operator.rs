@@ -9,6 +9,7 @@ use sluice_operator::args::{RunArgs, Source, TRACED_NODES};
 use sluice_operator::run;
 use sluice_pki::KeyAndCertificate;
 use sluice_proto::v1::Capabilities;
+use sluice_testkit::ports::unused_address;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -16,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::admin_client::Port;
 use super::agent::Agent;
-use super::ports::unused_address;
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
 

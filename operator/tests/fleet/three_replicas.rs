@@ -7,6 +7,7 @@ use std::time::Duration;
 use sluice_operator::args::{RunArgs, Source, TRACED_NODES};
 use sluice_operator::run;
 use sluice_proto::v1::{ListRequest, RecoverRequest};
+use sluice_testkit::ports::unused_address;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -16,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::admin_client::Port;
 use super::operator::PATIENCE;
-use super::ports::unused_address;
 
 pub struct Trio {
     place: TempDir,

@@ -4,14 +4,14 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use sluice_datapath::bench::{Flows, Foreign};
 use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::oracle::{Node, balancer_alone};
+use sluice_e2e::packets::place;
+use sluice_e2e::packets::typical::{DESTINATION, tcp};
 use sluice_interpret::Service;
 use sluice_plan::Drain;
 use sluice_policy::Backend;
 
 use super::{Packet, Program, Subject};
-use sluice_e2e::oracle::{Node, balancer_alone};
-use sluice_e2e::packets::place;
-use sluice_e2e::packets::typical::{DESTINATION, tcp};
 
 const SLOTS: u32 = 65_536;
 

@@ -6,12 +6,12 @@ use etherparse::PacketBuilder;
 use serde_json::{Value, json};
 use sluice_datapath::bench::{Flow, Flows};
 use sluice_datapath::test_run::XdpAction;
-
-use super::protection::mitigating;
-use super::{Packet, Program, Subject};
 use sluice_e2e::oracle::Node;
 use sluice_e2e::packets::place;
 use sluice_e2e::packets::typical::{DESTINATION, MAC, syn, tcp, udp};
+
+use super::protection::mitigating;
+use super::{Packet, Program, Subject};
 
 const PORT: u16 = 80;
 const CLIENT_PORT: u16 = 40_000;

@@ -9,16 +9,16 @@ use serde_json::json;
 use sluice_address_set::AddressSet;
 use sluice_datapath::bench::{Flow, Flows};
 use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::oracle::Node;
+use sluice_e2e::oracle::build::{admitted, audited, filter, rule};
+use sluice_e2e::packets::place;
+use sluice_e2e::packets::typical::{DESTINATION, tcp};
 use sluice_frames::{Ipv4, icmp, tag, udp_of};
 use sluice_policy::{Action, Filter, LimitKey, Match, PrefixSet, Rate, RateLimit, Rule};
 
 use super::sets::non_members_v4;
 use super::xdp_filter::address;
 use super::{Packet, Program, Subject, balancer};
-use sluice_e2e::oracle::Node;
-use sluice_e2e::oracle::build::{admitted, audited, filter, rule};
-use sluice_e2e::packets::place;
-use sluice_e2e::packets::typical::{DESTINATION, tcp};
 
 const BLOCKED: u32 = 100_000;
 const TO_NODE: &str = "edge, TCP to the node";

@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 use sluice_datapath::bench::Flows;
 use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::oracle::Node;
+use sluice_e2e::oracle::build::{admitted, filter, rule};
+use sluice_e2e::packets::patterns::{SYN_OPTIONS, syn};
+use sluice_e2e::packets::typical::udp;
 use sluice_frames::clients::dns_query_for;
 use sluice_frames::{Ipv4, udp_carrying};
 use sluice_policy::Action;
 
 use super::{Packet, Subject};
-use sluice_e2e::oracle::Node;
-use sluice_e2e::oracle::build::{admitted, filter, rule};
-use sluice_e2e::packets::patterns::{SYN_OPTIONS, syn};
-use sluice_e2e::packets::typical::udp;
 
 const DONT_FRAGMENT: u16 = 0x4000;
 

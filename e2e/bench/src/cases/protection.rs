@@ -9,6 +9,9 @@ use sluice_crds::{AddressMatch, Cidr, Kind, Match, XdpFilter};
 use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::oracle::{Node, as_mitigation};
+use sluice_e2e::packets::typical::{DESTINATION, tcp, udp};
+use sluice_e2e::protection::SERVER;
 use sluice_flood::mine::{Options, mine};
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
@@ -17,9 +20,6 @@ use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
 use super::sluice::{miss, one_port, port};
 use super::{Bar, Label, Packet, Program, Row, SAMPLING_RATE, Subject};
-use sluice_e2e::oracle::{Node, as_mitigation};
-use sluice_e2e::packets::typical::{DESTINATION, tcp, udp};
-use sluice_e2e::protection::SERVER;
 
 /// The first day of the year 2100, in Unix milliseconds.
 const DEADLINE: i64 = 4_102_444_800_000;

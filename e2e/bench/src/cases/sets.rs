@@ -8,13 +8,13 @@ use rand::{Rng, SeedableRng};
 use sluice_address_set::AddressSet;
 use sluice_datapath::bench::{Flow, Flows, Foreign};
 use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::oracle::Node;
+use sluice_e2e::oracle::build::{filter, rule};
+use sluice_e2e::packets::typical::{udp, udp_v6};
 use sluice_policy::{Action, Match, PrefixSet};
 
 use super::xdp_filter::{ADDRESSES, address, random};
 use super::{Packet, Program, Subject};
-use sluice_e2e::oracle::Node;
-use sluice_e2e::oracle::build::{filter, rule};
-use sluice_e2e::packets::typical::{udp, udp_v6};
 
 /// The number of random sources in each row.
 const FLOWS: usize = 100_000;

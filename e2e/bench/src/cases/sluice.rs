@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 
 use sluice_datapath::bench::{Flow, Flows};
 use sluice_datapath::test_run::XdpAction;
-use sluice_policy::{Action, Filter, LimitKey, Match, Rate, RateLimit, Rule};
-
-use super::{Packet, Subject};
 use sluice_e2e::oracle::Node;
 use sluice_e2e::oracle::build::{destination_ports, filter, from, rule};
 use sluice_e2e::packets::typical::udp;
+use sluice_policy::{Action, Filter, LimitKey, Match, Rate, RateLimit, Rule};
+
+use super::{Packet, Subject};
 
 const UDP: u8 = 17;
 

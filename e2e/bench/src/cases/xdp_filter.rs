@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use anyhow::Context;
 use sluice_datapath::bench::{Flow, Flows, Foreign};
 use sluice_datapath::test_run::XdpAction;
+use sluice_e2e::packets::typical::udp;
 
 use super::sluice::{hit, miss, port};
 use super::{Packet, Program, Subject};
-use sluice_e2e::packets::typical::udp;
 
 pub const MISSING: &str =
     "xdp-filter is not here: install xdp-tools (`./setup.sh bench`) to have it beside Sluice";

@@ -1,11 +1,11 @@
 //! The node's echo servers for TCP and UDP.
 
+use sluice_e2e::protection::SERVER;
+use sluice_testkit::netns::Netns;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 use tokio::runtime::{Builder, Runtime};
 
 use super::join;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::protection::SERVER;
 
 pub const PORT: u16 = 7000;
 /// The same rules protect this port, but it has no clients.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde::Serialize;
+use sluice_e2e::protection::SERVER;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::runtime::{Builder, Runtime};
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::echo::PORT;
 use crate::median;
-use sluice_e2e::protection::SERVER;
 
 pub const NETWORK: &str = "198.18.0.0/15";
 /// Of each kind. They come evenly over [`ARRIVALS`].

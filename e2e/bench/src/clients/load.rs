@@ -11,15 +11,15 @@ use aya::maps::{Map, MapData, PerCpuArray};
 use etherparse::PacketBuilder;
 use sluice_abi::{Counted, Stat};
 use sluice_datapath::bench::{Flow, Flows, Foreign, Repeatable};
+use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::packets::typical::{MAC, syn};
+use sluice_e2e::protection::SERVER4;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::netns::index;
 
 use super::echo::{OTHER_PORT, PORT};
 use super::join;
 use crate::uninterrupted;
-use sluice_e2e::harness::anonymous_netns::index;
-use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::packets::typical::{MAC, syn};
-use sluice_e2e::protection::SERVER4;
 
 /// A load that nobody stops ends after this time.
 const LONGEST: Duration = Duration::from_secs(60);

@@ -11,11 +11,11 @@ use nix::sys::signal::Signal;
 use sluice_datapath::load::{LoadSpec, Loaded, load};
 use sluice_datapath::{Capture, CaptureLosses, CaptureOptions};
 use sluice_plan::NodePlan;
+use sluice_testkit::process::{Process, eventually};
 use tempfile::TempDir;
 
 use super::receiver::Receiver;
 use crate::cases;
-use sluice_e2e::harness::process::{Process, eventually};
 
 /// Longer than any benchmark.
 const LEASE: Duration = Duration::from_secs(24 * 3600);

@@ -10,12 +10,12 @@ use anyhow::{Context, ensure};
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv, setsockopt, sockopt};
 use sluice_datapath::bench::attach;
+use sluice_e2e::packets::typical::{DESTINATION, MAC};
+use sluice_testkit::netns::ip;
+use sluice_testkit::netns::{self, Netns};
+use sluice_testkit::process::{Process, run};
 
 use super::counters::{Counters, Counts};
-use sluice_e2e::harness::anonymous_netns::{self, AnonymousNetns};
-use sluice_e2e::harness::netns::ip;
-use sluice_e2e::harness::process::{Process, run};
-use sluice_e2e::packets::typical::{DESTINATION, MAC};
 
 /// The UDP port of the socket.
 pub const PASSED: u16 = 60_000;
@@ -25,7 +25,7 @@ const BUFFER: usize = 64 << 20;
 const TIMEOUT: Duration = Duration::from_millis(50);
 
 pub struct Receiver {
-    namespace: AnonymousNetns,
+    namespace: Netns,
     /// The name of the sender's end of the veth pair.
     pub cable: String,
     pub egress: u32,
@@ -39,9 +39,9 @@ pub struct Receiver {
 impl Receiver {
     /// `cable` names the sender's end of the new veth pair.
     pub fn new(cable: &str) -> anyhow::Result<Receiver> {
-        let namespace = AnonymousNetns::create()?;
+        let namespace = Netns::without_ipv6()?;
         let mac: Vec<String> = MAC.iter().map(|byte| format!("{byte:02x}")).collect();
-        namespace.connect(cable, &mac.join(":"))?;
+        namespace.plug(cable, &mac.join(":"))?;
         let (counters, socket) = namespace.inside(|| {
             ip(&["addr", "add", &format!("{}/32", Ipv4Addr::from(DESTINATION)), "dev", "eth0"])?;
             ip(&["route", "add", "default", "dev", "eth0"])?;
@@ -57,7 +57,7 @@ impl Receiver {
         Ok(Receiver {
             namespace,
             cable: cable.to_owned(),
-            egress: anonymous_netns::index(cable)?,
+            egress: netns::index(cable)?,
             counters,
             socket,
             program: None,
@@ -68,7 +68,7 @@ impl Receiver {
 
     /// Attaches a native XDP program.
     pub fn with_program(self, program: BorrowedFd<'_>) -> anyhow::Result<Receiver> {
-        let attached = self.namespace.inside(|| Ok(attach(program, anonymous_netns::index("eth0")?)?))?;
+        let attached = self.namespace.inside(|| Ok(attach(program, netns::index("eth0")?)?))?;
         Ok(Receiver { program: Some(attached), ..self })
     }
 

@@ -3,6 +3,8 @@
 use std::os::fd::AsFd;
 
 use sluice_datapath::bench::{Repeatable, pass};
+use sluice_e2e::packets::typical::udp;
+use sluice_testkit::process::run;
 
 use super::counters::Counts;
 use super::observer::Observer;
@@ -10,8 +12,6 @@ use super::receiver::{PASSED, Receiver};
 use super::sender::{Sender, Source};
 use super::syn_rows;
 use crate::cases::{self, Bar, Label, Objects};
-use sluice_e2e::harness::process::run;
-use sluice_e2e::packets::typical::udp;
 
 /// The UDP port of frames that are dropped.
 pub const DROPPED: u16 = 1000;

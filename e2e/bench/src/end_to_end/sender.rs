@@ -7,10 +7,10 @@ use anyhow::Context;
 use pnet_datalink::DataLinkSender;
 use serde::{Deserialize, Serialize};
 use sluice_datapath::bench::{FrameAction, Generator};
+use sluice_e2e::packets::typical::forged_syn;
+use sluice_testkit::frame_sender;
 
 use super::receiver::Receiver;
-use sluice_e2e::packets::typical::forged_syn;
-use sluice_e2e::traffic::frame_sender;
 
 /// The interface index for frames that the generator discards.
 pub const LOOPBACK: u32 = 1;

@@ -1,12 +1,12 @@
 //! Defines the end-to-end cases that answer a forged SYN: Sluice's challenge, nftables' SYNPROXY and the kernel's cookies.
 
 use sluice_datapath::bench::Repeatable;
+use sluice_e2e::packets::typical::DESTINATION;
 
 use super::receiver::Receiver;
 use super::rows::{Family, Row, Verdict};
 use super::sender::Sender;
 use crate::cases::{self, Bar, Label};
-use sluice_e2e::packets::typical::DESTINATION;
 
 const PORT: u16 = 443;
 const COOKIES: &str = "SYN, the kernel's cookies";

@@ -2,8 +2,7 @@
 
 use anyhow::Context;
 use serde_json::Value;
-
-use sluice_e2e::harness::process::run;
+use sluice_testkit::process::run;
 
 /// Returns the number of frames that a veth's peer has processed.
 pub fn processed(interface: &str) -> anyhow::Result<u64> {

@@ -6,8 +6,7 @@ use anyhow::{Context, bail, ensure};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, gettid};
-
-use sluice_e2e::harness::process::run;
+use sluice_testkit::process::run;
 
 const THIS_THREAD: Pid = Pid::from_raw(0);
 

@@ -16,11 +16,11 @@ use anyhow::{Context, ensure};
 use rand::Rng;
 use sluice_datapath::PacketSocket;
 use sluice_datapath::bench::{Repeatable, attach};
+use sluice_testkit::netns::index;
+use sluice_testkit::netns::ip;
 
 use super::cpus::KernelThread;
 use super::traffic::Traffic;
-use sluice_e2e::harness::anonymous_netns::index;
-use sluice_e2e::harness::netns::ip;
 
 pub const CABLE: &str = "cable";
 const INLET: &str = "inlet";

@@ -6,13 +6,12 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use sluice_address_set::AddressSet;
+use sluice_e2e::oracle::Node;
 use sluice_index::{IndexEntry, Policy, Problem, check_sets};
 use sluice_interpret::Sets;
 use sluice_policy::{CLUSTER, Filter, Hook, ListRef, SetDefinition};
 use sluice_sets::{ListState, resolve};
 use sluice_source::directory::{Document, Lists, parse_documents};
-
-use sluice_e2e::oracle::Node;
 
 const DEFAULT_NAME: &str = "docs/examples/xdpfilter.yaml";
 const DEFAULT_TEXT: &str = include_str!("../../../../docs/examples/xdpfilter.yaml");

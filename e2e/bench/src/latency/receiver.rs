@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use nix::sys::socket::{setsockopt, sockopt};
 use sluice_datapath::bench::attach;
+use sluice_e2e::oracle::Node;
+use sluice_testkit::netns::index;
+use sluice_testkit::netns::ip;
+use sluice_testkit::process::run;
 
 use super::traffic::{ROUTER_MAC, Traffic};
 use crate::cases::loaded;
-use sluice_e2e::harness::anonymous_netns::index;
-use sluice_e2e::harness::netns::ip;
-use sluice_e2e::harness::process::run;
-use sluice_e2e::oracle::Node;
 
 const INTERFACE: &str = "eth0";
 /// The next hop of the receiver's ICMP errors and TCP resets. The generator's end of the veth pair discards them.

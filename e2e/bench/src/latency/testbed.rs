@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use sluice_testkit::netns::Netns;
 
 use super::cpus::Cpus;
 use super::curve::Sample;
@@ -10,7 +11,6 @@ use super::generator::{CABLE, Generator};
 use super::receiver::{Filter, Receiver, mac_text};
 use super::traffic::{RECEIVER_MAC, Traffic};
 use super::{counters, sampling};
-use sluice_e2e::harness::anonymous_netns::AnonymousNetns;
 
 /// The first sample checks the verdicts. All its frames fit into the receive queue, so a busy machine loses none.
 const CHECK_RATE: f64 = 100_000.0;
@@ -23,16 +23,16 @@ pub struct Testbed {
     cpus: Cpus,
     generator: Generator,
     receiver: Receiver,
-    generator_netns: AnonymousNetns,
-    receiver_netns: AnonymousNetns,
+    generator_netns: Netns,
+    receiver_netns: Netns,
 }
 
 impl Testbed {
     /// # Errors
     /// The setup fails, or the filter passes the flood or drops a probe.
     pub fn new(filter: Filter<'_>, traffic: &Traffic, cpus: Cpus) -> anyhow::Result<Testbed> {
-        let (generator_netns, receiver_netns) = (AnonymousNetns::create()?, AnonymousNetns::create()?);
-        generator_netns.inside(|| receiver_netns.connect(CABLE, &mac_text(RECEIVER_MAC)))?;
+        let (generator_netns, receiver_netns) = (Netns::without_ipv6()?, Netns::without_ipv6()?);
+        generator_netns.inside(|| receiver_netns.plug(CABLE, &mac_text(RECEIVER_MAC)))?;
         let testbed = Testbed {
             name: filter.name(),
             filters: !matches!(filter, Filter::None),

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use sluice_testkit::process::eventually;
 
 use super::fleet::Fleet;
 use super::operator::{Operator, policies};
 use super::policies::{ALL, Policies};
 use super::run::Options;
-use sluice_e2e::harness::process::eventually;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use nix::unistd::{SysconfVar, sysconf};
-
-use sluice_e2e::harness::ports::unused_address;
-use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_e2e::traffic::http;
+use sluice_testkit::ports::unused_address;
+use sluice_testkit::process::{Process, eventually, program};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -5,8 +5,8 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use sluice_e2e::harness::process::eventually;
 use sluice_e2e::traffic::clients::{Clients, Log};
+use sluice_testkit::process::eventually;
 
 use crate::stop::Stop;
 use crate::topology::{BALANCER, EDGES, TIMEOUT, Topology, VIP, backend, step};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum, value_parser};
-use sluice_e2e::harness::netns::{Netns, mac};
-use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_frames::floods::Flood;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::{Netns, mac};
 
 #[derive(Args)]
 #[command(

@@ -5,9 +5,9 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
 
 use crate::http_client::HttpClient;
 use crate::stop::Stop;

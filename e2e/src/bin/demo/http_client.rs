@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use sluice_e2e::harness::netns::Netns;
 use sluice_e2e::traffic::http;
+use sluice_testkit::netns::Netns;
 
 /// Sends requests until it is dropped.
 pub struct HttpClient {

@@ -64,7 +64,7 @@ fn demo() -> anyhow::Result<()> {
 mod tests {
     use std::process::Command;
 
-    use sluice_e2e::harness::process::program;
+    use sluice_testkit::process::program;
 
     #[test]
     fn demo_does_not_start_while_persistent_nodes_exist() {

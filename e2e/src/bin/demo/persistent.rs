@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use sluice_e2e::harness::netns::ip;
-use sluice_e2e::harness::process::{eventually, program};
+use sluice_testkit::netns::ip;
+use sluice_testkit::process::{eventually, program};
 
 use crate::topology::{BALANCER, EDGES, FILTER, PREFIX, TIMEOUT, Topology, VIP, directory, pids_file, step};
 

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::Options;
-use sluice_e2e::harness::process::{eventually, program};
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::surge::CACHE_READS;
 use sluice_e2e::protection::{FLOOD_RATE, PATIENCE, REQUEST_RATE, SERVER, Site, protection};
 use sluice_frames::floods::Flood;
+use sluice_testkit::process::{eventually, program};
 
 use crate::stop::Stop;
 use crate::topology::{EDGES, step};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::process::{Process, program};
+use sluice_testkit::process::{Process, program};
 
 pub const PREFIX: &str = "sldemo";
 pub const EDGES: usize = 3;

@@ -7,9 +7,8 @@ use std::time::Duration;
 use anyhow::Context;
 use sluice_proto::OPERATOR_NAME;
 use sluice_proto::v1::admin_client::AdminClient;
+use sluice_testkit::netns::join;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
-
-use crate::harness::netns::join;
 
 /// Runs a call from inside the hub, with the administrator's certificate.
 pub fn ask<T, F>(

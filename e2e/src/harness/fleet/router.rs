@@ -1,6 +1,5 @@
 //! Configures the hub to route between the edges, and prepares the veth pairs for load balancing.
 
-use anyhow::bail;
 use nix::net::if_::if_nametoindex;
 use sluice_compile::{ClassInput, compile};
 use sluice_datapath::{Datapath, LocalInterface, State};
@@ -21,10 +20,7 @@ impl Fleet {
             // With direct server return, a reply arrives from the backend instead of the node that received the request.
             self.hub.sysctl(&format!("net.ipv4.conf.{end}.rp_filter"), "0")?;
             // A veth leaves checksums to NIC offload, which does not complete them inside a tunnel.
-            let set = self.hub.command("ethtool").args(["-K", end, "tx", "off"]).output()?;
-            if !set.status.success() {
-                bail!("ethtool -K {end} tx off: {}", String::from_utf8_lossy(&set.stderr));
-            }
+            self.hub.run("ethtool", &["-K", end, "tx", "off"])?;
         }
         self.pass_on(ends)
     }
@@ -33,10 +29,7 @@ impl Fleet {
     pub fn accept_xdp_frames(&self) -> anyhow::Result<()> {
         for edge in &self.edges {
             let end = format!("to-{}", edge.name);
-            let set = self.hub.command("ethtool").args(["-K", &end, "gro", "on"]).output()?;
-            if !set.status.success() {
-                bail!("ethtool -K {end} gro on: {}", String::from_utf8_lossy(&set.stderr));
-            }
+            self.hub.run("ethtool", &["-K", &end, "gro", "on"])?;
         }
         Ok(())
     }

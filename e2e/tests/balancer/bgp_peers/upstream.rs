@@ -6,11 +6,11 @@ use std::net::UdpSocket;
 use std::thread::sleep;
 
 use sluice_crds::{MitigationPhase, XdpMitigationStatus};
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::protection::{PROTECTION, mitigations, protection};
-use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_frames::floods::Flood;
 use sluice_proto::v1::DecideMitigationRequest;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
 
 use super::*;
 

@@ -5,8 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::{Process, eventually};
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::{Process, eventually};
 
 use crate::balancer::fixture::PATIENCE;
 

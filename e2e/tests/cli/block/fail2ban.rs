@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-use sluice_e2e::harness::process::{Process, eventually, program};
+use sluice_testkit::process::{Process, eventually, program};
 
 use super::{CLIENT, Scene, WEB};
 use crate::cli::fleet::{Cli, PATIENCE};

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use sluice_e2e::harness::netns::{End, Netns, connect};
+use sluice_testkit::netns::{End, Netns, connect};
 
 use super::Scene;
 use crate::cli::fleet::{Cli, unique_netns};

@@ -3,11 +3,11 @@
 use std::process::Command;
 
 use sluice_e2e::harness::cluster::Cluster;
-use sluice_e2e::harness::ports::unused_address;
-use sluice_e2e::harness::process::{Process, eventually, program};
 use sluice_proto::OPERATOR_NAME;
 use sluice_proto::v1::CaptureRequest;
 use sluice_proto::v1::admin_client::AdminClient;
+use sluice_testkit::ports::unused_address;
+use sluice_testkit::process::{Process, eventually, program};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request};
 

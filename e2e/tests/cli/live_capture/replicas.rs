@@ -6,11 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use nix::sys::signal::Signal;
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::mac;
-use sluice_e2e::harness::process::{Process, eventually, program, run};
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_proto::v1::ListRequest;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
+use sluice_testkit::process::{Process, eventually, program, run};
 use tempfile::TempDir;
 
 use super::{EDGE, finish, start, wait_for};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::build::{Ipv4, udp_carrying};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
 
 use super::{PACKETS_PER_SECOND, SOURCE, Scene, assert_contains};
 use crate::cli::fleet::Cli;

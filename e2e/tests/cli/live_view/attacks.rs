@@ -2,9 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use sluice_e2e::harness::netns::mac;
 use sluice_e2e::packets::build::{Ipv4, udp_carrying};
-use sluice_e2e::traffic::frame_sender::Sender;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::mac;
 
 use super::{Scene, assert_contains};
 use crate::cli::fleet::PATIENCE;

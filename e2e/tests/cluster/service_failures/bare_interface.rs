@@ -1,6 +1,6 @@
 //! Tests a Service on a second LAN, where the node has no address.
 
-use sluice_e2e::harness::netns::{End, connect};
+use sluice_testkit::netns::{End, connect};
 
 use super::*;
 

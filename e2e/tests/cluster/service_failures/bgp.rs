@@ -14,9 +14,9 @@ const OBJECTS: &str = "
 
 #[test]
 fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
-    let (lan, directory) = (Lan::start("slr", true), tempfile::tempdir().unwrap());
+    let lan = Lan::start("slr", true);
     let router = lan.cluster.netns("client");
-    let _bird = router::start(&router, directory.path());
+    let _bird = router::start(&router);
     OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
 
     let kept = lan.operator_node();
@@ -92,9 +92,9 @@ fn only_the_anycast_pool_withdraws_a_service_without_pods(lan: &Lan) {
 
 #[test]
 fn a_new_or_restarted_node_attracts_nothing_until_the_plans_agree() {
-    let (lan, directory) = (Lan::start("slj", true), tempfile::tempdir().unwrap());
+    let lan = Lan::start("slj", true);
     let router = lan.cluster.netns("client");
-    let _bird = router::start(&router, directory.path());
+    let _bird = router::start(&router);
     OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
     let with_operator = lan.operator_node();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();

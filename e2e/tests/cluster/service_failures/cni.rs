@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use sluice_e2e::harness::cluster::output;
-use sluice_e2e::harness::process::program;
+use sluice_testkit::process::program;
 
 use super::Lan;
 use crate::cluster::lan_client::{CLIENT, Session};

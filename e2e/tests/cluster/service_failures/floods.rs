@@ -8,7 +8,7 @@ use etherparse::PacketBuilder;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sluice_datapath::PacketSocket;
-use sluice_e2e::harness::netns::mac;
+use sluice_testkit::netns::mac;
 
 use super::Lan;
 use crate::cluster::NODES;

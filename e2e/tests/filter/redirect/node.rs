@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt::RcvBufForce};
 use sluice_e2e::harness::fleet::{Fleet, Options};
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::{Process, eventually};
 use sluice_e2e::packets::simple;
-use sluice_e2e::traffic::frame_sender::Sender;
 use sluice_proto::v1::PolicyStatus;
+use sluice_testkit::frame_sender::Sender;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::{Process, eventually};
 use tempfile::TempDir;
 
 pub const PATIENCE: Duration = Duration::from_secs(30);

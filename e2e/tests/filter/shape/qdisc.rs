@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::UdpSocket;
 
 use nix::net::if_::if_nametoindex;
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{setsockopt, sockopt};
-use sluice_e2e::harness::process::run;
 use sluice_tc::{Error, HANDLE, ShapeClass, Tc};
+use sluice_testkit::netns::enter_new_without_ipv6;
+use sluice_testkit::process::run;
 
 /// Runs a command line and returns its output.
 fn sh(line: &str) -> String {
@@ -17,8 +17,7 @@ fn sh(line: &str) -> String {
 
 /// Moves the test to a new namespace with the interface `nic`. Its neighbour 10.0.0.2 never answers.
 fn enter_namespace() -> u32 {
-    unshare(CloneFlags::CLONE_NEWNET).unwrap();
-    std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").unwrap();
+    enter_new_without_ipv6().unwrap();
     sh("ip link add nic txqueuelen 1 type veth peer name wire");
     sh("ip addr add 10.0.0.1/24 dev nic");
     sh("ip link set wire up");

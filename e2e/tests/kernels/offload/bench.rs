@@ -1,15 +1,15 @@
 //! A veth pair in a private namespace. Frames sent on `wire` pass through the filters of `nic`.
 
 use nix::net::if_::if_nametoindex;
-use nix::sched::{CloneFlags, unshare};
 use pnet_datalink::DataLinkSender;
-use sluice_e2e::harness::netns::ip;
-use sluice_e2e::harness::process::run;
 use sluice_e2e::oracle::build;
-use sluice_e2e::traffic::frame_sender;
 use sluice_plan::flower::{FlowerFilter, Verdict};
 use sluice_policy::{Action, Filter};
 use sluice_tc::{Error, Placement, Tc};
+use sluice_testkit::frame_sender;
+use sluice_testkit::netns::enter_new_without_ipv6;
+use sluice_testkit::netns::ip;
+use sluice_testkit::process::run;
 use tokio::runtime::{Builder, Runtime};
 
 pub struct Bench {
@@ -24,8 +24,7 @@ impl Bench {
     pub fn run(test: fn(Bench)) {
         crate::kernels::guest::assert_in_guest();
         let thread = std::thread::spawn(move || {
-            unshare(CloneFlags::CLONE_NEWNET).unwrap();
-            std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").unwrap();
+            enter_new_without_ipv6().unwrap();
             ip(&["link", "add", "wire", "mtu", "9500", "type", "veth", "peer", "name", "nic", "mtu", "9500"])
                 .unwrap();
             for name in ["wire", "nic"] {

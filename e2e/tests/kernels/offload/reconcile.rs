@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use nix::net::if_::if_nametoindex;
-use sluice_e2e::harness::netns::ip;
-use sluice_e2e::harness::process::run;
 use sluice_e2e::packets::{Ipv4, udp};
 use sluice_plan::flower::FlowerFilter;
 use sluice_tc::{Counters, Error, Placement, ShapeClass, Tc};
+use sluice_testkit::netns::ip;
+use sluice_testkit::process::run;
 
 use super::bench::{Bench, drop_rules, tc};
 

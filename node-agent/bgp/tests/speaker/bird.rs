@@ -1,12 +1,14 @@
-//! Runs BIRD as the router.
+//! Configures BIRD as the speaker's peer.
 
-use crate::daemon::Daemon;
 use crate::harness::wait_for;
 use crate::network::Network;
 
 pub const EXTERNAL: &str = "neighbor 192.0.2.2 as 4200000000";
 
-pub struct Bird(Daemon);
+pub struct Bird {
+    daemon: sluice_testkit::bird::Bird,
+    _network: Network,
+}
 
 impl Bird {
     /// Takes the options of the BGP protocol. Returns `None` if privileged tests are skipped.
@@ -15,13 +17,14 @@ impl Bird {
     }
 
     pub fn start_in(network: Network, options: &str) -> Self {
-        let bird = Self(Daemon::start(network, "bird -f -c config -s socket", &config(options)));
+        let daemon = sluice_testkit::bird::Bird::start(&network.router, &config(options)).unwrap();
+        let bird = Self { daemon, _network: network };
         bird.wait("show protocols node", &["Passive"]);
         bird
     }
 
     pub fn ask(&self, command: &str) -> String {
-        self.0.ask("birdc", &format!("-s socket {command}"))
+        self.daemon.ask(command).unwrap()
     }
 
     #[track_caller]
@@ -36,14 +39,13 @@ impl Bird {
 
     /// Counts the routes that BIRD has ever removed, however briefly.
     pub fn removals(&self) -> usize {
-        std::fs::read_to_string(self.0.directory.path().join("log")).unwrap().matches("> removed").count()
+        self.daemon.log().matches("> removed").count()
     }
 }
 
 fn config(options: &str) -> String {
     format!(
-        r#"log "log" all;
-        router id 192.0.2.1;
+        r#"router id 192.0.2.1;
         ipv4 table master4 {{ trie on; }};
         ipv6 table master6 {{ trie on; }};
         flow4 table flows4;

@@ -3,7 +3,6 @@
 
 mod bird;
 mod blackholes;
-mod daemon;
 mod flowspec;
 mod harness;
 mod mock;

@@ -1,13 +1,22 @@
 //! GoBGP as a second decoder of FlowSpec rules.
 
-use crate::daemon::Daemon;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::Process;
+use tempfile::TempDir;
+
 use crate::harness::{IPV4, Speaker, wait_for, wanted};
-use crate::network::{Network, ip};
+use crate::network::Network;
 use crate::rules::with_every_component;
 
-fn start_gobgp(families: &[&str]) -> Option<Daemon> {
-    let network = Network::direct()?;
-    network.on_router(|| ip("link set lo up"));
+struct GoBgp {
+    _process: Process,
+    router: Netns,
+    _directory: TempDir,
+}
+
+fn start_gobgp(families: &[&str]) -> Option<GoBgp> {
+    let router = Network::direct()?.router;
+    router.ip(&["link", "set", "lo", "up"]).unwrap();
     let mut config = r#"
         global.config = { as = 64512, router-id = "192.0.2.1" }
         [[neighbors]]
@@ -17,14 +26,22 @@ fn start_gobgp(families: &[&str]) -> Option<Daemon> {
     for family in families {
         config += &format!("\n[[neighbors.afi-safis]]\nconfig.afi-safi-name = {family:?}");
     }
-    let command = "gobgpd -f config -t toml --disable-stdlog --pprof-disable --api-hosts 127.0.0.1:50051";
-    Some(Daemon::start(network, command, &config))
+    let line = "gobgpd -f config -t toml --disable-stdlog --pprof-disable --api-hosts 127.0.0.1:50051";
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("config"), config).unwrap();
+    let mut command = router.command("setpriv");
+    command.args(["--pdeathsig", "KILL"]).args(line.split(' ')).current_dir(&directory);
+    let process = Process::start("gobgpd", directory.path(), command).unwrap();
+    Some(GoBgp { _process: process, router, _directory: directory })
 }
 
 #[track_caller]
-fn wait(gobgp: &Daemon, family: &str, text: &str) -> String {
-    let arguments = format!("--host 127.0.0.1 global rib -a {family}");
-    wait_for(|| gobgp.ask("gobgp", &arguments), |answer| answer.contains(text))
+fn wait(gobgp: &GoBgp, family: &str, text: &str) -> String {
+    let arguments = ["--host", "127.0.0.1", "global", "rib", "-a", family];
+    wait_for(
+        || gobgp.router.run("gobgp", &arguments).unwrap_or_else(|error| error.to_string()),
+        |answer| answer.contains(text),
+    )
 }
 
 #[test]

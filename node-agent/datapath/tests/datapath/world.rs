@@ -1,13 +1,12 @@
 //! Isolates each test in namespaces that are destroyed when its thread exits.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MntFlags, umount2};
 use nix::net::if_::if_nametoindex;
-use nix::sched::{CloneFlags, unshare};
 use sluice_datapath::{Datapath, LocalInterface, State};
+use sluice_testkit::{disk, netns, process};
 
 pub struct World {
     dir: tempfile::TempDir,
@@ -15,17 +14,13 @@ pub struct World {
 
 /// Runs a test in a thread with its own network and mount namespace.
 pub fn run(test: impl FnOnce(&World) + Send + 'static) {
-    if skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let outcome = std::thread::spawn(move || test(&World::new())).join();
     if let Err(panic) = outcome {
         std::panic::resume_unwind(panic);
     }
-}
-
-pub fn skipped() -> bool {
-    std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1")
 }
 
 impl Drop for World {
@@ -37,14 +32,9 @@ impl Drop for World {
 
 impl World {
     fn new() -> World {
-        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
-            .expect("namespaces need root; SLUICE_SKIP_PRIVILEGED=1 skips this test");
-        let none = None::<&str>;
-        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+        netns::enter_new_without_ipv6().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        mount(Some("bpf"), dir.path(), Some("bpf"), MsFlags::empty(), none).unwrap();
-        // Keep router solicitations out of the packets that a test counts.
-        std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").unwrap();
+        disk::mount_private_bpffs(dir.path()).unwrap();
         World { dir }
     }
 
@@ -84,17 +74,13 @@ pub fn ip(arguments: &[&str]) {
 }
 
 pub fn command(program: &str, arguments: &[&str]) {
-    let output = Command::new(program).args(arguments).output().expect("iproute2 is installed");
-    assert!(output.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    process::run(program, arguments).unwrap();
 }
 
 /// Polls until `done` returns true, for conditions that have no event to wait on.
-pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(5);
-    while !done() {
-        assert!(Instant::now() < deadline, "{what} did not happen within 5 s");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+#[track_caller]
+pub fn eventually(what: &str, done: impl FnMut() -> bool) {
+    process::assert_eventually(what, Duration::from_secs(5), done);
 }
 
 /// Keeps the calling thread, and so the packets that it sends over a veth, on its current CPU.

@@ -16,7 +16,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
 fn facts_of_a_veth() {
-    let Some(sandbox) = Sandbox::new("facts") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let facts = Netlink::open().expect("netlink").facts().await.expect("facts");
         let [nic] = facts.nics.as_slice() else { panic!("one interface expected: {:?}", facts.nics) };
@@ -42,7 +42,7 @@ fn facts_of_a_veth() {
 
 #[test]
 fn watch_reports_link_address_and_route_changes() {
-    let Some(sandbox) = Sandbox::new("watch") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let (first, mut changes) = watch().await.expect("watching");
         assert_eq!(first.links.values().map(|link| link.name.as_str()).collect::<Vec<_>>(), ["eth0"]);
@@ -70,7 +70,7 @@ fn watch_reports_link_address_and_route_changes() {
 
 #[test]
 fn next_hop_is_probed_and_resolved() {
-    let Some(sandbox) = Sandbox::new("hop") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let netlink = Netlink::open().expect("netlink");
         for (backend, source) in
@@ -100,7 +100,7 @@ fn next_hop_is_probed_and_resolved() {
 
 #[test]
 fn hop_lookup_stays_fast_with_thousands_of_neighbours() {
-    let Some(sandbox) = Sandbox::new("crowd") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         run("ip", &["neighbour", "add", "192.0.2.2", "lladdr", "02:00:00:00:00:02", "dev", "eth0"]);
         run("ip", &["link", "add", "lan0", "type", "veth", "peer", "name", "lan1"]);
@@ -129,7 +129,7 @@ async fn fastest_hop(netlink: &Netlink) -> Duration {
 
 #[test]
 fn hop_uses_the_route_mtu() {
-    let Some(sandbox) = Sandbox::new("mtu") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         run("ip", &["route", "add", "198.51.100.0/24", "via", "192.0.2.2", "mtu", "1400"]);
         run("ip", &["neighbour", "add", "192.0.2.2", "lladdr", "02:00:00:00:00:02", "dev", "eth0"]);
@@ -140,7 +140,7 @@ fn hop_uses_the_route_mtu() {
 
 #[test]
 fn deprecation_of_an_address_is_reported() {
-    let Some(sandbox) = Sandbox::new("deprecated") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let (first, mut changes) = watch().await.expect("watching");
         assert!(first.unpreferred.is_empty(), "{:?}", first.unpreferred);

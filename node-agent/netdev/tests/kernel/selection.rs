@@ -35,7 +35,7 @@ async fn uplinks() -> String {
 
 #[test]
 fn every_form_of_default_route_makes_an_uplink() {
-    let Some(sandbox) = Sandbox::new("uplinks") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         two_more_interfaces();
         ip("link add cilium_host type veth peer name cilium_net; link set cilium_host up; link set cilium_net up");
@@ -71,7 +71,7 @@ fn every_form_of_default_route_makes_an_uplink() {
 
 #[test]
 fn nexthop_objects_and_groups_are_resolved() {
-    let Some(sandbox) = Sandbox::new("nexthops") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         two_more_interfaces();
         ip("nexthop add id 1 via 198.51.100.2 dev a; nexthop add id 2 via 203.0.113.2 dev b; nexthop add id 3 group 1/2");
@@ -89,7 +89,7 @@ fn nexthop_objects_and_groups_are_resolved() {
 
 #[test]
 fn new_uplinks_are_noticed() {
-    let Some(sandbox) = Sandbox::new("moves") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         two_more_interfaces();
         hide_nexthops_in_routes();
@@ -108,7 +108,7 @@ fn new_uplinks_are_noticed() {
 
 #[test]
 fn alternative_names_are_read_and_watched() {
-    let Some(sandbox) = Sandbox::new("altname") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let (_, mut changes) = watch().await.expect("a watch");
         ip("link property add dev eth0 altname wan altname uplink-to-the-first-provider");

@@ -23,7 +23,7 @@ fn ip(line: &str) -> String {
 
 #[test]
 fn setting_vips_keeps_foreign_addresses() {
-    let Some(sandbox) = Sandbox::new("vips") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         ip("address add 203.0.113.1/32 dev lo");
         let netlink = Netlink::open().expect("netlink");
@@ -42,7 +42,7 @@ fn setting_vips_keeps_foreign_addresses() {
 
 #[test]
 fn vips_of_the_previous_release_stop_being_source_addresses() {
-    let Some(sandbox) = Sandbox::new("source") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let (connection, handle, _) = rtnetlink::new_connection().expect("netlink");
         tokio::spawn(connection);
@@ -79,7 +79,7 @@ fn vips_of_the_previous_release_stop_being_source_addresses() {
 
 #[test]
 fn a_sysctl_is_set_and_reset_to_zero() {
-    let Some(sandbox) = Sandbox::new("sysctl") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let netlink = Netlink::open().expect("netlink");
         let index = nix::net::if_::if_nametoindex("eth0").expect("an interface");
@@ -102,7 +102,7 @@ fn a_sysctl_is_set_and_reset_to_zero() {
 
 #[test]
 fn routes_are_kept_apart_from_others_and_cause_no_event() {
-    let Some(sandbox) = Sandbox::new("routes") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let routes = VipRoutes::open().expect("netlink");
         assert_eq!(routes.list(Some(5353)).await.expect("a missing table is empty"), [].into());
@@ -130,7 +130,7 @@ fn routes_are_kept_apart_from_others_and_cause_no_event() {
 
 #[test]
 fn loopback_routes_leave_other_routes_alone() {
-    let Some(sandbox) = Sandbox::new("lort") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let routes = VipRoutes::open().expect("netlink");
         routes.route_to_loopback(&[].into()).await.expect("an empty table is no error");
@@ -147,7 +147,7 @@ fn loopback_routes_leave_other_routes_alone() {
 
 #[test]
 fn a_placeholder_passes_a_loose_reverse_path_filter_and_costs_no_route() {
-    let Some(sandbox) = Sandbox::new("placeholder") else { return };
+    let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         ip("link add d0 index 70 up type veth peer name d1");
         ip("link set d1 up");

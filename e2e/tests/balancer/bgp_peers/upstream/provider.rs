@@ -15,27 +15,21 @@ fn fence(words: &str) -> &'static str {
     block.trim_start_matches("yaml")
 }
 
+fn has_route(router: &Bird, text: &str) -> bool {
+    router.ask("show route table all all").unwrap().contains(text)
+}
+
 impl Site {
     /// Starts the provider, and adds the guide's session to the border router.
-    fn connect_provider(&self) -> Process {
-        let fleet = &self.lan.fleet;
-        let provider = start_bird(fleet, &self.lan.client, PROVIDER);
-        let file = fleet.options.directory.join(format!("bird-{}.conf", fleet.hub.name()));
-        std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + fence("protocol bgp provider"))
-            .unwrap();
-        self.birdc("configure");
+    fn connect_provider(&self) -> Bird {
+        let provider = Bird::start(&self.lan.client, PROVIDER).unwrap();
+        self.bird.reconfigure(|config| config + fence("protocol bgp provider")).unwrap();
         self.wait(|| self.birdc("show protocols provider").contains("Established"));
         provider
     }
 
-    fn provider_has(&self, text: &str) -> bool {
-        let (directory, client) = (self.lan.fleet.options.directory.display(), &self.lan.client);
-        sh(client, &format!("birdc -s {directory}/bird-{}.ctl show route table all all", client.name()))
-            .contains(text)
-    }
-
     /// Floods the VIP until the border router has the blackhole route. `settings` extend those of the blackhole.
-    fn blackholed(prefix: &str, settings: &str) -> (Site, Process, Sender) {
+    fn blackholed(prefix: &str, settings: &str) -> (Site, Bird, Sender) {
         let blackhole = format!("blackhole: {{{ABOVE}, cidrs: [203.0.113.0/24], mode: Auto, {settings}}}");
         let site = Site::protected(prefix, &blackhole);
         let (provider, flood) = (site.connect_provider(), site.flood(VIPS[0]));
@@ -48,23 +42,23 @@ impl Site {
 fn a_blackhole_with_the_communities_of_the_guide_reaches_the_provider() {
     let example: Value = serde_saphyr::from_str(fence("kind: XdpProtection")).unwrap();
     let communities = &example["spec"]["upstream"]["blackhole"]["communities"];
-    let (site, _provider, _flood) = Site::blackholed("slup", &format!("communities: {communities}"));
-    site.wait(|| site.provider_has("203.0.113.10/32") && site.provider_has("(65535,666)"));
+    let (site, provider, _flood) = Site::blackholed("slup", &format!("communities: {communities}"));
+    site.wait(|| has_route(&provider, "203.0.113.10/32") && has_route(&provider, "(65535,666)"));
     assert!(!site.readiness_of(PROTECTION).contains("no-export"));
 }
 
 #[test]
 fn a_blackhole_with_the_default_communities_stays_at_the_border_and_the_status_says_so() {
-    let (site, _provider, _flood) = Site::blackholed("slud", "");
+    let (site, provider, _flood) = Site::blackholed("slud", "");
     sleep(PROPAGATION);
-    assert!(!site.provider_has("203.0.113.10/32"));
+    assert!(!has_route(&provider, "203.0.113.10/32"));
     site.wait(|| site.readiness_of(PROTECTION).contains("blackhole routes have no-export"));
 }
 
 #[test]
 fn rules_pass_the_border_only_with_their_own_communities() {
     let site = Site::start("sluc", FLOW_SPEC);
-    let _provider = site.connect_provider();
+    let provider = site.connect_provider();
     let mut peer = json!({"announce": ["VIPs", "FlowSpec"], "communities": ["no-export"]});
     site.peer(peer.clone());
     site.ban("ban", 0..1);
@@ -72,12 +66,12 @@ fn rules_pass_the_border_only_with_their_own_communities() {
         !site.rules().is_empty() && site.readiness_of("ban").contains("FlowSpec rules have no-export")
     });
     sleep(PROPAGATION);
-    assert!(!site.provider_has("src 198.18.0.0/24"));
+    assert!(!has_route(&provider, "src 198.18.0.0/24"));
 
     peer["flowSpec"] = json!({"communities": []});
     site.peer(peer);
     site.wait(|| {
-        site.provider_has("src 198.18.0.0/24") && site.readiness_of("ban").ends_with("announced to border")
+        has_route(&provider, "src 198.18.0.0/24") && site.readiness_of("ban").ends_with("announced to border")
     });
     assert!(site.birdc("show route all table master4").contains("(65535,65281)"), "the VIP keeps no-export");
 }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use sluice_e2e::harness::netns::Netns;
+use sluice_testkit::netns::Netns;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};

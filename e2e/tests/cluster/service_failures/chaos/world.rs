@@ -10,7 +10,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::{Cluster, Release};
-use sluice_e2e::harness::process::Process;
+use sluice_testkit::bird::Bird;
+use sluice_testkit::process::Process;
 use tempfile::TempDir;
 
 use super::super::{Lan, router};
@@ -38,7 +39,7 @@ pub struct World {
     /// One lock for each thing that only one event may change at a time.
     locks: Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
     observer: Option<Observer>,
-    _router: Option<Process>,
+    _router: Option<Bird>,
     capture: Process,
     directory: TempDir,
     pub(super) lan: Lan,
@@ -65,7 +66,7 @@ impl World {
             seed: history.seed,
             locks: Mutex::default(),
             observer: None,
-            _router: (history.network == Network::Bgp).then(|| router::start(&client.0, directory.path())),
+            _router: (history.network == Network::Bgp).then(|| router::start(&client.0)),
             capture: start_capture(&cluster, directory.path()),
             directory,
             lan: Lan { client, image: cluster.load_web_image().unwrap(), cluster },

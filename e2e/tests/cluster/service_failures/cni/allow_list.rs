@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use serde_json::json;
-use sluice_e2e::harness::netns::Netns;
-use sluice_e2e::harness::process::eventually;
+use sluice_testkit::netns::Netns;
+use sluice_testkit::process::eventually;
 
 use super::super::Lan;
 use crate::cluster::default_drop::pod_network;

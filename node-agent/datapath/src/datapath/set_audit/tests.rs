@@ -1,8 +1,7 @@
 //! Tests the schedule of the address set audit and the repair of altered sets.
 
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
 use sluice_plan::{Hash, NodePlan};
+use sluice_testkit::{disk, netns};
 
 use super::*;
 use crate::{Drift, KernelSets, State};
@@ -29,16 +28,13 @@ fn every_set_is_read_within_the_period_and_one_at_a_time() {
 
 #[test]
 fn an_altered_set_is_detected_and_rebuilt() {
-    if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     // The namespaces are destroyed when the thread exits.
     let test = std::thread::spawn(|| {
-        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
-            .expect("namespaces need root; SLUICE_SKIP_PRIVILEGED=1 skips this test");
-        let none = None::<&str>;
-        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).expect("private mounts");
-        mount(Some("bpf"), "/sys/fs/bpf", Some("bpf"), MsFlags::empty(), none).expect("a bpf file system");
+        netns::enter_new().expect("a network namespace");
+        disk::mount_private_bpffs("/sys/fs/bpf".as_ref()).expect("a BPF file system");
         check_repair_of_altered_set(
             Datapath::open("/sys/fs/bpf/sluice".into(), State::default()).expect("open"),
         );

@@ -3,8 +3,8 @@
 use std::process::Command as Process;
 
 use bytemuck::bytes_of;
-use nix::sched::{CloneFlags, unshare};
 use sluice_plan::QueueRule;
+use sluice_testkit::netns::enter_new;
 
 use super::rule;
 use crate::ntuple::driver::{ANY_LOCATION, Feature};
@@ -110,10 +110,10 @@ fn a_filter_has_the_bytes_of_the_kernel_struct() {
 
 #[test]
 fn a_veth_is_rejected_with_the_driver_error() {
-    if std::env::var_os("SLUICE_SKIP_PRIVILEGED").is_some_and(|value| value == "1") {
+    if sluice_testkit::skips_privileged() {
         return;
     }
-    unshare(CloneFlags::CLONE_NEWNET).unwrap();
+    enter_new().unwrap();
     run("ip", &["link", "add", "left", "type", "veth", "peer", "name", "right"]);
     assert_eq!(
         set("left", &[rule(53, 0)], &[]).unwrap_err().to_string(),

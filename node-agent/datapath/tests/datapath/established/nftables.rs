@@ -44,7 +44,7 @@ struct Scene {
 
 #[test]
 fn allow_established_agrees_with_conntrack() {
-    if world::skipped() {
+    if sluice_testkit::skips_privileged() {
         return;
     }
     let any_exchanges =

@@ -1,13 +1,11 @@
 //! The peer of the test interface: a network namespace with its own sockets, and frame builders.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::mpsc::{Sender, channel};
 
 use etherparse::icmpv4::{self, DestUnreachableHeader};
 use etherparse::{Icmpv4Type, Icmpv6Type, IpHeaders, PacketBuilder, PacketBuilderStep, icmpv6};
-use nix::sched::{CloneFlags, unshare};
-use nix::unistd::gettid;
 use sluice_datapath::LocalInterface;
+use sluice_testkit::netns::Netns;
 
 use crate::traffic::Wire;
 use crate::world::{World, eventually, ip};
@@ -20,31 +18,20 @@ pub const ENDS: [(&str, &str); 2] = [("198.51.100.1", "198.51.100.2"), ("2001:db
 pub const MARKER: u16 = 65_000;
 const ETHERNET: usize = 14;
 
-/// A network namespace that holds the other end of a veth. It is destroyed when its thread exits.
-pub struct Peer {
-    jobs: Sender<Box<dyn FnOnce() + Send>>,
-}
+/// A network namespace that holds the other end of a veth.
+pub struct Peer(Netns);
 
 impl Peer {
     pub fn holding(interface: &str) -> Peer {
-        let (jobs, todo) = channel::<Box<dyn FnOnce() + Send>>();
-        let (ready, id) = channel();
-        std::thread::spawn(move || {
-            unshare(CloneFlags::CLONE_NEWNET).unwrap();
-            ready.send(gettid()).unwrap();
-            todo.into_iter().for_each(|job| job());
-        });
-        let id = id.recv().unwrap().to_string();
-        ip(&["link", "set", interface, "netns", &id]);
-        Peer { jobs }
+        let netns = Netns::unnamed().unwrap();
+        ip(&["link", "set", interface, "netns", netns.name()]);
+        Peer(netns)
     }
 
     /// Runs `make` in the peer's namespace. A socket created there stays in that namespace, even if another
     /// thread uses it.
     pub fn there<T: Send + 'static>(&self, make: impl FnOnce() -> T + Send + 'static) -> T {
-        let (made, result) = channel();
-        self.jobs.send(Box::new(move || made.send(make()).unwrap())).unwrap();
-        result.recv().unwrap()
+        self.0.inside(|| Ok(make())).unwrap()
     }
 }
 

@@ -8,10 +8,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use pnet_datalink::{Channel, Config, DataLinkSender};
 
-use crate::harness::netns::Netns;
+use crate::netns::Netns;
+use crate::process::{raise_thread_priority, run};
 
 /// Large enough for a jumbo frame.
 const MAX_FRAME: usize = 9216;
+
+/// The timing of a flood's frames.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Pacing {
+    /// Each millisecond's frames leave together, which costs the least CPU time.
+    Bursts,
+    /// Each frame leaves at its own time, as in a flood from many sources. Use it where clients compete with the flood for a
+    /// rate limit. Between bursts, they would find tokens that a real flood takes.
+    Even,
+}
 
 /// A flood that stops on drop.
 pub struct Sender {
@@ -21,8 +32,20 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Sends up to `at_most` frames at the given rate. `frame` writes the frame for a sequence number and returns its length.
+    /// Like [`Sender::paced`], with [`Pacing::Bursts`].
     pub fn start(
+        netns: &Netns,
+        interface: &str,
+        per_second: u64,
+        at_most: u64,
+        frame: impl FnMut(u64, &mut [u8]) -> usize + Send + 'static,
+    ) -> Sender {
+        Sender::paced(Pacing::Bursts, netns, interface, per_second, at_most, frame)
+    }
+
+    /// Sends up to `at_most` frames at the given rate. `frame` writes the frame for a sequence number and returns its length.
+    pub fn paced(
+        pacing: Pacing,
         netns: &Netns,
         interface: &str,
         per_second: u64,
@@ -33,7 +56,10 @@ impl Sender {
         let (stopped, counted, interface) = (stop.clone(), sent.clone(), interface.to_owned());
         let thread = netns.spawn(move || {
             let mut wire = open(&interface)?;
-            pace(&mut wire, per_second, at_most, &stopped, &counted, frame)
+            if pacing == Pacing::Even {
+                wake_on_time()?;
+            }
+            pace(&mut wire, pacing, per_second, at_most, &stopped, &counted, frame)
         });
         Sender { stop, sent, thread: Some(thread) }
     }
@@ -81,9 +107,17 @@ pub fn open(interface: &str) -> anyhow::Result<Box<dyn DataLinkSender>> {
     }
 }
 
-/// Sends each millisecond's frames in one burst, because finer pacing costs too much CPU time.
+/// Keeps the kernel from delaying the calling thread's wake-ups. Some containers forbid real-time scheduling.
+fn wake_on_time() -> anyhow::Result<()> {
+    nix::sys::prctl::set_timerslack(1)?;
+    let thread = nix::unistd::gettid().to_string();
+    run("chrt", &["--rr", "--pid", "1", &thread]).map(drop).or_else(|_| raise_thread_priority())
+}
+
+/// Catches up after a delay, so that the average rate holds.
 fn pace(
     wire: &mut Box<dyn DataLinkSender>,
+    pacing: Pacing,
     per_second: u64,
     at_most: u64,
     stop: &AtomicBool,
@@ -95,7 +129,11 @@ fn pace(
     while sent < at_most && !stop.load(Ordering::Relaxed) {
         let due = (start.elapsed().as_micros() as u64 * per_second / 1_000_000).min(at_most);
         if due <= sent {
-            std::thread::sleep(Duration::from_millis(1));
+            let next = Duration::from_micros(((sent + 1) * 1_000_000).div_ceil(per_second.max(1)));
+            std::thread::sleep(match pacing {
+                Pacing::Even if per_second > 0 => next.saturating_sub(start.elapsed()),
+                _ => Duration::from_millis(1),
+            });
             continue;
         }
         while sent < due && !stop.load(Ordering::Relaxed) {

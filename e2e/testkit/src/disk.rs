@@ -1,11 +1,20 @@
-//! Provides small dedicated file systems for disk-full tests.
+//! Mounts file systems for tests: small disks that can be filled, and private BPF file systems.
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+
+/// Moves the calling thread into a new mount namespace, and mounts an empty BPF file system there.
+pub fn mount_private_bpffs(path: &Path) -> anyhow::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS).context("a mount namespace needs root")?;
+    let none = None::<&str>;
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+    Ok(mount(Some("bpf"), path, Some("bpf"), MsFlags::empty(), none)?)
+}
 
 /// An 8 MiB tmpfs that is unmounted on drop.
 pub struct Disk(PathBuf);

@@ -61,6 +61,12 @@ impl Process {
         self.wait(Duration::from_secs(5))
     }
 
+    /// Sends a signal, and returns the exit status. Fails the test if the process does not exit within a minute.
+    #[track_caller]
+    pub fn end(mut self, signal: Signal) -> ExitStatus {
+        self.signal(signal).and_then(|()| self.wait(Duration::from_secs(60))).expect("the process exits")
+    }
+
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
@@ -93,20 +99,37 @@ pub fn run(tool: &str, arguments: &[&str]) -> anyhow::Result<String> {
 }
 
 /// Polls `ask` until it returns a value or an error, or until the timeout expires.
+///
+/// The pause grows with the cost of a poll, so that a waiting test leaves the CPUs to others. It adds at most 5% to the wait.
 pub fn eventually<T>(
     within: Duration,
     mut ask: impl FnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
-    let end = Instant::now() + within;
+    let start = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(answer) = ask()? {
             return Ok(answer);
         }
-        if Instant::now() >= end {
+        if start.elapsed() >= within {
             bail!("timed out after {within:?}");
         }
-        std::thread::sleep(Duration::from_millis(5));
+        let pause = (4 * asked.elapsed()).clamp(Duration::from_millis(5), Duration::from_millis(500));
+        let remaining = within.saturating_sub(start.elapsed());
+        std::thread::sleep(pause.min(start.elapsed() / 20).min(remaining).max(Duration::from_millis(1)));
     }
+}
+
+/// Polls until `holds` returns true, and fails the test if the timeout expires first.
+#[track_caller]
+pub fn assert_eventually(what: &str, within: Duration, mut holds: impl FnMut() -> bool) {
+    let result = eventually(within, || Ok(holds().then_some(())));
+    assert!(result.is_ok(), "waited {within:?} in vain for {what}");
+}
+
+/// Raises a traffic thread's priority above that of the programs under test, so that a busy machine does not starve it.
+pub fn raise_thread_priority() -> anyhow::Result<()> {
+    run("renice", &["-n", "-15", "-p", &nix::unistd::gettid().to_string()]).map(drop)
 }
 
 /// The last lines of a log.
