@@ -21,9 +21,9 @@ TOOLS := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/too
 PYTHON := $(TOOLS)/python/bin/python
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
-# The previous release, 0.4.0. Its chart and stores are in e2e/fixtures. FORMER=d70f07cb upgrades from 0.3.0.
-FORMER ?= f08f26a4
-WITH_FORMER := SLUICE_FORMER=$(abspath $(TARGET_DIR)/former/debug)
+# The previous release, 0.5.0. Its chart and stores are in e2e/fixtures. FORMER=f08f26a4 upgrades from 0.4.0.
+FORMER ?= cc10c24d
+WITH_FORMER = former=$$(e2e/scripts/former.sh $(FORMER) $(1)) && SLUICE_FORMER=$$former
 
 help: ## this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -91,7 +91,6 @@ test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 
 	e2e/kernels/run.sh $(TESTS)
 
 test-upgrade: build-tests ## upgrade from the programs of the previous release and roll back, under traffic (needs the git history)
-	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former
 	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster::install_upgrade $(ALONE)
 	$(WITH_FORMER) cargo test --workspace --test e2e -- faults::upgrade:: $(ALONE)
 
@@ -100,7 +99,7 @@ test-cni: build-tests ## filters, Services and protection on real Cilium and on 
 	cargo nextest run --workspace --profile cni $(TESTS)
 
 test-chaos: build-tests ## random histories of overlapping events under traffic (SEEDS=1-30 EVENTS=15 CNI=cilium ONLY=2,5 SHRINK=0)
-	$(if $(filter cilium,$(CNI)),./setup.sh cni,e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former)
+	$(if $(filter cilium,$(CNI)),./setup.sh cni)
 	$(if $(filter cilium,$(CNI)),,$(WITH_FORMER)) $(foreach name,SEEDS EVENTS CNI ONLY SHRINK,SLUICE_CHAOS_$(name)=$($(name))) \
 	  cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
 
@@ -173,8 +172,7 @@ bench-protection: ## measure how soon floods are dropped, and the detector, and 
 bench: $(if $(BENCH),,bench-bans bench-bgp bench-clients bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
-	e2e/scripts/former.sh $(FORMER) $(TARGET_DIR)/former bench
-	$(WITH_FORMER) cargo run -q --release --bin bench -- packets $(or $(BENCH),--write docs/performance)
+	$(call WITH_FORMER,bench) cargo run -q --release --bin bench -- packets $(or $(BENCH),--write docs/performance)
 
 bench-latency: build ## draw latency against offered load under a flood, and update the docs (LATENCY='--policy FILE' writes latency.svg instead)
 	./setup.sh bench

@@ -1,20 +1,38 @@
 #!/usr/bin/env bash
-# Builds the programs of another commit into DIRECTORY/debug: former.sh COMMIT DIRECTORY [bench].
-# With `bench`, it builds only the rows of that commit's packet benchmark.
+# Prints the directory with the programs of another commit. Usage: former.sh COMMIT [bench]
+#
+# Builds them once for each commit, and keeps them in $SLUICE_CACHE/former. With `bench`, it builds that commit's benchmark instead.
 set -euo pipefail
-commit=$1
-mkdir -p "$2"
-directory=$(realpath "$2")
 cd "$(dirname "$(readlink -f "$0")")/../.."
-
-rm -rf "$directory/source"
-mkdir "$directory/source"
-git archive "$commit" | tar --extract --directory "$directory/source"
-programs=(--bin sluice-operator --bin sluice-agent --bin kubectl-sluice)
-if [[ ${3:-} == bench ]]; then
-    rows=e2e/src/bin/bench-rows.rs
-    [[ -e $directory/source/$rows ]] || cp --preserve=timestamps "$rows" "$directory/source/$rows"
-    programs=(--bin bench-rows)
+commit=$(git rev-parse --quiet --verify "${1:?usage: former.sh COMMIT [bench]}^{commit}") ||
+  { echo "former.sh: this clone has no commit $1; run git fetch --unshallow" >&2; exit 1; }
+cache=$(realpath -m "${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/former")
+directory=$cache/$commit${2:+-bench}
+programs=(sluice-operator sluice-agent kubectl-sluice)
+if [ -n "${2:-}" ]; then
+  programs=(bench)
+  # Release 0.5.0 has a separate program for `bench rows`, which ignores its arguments.
+  ! git cat-file -e "$commit:e2e/src/bin/bench-rows.rs" 2>/dev/null || programs=(bench-rows)
 fi
-cd "$directory/source"
-CARGO_TARGET_DIR=$directory cargo build "${programs[@]}"
+
+build() {
+  local work=$cache/build own=${CARGO_TARGET_DIR:-target}/debug program
+  echo "==> building the programs of $commit (once)"
+  rm -rf "$work"
+  mkdir -p "$work/target/debug" "$work/programs"
+  # Most dependencies are the same as this checkout's. The sources get newer times, so cargo builds all of the commit's own crates.
+  [ ! -d "$own/deps" ] || cp --archive --reflink=auto "$own"/{.fingerprint,build,deps} "$work/target/debug/"
+  git archive "$commit" | tar --extract --touch --directory "$work"
+  # The Makefile explains --examples.
+  env --chdir="$work" CARGO_TARGET_DIR="$work/target" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+    cargo build --locked --workspace --examples "${programs[@]/#/--bin=}"
+  for program in "${programs[@]}"; do mv "$work/target/debug/$program" "$work/programs/${program%-rows}"; done
+  mv "$work/programs" "$directory"
+  rm -rf "$work"
+}
+
+mkdir -p "$cache"
+exec 9>"$cache/.lock"
+flock 9
+[ -d "$directory" ] || build >&2
+echo "$directory"
