@@ -38,7 +38,10 @@ echo "$mode" >"$STATE/proxy-mode"
 echo "$cni" >"$STATE/cni"
 [ -z "$owner" ] || watch_owner "$owner"
 # Of two releases they have the same names.
-for number in "${!images[@]}"; do cp "${images[number]}" "$STATE/images/$number-$(basename "${images[number]}")"; done
+for number in "${!images[@]}"; do
+  copy=$STATE/images/$number-$(basename "${images[number]}")
+  ln -L "${images[number]}" "$copy" 2>/dev/null || cp "${images[number]}" "$copy"
+done
 "$SRC/pki.sh" "$@"
 "$SRC/net.sh" "$@"
 [ "$cni" != overlay ] || "$SRC/overlay.sh" "$@"

@@ -45,10 +45,10 @@ scratch=$(mktemp -d)
 trap 'say "taking down what was started"; rm -rf "$scratch"; dismantle' EXIT
 trap 'exit 130' INT TERM
 step "building the images"
-env -u REGISTRY -u TAG "$SRC/images.py" "$programs" "$scratch" >/dev/null
+cached=$("$SRC/cached-images.sh" "$programs")
 "$SRC/web-image.sh" "$scratch/web.tar"
 images=()
-for image in "$scratch"/*.tar; do images+=(--image "$image"); done
+for image in "$cached"/*.tar "$scratch/web.tar"; do images+=(--image "$image"); done
 
 step "starting Kubernetes with three nodes"
 "$SRC/up.sh" "${owner[@]}" "${images[@]}" node-a node-b node-c >/dev/null

@@ -21,7 +21,7 @@ pub struct Cluster {
 pub struct Release {
     pub version: &'static str,
     pub programs: PathBuf,
-    /// The images to build.
+    /// The images that the nodes import.
     pub images: &'static [&'static str],
 }
 
@@ -43,16 +43,12 @@ impl Cluster {
     /// Starts a complete cluster. The nodes import the images of `releases` in parallel before they become Ready.
     /// Options of `up.sh` may precede the names in `nodes`.
     pub fn with_nodes(name: &str, nodes: &[&str], releases: &[Release]) -> anyhow::Result<Cluster> {
-        let images = tempfile::tempdir()?;
         let mut arguments = Vec::new();
         for release in releases {
-            let directory = images.path().join(release.version);
-            let mut build = Command::new(scripts().join("images.py"));
-            build.env("TAG", release.version).arg(&release.programs).arg(&directory).args(release.images);
-            output(&mut build)?;
+            let mut build = Command::new(scripts().join("cached-images.sh"));
+            let directory = output(build.arg(&release.programs).arg(release.version))?;
             for image in release.images {
-                let tar = directory.join(format!("{image}.tar"));
-                arguments.extend(["--image".to_owned(), tar.display().to_string()]);
+                arguments.extend(["--image".to_owned(), format!("{}/{image}.tar", directory.trim_end())]);
             }
         }
         let arguments = arguments.iter().map(String::as_str).chain(nodes.iter().copied());
