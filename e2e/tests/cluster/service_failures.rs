@@ -20,10 +20,13 @@ use sluice_e2e::harness::cluster::{Cluster, Release, output};
 use sluice_testkit::process::eventually;
 
 use super::lan_client::{Client, Connection};
-use super::services::{describe, kubectl};
+use super::services::{self, describe, kubectl};
 use super::{NAMESPACE, NODES, PATIENCE, smoke};
 
 const READINESS_GATE: &str = "example.com/in";
+
+/// A test that runs on a shared cluster, with its name.
+type Scenario = (&'static str, fn(&Lan));
 
 struct Lan {
     client: Client,
@@ -48,6 +51,27 @@ impl Lan {
         smoke::install_with_defaults(&cluster);
         kubectl(&cluster, &["create", "namespace", "lan"]);
         Lan { client, image: cluster.load_web_image().unwrap(), cluster }
+    }
+
+    /// Runs the scenarios in turn, or only the one that `SLUICE_SCENARIO` names. Only the last one may leave a node damaged.
+    fn run(&self, scenarios: &[Scenario]) {
+        let only = std::env::var("SLUICE_SCENARIO").ok();
+        let wanted = Vec::from_iter(
+            scenarios.iter().filter(|(name, _)| only.as_ref().is_none_or(|only| only == name)),
+        );
+        assert!(
+            !wanted.is_empty(),
+            "set SLUICE_SCENARIO to one of {:?}",
+            Vec::from_iter(scenarios.iter().map(|one| one.0))
+        );
+        for (name, scenario) in wanted {
+            self.kubectl("delete deployments,services,pods --all --now");
+            self.wait("the namespace is empty", || {
+                self.kubectl("get pods,xlb,endpointslices -o=name").is_empty()
+            });
+            println!("SLUICE_SCENARIO={name}");
+            scenario(self);
+        }
     }
 
     fn kubectl(&self, command: &str) -> String {
@@ -241,8 +265,27 @@ fn services_work_on_veth_pairs_with_default_settings() {
 }
 
 #[test]
-fn a_thousand_connections_live_as_long_as_their_pods() {
-    let lan = Lan::start("slt", true);
+fn services_on_a_lan_with_tunnels() {
+    Lan::start("slt", true).run(&[
+        ("rollouts", |lan| {
+            services::connections_survive_rollouts_and_scaling_under_both_traffic_policies(
+                &lan.cluster,
+                &lan.client,
+            )
+        }),
+        (
+            "bare-interface",
+            bare_interface::a_service_works_on_an_interface_without_an_address_with_any_reverse_path_filter,
+        ),
+        (
+            "outdated-endpoints",
+            outdated_endpoints::a_node_whose_endpoints_are_outdated_gets_no_new_connections,
+        ),
+        ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),
+    ]);
+}
+
+fn a_thousand_connections_live_as_long_as_their_pods(lan: &Lan) {
     let with_operator = lan.operator_node();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
     lan.add_pod("first", &with_operator);

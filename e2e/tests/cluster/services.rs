@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sluice_e2e::harness::cluster::{Cluster, Release};
+use sluice_e2e::harness::cluster::Cluster;
 use sluice_testkit::process::eventually;
 
+use super::PATIENCE;
 use super::lan_client::{CLIENT, Client, Connection};
-use super::{NODES, PATIENCE, smoke};
 
 /// Enough connections to reach each of six pods almost always.
 const CONNECTIONS: usize = 60;
@@ -17,22 +17,25 @@ const CONNECTIONS: usize = 60;
 /// A Deployment with its Service, in the namespace that has the LAN's pool.
 struct Web<'a> {
     cluster: &'a Cluster,
-    client: Client,
+    client: &'a Client,
     vip: SocketAddr,
 }
 
 /// The short path, for the smoke test.
 pub fn a_deployment_answers_through_a_restart(cluster: &Cluster) {
-    let web = Web::expose(cluster, 2);
+    let client = Client::join_lan(cluster);
+    Client::enable_tunnels(cluster);
+    kubectl(cluster, &["create", "namespace", "lan"]);
+    let web = Web::expose(cluster, &client, 2);
     web.restart();
     web.delete();
 }
 
-#[test]
-fn connections_survive_rollouts_and_scaling_under_both_traffic_policies() {
-    let cluster = Cluster::with_nodes("slv", &NODES, &[Release::this().unwrap()]).unwrap();
-    smoke::install_with_defaults(&cluster);
-    let web = Web::expose(&cluster, 2);
+pub fn connections_survive_rollouts_and_scaling_under_both_traffic_policies(
+    cluster: &Cluster,
+    client: &Client,
+) {
+    let web = Web::expose(cluster, client, 2);
     for policy in ["Cluster", "Local"] {
         web.patch(json!({"externalTrafficPolicy": policy}));
         let sees_client = |connection: &Connection| connection.source == CLIENT.to_string();
@@ -60,12 +63,9 @@ pub fn describe(cluster: &Cluster) -> String {
 }
 
 impl<'a> Web<'a> {
-    fn expose(cluster: &'a Cluster, replicas: usize) -> Web<'a> {
-        let client = Client::join_lan(cluster);
-        Client::enable_tunnels(cluster);
+    fn expose(cluster: &'a Cluster, client: &'a Client, replicas: usize) -> Web<'a> {
         let (image, replicas) =
             (format!("--image={}", cluster.load_web_image().unwrap()), format!("--replicas={replicas}"));
-        kubectl(cluster, &["create", "namespace", "lan"]);
         kubectl(cluster, &["create", "deployment", "web", &image, &replicas]);
         kubectl(
             cluster,

@@ -15,9 +15,7 @@ const OBJECTS: &str = "
     type: LoadBalancer, externalTrafficPolicy: Local, selector: {app: web}, ports: [{name: http, port: 80, targetPort: 8080}]}}
 ";
 
-#[test]
-fn a_service_works_on_an_interface_without_an_address_with_any_reverse_path_filter() {
-    let lan = Lan::start("slb", true);
+pub(super) fn a_service_works_on_an_interface_without_an_address_with_any_reverse_path_filter(lan: &Lan) {
     let (node, client) = (lan.cluster.netns(NODES[0]), &lan.client.0);
     let end = |netns| End { netns, interface: "eth1", addresses: &[] };
     connect(end(&node), end(client)).unwrap();
@@ -41,4 +39,6 @@ fn a_service_works_on_an_interface_without_an_address_with_any_reverse_path_filt
     lan.kubectl("wait service/dmz --for=condition=sluice.dev/Ready --timeout=60s");
     lan.kubectl("delete service/dmz xlb/dmz");
     lan.wait("the placeholder is gone", || !has_placeholder());
+    lan.kubectl("delete xdpaddresspool/dmz");
+    node.ip(&["link", "del", "eth1"]).unwrap();
 }

@@ -13,11 +13,18 @@ const OBJECTS: &str = "
  spec: {address: 172.30.0.100, asn: 64512, localAsn: 64513, bfd: {multiplier: 10}, gracefulRestart: {time: 2m}}}";
 
 #[test]
-fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
+fn services_behind_a_router() {
     let lan = Lan::start("slr", true);
-    let router = lan.cluster.netns("client");
-    let _bird = router::start(&router);
+    let _bird = router::start(&lan.client.0);
     OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
+    lan.run(&[
+        ("joining", a_new_or_restarted_node_attracts_nothing_until_the_plans_agree),
+        ("loss", a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one),
+    ]);
+}
+
+fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one(lan: &Lan) {
+    let router = lan.cluster.netns("client");
 
     let kept = lan.operator_node();
     let lost = NODES.into_iter().find(|node| *node != kept).unwrap();
@@ -34,8 +41,8 @@ fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one() {
     let mut held = lan.open(&[vip], 90);
     let counters = output(router.command("nft").arg("list table ip hops")).unwrap();
     assert!(!counters.contains("packets 0 "), "{counters}");
-    a_shared_address_without_a_common_node_is_reported(&lan, lost);
-    only_the_anycast_pool_withdraws_a_service_without_pods(&lan);
+    a_shared_address_without_a_common_node_is_reported(lan, lost);
+    only_the_anycast_pool_withdraws_a_service_without_pods(lan);
 
     lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{lost}"), "nomaster"]).unwrap();
     lan.wait("the router withdraws the node", || next_hops() == 2);
@@ -90,12 +97,8 @@ fn only_the_anycast_pool_withdraws_a_service_without_pods(lan: &Lan) {
     lan.wait("the anycast Service returns", || next_hops() == [3, 3]);
 }
 
-#[test]
-fn a_new_or_restarted_node_attracts_nothing_until_the_plans_agree() {
-    let lan = Lan::start("slj", true);
+fn a_new_or_restarted_node_attracts_nothing_until_the_plans_agree(lan: &Lan) {
     let router = lan.cluster.netns("client");
-    let _bird = router::start(&router);
-    OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
     let with_operator = lan.operator_node();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
     let (stale, new) = (others[0], others[1]);

@@ -9,9 +9,7 @@ use sluice_e2e::harness::cluster::output;
 use super::Lan;
 use crate::cluster::NODES;
 
-#[test]
-fn a_node_whose_endpoints_are_outdated_gets_no_new_connections() {
-    let lan = Lan::start("slo", true);
+pub(super) fn a_node_whose_endpoints_are_outdated_gets_no_new_connections(lan: &Lan) {
     let with_operator = lan.operator_node();
     let behind = NODES.into_iter().find(|node| *node != with_operator).unwrap();
     lan.add_pod("kept", &with_operator);
@@ -40,4 +38,5 @@ fn a_node_whose_endpoints_are_outdated_gets_no_new_connections() {
     });
     let listed = lan.kubectl("get endpointslices -o=jsonpath={..targetRef.name}");
     assert!(listed.contains("deleted"), "the EndpointSlices must still list the pod: {listed}");
+    lan.cluster.script("control-plane.sh", &["start", "kube-controller-manager"]).unwrap();
 }
