@@ -2,7 +2,7 @@
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
 .PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
-.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni test-chaos
+.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni test-chaos test-release
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
@@ -19,6 +19,9 @@ CLIENTS ?= darwin-arm64 darwin-amd64 windows-amd64
 CLIENT_BUILD := --package kubectl-sluice --no-default-features
 TOOLS := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools
 PYTHON := $(TOOLS)/python/bin/python
+# `make test-release` replaces these two, so that it runs no test twice.
+NEXTEST := cargo nextest run
+TEST_DOCKERFILE := packaging/tests/dockerfile.sh $(DEBUG)
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
 # The previous release, 0.5.0. Its chart and stores are in e2e/fixtures. FORMER=f08f26a4 upgrades from 0.4.0.
@@ -62,13 +65,16 @@ build-tests: ## build every program and test
 	sync
 
 test: build-tests ## unit, property and differential tests, the real kernel, an API server, one Helm install (TESTS=filter)
-	cargo nextest run --workspace $(TESTS)
+	$(NEXTEST) --workspace $(TESTS)
 
 test-full: build-tests ## also the long fault, upgrade and simulation suites, and a build of the Dockerfile
 	./setup.sh images browser bench
-	cargo nextest run --workspace --profile full $(TESTS)
-	cargo test --workspace --doc
-	packaging/tests/dockerfile.sh $(DEBUG)
+	$(NEXTEST) --workspace --profile full $(TESTS)
+	$(if $(TESTS),,cargo test --workspace --doc)
+	$(if $(TESTS),,$(TEST_DOCKERFILE))
+
+test-release: ## every release suite that has not passed on this commit, the quickest first (SUITES='cni full', SUITES=--status)
+	@e2e/scripts/test-release.py $(SUITES)
 
 test-dist: release ## install the release's tarball, .deb and manifest, and `cargo install --git`, and drop packets with each
 	./setup.sh test kernels images packages push
@@ -91,12 +97,11 @@ test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 
 	e2e/kernels/run.sh $(TESTS)
 
 test-upgrade: build-tests ## upgrade from the programs of the previous release and roll back, under traffic (needs the git history)
-	$(WITH_FORMER) cargo test --workspace --test e2e -- cluster::install_upgrade $(ALONE)
-	$(WITH_FORMER) cargo test --workspace --test e2e -- faults::upgrade:: $(ALONE)
+	$(WITH_FORMER) $(NEXTEST) --workspace --profile upgrade $(TESTS)
 
 test-cni: build-tests ## filters, Services and protection on real Cilium and on a network like Flannel's (TESTS=filter)
 	./setup.sh cni
-	cargo nextest run --workspace --profile cni $(TESTS)
+	$(NEXTEST) --workspace --profile cni $(TESTS)
 
 test-chaos: build-tests ## random histories of overlapping events under traffic (SEEDS=1-30 EVENTS=15 CNI=cilium ONLY=2,5 SHRINK=0)
 	$(if $(filter cilium,$(CNI)),./setup.sh cni)

@@ -1,5 +1,7 @@
 //! Tests how the workspace builds and runs its tests.
 
+mod scripts;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::parent_id;

@@ -1,0 +1,105 @@
+//! Tests the scripts behind `.ci/run` and `make test-release` on a tiny project, with the real git, cargo and nextest.
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+
+use std::fs;
+use std::process::Command;
+
+use sluice_e2e::harness::cluster::output;
+use tempfile::TempDir;
+
+use super::ROOT;
+
+const MANIFEST: &str = "[package]\nname = 'tiny'\nedition = '2024'\n";
+const COMMIT: &str = "git add --all; git -c user.name=test -c user.email=test@example.com commit -qm change";
+
+/// A git repository in `project`, beside an empty cache.
+struct Project(TempDir);
+
+impl Project {
+    fn with(files: &[(&str, &str)]) -> Project {
+        let project = Project(tempfile::tempdir().unwrap());
+        let root = project.0.path().join("project");
+        fs::create_dir_all(root.join("src")).unwrap();
+        for (name, text) in [("Cargo.toml", MANIFEST), (".gitignore", "/target\n")].iter().chain(files) {
+            fs::write(root.join(name), text).unwrap();
+        }
+        project
+            .sh(&format!(r#"git init -q; cp -r "$ROOT/.ci" .; cargo generate-lockfile; {COMMIT}"#))
+            .unwrap();
+        project
+    }
+
+    /// Returns both output streams.
+    fn sh(&self, script: &str) -> anyhow::Result<String> {
+        let inherited = ["PATH", "HOME", "CARGO_HOME", "RUSTUP_HOME", "RUSTUP_TOOLCHAIN"];
+        let mut command = Command::new("sh");
+        command.env_clear().envs(std::env::vars().filter(|(name, _)| inherited.contains(&name.as_str())));
+        command.env("ROOT", ROOT).env("SLUICE_CACHE", self.0.path().join("cache"));
+        output(
+            command.args(["-ec", &format!("exec 2>&1; {script}")]).current_dir(self.0.path().join("project")),
+        )
+    }
+}
+
+#[test]
+fn the_copy_is_rebuilt_exactly_when_contents_differ() {
+    let project = Project::with(&[("src/main.rs", r#"fn main() { print!("one") }"#)]);
+    for (preparation, expected, is_rebuilt) in [
+        ("true", "one", true),
+        ("git clone -q --depth=1 file://$PWD ../clone; cd ../clone", "one", false),
+        ("cd ../clone; sed -i s/one/two/ src/main.rs; touch -d 2001-01-01 src/main.rs", "two", true),
+        ("true", "one", true),
+        ("touch src/main.rs; echo text >new; .ci/in-copy test -e new", "one", false),
+        ("rm new; .ci/in-copy test ! -e new", "one", false),
+        (".ci/in-copy sh -c 'sed -i s/one/six/ src/main.rs; cargo build -q'", "one", true),
+        ("find ../cache/ci/target -exec touch -d tomorrow {} +; cd ../clone", "two", true),
+    ] {
+        let printed = project.sh(&format!("{preparation}; .ci/in-copy cargo run")).unwrap();
+        assert!(printed.ends_with(expected), "{preparation}: {printed}");
+        assert_eq!(printed.contains("Compiling"), is_rebuilt, "{preparation}: {printed}");
+    }
+    project.sh(".ci/in-copy false").unwrap_err();
+}
+
+const MAKEFILE: &str = "
+test-chaos test-kernels test-cni test-dist: ; echo $@$(KERNELS) >>../ran
+test-upgrade: ; $(NEXTEST) a_upgrade
+test-full: ; NEXTEST_TEST_THREADS=1 $(NEXTEST) $(TESTS)
+";
+/// The last test runs the script `../last`.
+const TESTS: &str = r#"
+fn sh(script: &str) { assert!(std::process::Command::new("sh").args(["-c", script]).status().unwrap().success()) }
+#[test] fn a_upgrade() { sh("echo a >>../ran") }
+#[test] fn b_other() { sh("echo b >>../ran") }
+#[test] fn c_last() { sh("echo c >>../ran; . ../last") }
+"#;
+
+#[test]
+fn a_release_run_resumes_and_repeats_nothing_that_has_passed_on_the_commit() {
+    let project = Project::with(&[("Makefile", MAKEFILE), ("src/lib.rs", TESTS)]);
+    let release = |preparation: &str, suites: &str| {
+        let start =
+            r#"setsid --wait sh -c 'echo $$ >../group; exec "$@"' sh "$ROOT/e2e/scripts/test-release.py""#;
+        let result = project.sh(&format!(": >../ran; {preparation}; {start} {suites}"));
+        println!("{result:?}");
+        (result.is_ok(), project.sh("xargs <../ran").unwrap().trim().to_owned())
+    };
+    let all = "test-chaos a test-kernels6.1 test-kernels6.12 test-cni test-dist b c";
+    let interrupt = "echo 'kill -s INT -- -$(cat ../group); sleep 60' >../last";
+    assert_eq!(release(interrupt, ""), (false, all.into()));
+    assert_eq!(release("echo false >../last; export TESTS=b_other", ""), (false, "c".into()));
+    assert_eq!(release("echo true >../last", ""), (true, "c".into()));
+    assert_eq!(release("true", ""), (true, "".into()));
+
+    assert_eq!(release("echo fix >new", ""), (false, "".into()));
+    assert_eq!(release(COMMIT, "cni"), (true, "test-cni".into()));
+    let status = project.sh(r#""$ROOT/e2e/scripts/test-release.py" --status"#).unwrap();
+    assert_eq!(
+        ["this commit", "the earlier commit"].map(|text| status.matches(text).count()),
+        [1, 6],
+        "{status}"
+    );
+    // Only the suite `upgrade` has the previous release's programs, so a pass in `full` does not count for it.
+    assert_eq!(release("true", "full"), (true, "a b c".into()));
+    assert_eq!(release("true", "upgrade"), (true, "a".into()));
+}
