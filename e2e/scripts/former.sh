@@ -21,7 +21,7 @@ build() {
   rm -rf "$work"
   mkdir -p "$work/target/debug" "$work/programs"
   # Most dependencies are the same as this checkout's. The sources get newer times, so cargo builds all of the commit's own crates.
-  [ ! -d "$own/deps" ] || cp --archive --reflink=auto "$own"/{.fingerprint,build,deps} "$work/target/debug/"
+  [ ! -d "$own/bpf" ] || cp --archive --reflink=auto "$own"/{.fingerprint,bpf,build,deps} "$work/target/debug/"
   git archive "$commit" | tar --extract --touch --directory "$work"
   # The Makefile explains --examples.
   env --chdir="$work" CARGO_TARGET_DIR="$work/target" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
