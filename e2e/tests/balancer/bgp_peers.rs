@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use sluice_testkit::bird::Bird;
-use sluice_testkit::process::{Process, eventually};
+use sluice_testkit::process::eventually;
 
 use super::echo::{Connection, Server};
 use super::fixture::PATIENCE;
