@@ -9,6 +9,12 @@ case ${1%/*} in
   */debug | */release) exec "$@" ;;
 esac
 
+# The kernel shares the CPUs among sessions before it looks at nice values, so a background test needs its own session.
+if [ "${NEXTEST_TEST_GROUP:-}" = background ]; then
+  set -- setsid --wait setpriv --pdeathsig KILL \
+    sh -c 'echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@"' sh "$@"
+fi
+
 if [ "$(id -u)" = 0 ]; then
   options=--net
   start='ip link set lo up && exec "$@"'
