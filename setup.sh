@@ -39,7 +39,7 @@ LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 KERNEL_RUST=(rustc-web cargo-web rust-web-src "${LLVM[@]}")
 BUILD_PACKAGES=(gcc libc6-dev libpcap0.8-dev iproute2 bpftool ethtool tcpdump procps)
 CLUSTER_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptables nftables iputils-ping curl)
-TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils)
+TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
 FUZZ_PACKAGES=(g++)
@@ -68,7 +68,7 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            binutils, libpcap 1.10 as a static library (libpcap.a), ip, bpftool, ethtool, tcpdump
   cluster  Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, ping, curl, BIRD 2
-  test     xdp-loader, tshark, sfcapd, nfdump, sfacctd, promtool, GoBGP, p0f, fail2ban,
+  test     xdp-loader, tshark, sfcapd, nfdump, sfacctd, promtool, GoBGP, p0f, fail2ban, libfaketime,
            the files of Debian's packages frr and libyang2 in $CACHE/tools/frr
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm

@@ -11,6 +11,7 @@ mod differential;
 mod doc_steps;
 mod faults;
 mod filter;
+mod fixed_date;
 mod harness;
 mod kernels;
 mod patterns;

@@ -1,6 +1,8 @@
 //! Starts the current programs on the stores that earlier releases wrote: see `e2e/fixtures`.
+//!
+//! Certificates, blocks and mitigations expire, so each test runs at a date shortly after its recording.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use sluice_crds::XdpMitigation;
 use sluice_e2e::harness::cluster::output;
@@ -10,12 +12,10 @@ use sluice_proto::v1::ListRequest;
 use sluice_testkit::process::{eventually, program, run};
 use tempfile::TempDir;
 
+use crate::fixed_date::at_date;
 use crate::releases::fixture;
 
 const PATIENCE: Duration = Duration::from_secs(30);
-const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The Unix time at which the recording of the stores of release 0.3.0 began.
-const RECORDED_0_3_0: Duration = Duration::from_secs(1_798_320_204);
 
 /// Starts two agents on the stores of a release, and sends traffic that the stored filter must pass and drop.
 fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traffic) {
@@ -28,6 +28,9 @@ fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traf
 
     // No operator runs yet, so the plan and its address sets can only come from the agents' stores.
     for edge in 0..2 {
+        // The agent cannot enroll with this token, so it reaches the operator only with its stored identity.
+        std::fs::write(directory.path().join(format!("{}.token", fleet.edges[edge].name)), "invalid")
+            .unwrap();
         fleet.start_agent(edge).unwrap();
         let attached = eventually(PATIENCE, || Ok(fleet.is_attached(edge)?.then_some(())));
         attached.unwrap_or_else(|error| panic!("{error}{}", fleet.log_tails()));
@@ -39,6 +42,24 @@ fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traf
     (fleet, directory, traffic)
 }
 
+fn cli(fleet: &Fleet, arguments: &[&str]) -> String {
+    let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
+    output(command.args(arguments).arg("--data").arg(fleet.data())).unwrap()
+}
+
+fn mitigations(fleet: &Fleet) -> Vec<XdpMitigation> {
+    let listed = fleet.ask(async |mut operator| {
+        Ok(operator.list_mitigations(ListRequest::default()).await?.into_inner().mitigations)
+    });
+    listed.unwrap().iter().map(|mitigation| serde_json::from_str(&mitigation.object).unwrap()).collect()
+}
+
+fn assert_rollout_is_paused(fleet: &Fleet) {
+    let statuses = fleet.statuses().unwrap();
+    let rollout = statuses.iter().find(|status| status.name == "staged").unwrap().rollout.as_ref().unwrap();
+    assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
+}
+
 fn assert_no_wrong_verdict(traffic: Traffic) {
     traffic.flow(200, PATIENCE).unwrap();
     let tally = traffic.stop().unwrap();
@@ -47,66 +68,57 @@ fn assert_no_wrong_verdict(traffic: Traffic) {
 
 #[test]
 fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
-    let (mut fleet, _directory, traffic) = agents_without_operator("slrs", "0.2.0");
-    // The source holds an invalid `edge`, a paused rollout and a feed that nothing serves any more.
-    fleet.start_operator().unwrap();
-    for policy in ["fields", "web", "scanners"] {
-        fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
-    }
-    let statuses = fleet.statuses().unwrap();
-    let status = |name: &str| statuses.iter().find(|status| status.name == name).unwrap();
-    assert!(status("edge").message.ends_with("generation 1 stays active"), "{:?}", status("edge"));
-    let rollout = status("staged").rollout.as_ref().unwrap();
-    assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
-    assert_eq!(status("published").set.as_ref().unwrap().prefixes, 1);
-    assert_no_wrong_verdict(traffic);
+    at_date("2026-12-25T23:50:00Z", || {
+        let (mut fleet, _directory, traffic) = agents_without_operator("slrs", "0.2.0");
+        // The source holds an invalid `edge`, a paused rollout and a feed that nothing serves any more.
+        fleet.start_operator().unwrap();
+        for policy in ["fields", "web", "scanners"] {
+            fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+        }
+        let statuses = fleet.statuses().unwrap();
+        let status = |name: &str| statuses.iter().find(|status| status.name == name).unwrap();
+        assert!(status("edge").message.ends_with("generation 1 stays active"), "{:?}", status("edge"));
+        assert_rollout_is_paused(&fleet);
+        assert_eq!(status("published").set.as_ref().unwrap().prefixes, 1);
+        assert_no_wrong_verdict(traffic);
+    });
 }
 
 /// The rule that drops the traffic is a match program. The mitigations and drains have passed their deadlines.
 #[test]
 fn agents_and_operator_resume_from_the_stores_of_release_0_3_0() {
-    let (mut fleet, _directory, traffic) = agents_without_operator("slrt", "0.3.0");
-    fleet.start_operator().unwrap();
-    for policy in ["edge", "egress", "web", "ddos", "scanners"] {
-        fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
-    }
-    let statuses = fleet.statuses().unwrap();
-    let rollout = statuses.iter().find(|status| status.name == "staged").unwrap().rollout.as_ref().unwrap();
-    assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
+    at_date("2026-12-26T21:40:00Z", || {
+        let (mut fleet, _directory, traffic) = agents_without_operator("slrt", "0.3.0");
+        fleet.start_operator().unwrap();
+        for policy in ["edge", "egress", "web", "ddos", "scanners"] {
+            fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+        }
+        assert_rollout_is_paused(&fleet);
 
-    let mitigations = fleet.ask(async |mut operator| {
-        Ok(operator.list_mitigations(ListRequest::default()).await?.into_inner().mitigations)
+        let rules = mitigations(&fleet).into_iter().flat_map(|mitigation| mitigation.status.unwrap().rules);
+        let matches: Vec<_> = rules.map(|rule| rule.matches).collect();
+        assert!(matches.iter().any(|one| one.dns.is_some()), "{matches:#?}");
+        assert!(matches.iter().any(|one| !one.p0f.is_empty()), "{matches:#?}");
+        assert_no_wrong_verdict(traffic);
     });
-    let rules = mitigations.unwrap().into_iter().flat_map(|mitigation| {
-        serde_json::from_str::<XdpMitigation>(&mitigation.object).unwrap().status.unwrap().rules
-    });
-    let matches: Vec<_> = rules.map(|rule| rule.matches).collect();
-    // The operator forgets a mitigation a week after its end. Its unit tests check these rules on any date.
-    let is_forgotten = matches.is_empty() && UNIX_EPOCH.elapsed().unwrap() > RECORDED_0_3_0 + WEEK;
-    assert!(is_forgotten || matches.iter().any(|one| one.dns.is_some()), "{matches:#?}");
-    assert!(is_forgotten || matches.iter().any(|one| !one.p0f.is_empty()), "{matches:#?}");
-    assert_no_wrong_verdict(traffic);
 }
 
-/// The checks hold before and after the deadlines of the mitigations and of the timed block.
+/// The mitigations have passed their deadlines, but the timed block has not.
 #[test]
 fn agents_and_operator_resume_from_the_stores_of_release_0_4_0() {
-    let (mut fleet, _directory, traffic) = agents_without_operator("slr4", "0.4.0");
-    fleet.start_operator().unwrap();
-    for policy in ["edge", "egress", "scanners", "sluice-blocked"] {
-        fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
-    }
-    let statuses = fleet.statuses().unwrap();
-    let rollout = statuses.iter().find(|status| status.name == "staged").unwrap().rollout.as_ref().unwrap();
-    assert_eq!((&*rollout.phase, rollout.generation, rollout.updated, rollout.total), ("Paused", 2, 1, 2));
+    at_date("2026-12-28T15:40:00Z", || {
+        let (mut fleet, _directory, traffic) = agents_without_operator("slr4", "0.4.0");
+        fleet.start_operator().unwrap();
+        for policy in ["edge", "egress", "scanners", "sluice-blocked"] {
+            fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+        }
+        assert_rollout_is_paused(&fleet);
 
-    let cli = |arguments: &[&str]| {
-        let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
-        output(command.args(arguments).arg("--data").arg(fleet.data())).unwrap()
-    };
-    let blocked = cli(&["blocked"]);
-    assert!(blocked.contains("192.0.2.7/32") && blocked.contains("guesses passwords"), "{blocked}");
-    let unblocked = cli(&["unblock", "192.0.2.7"]);
-    assert!(unblocked.contains("is unblocked on 2 of 2 nodes"), "{unblocked}");
-    assert_no_wrong_verdict(traffic);
+        let blocked = cli(&fleet, &["blocked"]);
+        assert!(blocked.contains("192.0.2.7/32") && blocked.contains("guesses passwords"), "{blocked}");
+        assert!(blocked.contains("2001:db8:7::/48"), "{blocked}");
+        let unblocked = cli(&fleet, &["unblock", "192.0.2.7"]);
+        assert!(unblocked.contains("is unblocked on 2 of 2 nodes"), "{unblocked}");
+        assert_no_wrong_verdict(traffic);
+    });
 }
