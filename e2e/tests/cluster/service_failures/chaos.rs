@@ -61,7 +61,7 @@ fn run(history: &History) -> Vec<Fault> {
         let mut upgrade = None;
         for step in &history.steps {
             sleep(step.pause);
-            // The previous release has faults that this one has fixed.
+            // Helm needs the API server and every node. The previous release may also have faults that this one has fixed.
             if let Some(running) = upgrade.take_if(|_| !step.event.may_overlap_upgrade()) {
                 std::thread::ScopedJoinHandle::join(running).unwrap();
             }

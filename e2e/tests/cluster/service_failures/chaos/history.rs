@@ -143,8 +143,8 @@ impl Event {
 }
 
 impl History {
-    /// An odd seed uses BGP. A seed that ends in 0 or 5 begins with an upgrade, except on Cilium, which the previous release did not
-    /// support.
+    /// An odd seed uses BGP. A seed that ends in 0 or 5 begins with an upgrade, except on Cilium, for which the Makefile does not
+    /// build the previous release.
     pub fn generate(seed: u64, length: usize, has_cilium: bool) -> History {
         let mut random = StdRng::seed_from_u64(seed);
         let upgrades = seed.is_multiple_of(5) && !has_cilium;
