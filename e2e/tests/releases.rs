@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use sluice_testkit::process::run;
 
 /// The releases that have a folder in `e2e/fixtures`, the latest first.
-pub const RELEASES: [&str; 3] = ["0.4.0", "0.3.0", "0.2.0"];
+pub const RELEASES: [&str; 4] = ["0.5.0", "0.4.0", "0.3.0", "0.2.0"];
 
 /// Returns the path of a file in the fixtures of a release.
 pub fn fixture(release: &str, file: &str) -> String {

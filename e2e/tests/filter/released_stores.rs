@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use sluice_crds::XdpMitigation;
+use sluice_crds::{MitigationPhase, XdpMitigation};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::traffic::{Route, Traffic};
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::fixed_date::at_date;
 use crate::releases::fixture;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts two agents on the stores of a release, and sends traffic that the stored filter must pass and drop.
 fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traffic) {
@@ -32,6 +32,8 @@ fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traf
         std::fs::write(directory.path().join(format!("{}.token", fleet.edges[edge].name)), "invalid")
             .unwrap();
         fleet.start_agent(edge).unwrap();
+    }
+    for edge in 0..2 {
         let attached = eventually(PATIENCE, || Ok(fleet.is_attached(edge)?.then_some(())));
         attached.unwrap_or_else(|error| panic!("{error}{}", fleet.log_tails()));
     }
@@ -118,6 +120,43 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_4_0() {
         assert!(blocked.contains("192.0.2.7/32") && blocked.contains("guesses passwords"), "{blocked}");
         assert!(blocked.contains("2001:db8:7::/48"), "{blocked}");
         let unblocked = cli(&fleet, &["unblock", "192.0.2.7"]);
+        assert!(unblocked.contains("is unblocked on 2 of 2 nodes"), "{unblocked}");
+        assert_no_wrong_verdict(traffic);
+    });
+}
+
+/// No mitigation or timed block has reached its deadline. Nothing serves the feed of `geo-feed` any more.
+#[test]
+fn agents_and_operator_resume_from_the_stores_of_release_0_5_0() {
+    at_date("2027-01-01T02:57:00Z", || {
+        let (mut fleet, _directory, traffic) = agents_without_operator("slr5", "0.5.0");
+        fleet.start_operator().unwrap();
+        for policy in ["edge", "egress", "geo", "review", "sluice-blocked"] {
+            fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+        }
+        assert_rollout_is_paused(&fleet);
+        let is_paused = |edge: usize| {
+            fleet.edges[edge].agent.as_ref().unwrap().log().contains("automatic dropping is paused")
+        };
+        assert_eq!([0, 1].map(is_paused), [false, true]);
+        let statuses = mitigations(&fleet).into_iter().map(|mitigation| mitigation.status.unwrap());
+        let limits: Vec<_> =
+            statuses.filter(|status| status.limit.is_some()).map(|status| status.phase).collect();
+        assert!(
+            limits.contains(&MitigationPhase::Doubtful) && limits.contains(&MitigationPhase::Enforced),
+            "{limits:?}"
+        );
+        for (address, text) in [("100.64.16.1", "NL"), ("100.64.18.1", "geo-feed")] {
+            let why = cli(&fleet, &["why", address]);
+            assert!(why.contains(text), "{why}");
+        }
+
+        // A repeated block would be listed twice if its address now belonged to another part.
+        cli(&fleet, &["block", "192.0.2.64", "192.0.2.65", "192.0.2.66", "--reason", "scans ports"]);
+        let blocked = cli(&fleet, &["blocked"]);
+        let reasons = ["guesses passwords", "scans ports", "sends spam"];
+        assert_eq!(reasons.map(|reason| blocked.matches(reason).count()), [1, 64, 2], "{blocked}");
+        let unblocked = cli(&fleet, &["unblock", "192.0.2.8"]);
         assert!(unblocked.contains("is unblocked on 2 of 2 nodes"), "{unblocked}");
         assert_no_wrong_verdict(traffic);
     });

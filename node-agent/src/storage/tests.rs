@@ -8,6 +8,7 @@ use sluice_plan::{NodePlan, Schema};
 use tempfile::TempDir;
 
 use super::keys::{CLUSTER, DATAPATH, DETOURS, OPERATORS, SYSCTLS};
+use crate::plan::timetables;
 use crate::store::{IDENTITY, PLAN, SEAL, SETS, SUCCESSORS, Store};
 
 /// Opens the store of edge-2, which is both a balancer and a backend.
@@ -59,6 +60,42 @@ fn the_cluster_store_of_release_0_4_0_opens_whole() {
     assert_eq!(plan.sections().ids(), ["balancing/1", "services/1", "bgp/1"]);
     assert!(!store.get(DETOURS).unwrap().unwrap().is_empty());
     assert_other_records_decode(&store, "growing");
+}
+
+#[test]
+fn the_stores_of_release_0_5_0_open_whole() {
+    for (file, set, new_sections) in [
+        ("0.5.0/stores.tar.xz", "geo", &["advertising/1", "bgp-options/1", "standby/1"][..]),
+        // This node has no room for its sets, so it gets no standby defences.
+        ("0.5.0/cluster-stores.tar.xz", "growing", &["advertising/1"]),
+    ] {
+        let (_directory, store) = archived_store(file);
+        let stored = store.get(PLAN).unwrap().unwrap();
+        let plan = stored.plan(Schema::V4).unwrap();
+        assert_eq!(plan.hash(), stored.hash, "{file}");
+        let sections = plan.sections().ids();
+        assert_eq!(sections[sections.len() - new_sections.len()..], *new_sections, "{file}");
+        for (_, successor) in store.get(SUCCESSORS).unwrap().unwrap_or_default().next {
+            assert!(!NodePlan::decode(Schema::V4, &successor).unwrap().standby.is_empty(), "{file}");
+        }
+        assert!(!store.get(DETOURS).unwrap().unwrap().is_empty(), "{file}");
+        assert_other_records_decode(&store, set);
+    }
+}
+
+#[test]
+fn the_timetable_of_release_0_5_0_ends_the_timed_blocks() {
+    let (_directory, store) = archived_store("0.5.0/stores.tar.xz");
+    let manifests = store.get(SETS).unwrap().unwrap();
+    let have_expired = |now| {
+        let expired = timetables::expired(&store, &manifests, "sluice-blocked", now);
+        ["2001:db8:7::1", "192.0.2.8", "192.0.2.64"].map(|address| expired.contains(address.parse().unwrap()))
+    };
+    let first = timetables::next_expiry(&store, &manifests, 0).unwrap();
+    let second = timetables::next_expiry(&store, &manifests, first).unwrap();
+    assert_eq!(have_expired(first - 1), [false; 3]);
+    assert_eq!(have_expired(first), [true, false, false], "the block in the main set");
+    assert_eq!(have_expired(second), [true, true, false], "the block in a part");
 }
 
 fn assert_other_records_decode(store: &Store, set: &str) {

@@ -57,11 +57,20 @@ mod tests {
 
     #[test]
     fn the_history_of_release_0_4_0_opens_whole() {
+        assert_opens_whole("0.4.0", &["reported.csv"]);
+    }
+
+    #[test]
+    fn the_history_of_release_0_5_0_opens_whole() {
+        assert_opens_whole("0.5.0", &["networks.csv", "reported.csv"]);
+    }
+
+    fn assert_opens_whole(release: &str, expected_lists: &[&str]) {
         let (directory, file) = (tempfile::tempdir().unwrap(), "operator/policy-history.json");
-        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../e2e/fixtures/0.4.0/stores.tar.xz");
+        let archive = format!("{}/../../e2e/fixtures/{release}/stores.tar.xz", env!("CARGO_MANIFEST_DIR"));
         assert!(
             Command::new("tar")
-                .args(["xf", archive, file])
+                .args(["xf", &archive, file])
                 .current_dir(&directory)
                 .status()
                 .unwrap()
@@ -70,7 +79,7 @@ mod tests {
 
         let History { files, lists, owners } = HistoryFile::open(directory.path().join(file)).saved;
         assert!(files.contains("fleet.yaml") && files.contains("edge.yaml"), "{files:?}");
-        assert_eq!(Vec::from_iter(lists), ["reported.csv"]);
+        assert_eq!(Vec::from_iter(lists), expected_lists);
         let web = (ObjectKey::new(Kind::XdpLoadBalancer, "shop", "web"), "web.yaml".to_owned());
         assert!(owners.contains(&web), "{owners:?}");
     }

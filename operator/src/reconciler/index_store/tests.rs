@@ -1,12 +1,14 @@
 //! Tests that the stored index and the records beside it stay compatible across releases, using the raft stores in `e2e/fixtures`.
 
+mod release_0_5_0;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use serde_json::{Value, json};
 use sluice_admit::export_mined_match;
 use sluice_crds::Kind;
-use sluice_flood::mitigation::MitigationPhase;
+use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 use sluice_index::rollout::Phase;
 use sluice_index::{Index, IndexState, ObjectKey};
 use sluice_plan::{Discard, Hash, NodePlan, Schema, ServiceSettings};
@@ -176,6 +178,17 @@ fn whole_index(store: &State) -> IndexState {
     index
 }
 
+/// Decodes all mitigation records, and checks that writing them back loses nothing.
+fn whole_mitigations(store: &State) -> Vec<Mitigation> {
+    let mitigations = protection::store::read(store);
+    assert_eq!(mitigations.len(), store.blobs.keys().filter(|key| key.starts_with("mitigation/")).count());
+    for mitigation in &mitigations {
+        let (key, written) = protection::store::entry(mitigation);
+        assert_contains(&as_json(&written), &as_json(&store.blobs[&key]), &key);
+    }
+    mitigations
+}
+
 /// Decodes a node's plan, and checks that it encodes to the stored bytes.
 fn whole_plan(store: &State, node: &str) -> NodePlan {
     let (_, stored) = store.plan_of(node).unwrap();
@@ -203,12 +216,7 @@ async fn the_index_and_usual_rates_of_release_0_4_0_open_whole() {
 #[tokio::test]
 async fn the_mitigations_of_release_0_4_0_open_whole() {
     let store = released_store("0.4.0").await;
-    let mitigations = protection::store::read(&store);
-    assert_eq!(mitigations.len(), store.blobs.keys().filter(|key| key.starts_with("mitigation/")).count());
-    for mitigation in &mitigations {
-        let (key, written) = protection::store::entry(mitigation);
-        assert_contains(&as_json(&written), &as_json(&store.blobs[&key]), &key);
-    }
+    let mitigations = whole_mitigations(&store);
     let found: BTreeSet<_> =
         mitigations.iter().map(|one| format!("{} {}", one.phase, one.vector())).collect();
     let expected = [
@@ -299,10 +307,12 @@ async fn assert_records_compile_to_stored_plans(release: &str) {
             first_difference(&compiled, &stored)
         );
     }
-    // Classes for newer agents also have the standby defences, which those releases lack.
     let mut snapshot = index.snapshot();
-    let filters = snapshot.classes.values_mut().flat_map(|class| &mut class.filters);
-    filters.for_each(|filter| std::sync::Arc::make_mut(filter).standby = None);
+    // Classes for newer agents also have the standby defences, which these releases lack.
+    if ["0.3.0", "0.4.0"].contains(&release) {
+        let filters = snapshot.classes.values_mut().flat_map(|class| &mut class.filters);
+        filters.for_each(|filter| std::sync::Arc::make_mut(filter).standby = None);
+    }
     let planned = planner::plan(snapshot, &store, &BackendStates::default());
     let stored: BTreeSet<_> = store.classes.values().map(|plan| plan.hash).collect();
     let compiled: BTreeSet<_> = planned.classes.values().map(|bytes| Hash::of(bytes)).collect();
