@@ -57,9 +57,9 @@ pub fn send(
             shared.judged_from.store(number, Ordering::SeqCst);
             sent.judge_from_now.store(false, Ordering::SeqCst);
         }
-        let due = start.elapsed().as_micros() as u64 * per_second / 1_000_000;
-        if due < number + refused + BURST as u64 {
-            std::thread::sleep(Duration::from_micros(100));
+        let due = Duration::from_micros((number + refused + BURST as u64) * 1_000_000 / per_second);
+        if let Some(early) = due.checked_sub(start.elapsed()) {
+            std::thread::sleep(early);
             continue;
         }
         for (datagram, number) in burst.chunks_mut(PAYLOAD).zip(number..) {
