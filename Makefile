@@ -15,7 +15,8 @@ DIST := $(TARGET_DIR)/dist
 # PREBUILT=DIRECTORY makes `release`, `push` and `test-dist` take the three programs from there, and compile nothing.
 PROGRAMS := $(or $(PREBUILT),$(STATIC))
 ARM64 := ARCH=aarch64-unknown-linux-gnu DIST=$(DIST)-arm64
-CLIENTS ?= darwin-arm64 darwin-amd64 windows-amd64
+# CLIENTS has no default, because it also holds the arguments of `bench-clients`.
+PLATFORMS := $(or $(CLIENTS),darwin-arm64 darwin-amd64 windows-amd64)
 CLIENT_BUILD := --package kubectl-sluice --no-default-features
 TOOLS := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools
 PYTHON := $(TOOLS)/python/bin/python
@@ -29,7 +30,7 @@ FORMER ?= cc10c24d
 WITH_FORMER = former=$$(e2e/scripts/former.sh $(FORMER) $(1)) && SLUICE_FORMER=$$former
 
 help: ## this list
-	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 26
 
 setup: ## install what building, testing and verifying need
 	./setup.sh
@@ -239,10 +240,10 @@ test-client: build ## compare the client build for Linux with the full build, an
 
 clients: ## cross-compile the plugin for macOS and Windows, in TARGET/clients (CLIENTS=darwin-arm64, PROFILE=dev)
 	./setup.sh clients
-	for platform in $(CLIENTS); do packaging/client/build.sh $$platform $(TARGET_DIR)/clients/$$platform || exit; done
+	for platform in $(PLATFORMS); do packaging/client/build.sh $$platform $(TARGET_DIR)/clients/$$platform || exit; done
 
 release-clients: release clients ## build the release, and add those plugins to TARGET/dist and to its krew manifest
-	packaging/client/package.sh $(DIST) $(addprefix $(TARGET_DIR)/clients/,$(CLIENTS))
+	packaging/client/package.sh $(DIST) $(addprefix $(TARGET_DIR)/clients/,$(PLATFORMS))
 
 test-dist-clients: release-clients ## check the files for macOS and Windows, and run the Windows plugin under Wine
 	./setup.sh packages wine
