@@ -53,12 +53,24 @@ fn the_copy_is_rebuilt_exactly_when_contents_differ() {
         ("rm new; .ci/in-copy test ! -e new", "one", false),
         (".ci/in-copy sh -c 'sed -i s/one/six/ src/main.rs; cargo build -q'", "one", true),
         ("find ../cache/ci/target -exec touch -d tomorrow {} +; cd ../clone", "two", true),
+        ("mv src/main.rs src/a; sed s/one/ten/ src/a >src/b; ln -s a src/main.rs", "one", true),
+        ("ln -sf b src/main.rs", "ten", true),
     ] {
         let printed = project.sh(&format!("{preparation}; .ci/in-copy cargo run")).unwrap();
         assert!(printed.ends_with(expected), "{preparation}: {printed}");
         assert_eq!(printed.contains("Compiling"), is_rebuilt, "{preparation}: {printed}");
     }
     project.sh(".ci/in-copy false").unwrap_err();
+    project.sh("rm src/main.rs; .ci/in-copy .ci/in-copy test ! -e target/debug/tiny").unwrap();
+}
+
+#[test]
+fn the_copy_stays_locked_while_the_command_of_a_killed_script_runs() {
+    let project = Project::with(&[("src/lib.rs", "")]);
+    let script = "mkdir ../cache; mkfifo ../cache/started
+        .ci/in-copy sh -c ': >../started; sleep 2; touch ../ended' &
+        cat ../cache/started; kill -s KILL $!; .ci/in-copy test -e ../ended";
+    project.sh(script).unwrap();
 }
 
 const MAKEFILE: &str = "
