@@ -75,7 +75,7 @@ test-full: build-tests ## also the long fault, upgrade and simulation suites, an
 	$(if $(TESTS),,$(TEST_DOCKERFILE))
 
 test-release: ## every release suite that has not passed on this commit, the quickest first (SUITES='cni full', SUITES=--status)
-	@e2e/scripts/test-release.py $(SUITES)
+	@$(if $(filter -%,$(SUITES)),,.ci/in-copy) e2e/scripts/test-release.py $(SUITES)
 
 test-dist: release ## install the release's tarball, .deb and manifest, and `cargo install --git`, and drop packets with each
 	./setup.sh test kernels images packages push

@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
 """Runs the release suites that have not passed on this commit, the quickest first.
 
-Usage: test-release.py [SUITE...]    run all suites, or only these
-       test-release.py --status      show the commit on which each suite has passed
+Usage: make test-release [SUITES='NAME...']    run all suites, or only these
+       make test-release SUITES=--status       show the commit on which each suite has passed
 
+Make starts this script through .ci/in-copy, so later edits and other checkouts cannot affect a run.
 The records and logs are in $SLUICE_CACHE/release/COMMIT. Delete that directory to start again.
 """
 
-import fcntl
 import json
 import os
 import re
@@ -55,17 +55,9 @@ def stream(command: list[str], on_line: Callable[[str], object]) -> bool:
     return process.wait() == 0
 
 
-def require_checkout_at(commit: str) -> None:
-    if changes := output("git", "status", "--short"):
-        sys.exit(f"test-release: a pass is recorded for a commit, so commit or stash these changes:\n{changes}")
-    if output("git", "rev-parse", "HEAD") != commit:
-        sys.exit(f"test-release: the checkout has left commit {commit[:8]} during the run; start again")
-
-
 def run_pending_tests(commit: str, suite: str, *arguments: str) -> bool:
     """Replaces `cargo nextest run` in a suite. Skips the tests that have passed in this suite or in an earlier one."""
     listing = json.loads(output("cargo", "nextest", "list", "--message-format=json", *arguments))
-    require_checkout_at(commit)
     selected = {
         f"{binary} {name}"
         for binary, tests in listing["rust-suites"].items()
@@ -99,7 +91,6 @@ def run_suite(commit: str, suite: str) -> bool:
         if not stream([*command, f"NEXTEST={nextest}"], log.write):
             print(f"==> {suite} has not passed; `make test-release` resumes there. The log is {log_file}")
             return False
-    require_checkout_at(commit)
     record.write_text(f"{time.strftime('%F %R')}, last run {(time.monotonic() - start) / 60:.1f} min")
     return True
 
@@ -114,6 +105,8 @@ def print_status() -> None:
                 which = "this" if commit == history[0] else "the earlier"
                 status = f"passed on {which} commit {commit[:8]} ({record.read_text()})"
                 break
+        if status.startswith("passed on the earlier") and (RECORDS / history[0] / f"{suite}.log").exists():
+            status = f"failed or unfinished on this commit; {status}"
         print(f"{suite:12} {status}")
 
 
@@ -121,16 +114,12 @@ def run_suites(wanted: list[str]) -> bool:
     if unknown := set(wanted) - set(SUITES):
         sys.exit(f"test-release: no suite is named {min(unknown)}; choose from: {' '.join(SUITES)}")
     commit = output("git", "rev-parse", "HEAD")
-    require_checkout_at(commit)
+    if changes := output("git", "status", "--short"):
+        sys.exit(f"test-release: a pass is recorded for a commit, so commit or stash these changes:\n{changes}")
     for name in filter(NARROWING.fullmatch, list(os.environ)):
         del os.environ[name]
     (RECORDS / commit).mkdir(parents=True, exist_ok=True)
-    with (RECORDS / "lock").open("w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            sys.exit("test-release: another run is in progress on this machine")
-        has_passed = all(run_suite(commit, suite) for suite in SUITES if suite in (wanted or SUITES))
+    has_passed = all(run_suite(commit, suite) for suite in SUITES if suite in (wanted or SUITES))
     print_status()
     return has_passed
 
@@ -140,7 +129,7 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["--help" | "-h"]:
             print(__doc__)
-        case ["--status"]:
+        case ["--status", *_]:
             print_status()
         case ["--nextest", *rest]:
             sys.exit(not run_pending_tests(*rest))
