@@ -3,9 +3,10 @@
 #
 # Builds them once for each commit, and keeps them in $SLUICE_CACHE/former. With `bench`, it builds that commit's benchmark instead.
 set -euo pipefail
+[[ ${1:--} != -* && ${2:-bench} = bench ]] || { echo "usage: former.sh COMMIT [bench]" >&2; exit 2; }
 cd "$(dirname "$(readlink -f "$0")")/../.."
-commit=$(git rev-parse --quiet --verify "${1:?usage: former.sh COMMIT [bench]}^{commit}") ||
-  { echo "former.sh: this clone has no commit $1; run git fetch --unshallow" >&2; exit 1; }
+commit=$(git rev-parse --quiet --verify "$1^{commit}") ||
+  { echo "former.sh: this clone has no commit $1; if it is shallow, run git fetch --unshallow" >&2; exit 1; }
 cache=$(realpath -m "${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/former")
 directory=$cache/$commit${2:+-bench}
 programs=(sluice-operator sluice-agent kubectl-sluice)

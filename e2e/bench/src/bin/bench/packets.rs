@@ -13,6 +13,7 @@ use sluice_bench::{edits, end_to_end, one_process, report, sets};
 
 #[derive(Args)]
 pub struct Arguments {
+    /// Format of the results on standard output.
     #[arg(long, short, value_enum, default_value_t = Output::Table)]
     output: Output,
     /// Rounds of each process.

@@ -21,6 +21,7 @@ pub struct Arguments {
     /// Prefixes in the largest fleet's address set.
     #[arg(long, default_value_t = 1_000_000)]
     set_prefixes: usize,
+    /// Number of policy edits to time.
     #[arg(long, default_value_t = 5)]
     edits: usize,
     /// Duration of the steady-state measurement in seconds.
