@@ -1,4 +1,5 @@
 //! Runs a test at a fixed date, without setting the machine's clock.
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::env;
 use std::process::Command;
