@@ -8,10 +8,20 @@ set -euo pipefail
 . "$SRC/cgroup.sh"
 node=$2 disk=$STATE/nodes/$2
 
+# Layers never change, so the nodes share them as hard links. Each node gets its own copy of containerd's databases.
+preload_images() {
+  local lib=$disk/root/var/lib
+  [ -d "$STATE/image-store" ] && [ ! -d "$lib/containerd" ] || return 0
+  mkdir -p "$lib"
+  cp --archive --link "$STATE"/image-store/* "$lib/"
+  (cd "$STATE/image-store" && cp --remove-destination --parents containerd/*/*.db "$lib/")
+}
+
 start() {
   ! pid1 "$node" >/dev/null || die "node $node is on"
   mkdir -p "$disk/root/etc/kubernetes/pki"
   cp "$STATE/pki/ca.crt" "$STATE/pki/kubelet-$node".{crt,key} "$STATE/pki/"{"node-$node",proxy}.kubeconfig "$disk/root/etc/kubernetes/pki/"
+  preload_images
   make_cgroups "$CLUSTER.$node" >"$disk/cgroups"
   if [ "$(cni)" = cilium ]; then
     make_cilium_cgroup "$CLUSTER.$node" >>"$disk/cgroups"

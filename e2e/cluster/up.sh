@@ -42,6 +42,7 @@ for number in "${!images[@]}"; do
   copy=$STATE/images/$number-$(basename "${images[number]}")
   ln -L "${images[number]}" "$copy" 2>/dev/null || cp "${images[number]}" "$copy"
 done
+[ ${#images[@]} = 0 ] || "$SRC/image-store.sh"
 "$SRC/pki.sh" "$@"
 "$SRC/net.sh" "$@"
 [ "$cni" != overlay ] || "$SRC/overlay.sh" "$@"

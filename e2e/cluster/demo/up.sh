@@ -48,10 +48,11 @@ step "building the images"
 cached=$("$SRC/cached-images.sh" "$programs")
 "$SRC/web-image.sh" "$scratch/web.tar"
 images=()
-for image in "$cached"/*.tar "$scratch/web.tar"; do images+=(--image "$image"); done
+for image in "$cached"/*.tar; do images+=(--image "$image"); done
 
 step "starting Kubernetes with three nodes"
 "$SRC/up.sh" "${owner[@]}" "${images[@]}" node-a node-b node-c >/dev/null
+"$SRC/load.sh" "$scratch/web.tar" 2>"$scratch/load.log" || die "$(cat "$scratch/load.log")"
 connect_client
 add_commands
 eval "$("$SRC/demo/env.sh")"

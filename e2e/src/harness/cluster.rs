@@ -40,7 +40,7 @@ impl Cluster {
         Cluster::start(name, "api-up.sh", &[])
     }
 
-    /// Starts a complete cluster. The nodes import the images of `releases` in parallel before they become Ready.
+    /// Starts a complete cluster whose nodes have the images of `releases`.
     /// Options of `up.sh` may precede the names in `nodes`.
     pub fn with_nodes(name: &str, nodes: &[&str], releases: &[Release]) -> anyhow::Result<Cluster> {
         let mut arguments = Vec::new();

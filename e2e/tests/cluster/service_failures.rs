@@ -41,9 +41,8 @@ impl Lan {
 
     /// `options` are those of `up.sh`.
     fn start_with(name: &str, with_tunnels: bool, options: &[&str]) -> Lan {
-        // Only Helm's hooks need the image of the CLI, which is as large as the other two.
-        let release = Release { images: &["operator", "agent"], ..Release::this().unwrap() };
-        let cluster = Cluster::with_nodes(name, &[options, &NODES].concat(), &[release]).unwrap();
+        let cluster =
+            Cluster::with_nodes(name, &[options, &NODES].concat(), &[Release::this().unwrap()]).unwrap();
         let client = Client::join_lan(&cluster);
         if with_tunnels {
             Client::enable_tunnels(&cluster);
