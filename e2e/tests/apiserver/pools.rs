@@ -18,7 +18,7 @@ fn expect_usage(server: &Server, name: &str, assigned: u32, available: u32) {
 
 #[test]
 fn pools_change_without_a_restart_and_services_keep_their_addresses() {
-    let server = Server::start("slap");
+    let server = Server::start_without_agents("slap");
     give_nodes_addresses(&server);
     let operator = server.start_operator_with("[]");
     apply(&server, "early", json!({"externalTrafficPolicy": "Local"}));

@@ -126,6 +126,14 @@ impl Server {
         server
     }
 
+    /// Starts a server whose nodes the agents' DaemonSet does not select.
+    /// Other nodes without an agent become unreachable after a minute, which changes the status of every policy.
+    pub fn start_without_agents(name: &str) -> Server {
+        let server = Server::start(name);
+        server.kubectl(&["label", "nodes", "--all", "agent-"]);
+        server
+    }
+
     /// Starts an operator whose only credential is its service account token.
     pub fn start_operator(&self) -> Operator {
         self.start_operator_with(POOLS)

@@ -105,7 +105,7 @@ pub fn a_service_is_served_edited_and_released(server: &Server) {
 
 #[test]
 fn services_get_addresses_balancers_and_backends() {
-    let server = Server::start("slsv");
+    let server = Server::start_without_agents("slsv");
     give_nodes_addresses(&server);
     let operator = server.start_operator();
     apply(&server, "classless", json!({"loadBalancerClass": null}));
@@ -181,7 +181,7 @@ fn many_services_come_and_go(server: &Server) {
 /// The chart's RBAC rules and CRDs may be upgraded after the operator.
 #[test]
 fn missing_permissions_and_an_old_crd_block_nothing_else() {
-    let server = Server::start("slso");
+    let server = Server::start_without_agents("slso");
     let mut roles = Roles::read(&server);
     let slices =
         roles.lines().into_iter().find(|line| line.to_string() == "list discovery.k8s.io/endpointslices");
