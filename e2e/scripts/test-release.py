@@ -126,6 +126,7 @@ def run_suites(wanted: list[str]) -> bool:
 
 if __name__ == "__main__":
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     match sys.argv[1:]:
         case ["--help" | "-h"]:
             print(__doc__)
