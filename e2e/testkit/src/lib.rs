@@ -9,6 +9,7 @@ pub mod frame_sender;
 pub mod netns;
 pub mod ports;
 pub mod process;
+pub mod xdp;
 
 /// Returns whether the tests that need root should pass without running.
 pub fn skips_privileged() -> bool {

@@ -69,7 +69,7 @@ use swap::RejectedMode;
 /// 4. Persist [`Datapath::state`] after each plan.
 ///
 /// # Guarantees
-/// An error leaves the previous plan active on every interface. One link update replaces an interface's
+/// An error leaves the previous plan active on every interface. One atomic update replaces an interface's
 /// program, so no packet goes unfiltered. A new filter that cannot run on an interface is left out there, and
 /// its outcome gives the reason. Another tool's XDP program is never displaced.
 ///

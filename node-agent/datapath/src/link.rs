@@ -1,7 +1,8 @@
 //! Attaches a program to one interface through a pinned `bpf_link`, which outlives the agent.
 
+mod create;
+
 use std::fs;
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
@@ -9,11 +10,20 @@ use sluice_plan::{AttachMode, Hook};
 
 use crate::attached::{self, AttachedMode as XdpPlace};
 use crate::bpf::{self, Kind, LinkMode};
-use crate::driver_error::DriverError;
-use crate::error::{Context, Error, Result};
+use crate::error::{Context, Result};
 use crate::pin;
-use crate::select::AttachPoint;
+use crate::root::Root;
+use crate::select::{AttachPoint, Selection};
 use crate::tcx_order;
+use create::{create_tcx, create_xdp};
+
+/// A program for a link to run.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    pub program: BorrowedFd<'a>,
+    /// The link runs the program through a [`Root`].
+    pub has_root: bool,
+}
 
 /// Dropping a link leaves the program attached. Only [`Link::detach`] removes it.
 #[derive(Debug)]
@@ -24,30 +34,33 @@ pub struct Link {
     mode: LinkMode,
     /// The driver's error, if this process fell back to generic mode.
     fallback: Option<String>,
+    /// The link keeps its root even while it runs another program directly.
+    root: Option<Root>,
 }
 
 impl Link {
     /// Attaches the program and pins the link. At a tc hook it goes to the front of the chain, or directly after `mark_link`.
-    /// At XDP, an interface that already has a program gives [`Error::ForeignProgram`].
+    /// At XDP, an interface that already has a program gives [`ForeignProgram`](crate::Error::ForeignProgram).
     pub fn attach(
         dir: &Path,
-        program: BorrowedFd<'_>,
-        interface: &str,
-        ifindex: u32,
-        hook: Hook,
-        mode: AttachMode,
+        target: Target<'_>,
+        selection: &Selection,
         mark_link: Option<BorrowedFd<'_>>,
     ) -> Result<Link> {
+        let (interface, (ifindex, hook)) = (&selection.interface.name, selection.place());
+        let root = target.has_root.then(|| Root::load(target.program)).transpose()?;
+        let program = root.as_ref().map_or(target.program, Root::fd);
         let (fd, mode, fallback) = match hook {
-            Hook::Xdp => create(program, interface, ifindex, mode)?,
+            Hook::Xdp => create_xdp(program, interface, ifindex, selection.attach)?,
             Hook::TcIngress => create_tcx(program, interface, ifindex, LinkMode::TcIngress, mark_link)?,
             Hook::TcEgress => create_tcx(program, interface, ifindex, LinkMode::TcEgress, mark_link)?,
         };
         let pin = dir.join(pin_name_at(interface, ifindex, hook));
         // An existing pin with this name belongs to a removed interface, because a live link would have been
         // adopted.
-        pin::ensure(&pin, fd.as_fd(), Kind::Link)?;
-        Ok(Link { fd, pin, ifindex, mode, fallback })
+        let link = Link { fd, pin, ifindex, mode, fallback, root };
+        link.ensure_pinned()?;
+        Ok(link)
     }
 
     /// Opens every link pinned in `dir`, and unpins those whose interface is gone.
@@ -70,7 +83,14 @@ impl Link {
                 mode_of(info.ifindex)
             };
             match mode {
-                Some(mode) => links.push(Link { fd, pin, ifindex: info.ifindex, mode, fallback: None }),
+                Some(mode) => links.push(Link {
+                    root: Root::open(&pin),
+                    fd,
+                    pin,
+                    ifindex: info.ifindex,
+                    mode,
+                    fallback: None,
+                }),
                 // Unpinning would detach it, and it may belong to another network namespace.
                 None => {
                     tracing::warn!(pin = %pin.display(), "the pinned link is not attached to an interface in this network namespace")
@@ -144,21 +164,49 @@ impl Link {
 
     pub fn is_pinned(&self) -> bool {
         pin::is_of(&self.pin, self.fd.as_fd(), Kind::Link)
+            && self.root.iter().all(|root| root.is_pinned(&self.pin))
     }
 
-    /// Restores the pin if it was removed.
+    /// Creates any missing pins. The root comes first, because a link that outlived its slot would pass every packet.
     pub fn ensure_pinned(&self) -> Result<()> {
+        self.root.iter().try_for_each(|root| root.ensure_pinned(&self.pin))?;
         pin::ensure(&self.pin, self.fd.as_fd(), Kind::Link)
     }
 
+    /// Returns the program that decides packets. That is the root itself if its slot is empty.
     pub fn program_id(&self) -> Result<u32> {
+        match self.attached_root() {
+            Some(root) => Ok(root.target()?.unwrap_or(root.id())),
+            None => self.attached_id(),
+        }
+    }
+
+    pub fn attached_root(&self) -> Option<&Root> {
+        self.root.as_ref().filter(|root| self.attached_id().is_ok_and(|id| id == root.id()))
+    }
+
+    /// Returns the program that the driver has.
+    pub fn attached_id(&self) -> Result<u32> {
         let info = bpf::link_info(self.fd.as_fd())
             .context(|| format!("querying the link {}", self.pin.display()))?;
         Ok(info.program_id)
     }
 
-    /// Replaces the program atomically. Fails if `old` is given and the link runs a different program.
-    pub fn replace(&self, new: BorrowedFd<'_>, old: Option<BorrowedFd<'_>>) -> Result<()> {
+    /// Replaces the program atomically. A link without a root fails if `old` is given and it runs a different program.
+    pub fn replace(&mut self, new: Target<'_>, old: Option<BorrowedFd<'_>>) -> Result<()> {
+        if new.has_root && self.root.is_none() {
+            self.root = Some(Root::load(new.program)?);
+        }
+        let attached = self.attached_root().map(Root::fd);
+        let Some(root) = self.root.as_ref().filter(|_| new.has_root) else {
+            return self.update(new.program, attached.or(old));
+        };
+        root.ensure_pinned(&self.pin)?;
+        root.set_target(new.program)?;
+        if attached.is_some() { Ok(()) } else { self.update(root.fd(), old) }
+    }
+
+    fn update(&self, new: BorrowedFd<'_>, old: Option<BorrowedFd<'_>>) -> Result<()> {
         bpf::link_update(self.fd.as_fd(), new, old)
             .context(|| format!("replacing the expected program of {}", self.pin.display()))
     }
@@ -183,68 +231,6 @@ pub(crate) fn detach(link: BorrowedFd<'_>, pin: &Path) -> Result<()> {
             Err(error).context(|| format!("detaching {}", pin.display()))
         }
         _ => Ok(()),
-    }
-}
-
-fn create_tcx(
-    program: BorrowedFd<'_>,
-    interface: &str,
-    ifindex: u32,
-    mode: LinkMode,
-    after: Option<BorrowedFd<'_>>,
-) -> Result<(OwnedFd, LinkMode, Option<String>)> {
-    let egress = mode == LinkMode::TcEgress;
-    let attach_type = if egress { bpf::ATTACH_TCX_EGRESS } else { bpf::ATTACH_TCX_INGRESS };
-    match bpf::tcx_link_create(program, ifindex, attach_type, after) {
-        Ok(fd) => Ok((fd, mode, None)),
-        Err(source) => match source.raw_os_error() {
-            Some(libc::ENODEV) => Err(Error::InterfaceMissing { interface: interface.to_owned() }),
-            Some(libc::EPERM | libc::EACCES) => Err(Error::NoPrivilege { missing: vec!["CAP_NET_ADMIN"] }),
-            _ => Err(Error::HookRefused { interface: interface.to_owned(), hook: mode.hook(), source }),
-        },
-    }
-}
-
-fn create(
-    program: BorrowedFd<'_>,
-    interface: &str,
-    ifindex: u32,
-    mode: AttachMode,
-) -> Result<(OwnedFd, LinkMode, Option<String>)> {
-    let first = if mode == AttachMode::Generic { LinkMode::Generic } else { LinkMode::Native };
-    let rejection = match bpf::link_create(program, ifindex, first) {
-        Ok(fd) => return Ok((fd, first, None)),
-        Err(error) => explain(error, program, interface, ifindex, first),
-    };
-    if mode != AttachMode::Auto || !matches!(rejection, Error::AttachRefused { .. }) {
-        return Err(rejection);
-    }
-    match bpf::link_create(program, ifindex, LinkMode::Generic) {
-        Ok(fd) => Ok((fd, LinkMode::Generic, Some(rejection.to_string()))),
-        Err(error) => Err(explain(error, program, interface, ifindex, LinkMode::Generic)),
-    }
-}
-
-fn explain(
-    error: io::Error,
-    program: BorrowedFd<'_>,
-    interface: &str,
-    ifindex: u32,
-    mode: LinkMode,
-) -> Error {
-    let interface = interface.to_owned();
-    match error.raw_os_error() {
-        Some(libc::ENODEV) => Error::InterfaceMissing { interface },
-        Some(libc::EPERM | libc::EACCES) => Error::NoPrivilege { missing: vec!["CAP_NET_ADMIN"] },
-        _ => match attached::attached(ifindex) {
-            Ok(Some(found)) => Error::ForeignProgram { interface, found },
-            _ if error.raw_os_error() == Some(libc::EEXIST) => Error::BelowProgram { interface },
-            _ => Error::AttachRefused {
-                interface,
-                mode,
-                driver: DriverError::ask(error, program, ifindex, mode),
-            },
-        },
     }
 }
 

@@ -44,6 +44,7 @@ pub struct InterfaceOutcome {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
+    /// The program that `ip link` shows, which is usually the root.
     pub program_id: u32,
     pub mode: LinkMode,
     /// The reason why `attach.mode: Auto` fell back to generic XDP.

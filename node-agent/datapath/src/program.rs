@@ -22,7 +22,7 @@ use crate::pin;
 const LOOKED_UP: [&str; 5] = ["PATTERNS", "LIMITS", "MARKS", "REDIRECTS", "REGIONS"];
 /// The program's scratch maps, including the trace that a test run reads.
 const SCRATCH_MAPS: [&str; 4] = ["DETAILS", "FOUND", "SCRATCH", "TRACE"];
-const PROGRAM_PIN: &str = "program";
+pub const PROGRAM_PIN: &str = "program";
 
 #[derive(Debug)]
 pub struct Program {

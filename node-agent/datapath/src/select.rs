@@ -63,6 +63,12 @@ impl Selection {
         (self.interface.ifindex, self.variant.hook)
     }
 
+    /// Whether the program runs behind a root. The kernel allows no tail call to a device-bound program. The interfaces of pods
+    /// have no NIC to reset, and share one program instead of taking hundreds of roots.
+    pub fn has_root(&self) -> bool {
+        self.variant.hook == Hook::Xdp && self.variant.bound_to.is_none() && !self.interface.is_of_pod
+    }
+
     pub fn exclude(&mut self, plan: &NodePlan, exclusion: Exclusion) {
         self.filters.retain(|filter| *filter != exclusion.filter);
         self.variant = self.variant.with_filters(plan, &self.filters);

@@ -8,7 +8,7 @@ use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
 use sluice_netdev::{Facts, Nic, NodeAddr, merging_fix, vlan_stripping_fix};
 use sluice_plan::NodePlan;
 
-use crate::host::node_facts::of_services;
+use crate::host::node_facts::{is_of_pod, of_services};
 
 /// The kernel's limit on the depth of stacked devices.
 const MAX_NESTING: usize = 8;
@@ -22,6 +22,7 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
         LocalInterface {
             backend_addresses: held.map(|own| own.address).collect(),
             has_subnet: with_subnet.contains(&nic.index) && !is_local_switch(nic, &facts.nics),
+            is_of_pod: is_of_pod(nic, &facts.addresses),
             related: relations.remove(&nic.index).into_iter().flatten().collect(),
             ..interface(nic, &facts.nics, plan)
         }
@@ -90,7 +91,6 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         alt_names: nic.alt_names.clone(),
         ifindex: nic.index,
         default_route: nic.default_route,
-        has_subnet: false,
         without_ethernet: nic.without_ethernet,
         mtu: nic.mtu,
         // Changes with each program that comes or goes, which is of interest to nobody else.
@@ -101,10 +101,8 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         merging_fix: merging_fix(nic, all).filter(|_| balances),
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
-        backend_addresses: Vec::new(),
-        related: Vec::new(),
         members: bond_members(nic, all),
-        rejection: None,
+        ..LocalInterface::default()
     };
     LocalInterface { rejection: balancer_rejection(nic, &interface, plan), ..interface }
 }

@@ -148,14 +148,14 @@ fn a_link_that_runs_another_program_gets_ours_back() -> Result<(), ProgramError>
     let node = Node::new(&network);
     network.in_hub(async {
         let (mut operator, _agent) = enforcing(&node).await;
-        let ours = network.xdp_on("wan");
+        let ours = network.running_on("wan");
         let foreign = Foreign::load(&network, "xsk_def_xdp_prog.o");
         let mut program = Xdp::from_pin(&foreign.pin, XdpAttachType::Interface)?;
         let link = PinnedLink::from_pin(node.only_link()).expect("our link");
         let link = XdpLink::try_from(FdLink::from(link)).expect("of XDP");
         let begun = Instant::now();
         program.attach_to_link(link)?;
-        repaired_soon("our program", begun, || network.xdp_on("wan") == ours);
+        repaired_soon("our program", begun, || network.running_on("wan") == ours);
         told_once(&network, &mut operator, "program_replaced", "wan", true).await;
         assert!(!network.answers(WAN));
         operator.stop().await;
@@ -236,12 +236,12 @@ fn an_interface_that_is_taken_down_and_up_is_counted_and_covered() {
     let node = Node::new(&network);
     network.in_hub(async {
         let (mut operator, _agent) = enforcing(&node).await;
-        let ours = network.xdp_on("wan");
+        let ours = network.running_on("wan");
         for state in ["down", "up"] {
             run("ip", &["-n", network.edge.name(), "link", "set", "wan", state]);
         }
         told_once(&network, &mut operator, "interface_down", "wan", true).await;
-        assert_eq!(network.xdp_on("wan"), ours);
+        assert_eq!(network.running_on("wan"), ours);
         assert!(!network.answers(WAN));
         operator.stop().await;
     });

@@ -69,6 +69,11 @@ impl Network {
         u32::try_from(links[0]["xdp"]["prog"]["id"].as_u64()?).ok()
     }
 
+    /// Like [`Network::xdp_on`], but returns the program behind a root.
+    pub fn running_on(&self, interface: &str) -> Option<u32> {
+        self.xdp_on(interface).map(sluice_testkit::xdp::running_program)
+    }
+
     /// What an HTTP server on the edge's loopback answers.
     pub fn get(&self, port: u16, path: &str) -> String {
         let url = format!("http://127.0.0.1:{port}{path}");

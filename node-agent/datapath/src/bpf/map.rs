@@ -150,7 +150,7 @@ pub fn delete(map: BorrowedFd<'_>, key: &[u8]) -> io::Result<()> {
     element(DELETE_ELEM, map, key, 0)
 }
 
-/// Returns the id of the map at an index of an array of maps.
+/// Returns the id of the object at an index of an array of maps or programs.
 pub fn inner_id(outer: BorrowedFd<'_>, index: u32) -> io::Result<Option<u32>> {
     let mut id = [0; 4];
     match lookup(outer, &index.to_ne_bytes(), &mut id) {
@@ -160,7 +160,7 @@ pub fn inner_id(outer: BorrowedFd<'_>, index: u32) -> io::Result<Option<u32>> {
     }
 }
 
-/// Empties an index of an array of maps. Looking first saves the kernel's wait for running programs.
+/// Empties an index of an array of maps or programs. Looking first saves the kernel's wait for running programs.
 pub fn remove_inner(outer: BorrowedFd<'_>, index: u32) -> io::Result<()> {
     match inner_id(outer, index)?.map(|_| delete(outer, &index.to_ne_bytes())) {
         Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),

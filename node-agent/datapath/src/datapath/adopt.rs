@@ -17,7 +17,7 @@ use crate::outcome::Applied;
 use crate::program::Program;
 use crate::select::{LocalInterface, Variant, select};
 use crate::state::State;
-use crate::validate;
+use crate::{root, validate};
 
 impl Datapath {
     /// Applies the last confirmed plan at startup. A pinned program of this build that matches the plan and
@@ -82,13 +82,16 @@ impl Datapath {
     }
 }
 
-/// Returns the programs pinned in `dir` and the next free directory number. Skips a program whose pins are
+/// Returns the programs pinned in `dir`, except roots, and the next free directory number. Skips a program whose pins are
 /// incomplete; the next commit removes them.
 pub fn pinned(dir: &Path) -> Result<(Vec<Arc<LoadedProgram>>, u64)> {
     let mut members = Vec::new();
     let mut next = 0;
     for entry in fs::read_dir(dir).context(|| format!("listing {}", dir.display()))? {
         let path = entry.context(|| format!("listing {}", dir.display()))?.path();
+        if root::link_pin(&path).is_some() {
+            continue;
+        }
         let number = path.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
         next = number.map_or(next, |number| next.max(number + 1));
         match Program::open(&path) {

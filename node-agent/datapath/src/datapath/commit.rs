@@ -22,11 +22,11 @@ use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
 use crate::readback::ReadBack;
 use crate::select::{AttachPoint, Conflict, Selection, missing};
 use crate::slots::SlotKey;
-use crate::{program, redirect_targets, sets};
+use crate::{program, redirect_targets, root, sets};
 
 impl Datapath {
-    /// Freezes the tables, reads every element back, and then swaps each interface's program with one link
-    /// update. After an error, the previous plan stays active on all interfaces.
+    /// Freezes the tables, reads every element back, and then swaps each interface's program in one
+    /// step. After an error, the previous plan stays active on all interfaces.
     pub fn commit(&mut self, staged: Staged) -> Result<Applied> {
         // Attribute the unmarked packets so far to the running programs, before they are replaced.
         let looked = self.find_unmarked();
@@ -219,7 +219,7 @@ impl Datapath {
         let dir = self.root.join("programs");
         for entry in fs::read_dir(&dir).context(|| format!("listing {}", dir.display()))? {
             let path = entry.context(|| format!("listing {}", dir.display()))?.path();
-            if !used.contains(path.as_path()) {
+            if !used.contains(path.as_path()) && !root::link_pin(&path).is_some_and(|link| link.exists()) {
                 program::remove_dir(&path)?;
             }
         }

@@ -1,4 +1,4 @@
-//! Swaps programs with one atomic link update per interface, and rolls back every update if one fails.
+//! Swaps programs with one atomic update per interface, and rolls back every update if one fails.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::bpf;
 use crate::error::Mismatch;
 use crate::error::{Error, Problem, Result};
 use crate::foreign_program;
-use crate::link::Link;
+use crate::link::{Link, Target};
 use crate::marks::marks;
 use crate::outcome::{Attachment, InterfaceOutcome};
 use crate::select::{AttachPoint, Selection};
@@ -23,13 +23,25 @@ pub(super) struct RejectedMode {
     problem: Problem,
 }
 
+/// The program that a link ran before a change.
+struct Previous {
+    member: Arc<LoadedProgram>,
+    has_root: bool,
+}
+
+impl Previous {
+    fn target(&self) -> Target<'_> {
+        Target { program: self.member.program.fd(), has_root: self.has_root }
+    }
+}
+
 /// One step of a rollback.
 enum Undo {
     /// Swaps the link back to its previous program.
-    Swap(AttachPoint, Arc<LoadedProgram>, Option<Arc<LoadedProgram>>),
+    Swap(AttachPoint, Arc<LoadedProgram>, Option<Previous>),
     Detach(AttachPoint),
     /// Reattaches the program that was detached for a mode change.
-    Attach(Box<Selection>, Arc<LoadedProgram>),
+    Attach(Box<Selection>, Previous),
 }
 
 impl Datapath {
@@ -95,12 +107,12 @@ impl Datapath {
         self.rejected_modes.remove(&selection.place());
         let not_moved = self.move_to_front(selection, member, undo).err();
         let problem = match self.links.get(&selection.place()) {
-            Some(link) => {
-                self.swap_link(&interface.name, link, member, undo)?;
+            Some(_) => {
+                self.swap_link(selection, member, undo)?;
                 not_moved
             }
             None => {
-                let attached = self.attach(selection, member);
+                let attached = self.attach(selection, target(selection, member));
                 undo.extend(attached.is_ok().then(|| Undo::Detach(selection.place())));
                 attached.err()
             }
@@ -122,7 +134,7 @@ impl Datapath {
         if running == member.program.id() {
             return Ok(());
         }
-        let old = self.member_by_id(running);
+        let old = self.previous(place);
         if let Some(link) = self.links.get_mut(&place) {
             link.move_to_front(
                 member.program.fd(),
@@ -135,32 +147,34 @@ impl Datapath {
     }
 
     fn swap_link(
-        &self,
-        interface: &str,
-        link: &Link,
+        &mut self,
+        selection: &Selection,
         member: &Arc<LoadedProgram>,
         undo: &mut Vec<Undo>,
     ) -> Result<()> {
-        let running = link.program_id()?;
-        if running != member.program.id() {
-            let old = self.member_by_id(running);
-            link.replace(member.program.fd(), old.as_ref().map(|old| old.program.fd()))?;
+        let (new, old) = (target(selection, member), self.previous(selection.place()));
+        let Some(link) = self.links.get_mut(&selection.place()) else { return Ok(()) };
+        if link.program_id()? != member.program.id() || link.attached_root().is_some() != new.has_root {
+            link.replace(new, old.as_ref().map(|old| old.member.program.fd()))?;
             undo.push(Undo::Swap(link.place(), member.clone(), old));
         }
         let (found, expected) = (link.program_id()?, member.program.id());
         if found != expected {
-            let (interface, mismatch) = (interface.to_owned(), Mismatch::OtherProgram { found, expected });
+            let (interface, mismatch) =
+                (selection.interface.name.clone(), Mismatch::OtherProgram { found, expected });
             return Err(Error::ReadBackMismatch { interface, mismatch });
         }
         link.ensure_pinned()
     }
 
-    fn attach(&mut self, selection: &Selection, member: &LoadedProgram) -> Result<()> {
-        let (name, ifindex) = (&selection.interface.name, selection.interface.ifindex);
-        let dir = self.root.join("links");
-        let (hook, mark_link) = (selection.variant.hook, self.marks.link_before(selection.place()));
-        let link = Link::attach(&dir, member.program.fd(), name, ifindex, hook, selection.attach, mark_link)
-            .map_err(|error| foreign_program::name(error, &self.root, ifindex))?;
+    fn attach(&mut self, selection: &Selection, target: Target<'_>) -> Result<()> {
+        let link = Link::attach(
+            &self.root.join("links"),
+            target,
+            selection,
+            self.marks.link_before(selection.place()),
+        )
+        .map_err(|error| foreign_program::name(error, &self.root, selection.interface.ifindex))?;
         self.links.insert(selection.place(), link);
         Ok(())
     }
@@ -188,14 +202,14 @@ impl Datapath {
             let error = Error::BelowProgram { interface: selection.interface.name.clone() };
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
         }
+        let running = self.previous(selection.place());
         let Some(link) = self.links.remove(&selection.place()) else {
             return Ok(self.outcome(selection, None));
         };
         let before = Selection { attach: link.mode().into(), ..selection.clone() };
-        let running = self.member_by_id(link.program_id()?);
         let back = running.map(|running| Undo::Attach(Box::new(before), running));
         link.detach()?;
-        let Err(error) = self.attach(selection, member) else {
+        let Err(error) = self.attach(selection, target(selection, member)) else {
             undo.extend(back);
             undo.push(Undo::Detach(selection.place()));
             return Ok(self.outcome(selection, None));
@@ -212,7 +226,7 @@ impl Datapath {
     fn outcome(&self, selection: &Selection, problem: Option<Problem>) -> InterfaceOutcome {
         let link = self.links.get(&selection.place());
         let attachment = link.and_then(|link| {
-            let program_id = link.program_id().ok()?;
+            let program_id = link.attached_id().ok()?;
             Some(Attachment { program_id, mode: link.mode(), fallback: link.fallback(selection.attach) })
         });
         InterfaceOutcome {
@@ -234,13 +248,13 @@ impl Datapath {
 
     fn undo_step(&mut self, step: Undo) -> Result<()> {
         match step {
-            Undo::Swap(place, new, Some(old)) => match self.links.get(&place) {
-                Some(link) => link.replace(old.program.fd(), Some(new.program.fd())),
+            Undo::Swap(place, new, Some(old)) => match self.links.get_mut(&place) {
+                Some(link) => link.replace(old.target(), Some(new.program.fd())),
                 None => Ok(()),
             },
             Undo::Swap(_, _, None) => Ok(()),
             Undo::Detach(place) => self.links.remove(&place).map_or(Ok(()), Link::detach),
-            Undo::Attach(selection, member) => self.attach(&selection, &member),
+            Undo::Attach(selection, previous) => self.attach(&selection, previous.target()),
         }
     }
 
@@ -253,7 +267,15 @@ impl Datapath {
         self.rejected_modes.retain(|place, _| self.links.contains_key(place));
     }
 
-    fn member_by_id(&self, id: u32) -> Option<Arc<LoadedProgram>> {
-        self.programs.iter().find(|member| member.program.id() == id).cloned()
+    /// Returns `None` unless a link runs one of the known programs there.
+    fn previous(&self, place: AttachPoint) -> Option<Previous> {
+        let link = self.links.get(&place)?;
+        let id = link.program_id().ok()?;
+        let member = self.programs.iter().find(|member| member.program.id() == id)?.clone();
+        Some(Previous { member, has_root: link.attached_root().is_some() })
     }
+}
+
+fn target<'a>(selection: &Selection, member: &'a LoadedProgram) -> Target<'a> {
+    Target { program: member.program.fd(), has_root: selection.has_root() }
 }

@@ -16,6 +16,8 @@ pub struct LocalInterface {
     pub default_route: bool,
     /// The interface has an address outside the pod subnets, so other routes may use it.
     pub has_subnet: bool,
+    /// It is the node's end of a pod's interface.
+    pub is_of_pod: bool,
     /// Packets on this interface have no Ethernet header, which the programs require.
     pub without_ethernet: bool,
     pub mtu: u32,

@@ -122,7 +122,7 @@ fn adopting_a_different_plan_replaces_the_program() {
         assert_eq!(second.adopt(&new, &interfaces).unwrap().loaded, 1);
         assert!(!passes("eth0", &udp(9, b"x")) && passes("eth0", &udp(7, b"x")));
         assert!(!passes("eth1", &udp(9, b"x")));
-        assert_eq!(std::fs::read_dir(world.root().join("programs")).unwrap().count(), 1);
+        assert_eq!(world.programs().len(), 1);
     });
 }
 

@@ -154,7 +154,7 @@ fn a_backend_change_loads_no_program_and_keeps_the_counters() {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
         datapath.apply(&plan(true), &eth).unwrap();
-        let (program, wire) = (attached(eth[0].ifindex).unwrap(), Wire::on("xeth0"));
+        let (program, wire) = (world::running(&eth[0]), Wire::on("xeth0"));
         let dropped_for = |datapath: &Datapath, backend: Ipv4Addr| {
             let key = SlotKey { policy: "uid-of-web".into(), name: format!("{VIP}:80/UDP>{backend}") };
             datapath.counters().unwrap()[&key].drop.packets
@@ -168,7 +168,7 @@ fn a_backend_change_loads_no_program_and_keeps_the_counters() {
         let changed = plan_of(changed, true);
         let applied = datapath.apply(&changed, &eth).unwrap();
         assert_eq!((applied.loaded, applied.read_back.map(|read| read.plan_hash)), (0, Some(changed.hash())));
-        assert_eq!(attached(eth[0].ifindex).unwrap(), program);
+        assert_eq!(world::running(&eth[0]), program);
         wire.send(&udp_to(VIP, 80, b"x"));
         world::eventually("a packet for the added backend", || dropped_for(&datapath, added) == 1);
         assert_eq!(dropped_for(&datapath, BACKEND), 1);

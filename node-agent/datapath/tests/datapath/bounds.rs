@@ -32,7 +32,7 @@ fn an_oversized_program_is_rejected_before_it_is_attached() {
                 "{message}"
             );
             assert_eq!(datapath.plan_hash(), Some(small.hash()));
-            assert_eq!(std::fs::read_dir(world.root().join("programs")).unwrap().count(), 1);
+            assert_eq!(world.programs().len(), 1);
             Wire::on("xeth0").send(&udp(7, b"dropped as before"));
             let again = datapath.apply(&small, &eth).unwrap();
             assert_eq!((again.loaded, again.program), (0, Some(found)));

@@ -118,7 +118,7 @@ fn program_attached_in_front_is_drift_and_is_repaired() {
             let applied = datapath.interfaces_changed(&eth).unwrap().unwrap();
             assert_eq!(applied.policies[0].problems, []);
             assert_eq!(datapath.drift(&eth), []);
-            assert_eq!(std::fs::read_dir(world.root().join("programs")).unwrap().count(), 1);
+            assert_eq!(world.programs().len(), 1);
             assert!(!passes(hook, 7));
             assert_eq!(counted(&datapath, "port-7"), 2, "counters survive the move");
             drop(datapath);

@@ -28,6 +28,7 @@ mod pins;
 mod pipeline;
 mod plans;
 mod replace;
+mod root;
 mod sampling;
 mod sets;
 mod standby;

@@ -1,6 +1,6 @@
 //! Tests changes of the attach mode, which briefly leave an interface without a program.
 
-use sluice_datapath::{LinkMode, attached};
+use sluice_datapath::LinkMode;
 use sluice_plan::AttachMode;
 use sluice_policy::Filter;
 
@@ -23,13 +23,13 @@ fn a_program_is_not_detached_if_it_could_not_be_reattached() {
             datapath.apply(&plan, &both).unwrap()
         };
         apply(&["eth0", "br0"], AttachMode::Auto);
-        let running = attached(both[0].ifindex).unwrap().expect("attached before the bridge's");
+        let running = world::running(&both[0]).expect("attached before the bridge's");
 
         let refused = apply(&["eth0", "br0"], AttachMode::Generic);
         let problem = &refused.policies[0].problems[0];
         assert_eq!(problem.reason, "AttachRefused");
         assert!(problem.detail.contains("an upper interface"), "{}", problem.detail);
-        assert_eq!(attached(both[0].ifindex).unwrap(), Some(running));
+        assert_eq!(world::running(&both[0]), Some(running));
 
         // The first apply detaches the bridge's program, so the second can change the mode.
         apply(&["eth0"], AttachMode::Generic);
@@ -53,7 +53,7 @@ fn a_mode_change_is_rolled_back_if_another_interface_fails() {
         };
         let mut datapath = world.open();
         datapath.apply(&plan(sluice_policy::AttachMode::Generic, 7), &eth).unwrap();
-        let running = attached(eth[0].ifindex).unwrap();
+        let running = world::running(&eth[0]);
 
         // Make the pin of eth1 fail, after eth0 has already changed its mode.
         let pin = world.root().join("links").join(format!("eth1-{}", eth[1].ifindex));
@@ -61,7 +61,7 @@ fn a_mode_change_is_rolled_back_if_another_interface_fails() {
         std::fs::create_dir(&pin).unwrap();
         let failed = datapath.apply(&plan(sluice_policy::AttachMode::Native, 8), &eth);
         failed.expect_err("a directory in the place of a pin");
-        assert_eq!(attached(eth[0].ifindex).unwrap(), running);
+        assert_eq!(world::running(&eth[0]), running);
         assert!(!passes("eth0", &udp(7, b"x")) && !passes("eth1", &udp(7, b"x")));
     });
 }

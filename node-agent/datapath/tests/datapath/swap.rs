@@ -70,7 +70,7 @@ fn no_packet_slips_through_and_no_count_is_lost() {
         );
         assert_eq!(through, 0);
         world::eventually("every packet counted", || dropped(&datapath) == sent);
-        assert_eq!(std::fs::read_dir(world.root().join("programs")).unwrap().count(), 1);
+        assert_eq!(world.programs().len(), 1);
     });
 }
 

@@ -80,8 +80,7 @@ fn committed_tables_are_frozen() {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();
         datapath.apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
-        let programs = std::fs::read_dir(world.root().join("programs")).unwrap();
-        let dir = programs.map(|entry| entry.unwrap().path()).next().expect("one program");
+        let dir = world.programs().pop().expect("one program");
         for table in ["ENTRIES", "ROWS", "DIRECT", "DPORT", "SOURCE_TRIE", "rodata"] {
             let map = MapData::from_pin(dir.join(table)).unwrap();
             assert!(is_frozen(&map), "{table} is not frozen");

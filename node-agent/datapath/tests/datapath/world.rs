@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use nix::mount::{MntFlags, umount2};
 use nix::net::if_::if_nametoindex;
-use sluice_datapath::{Datapath, LocalInterface, State};
-use sluice_testkit::{disk, netns, process};
+use sluice_datapath::{Attached, Datapath, LocalInterface, State, attached};
+use sluice_testkit::{disk, netns, process, xdp};
 
 pub struct World {
     dir: tempfile::TempDir,
@@ -42,6 +42,12 @@ impl World {
         self.dir.path().join("sluice")
     }
 
+    /// Returns the pin directories of the programs, except roots.
+    pub fn programs(&self) -> Vec<PathBuf> {
+        let all = std::fs::read_dir(self.root().join("programs")).unwrap().map(|entry| entry.unwrap().path());
+        all.filter(|dir| !dir.join("slot").exists()).collect()
+    }
+
     pub fn bpffs(&self) -> &Path {
         self.dir.path()
     }
@@ -67,6 +73,12 @@ impl World {
     pub fn open_with(&self, state: State) -> Datapath {
         Datapath::open(self.root(), state).unwrap()
     }
+}
+
+/// Returns the XDP program that decides an interface's packets.
+pub fn running(interface: &LocalInterface) -> Option<Attached> {
+    let found = attached(interface.ifindex).unwrap()?;
+    Some(Attached { program_id: xdp::running_program(found.program_id), ..found })
 }
 
 pub fn ip(arguments: &[&str]) {

@@ -85,7 +85,7 @@ fn matching_packets_are_captured_with_their_rule_and_the_plain_program_returns()
             plain,
             "the tags are equal"
         );
-        assert_eq!(std::fs::read_dir(world.root().join("programs")).unwrap().count(), 1);
+        assert_eq!(world.programs().len(), 1);
     });
 }
 

@@ -1,0 +1,42 @@
+//! Loads the root program, which only jumps to the program in its slot.
+
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+
+use sluice_abi::MapShape;
+use sluice_plan::Hook;
+
+use super::assembler::{Assembler, Operand::Constant};
+use super::elf_cache;
+use super::instruction::op;
+use super::prog_load::{self, ProgramKind, ProgramRequest};
+use crate::error::LoadError;
+use crate::{bpf, object};
+
+/// A `BPF_MAP_TYPE_PROG_ARRAY` with one element.
+const SLOT: MapShape = MapShape { kind: 3, key: 4, value: 4, entries: 1, flags: 0, inner: None };
+const TAIL_CALL: i32 = 12;
+const XDP_PASS: u32 = 2;
+
+/// Returns the program and its empty slot. The program passes every packet while the slot is empty.
+pub fn load_root() -> Result<(OwnedFd, OwnedFd), LoadError> {
+    let failed = |source| LoadError::Map { name: "SLOT".into(), action: "create", source };
+    let slot = bpf::create_map("SLOT", &SLOT).map_err(failed)?;
+    let mut code = Assembler::default();
+    // With a constant map and index, the kernel patches a direct jump into the machine code.
+    code.load_map(2, slot.as_fd().as_raw_fd());
+    code.compute(op::MOV, 3, Constant(0));
+    code.call_helper(TAIL_CALL);
+    code.exit(Constant(XDP_PASS));
+    let instructions: Vec<_> = code.finish().into_iter().flatten().map(Into::into).collect();
+    // The slot accepts only programs with the root's attach type and multi-buffer support.
+    let program = prog_load::load(&ProgramRequest {
+        kind: ProgramKind::Xdp,
+        name: object::program(Hook::Xdp),
+        instructions: &instructions,
+        license: c"Dual MIT/GPL",
+        btf: elf_cache::btf(Hook::Xdp)?,
+        functions: &[],
+        function_size: 0,
+    });
+    Ok((program.map_err(|(source, log)| LoadError::Program { source, log })?, slot))
+}
