@@ -137,6 +137,7 @@ pub fn all() -> anyhow::Result<All> {
         let name = subject.name.clone();
         subject.load(ingress, &mut all).context(name)?;
     }
+    all.rows.push(sluice::behind_root(ingress)?);
     all.rows.extend(protection::outgoing(false)?.into_iter().chain(protection::outgoing(true)?));
     all.facts.extend(at_tcx()?);
     Ok(all)

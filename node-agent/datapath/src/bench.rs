@@ -14,6 +14,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use crate::bpf;
 use crate::load::{LoadError, Loaded, test_run};
+use crate::root::Root;
 use crate::test_run::{RunError, XdpAction};
 use assembly::Maps;
 use kernel::{PROG_ARRAY, load, new_array, new_map, repeat_run};
@@ -29,18 +30,19 @@ pub struct Repeatable {
     program: OwnedFd,
     /// The wrapper's tail call map. The kernel empties a program array when its last descriptor is closed.
     _chain: Option<OwnedFd>,
+    _root: Option<Root>,
     is_tc: bool,
 }
 
 impl Repeatable {
     /// Loads a program that only drops packets. Costs are measured relative to it.
     pub fn empty() -> Result<Repeatable, LoadError> {
-        Ok(Repeatable { program: load(&assembly::empty())?, _chain: None, is_tc: false })
+        Ok(Repeatable { program: load(&assembly::empty())?, _chain: None, _root: None, is_tc: false })
     }
 
     /// The flow recorder for this program's table. It changes no frame, so it needs no wrapper. Its action is always Pass.
     pub fn flow_recorder(loaded: &Loaded) -> Result<Repeatable, LoadError> {
-        Ok(Repeatable { program: loaded.flow_recorder()?, _chain: None, is_tc: true })
+        Ok(Repeatable { program: loaded.flow_recorder()?, _chain: None, _root: None, is_tc: true })
     }
 
     pub fn program_fd(&self) -> BorrowedFd<'_> {
@@ -50,6 +52,17 @@ impl Repeatable {
     /// Restores `frame`, varies its flow if asked to, and calls the program.
     pub fn wrapped(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatable, LoadError> {
         wrap(program, frame, flows)
+    }
+
+    /// Like [`Repeatable::wrapped`], but calls the program through a root, as a driver does.
+    pub fn wrapped_behind_root(
+        program: BorrowedFd<'_>,
+        frame: &[u8],
+        flows: &Flows,
+    ) -> crate::Result<Repeatable> {
+        let root = Root::load(program)?;
+        let wrapped = wrap(root.fd(), frame, flows)?;
+        Ok(Repeatable { _root: Some(root), ..wrapped })
     }
 
     /// The empty program in the same wrapper.
@@ -96,5 +109,5 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
         flows: table.as_ref().map(|table| table.as_fd().as_raw_fd()),
     };
     let wrapper = load(&assembly::wrapper(frame, flows, &maps))?;
-    Ok(Repeatable { program: wrapper, _chain: Some(chain), is_tc: false })
+    Ok(Repeatable { program: wrapper, _chain: Some(chain), _root: None, is_tc: false })
 }

@@ -2,14 +2,14 @@
 
 use std::net::Ipv4Addr;
 
-use sluice_datapath::bench::{Flow, Flows};
+use sluice_datapath::bench::{Flow, Flows, Repeatable};
 use sluice_datapath::test_run::XdpAction;
 use sluice_e2e::oracle::Node;
 use sluice_e2e::oracle::build::{destination_ports, filter, from, rule};
 use sluice_e2e::packets::typical::udp;
 use sluice_policy::{Action, Filter, LimitKey, Match, Rate, RateLimit, Rule};
 
-use super::{Packet, Subject};
+use super::{Bar, Label, Packet, Row, Subject, loaded};
 
 const UDP: u8 = 17;
 
@@ -43,6 +43,21 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     subjects.push(Subject::new("10,000 rules", ten_thousand()?, ten_thousand_packets()));
     subjects.push(Subject::new("rate limit per source", limited()?, vec![many_sources().at_most(15.0)]));
     Ok(subjects)
+}
+
+/// Returns the row that shows the cost of the root program. The other rows leave the root out.
+pub fn behind_root(ingress: u32) -> anyhow::Result<Row> {
+    let Packet { frame, flows, expected, .. } = hit("hit", 0);
+    let program = loaded(&one_port(port(0))?, ingress)?;
+    let bar = Some(Bar::Above(0.15, "1 rule, UDP port, hit".to_owned()));
+    Ok(Row {
+        label: Label { name: "1 rule, UDP port, behind the root, hit".to_owned(), ours: true, bar },
+        program: Repeatable::wrapped_behind_root(program.program_fd(), &frame, &flows)?,
+        empty: Repeatable::wrapped_empty(&frame, &flows)?,
+        frame,
+        expected,
+        sampler: None,
+    })
 }
 
 /// Drops UDP to a port.

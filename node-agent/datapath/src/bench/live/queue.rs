@@ -42,7 +42,10 @@ impl Repeatable {
             source,
         })?;
         let program = load(&enqueue(queue.as_fd(), cpu), ATTACH_TYPE_XDP)?;
-        Ok((Repeatable { program, _chain: None, is_tc: false }, format!("cpumap/{cpu}/map:{id}")))
+        Ok((
+            Repeatable { program, _chain: None, _root: None, is_tc: false },
+            format!("cpumap/{cpu}/map:{id}"),
+        ))
     }
 }
 
