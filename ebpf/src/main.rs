@@ -19,6 +19,8 @@
 )]
 #![cfg_attr(feature = "tc", allow(dead_code, reason = "some code serves only tunnels and the balancer"))]
 
+#[cfg(target_arch = "bpf")]
+mod atomic;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod balance;
 #[cfg(target_arch = "bpf")]

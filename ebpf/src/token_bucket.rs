@@ -4,9 +4,13 @@ use core::intrinsics::{AtomicOrdering, atomic_cxchg};
 
 use sluice_abi::{FullAt, UNITS_PER_NS};
 
+use crate::atomic;
+
 /// A bucket that needs this much longer than its burst to fill was left by another rate. CPUs that reach a bucket in another order
 /// than they read their clocks differ by far less.
 const LEFT_OVER: u64 = 1_000_000_000 * UNITS_PER_NS;
+/// Keeps 512 CPUs from overdrawing a bucket by [`LEFT_OVER`], which would refill it.
+const MAX_ADDED: u64 = LEFT_OVER / 512;
 
 /// Returns the time until a bucket is full. A bucket that another rate has left counts as full.
 #[inline(always)]
@@ -23,16 +27,24 @@ pub fn take_packet<const PER_SECOND: u64, const BURST: u64>(bucket: *mut FullAt,
     take::<1>(bucket, BURST * cost, cost, now * UNITS_PER_NS)
 }
 
-/// Takes `cost` from a bucket that holds `burst`. Returns false if it has too little, or if other CPUs were faster `TRIES` times.
+/// Takes `cost` from a bucket that holds `burst`. Returns false if it has too little.
+///
+/// After `TRIES` lost races, a packet that still fits is charged by an addition, which cannot fail. Each CPU can then overdraw the
+/// bucket by one packet.
 #[inline(always)]
 pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u64) -> bool {
     let mut tries = 0;
-    while tries < TRIES {
+    loop {
         // SAFETY: an aligned word of the map.
         let full_at = unsafe { bucket.read_volatile() };
         let next = debt(full_at, burst, now) + cost;
         if next > burst {
             return false;
+        }
+        if tries == TRIES {
+            // SAFETY: as above.
+            unsafe { atomic::add(bucket, cost.min(MAX_ADDED)) };
+            return true;
         }
         // SAFETY: as above.
         let (_, taken) = unsafe {
@@ -47,5 +59,4 @@ pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u
         }
         tries += 1;
     }
-    false
 }

@@ -18,8 +18,8 @@ use crate::token_bucket::{debt, take};
 const SOURCE_MAC: usize = 6;
 /// A bucket that fills faster than this needs the exact clock. The coarse clock is cheaper, but advances by up to 10 ms at once.
 const FINE_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
-/// A key within its rate does not lose this many races with other CPUs in a row.
-const TRIES: u32 = 4;
+/// The attempts to charge a bucket exactly while other CPUs compete for it.
+const TRIES: u32 = 2;
 /// The bit of a tag that says that its key has exceeded the rate.
 const EXCEEDED: u64 = 1;
 const WAYS: u64 = LIMIT_WAYS as u64;

@@ -228,3 +228,27 @@ fn five_per_minute_earns_a_packet_every_twelve_seconds() {
     };
     assert_eq!(Vec::from_iter((0..50).filter(passes)), [0, 1, 12, 24, 36, 48]);
 }
+
+#[test]
+fn cpus_that_race_for_a_bucket_drop_no_packet_within_the_rate() {
+    const PACKETS: u32 = 3_000_000;
+    world::run(|world| {
+        let ingress = world.veth("eth0").ifindex;
+        for per in [LimitKey::Rule, LimitKey::Source] {
+            let limit = RateLimit { rate: Rate::PacketsPerSecond(100_000_000), burst: 100_000_000, per };
+            let plan = plan(vec![rule("limit", Action::RateLimit(limit), Match::default())]);
+            let loaded = load(&plan, &LoadSpec::everything(&plan)).unwrap();
+            std::thread::scope(|scope| {
+                for _ in 0..4 {
+                    scope.spawn(|| loaded.repeat(&udp(9, b"x"), PACKETS, ingress).unwrap());
+                }
+            });
+            let total = |counted| {
+                (0..loaded.config().slots)
+                    .map(|slot| loaded.live_counter(slot, counted).unwrap().packets)
+                    .sum::<u64>()
+            };
+            assert_eq!((total(Counted::Drop), total(Counted::Continue)), (0, 4 * u64::from(PACKETS)));
+        }
+    });
+}
