@@ -221,3 +221,9 @@ pub fn may_test_connection() -> bool {
 pub fn tests_retries() -> bool {
     may_challenge() || enabled(Feature::Connections)
 }
+
+#[inline(always)]
+pub fn has_counter_shards() -> bool {
+    // SAFETY: `CONFIG` holds a `Config`.
+    has_any(unsafe { &raw const (*config()).has_counter_shards }, 1)
+}

@@ -145,6 +145,8 @@ pub struct Config {
     pub tick_ns: u64,
     /// The entries below this number belong to mitigations, and spare wanted flows. It is 0 without [`Feature::FlowTable`].
     pub sparing_entries: u64,
+    /// 1 if the counter array has [`COUNTER_SHARDS`](crate::COUNTER_SHARDS) copies, and 0 if it is per CPU.
+    pub has_counter_shards: u64,
     /// Words of a row in use, 1..=WORDS.
     pub words: u32,
     /// Capacity of the counter array in slots, at most `MAX_SLOTS`.
@@ -191,6 +193,7 @@ impl Config {
         multipliers: [0; 4],
         tick_ns: 0,
         sparing_entries: 0,
+        has_counter_shards: 0,
         words: 1,
         slots: MAX_SLOTS,
         dimensions: [Dimension { intervals: 0, special: 0 }; crate::dimension::COUNT],

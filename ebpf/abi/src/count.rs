@@ -5,6 +5,8 @@
 /// while one replaces the other. A slot takes 96 bytes on every possible CPU, so the loader sizes the array
 /// by the slots in use.
 pub const MAX_SLOTS: u32 = 24_576;
+/// On a node with many CPUs, the largest array has this many copies instead of one for each CPU. CPUs that share a copy add atomically.
+pub const COUNTER_SHARDS: u32 = 32;
 /// Counters of one slot, one per [`Counted`].
 pub const VERDICTS: u32 = 6;
 /// Offset of the counters for test runs (ingress interface 1, the loopback), which must not change live

@@ -52,7 +52,7 @@ pub use classify::{
     MALFORMED_ENTRY, MAX_BITS, MAX_ENTRIES, Row, WORDS, entry_flags, kind,
 };
 pub use config::{Config, Dimension, RX_VLAN_TAG_CALL, dimension, features};
-pub use count::{Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICTS};
+pub use count::{COUNTER_SHARDS, Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICTS};
 pub use defence::{
     Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, NEW_FLOWS_PER_PEER, REPLIES_PER_NETWORK,
     SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource, defence_result,

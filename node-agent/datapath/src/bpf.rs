@@ -14,8 +14,8 @@ pub use link::{LinkMode, is_below_program, link_create, link_detach, link_update
 #[cfg(feature = "bench")]
 pub use map::update_per_cpu;
 pub use map::{
-    array_values, create_map, delete, freeze, holds, inner_id, is_frozen, lookup, per_cpu_elements, read_all,
-    remove_inner, update, update_batch, zero_per_cpu,
+    array_range, array_values, create_map, delete, freeze, holds, inner_id, is_frozen, lookup,
+    per_cpu_elements, read_all, remove_inner, update, update_batch, zero_per_cpu,
 };
 pub use syscall::{call, call_for_fd};
 pub use tcx::{ATTACH_TCX_EGRESS, ATTACH_TCX_INGRESS, tcx_link_create, tcx_programs};

@@ -1,16 +1,22 @@
 //! Reads counters and statistics, summed over all CPUs.
 
+mod sharded;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use sluice_abi::{Counted, Counter, STATS, Stat, VERDICTS};
+use sluice_abi::{COUNTER_SHARDS, Counted, Counter, STATS, Stat, VERDICTS};
 
 use crate::bpf::{self, Kind};
 use crate::error::{Context, Result};
+use crate::load::pins::SHARDED_PIN;
 use crate::load::{COUNTER_CAPACITIES, counters_pin};
 use crate::slots::{SlotKey, SlotTable};
+
+/// Above this number of possible CPUs, the largest per-CPU array would take more than 144 MiB.
+pub const MANY_CPUS: usize = 64;
 
 /// The counters of one rule, default action, VIP or backend since its slot was allocated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,30 +51,38 @@ impl Stats {
 pub struct CounterArrays {
     root: PathBuf,
     by_capacity: BTreeMap<u32, OwnedFd>,
+    sharded: Option<OwnedFd>,
 }
 
 impl CounterArrays {
     pub fn open(root: &Path) -> Result<CounterArrays> {
-        let mut arrays = CounterArrays { root: root.to_owned(), by_capacity: BTreeMap::new() };
+        let mut arrays = CounterArrays { root: root.to_owned(), by_capacity: BTreeMap::new(), sharded: None };
         arrays.open_new()?;
         Ok(arrays)
     }
 
     /// Opens the arrays that the loader has pinned since the last call.
     pub fn open_new(&mut self) -> Result<()> {
+        let open =
+            |path: &Path| bpf::get(path, Kind::Map).context(|| format!("opening the pin {}", path.display()));
         for capacity in COUNTER_CAPACITIES {
             let path = self.root.join(counters_pin(capacity));
             if !self.by_capacity.contains_key(&capacity) && path.exists() {
-                let map =
-                    bpf::get(&path, Kind::Map).context(|| format!("opening the pin {}", path.display()))?;
-                self.by_capacity.insert(capacity, map);
+                self.by_capacity.insert(capacity, open(&path)?);
             }
+        }
+        let path = self.root.join(SHARDED_PIN);
+        if self.sharded.is_none() && path.exists() {
+            self.sharded = Some(open(&path)?);
         }
         Ok(())
     }
 
     pub fn pins(&self) -> impl Iterator<Item = (PathBuf, BorrowedFd<'_>)> {
-        self.by_capacity.iter().map(|(capacity, map)| (self.root.join(counters_pin(*capacity)), map.as_fd()))
+        self.by_capacity
+            .iter()
+            .map(|(capacity, map)| (self.root.join(counters_pin(*capacity)), map.as_fd()))
+            .chain(self.sharded.iter().map(|map| (self.root.join(SHARDED_PIN), map.as_fd())))
     }
 
     pub fn read(&self, slots: &SlotTable) -> Result<BTreeMap<SlotKey, Counts>> {
@@ -100,6 +114,13 @@ impl CounterArrays {
                     cpus.chunks_exact(size_of::<Counter>()).map(bytemuck::pod_read_unaligned).fold(*sum, add);
             }
         }
+        if let Some(map) = &self.sharded {
+            for shard in 0..COUNTER_SHARDS.min(cpus()? as u32) {
+                let counters = sharded::read(map.as_fd(), shard, verdict, end)
+                    .context(|| "reading the counters".into())?;
+                sums.iter_mut().zip(counters).for_each(|(sum, counter)| *sum = add(*sum, counter));
+            }
+        }
         Ok(sums)
     }
 
@@ -112,7 +133,8 @@ impl CounterArrays {
             bpf::zero_per_cpu(map.as_fd(), &elements, cpus()?)
                 .context(|| format!("clearing {} counter slots", slots.len()))?;
         }
-        Ok(())
+        let cleared = self.sharded.iter().try_for_each(|map| sharded::zero(map.as_fd(), slots));
+        cleared.context(|| format!("clearing {} counter slots", slots.len()))
     }
 }
 

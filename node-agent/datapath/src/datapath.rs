@@ -112,6 +112,7 @@ pub struct Datapath {
     /// The number of the next program's pin directory.
     next_dir: u64,
     program_bounds: ProgramLimits,
+    possible_cpus: usize,
     capture: Option<Arc<Capture>>,
     /// See [`Datapath::set_traffic_watched`].
     is_traffic_watched: bool,
@@ -173,6 +174,7 @@ impl Datapath {
             exceptions,
             next_dir,
             program_bounds: ProgramLimits::default(),
+            possible_cpus: counters::cpus()?,
             capture: None,
             is_traffic_watched: false,
             is_paused: false,
@@ -183,6 +185,12 @@ impl Datapath {
     #[must_use]
     pub fn with_program_bounds(self, program_bounds: ProgramLimits) -> Datapath {
         Datapath { program_bounds, ..self }
+    }
+
+    /// Chooses the counter arrays as a node with this many possible CPUs would.
+    #[must_use]
+    pub fn with_possible_cpus(self, possible_cpus: usize) -> Datapath {
+        Datapath { possible_cpus, ..self }
     }
 
     /// Provides address sets for the next plan, in addition to the active ones. An offered set replaces an

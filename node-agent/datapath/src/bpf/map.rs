@@ -201,6 +201,12 @@ pub fn array_values(map: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     Ok(read_range(map, &info, 0, info.max_entries, info.value_size as usize)?.1)
 }
 
+/// Like [`array_values`], for `count` elements from index `first`.
+pub fn array_range(map: BorrowedFd<'_>, first: u32, count: u32) -> io::Result<Vec<u8>> {
+    let info = map_info(map)?;
+    Ok(read_range(map, &info, first, count, info.value_size as usize)?.1)
+}
+
 /// Whether an array's concatenated values equal `values`.
 pub fn holds(map: BorrowedFd<'_>, values: &[u8]) -> io::Result<bool> {
     /// Elements per read. A small batch stays in the CPU cache until it is compared.

@@ -12,6 +12,7 @@ use super::flow_evidence::Evidence;
 use super::loaded_program::{LoadParams, LoadedProgram, code_hash};
 use crate::balancer::KernelImage;
 use crate::counter_names::CounterNames;
+use crate::counters::MANY_CPUS;
 use crate::error::{Context, Error, Result};
 use crate::link::Link;
 use crate::load::{ImageNeeds, LoadSpec, Loaded};
@@ -254,6 +255,7 @@ impl Datapath {
             set_places: of(allocations.set_places, &names.sets),
             limit_seed: self.state.limit_seed,
             bound_to: variant.bound_to,
+            has_many_cpus: self.possible_cpus > MANY_CPUS,
             samples: variant.samples,
             has_later_program: variant.has_later_program,
             capture: None,

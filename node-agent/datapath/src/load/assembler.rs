@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 
 use super::instruction::{
-    BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_FD, MAP_VALUE, MAX_JUMP, MODE_MEM, class, op,
+    BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_FD, MAP_VALUE, MAX_JUMP, MODE_ATOMIC, MODE_MEM, class,
+    op,
 };
 
 /// Makes a byte swap convert from big-endian.
@@ -161,6 +162,11 @@ impl Assembler {
             Operand::Register(register) => self.push(class::STX | mode, base, register, offset, 0),
             Operand::Constant(value) => self.push(class::ST | mode, base, 0, offset, value.cast_signed()),
         }
+    }
+
+    /// Adds a register to a 64-bit word in memory.
+    pub fn add_atomically(&mut self, base: u8, offset: i16, register: u8) {
+        self.push(class::STX | MODE_ATOMIC | size(8), base, register, offset, op::ADD.into());
     }
 
     pub fn load_constant(&mut self, register: u8, value: u64) {

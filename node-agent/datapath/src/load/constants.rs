@@ -41,6 +41,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
         mask: spec.mask,
         image_mask: image(spec).map_or(0, |needs| capacity_for(needs.bytes) - 1),
         slots: slots(spec),
+        has_counter_shards: (spec.has_many_cpus && spec.pins.is_some() && slots(spec) == MAX_SLOTS).into(),
         straight,
         ..node_config(spec.limit_seed)
     };

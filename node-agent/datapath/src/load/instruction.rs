@@ -62,7 +62,7 @@ pub mod op {
 pub const BY_REGISTER: u8 = 0x08;
 const MODE: u8 = 0xe0;
 pub const MODE_MEM: u8 = 0x60;
-const MODE_ATOMIC: u8 = 0xc0;
+pub const MODE_ATOMIC: u8 = 0xc0;
 const SIZE: u8 = 0x18;
 /// Loads a 64-bit immediate. The instruction takes two slots.
 pub const LDDW: u8 = 0x18;

@@ -7,7 +7,7 @@ use std::path::Path;
 use aya::maps::MapData;
 use aya_obj::generated::bpf_map_type::BPF_MAP_TYPE_ARRAY;
 use aya_obj::{Function, Object};
-use sluice_abi::{Config, Pinning, PrivateSize, SharedMap};
+use sluice_abi::{Config, MapShape, Pinning, PrivateSize, SharedMap};
 use sluice_plan::Hook;
 
 use super::instruction::Instruction;
@@ -89,6 +89,11 @@ fn shared(
         return new_map::new(map.name(), placeholder, btf);
     }
     if let Some(directory) = &spec.pins {
+        if map == SharedMap::Counters && config.has_counter_shards != 0 {
+            let MapShape { kind, key, value, entries, flags, .. } = pins::SHARDED;
+            let sharded = aya_obj::Map::new_from_params(kind, key, value, entries, flags);
+            return new_map::open_or_pin(map.name(), sharded, &directory.join(pins::SHARDED_PIN), btf);
+        }
         let (pin, shape) = pins::pin(map, config.slots);
         definition.set_max_entries(shape.entries);
         return new_map::open_or_pin(map.name(), definition, &directory.join(pin), btf);

@@ -5,12 +5,17 @@
 use std::path::Path;
 
 use aya::maps::MapInfo;
-use sluice_abi::{MAX_SLOTS, MapShape, SharedMap, VERDICTS};
+use sluice_abi::{COUNTER_SHARDS, MAX_SLOTS, MapShape, SharedMap, VERDICTS};
 
 use crate::error::LoadError;
 
 /// Sizes of the node's counter arrays, in slots. A program counts in the smallest that holds its slots.
 pub const COUNTER_CAPACITIES: [u32; 4] = [256, 1024, 4096, MAX_SLOTS];
+
+/// The pin and the shape of the plain array that replaces the largest counter array on a node with many CPUs.
+pub const SHARDED_PIN: &str = "counters_sharded";
+pub const SHARDED: MapShape =
+    MapShape { kind: 2, entries: COUNTER_SHARDS * MAX_SLOTS * VERDICTS, ..SharedMap::Counters.shape() };
 
 /// Returns the pin name of a counter array. The largest has the name and layout of the only array of release 0.2.0.
 pub fn counters_pin(capacity: u32) -> String {
@@ -30,7 +35,7 @@ pub fn pin(map: SharedMap, slots: u32) -> (String, MapShape<'static>) {
 pub fn all() -> impl Iterator<Item = (String, MapShape<'static>)> {
     let others = SharedMap::ALL.iter().filter(|map| **map != SharedMap::Counters);
     let counters = COUNTER_CAPACITIES.map(|capacity| pin(SharedMap::Counters, capacity));
-    others.map(|map| pin(*map, MAX_SLOTS)).chain(counters)
+    others.map(|map| pin(*map, MAX_SLOTS)).chain(counters).chain([(SHARDED_PIN.to_owned(), SHARDED)])
 }
 
 pub fn check(directory: &Path) -> Result<(), LoadError> {

@@ -34,6 +34,8 @@ pub struct LoadSpec {
     /// Binds the program to this interface, so that it can read stripped VLAN tags. The kernel runs such a program only there, in
     /// native mode, and never on test frames.
     pub bound_to: Option<u32>,
+    /// The node has too many CPUs to give each its own copy of the largest counter array. It has no effect without pins.
+    pub has_many_cpus: bool,
     /// Runs the flow sampler.
     pub samples: bool,
     /// Another eBPF program at the node's egress may translate packets.

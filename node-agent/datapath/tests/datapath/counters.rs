@@ -63,9 +63,18 @@ fn bytes_per_cpu(world: &world::World) -> u64 {
 
 #[test]
 fn counters_start_small_and_grow_without_losing_counts() {
-    world::run(|world| {
+    grow_counters(64);
+}
+
+#[test]
+fn counters_fit_the_memory_limit_on_256_cpus() {
+    grow_counters(256);
+}
+
+fn grow_counters(cpus: usize) {
+    world::run(move |world| {
         let eth = [world.veth("eth0")];
-        let mut datapath = world.open();
+        let mut datapath = world.open().with_possible_cpus(cpus);
         assert!(bytes_per_cpu(world) < 32 << 10, "{} bytes per CPU with no policy", bytes_per_cpu(world));
         for (dropped, rules) in (1..).zip([1, 300, 1500, 5000, 1]) {
             let ports: Vec<u16> = (7..).take(rules).collect();
@@ -73,6 +82,7 @@ fn counters_start_small_and_grow_without_losing_counts() {
             assert!(!passes("eth0", &udp(7, b"x")));
             assert_eq!(counts(&datapath, "edge", "port-7").unwrap().drop.packets, dropped, "{rules} rules");
         }
+        assert!(bytes_per_cpu(world) * (cpus as u64) < 180 << 20, "{} bytes per CPU", bytes_per_cpu(world));
         let state = datapath.state().clone();
         drop(datapath);
         let mut datapath = world.open_with(state);
@@ -88,6 +98,22 @@ fn counters_start_small_and_grow_without_losing_counts() {
         );
         datapath.detach_all().unwrap();
         assert!(!world.root().exists());
+    });
+}
+
+/// A rule keeps its high slot when the plan shrinks, and the small plan has a fast path.
+#[test]
+fn the_fast_path_counts_in_the_shared_array() {
+    world::run(|world| {
+        let (eth, frame) = ([world.veth("eth0")], udp(999, b"x"));
+        let mut datapath = world.open().with_possible_cpus(256);
+        datapath.apply(&drop_ports(&["eth0"], &Vec::from_iter(7..5000)), &eth).unwrap();
+        assert!(!passes("eth0", &frame));
+        datapath.apply(&drop_ports(&["eth0"], &[999]), &eth).unwrap();
+        assert!(datapath.state().slots.iter().any(|(_, slot)| slot > 4096));
+        assert!(!passes("eth0", &frame));
+        let dropped = counts(&datapath, "edge", "port-999").unwrap().drop;
+        assert_eq!((dropped.packets, dropped.bytes), (2, 2 * frame.len() as u64));
     });
 }
 

@@ -3,7 +3,7 @@
 use std::mem::offset_of;
 use std::os::fd::RawFd;
 
-use sluice_abi::{Counted, Counter, Sampling, SharedMap, Stat, handover};
+use sluice_abi::{COUNTER_SHARDS, Counted, Counter, Sampling, SharedMap, Stat, VERDICTS, handover};
 
 use super::registers::{CONTEXT, INGRESS, LENGTH, Stack};
 use super::stages::Stages;
@@ -14,6 +14,7 @@ use crate::load::instruction::{FRAME as STACK, Instruction, op};
 
 /// Test runs arrive on this interface.
 const LOOPBACK: u32 = 1;
+const GET_SMP_PROCESSOR_ID: i32 = 8;
 
 pub struct Emitter<'a> {
     pub code: Assembler,
@@ -72,11 +73,32 @@ impl<'a> Emitter<'a> {
 
     /// Adds the packet to the counter whose index is at this stack offset.
     pub fn count(&mut self, index: i16) {
+        if self.stages.has_counter_shards {
+            return self.count_in_shard(index);
+        }
         let done = self.code.label();
         self.code.load_map(1, self.symbols.map(SharedMap::Counters));
         self.code.look_up(index, done);
         self.add(offset_of!(Counter, packets), Constant(1));
         self.add(offset_of!(Counter, bytes), Register(LENGTH));
+        self.code.bind(done);
+    }
+
+    fn count_in_shard(&mut self, index: i16) {
+        let done = self.code.label();
+        self.code.load(4, 1, STACK, index);
+        self.code.jump_if(Condition(1, AtLeast, Constant(self.slots * VERDICTS)), done);
+        self.code.call_helper(GET_SMP_PROCESSOR_ID);
+        self.code.compute32(op::AND, 0, Constant(COUNTER_SHARDS - 1));
+        self.code.compute32(op::MUL, 0, Constant(self.slots * VERDICTS));
+        self.code.load(4, 1, STACK, index);
+        self.code.compute32(op::ADD, 0, Register(1));
+        self.code.store(4, STACK, self.stack.key, Register(0));
+        self.code.load_map(1, self.symbols.map(SharedMap::Counters));
+        self.code.look_up(self.stack.key, done);
+        self.code.compute(op::MOV, 1, Constant(1));
+        self.code.add_atomically(0, offset_of!(Counter, packets) as i16, 1);
+        self.code.add_atomically(0, offset_of!(Counter, bytes) as i16, LENGTH);
         self.code.bind(done);
     }
 

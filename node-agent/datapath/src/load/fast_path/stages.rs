@@ -32,12 +32,14 @@ pub struct Stages {
     pub defers_resets_if_armed: bool,
     /// Rules may have counted a packet before it defers, so the pipeline needs the entry to resume at.
     pub resumes: bool,
+    /// Several CPUs share each copy of the counters.
+    pub has_counter_shards: bool,
 }
 
 impl Stages {
     /// Returns `None` if the program must not have a fast path.
     pub fn of(config: &Config) -> Option<Stages> {
-        let mut stages = Stages::default();
+        let mut stages = Stages { has_counter_shards: config.has_counter_shards != 0, ..Stages::default() };
         for feature in config.enabled() {
             match feature.fast_path() {
                 FastPathRole::Unaffected => {}
