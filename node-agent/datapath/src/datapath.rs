@@ -134,7 +134,7 @@ impl Datapath {
     pub fn open(root: PathBuf, state: State) -> Result<Datapath> {
         preflight::check(&root)?;
         make_dirs(&root)?;
-        let pinned = PinnedMaps::open(&root)?;
+        let pinned = PinnedMaps::open(&root).map_err(preflight::explain_first_load)?;
         let links =
             Link::adopt_all(&root.join("links"))?.into_iter().map(|link| (link.place(), link)).collect();
         let mut state = state.seeded();

@@ -80,6 +80,11 @@ pub enum Error {
     )]
     KernelTooOld { found: String, missing: Vec<&'static str> },
     #[error(
+        "the kernel has no type information (/sys/kernel/btf/vmlinux), so it cannot verify Sluice's programs: use a kernel \
+         built with CONFIG_DEBUG_INFO_BTF=y"
+    )]
+    KernelBtfMissing,
+    #[error(
         "the process lacks {}: run it as root, or give it CAP_BPF, CAP_NET_ADMIN and CAP_PERFMON \
          (securityContext.capabilities.add: [BPF, NET_ADMIN, PERFMON])", missing.join(", ")
     )]
@@ -193,7 +198,7 @@ impl Error {
     pub fn reason(&self) -> &str {
         match self {
             Error::BpffsMissing { .. } => reason::BPFFS_MISSING,
-            Error::KernelTooOld { .. } => reason::KERNEL_TOO_OLD,
+            Error::KernelTooOld { .. } | Error::KernelBtfMissing => reason::KERNEL_TOO_OLD,
             Error::NoPrivilege { .. } => reason::NO_PRIVILEGE,
             Error::InterfaceMissing { .. } | Error::NothingSelected { .. } => reason::INTERFACE_MISSING,
             Error::InterfaceRefused { reason, .. } => reason,

@@ -45,6 +45,19 @@ fn check_kernel(has_helper: impl Fn(BpfHelper) -> bool) -> Result<()> {
     Err(Error::KernelTooOld { found: names.release().to_string_lossy().into_owned(), missing })
 }
 
+/// Explains why the kernel has rejected the program of an empty plan. A missing file alone is no error, because a container may hide it.
+pub fn explain_first_load(error: Error) -> Error {
+    blame_btf(error, Path::new("/sys/kernel/btf/vmlinux"))
+}
+
+fn blame_btf(error: Error, btf: &Path) -> Error {
+    if !matches!(error, Error::VerifierRefused { .. }) || btf.try_exists().unwrap_or(true) {
+        return error;
+    }
+    tracing::debug!(%error, "a kernel without BTF has rejected the program");
+    Error::KernelBtfMissing
+}
+
 fn check_privileges() -> Result<()> {
     let status = fs::read_to_string("/proc/thread-self/status")
         .context(|| "reading /proc/thread-self/status".into())?;
@@ -94,6 +107,14 @@ pub fn tcx() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejection_names_missing_btf_only_if_it_is_missing() {
+        let message =
+            |btf| blame_btf(Error::VerifierRefused { detail: "R1".into() }, Path::new(btf)).to_string();
+        assert!(message("/proc/no-btf").contains("CONFIG_DEBUG_INFO_BTF=y"));
+        assert!(message("/proc").ends_with("R1"));
+    }
 
     #[test]
     fn a_kernel_is_rejected_for_the_helpers_that_it_lacks() {
