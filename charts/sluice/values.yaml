@@ -179,6 +179,8 @@ agent:
   # (the kubelet's registerWithTaints). The operator removes the taint, and restores it when a node is lost or reboots.
   # See docs/install/kubernetes.md.
   readinessTaint: false
+  # Another key for that taint, such as one that your autoscaler knows as a startup taint.
+  readinessTaintKey: ""
   # Answer ARP and NDP for VIPs in a node's subnet. Turn it off if routers reach all VIPs through BGP or static routes.
   layer2: true
   # Send up to 1,000 ARP frames per second instead of 10, so that many VIPs fail over at once. Leave it off with dynamic ARP inspection.

@@ -104,6 +104,7 @@ fn operator_args(args: &Standalone, listen: SocketAddr, policies: &Path, data: &
         pod_ip: None,
         fleet: None,
         readiness_taint: false,
+        readiness_taint_key: None,
         services: Default::default(),
         agents_on: None,
         namespace: String::new(),

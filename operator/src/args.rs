@@ -116,6 +116,9 @@ pub struct RunArgs {
     /// is lost or reboots (source kubernetes)
     #[arg(long, env = "SLUICE_READINESS_TAINT")]
     pub readiness_taint: bool,
+    /// Use this key for the taint, such as one that your autoscaler knows as a startup taint
+    #[arg(long, env = "SLUICE_READINESS_TAINT_KEY", value_name = "KEY", requires = "readiness_taint")]
+    pub readiness_taint_key: Option<String>,
     /// Labels of the nodes that should run an agent, as KEY=VALUE,KEY=VALUE; empty for all nodes. Policies count such a node
     /// without an agent as unreachable (source kubernetes) [default: only nodes that have had an agent]
     #[arg(long, env = "SLUICE_AGENTS_ON", value_parser = labels)]

@@ -53,7 +53,7 @@ pub struct LeaderLoop {
     pub fleet_status: watch::Sender<Arc<FleetStatus>>,
     pub writer: Arc<StatusSink>,
     /// Where nodes wait for their agents by a taint, the API that has them.
-    pub taint_clients: Option<taint::Clients>,
+    pub taint: Option<taint::Settings>,
     /// `None` in directory mode.
     pub services: Option<ServiceController>,
     /// Certifies the key that plans are signed with.
@@ -170,8 +170,8 @@ impl LeaderLoop {
             std::future::pending().await
         };
         let tainting = async {
-            match self.taint_clients.clone() {
-                Some(clients) => taint::reconcile(clients, self.fleet_status.subscribe()).await,
+            match self.taint.clone() {
+                Some(settings) => taint::reconcile(settings, self.fleet_status.subscribe()).await,
                 None => std::future::pending().await,
             }
         };

@@ -46,7 +46,7 @@ use crate::fleet_status::FleetStatus;
 use crate::http::{self, Readiness};
 use crate::leader::LeaderLoop;
 use crate::publish::StatusSink;
-use crate::publish::taint::Clients;
+use crate::publish::taint;
 use crate::services::ServiceController;
 
 /// The file in the data directory that keeps the guards of the policy files across restarts.
@@ -67,7 +67,7 @@ struct ModeParts {
     enrollment: EnrollmentMode,
     authorizer: Authorizer,
     writer: StatusSink,
-    taint_clients: Option<Clients>,
+    taint: Option<taint::Settings>,
     services: Option<ServiceController>,
     own_address: Option<OwnAddress>,
 }
@@ -266,7 +266,7 @@ async fn serve(
         inbox: intake_sender,
         fleet_status,
         writer: Arc::new(parts.writer),
-        taint_clients: parts.taint_clients,
+        taint: parts.taint,
         services: parts.services,
         authority: parts.authority,
     };
@@ -307,7 +307,7 @@ async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModePart
         enrollment: EnrollmentMode::Tokens(pki.tokens),
         authorizer: Authorizer::Certificate,
         writer: StatusSink::Directory(writer),
-        taint_clients: None,
+        taint: None,
         services: None,
         own_address: None,
     })
@@ -338,7 +338,11 @@ async fn cluster_parts(args: &RunArgs) -> anyhow::Result<ModeParts> {
         writer: StatusSink::Kubernetes(Box::new(KubernetesWriter::new(client.clone()))),
         own_address: OwnAddress::new(client.clone(), args),
         services: Some(ServiceController { client: client.clone(), settings: args.services.clone() }),
-        taint_clients: args.readiness_taint.then_some(Clients { watching, writing: client }),
+        taint: args.readiness_taint.then_some(taint::Settings {
+            key: args.readiness_taint_key.clone().unwrap_or_else(|| taint::KEY.to_owned()),
+            watching,
+            writing: client,
+        }),
     })
 }
 

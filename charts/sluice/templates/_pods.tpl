@@ -80,7 +80,7 @@ capabilities: {drop: [ALL], add: [BPF, NET_ADMIN, NET_RAW, PERFMON]}
 {{- define "sluice.tolerations" -}}
 {{- $all := .own }}
 {{- if .root.Values.agent.readinessTaint }}
-{{- $all = append $all (dict "key" "sluice.dev/agent-not-ready" "operator" "Exists") }}
+{{- $all = append $all (dict "key" (.root.Values.agent.readinessTaintKey | default "sluice.dev/agent-not-ready") "operator" "Exists") }}
 {{- end }}
 {{- with $all -}}
 tolerations: {{- toYaml . | nindent 0 }}

@@ -80,6 +80,9 @@ spec:
         - --namespace={{ .Release.Namespace }}
         {{- if .Values.agent.readinessTaint }}
         - --readiness-taint
+        {{- with .Values.agent.readinessTaintKey }}
+        - --readiness-taint-key={{ . }}
+        {{- end }}
         {{- end }}
         - --replica=$(SLUICE_POD).sluice-operator.{{ .Release.Namespace }}.svc:9443
         - --replicas={{ include "sluice.replicas" . }}

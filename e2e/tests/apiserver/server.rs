@@ -154,6 +154,7 @@ impl Server {
             .args(["--source", "kubernetes", "--namespace", NAMESPACE, "--readiness-taint", "--data"])
             .arg(&data);
         command.arg("--fleet").arg(&fleet).env("SLUICE_AGENTS_ON", "agent=meant");
+        command.env("SLUICE_READINESS_TAINT_KEY", super::taint::KEY);
         command.args(["--listen", &address, "--metrics", &metrics]);
         let process = Process::start("operator", self.directory.path(), command).unwrap();
         let ca = eventually(PATIENCE, || Ok(read(&data.join("pki/ca.crt")).filter(|_| connects(&address))));

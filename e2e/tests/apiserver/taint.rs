@@ -7,7 +7,8 @@ use super::agent::Agent;
 use super::server::{Operator, Server};
 use super::{AUDIENCE, PATIENCE};
 
-pub const KEY: &str = "sluice.dev/agent-not-ready";
+/// The cluster tests use the default key.
+pub const KEY: &str = "startup-taint.cluster-autoscaler.kubernetes.io/sluice";
 const LOST: &str = "node.kubernetes.io/unreachable:NoSchedule";
 
 fn taints(server: &Server) -> Vec<String> {

@@ -132,6 +132,18 @@ fn existing_ca() {
 }
 
 #[test]
+fn the_taint_can_have_another_key() {
+    let with_key = |key: &str| {
+        super::render(&["agent.readinessTaint=true", &format!("agent.readinessTaintKey={key:?}")])
+    };
+    let objects = with_key("example.com/starting").unwrap();
+    assert!(operator_has_argument(&objects, "--readiness-taint-key=example.com/starting"));
+    let text = format!("{objects:?}");
+    assert!(text.contains("\"example.com/starting\"") && !text.contains("\"sluice.dev/agent-not-ready\""));
+    assert!(with_key("starting:NoSchedule").is_err());
+}
+
+#[test]
 fn taint() {
     let objects = rendered("taint");
     let key = json!("sluice.dev/agent-not-ready");

@@ -28,7 +28,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::fleet_status::FleetStatus;
 
-const KEY: &str = "sluice.dev/agent-not-ready";
+pub const KEY: &str = "sluice.dev/agent-not-ready";
 /// Those of the cluster itself, on a node that its kubelet says nothing good of, or nothing at all.
 const LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 const ROUND: Duration = Duration::from_millis(500);
@@ -59,19 +59,21 @@ fn taints(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
 
-/// The ways to the API server.
+/// The taint's key, and the clients that read and write nodes.
 #[derive(Clone)]
-pub struct Clients {
+pub struct Settings {
+    pub key: String,
     pub watching: Client,
     /// Keeps its connections: thousands of nodes may come at once.
     pub writing: Client,
 }
 
-/// Keeps the taint of every node that has an agent, as long as it is polled.
-pub async fn reconcile(clients: Clients, fleet_status: watch::Receiver<Arc<FleetStatus>>) -> Infallible {
-    let api: Api<Node> = Api::all(clients.writing);
+/// Maintains the taint of every node that has an agent.
+pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<FleetStatus>>) -> Infallible {
+    let Settings { key, watching, writing } = settings;
+    let api: Api<Node> = Api::all(writing);
     let (store, writer) = reflector::store();
-    let nodes: Api<Node> = Api::all(clients.watching);
+    let nodes: Api<Node> = Api::all(watching);
     let watched = events(move || watcher(nodes.clone(), short_watches()), never());
     let mut watched = pin!(watched.modify(slim).reflect(writer));
     let mut rounds = interval(ROUND);
@@ -85,10 +87,10 @@ pub async fn reconcile(clients: Clients, fleet_status: watch::Receiver<Arc<Fleet
             },
             _ = rounds.tick() => {
                 let shown = fleet_status.borrow().clone();
-                for (node, tainted) in due(&store.state(), &shown, &written) {
+                for (node, tainted) in due(&key, &store.state(), &shown, &written) {
                     let (name, version) = (node.name_any(), node.resource_version().unwrap_or_default());
-                    match set(&api, &node, tainted).await {
-                        Ok(()) => tracing::info!(node = name, tainted, taint = KEY, "taint set"),
+                    match set(&api, &key, &node, tainted).await {
+                        Ok(()) => tracing::info!(node = name, tainted, taint = key, "taint set"),
                         // Somebody else wrote the node meanwhile; its watch tells.
                         Err(error) if is_conflict(&error) => {}
                         Err(error) => {
@@ -105,6 +107,7 @@ pub async fn reconcile(clients: Clients, fleet_status: watch::Receiver<Arc<Fleet
 }
 
 fn due(
+    key: &str,
     nodes: &[Arc<Node>],
     fleet_status: &FleetStatus,
     written: &BTreeMap<String, String>,
@@ -118,17 +121,17 @@ fn due(
         let name = node.name_any();
         let agent = fleet_status.nodes.get(&name)?;
         let wanted = is_wanted(node, agent, fleet_status.expected_plan(&name))?;
-        let is = taints(node).iter().any(|taint| taint.key == KEY);
+        let is = taints(node).iter().any(|taint| taint.key == key);
         let told = written.get(&name) != node.resource_version().as_ref();
         (is != wanted && told && (wanted || !is_open(agent, &filters))).then(|| (node.clone(), wanted))
     });
     due.take(BUDGET).collect()
 }
 
-/// Only over the version that was looked at: other taints of the list are others'.
-async fn set(api: &Api<Node>, node: &Node, tainted: bool) -> anyhow::Result<()> {
-    let others = taints(node).iter().filter(|taint| taint.key != KEY).cloned();
-    let own = Taint { key: KEY.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() };
+/// Fails if the node has changed since it was read, so that no other controller's taint is lost.
+async fn set(api: &Api<Node>, key: &str, node: &Node, tainted: bool) -> anyhow::Result<()> {
+    let others = taints(node).iter().filter(|taint| taint.key != key).cloned();
+    let own = Taint { key: key.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() };
     let all: Vec<Taint> = others.chain(tainted.then_some(own)).collect();
     let patch = json!({"metadata": {"resourceVersion": node.resource_version()}, "spec": {"taints": all}});
     let parameters =
@@ -219,7 +222,7 @@ mod tests {
             fleet_status.node_class.insert("a".into(), "class".into());
             fleet_status.class_plans.insert("class".into(), PLAN);
             assert_eq!(
-                due(&[Arc::new(new)], &fleet_status, &BTreeMap::new()).len(),
+                due(KEY, &[Arc::new(new)], &fleet_status, &BTreeMap::new()).len(),
                 usize::from(goes),
                 "{detail:?} {stage:?}"
             );
@@ -255,7 +258,7 @@ mod tests {
         fleet_status.nodes.insert("edge-1".to_owned(), Arc::new(agent(false, None)));
         let due = |written: &[(&str, &str)]| {
             let written = written.iter().map(|(node, version)| ((*node).to_owned(), (*version).to_owned()));
-            due(&nodes, &fleet_status, &written.collect()).len()
+            due(KEY, &nodes, &fleet_status, &written.collect()).len()
         };
         assert_eq!(due(&[]), 1, "a node without an agent is nobody's to taint");
         assert_eq!((due(&[("edge-1", "5")]), due(&[("edge-1", "4")])), (0, 1));

@@ -138,7 +138,7 @@ fn put_together(
         inbox: intake_sender,
         fleet_status,
         writer: Arc::new(StatusSink::Nowhere),
-        taint_clients: None,
+        taint: None,
         services: None,
         authority: world.authority.clone(),
     }

@@ -53,6 +53,7 @@ impl Operator {
             pod_ip: None,
             fleet: None,
             readiness_taint: false,
+            readiness_taint_key: None,
             services: Default::default(),
             agents_on: None,
             namespace: String::new(),

@@ -70,6 +70,7 @@ impl Trio {
             pod_ip: None,
             fleet: None,
             readiness_taint: false,
+            readiness_taint_key: None,
             services: Default::default(),
             agents_on: None,
             namespace: String::new(),
