@@ -5,6 +5,7 @@ mod facts;
 mod installation;
 mod network;
 mod outcome;
+mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -36,7 +37,7 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
 
 fn evaluate(facts: &Facts) -> Vec<Outcome> {
     type Checker = fn(&Facts) -> outcome::Judged;
-    let checks: [(_, Checker); 11] = [
+    let checks: [(_, Checker); 12] = [
         ("kubernetes", cluster::kubernetes),
         ("kernels", cluster::kernels),
         ("cni", network::cni),
@@ -46,8 +47,9 @@ fn evaluate(facts: &Facts) -> Vec<Outcome> {
         ("strict-arp", network::strict_arp),
         ("other-load-balancers", network::other_load_balancers),
         ("exclusion-label", cluster::exclusion_label),
-        ("storage", cluster::storage),
+        ("storage", storage::storage),
         ("pod-security", cluster::pod_security),
+        ("architecture", cluster::architecture),
     ];
     checks.into_iter().map(|(name, check)| Outcome::of(name, check(facts))).collect()
 }

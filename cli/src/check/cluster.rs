@@ -1,4 +1,4 @@
-//! Checks the cluster's versions, node labels, storage and Pod Security. No I/O.
+//! Checks the cluster's versions, architectures, node labels and Pod Security. No I/O.
 
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -10,7 +10,7 @@ const MIN_KUBERNETES: (u32, u32) = (1, 33);
 const MIN_KERNEL: (u32, u32) = (6, 1);
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
-const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+const ARCHITECTURE: &str = "kubernetes.io/arch";
 
 /// Reads the first two numbers of a version such as `v1.34.3-eks` or `6.1.0-18-amd64`.
 fn major_minor(version: &str) -> Option<(u32, u32)> {
@@ -51,6 +51,40 @@ pub fn kernels(facts: &Facts) -> Judged {
     }
 }
 
+/// Compares the nodes with the installed agents' selector, or with the chart's default.
+pub fn architecture(facts: &Facts) -> Judged {
+    let nodes = nodes(facts)?;
+    let agents = facts.daemon_sets.iter().flatten().find(|set| {
+        set.namespace().as_ref() == Some(&facts.namespace)
+            && set.labels().get("app.kubernetes.io/name").is_some_and(|name| name == "sluice")
+    });
+    let selected = agents.map_or(Some("amd64"), |agents| {
+        Some(
+            agents.spec.as_ref()?.template.spec.as_ref()?.node_selector.as_ref()?.get(ARCHITECTURE)?.as_str(),
+        )
+    });
+    let Some(selected) = selected else { return passed("the agents run on every architecture") };
+    let others = nodes.iter().filter_map(|node| {
+        let reported = || Some(&node.status.as_ref()?.node_info.as_ref()?.architecture);
+        let own = node.labels().get(ARCHITECTURE).or_else(reported)?;
+        (!own.is_empty() && own != selected).then(|| format!("{} ({own})", node.name_any()))
+    });
+    let others: Vec<String> = others.collect();
+    if others.is_empty() {
+        return passed(format!("every node is {selected}"));
+    }
+    problem(
+        if others.len() == nodes.len() { Verdict::Failed } else { Verdict::Warning },
+        format!(
+            "the chart runs Sluice only on {selected}, so these nodes get no agent: {}",
+            some_of(&others)
+        ),
+        format!(
+            "use images for their architecture, and change {ARCHITECTURE} in the Helm values agent.nodeSelector and operator.nodeSelector"
+        ),
+    )
+}
+
 pub fn exclusion_label(facts: &Facts) -> Judged {
     let nodes = nodes(facts)?;
     let excluded: Vec<String> =
@@ -74,46 +108,6 @@ fn nodes(facts: &Facts) -> Result<&[Node], String> {
     Some(&facts.nodes.as_ref()?[..])
         .filter(|nodes| !nodes.is_empty())
         .ok_or_else(|| "the cluster has no nodes".to_owned())
-}
-
-pub fn storage(facts: &Facts) -> Judged {
-    if facts.operator.as_ref()?.is_some() {
-        return claims(facts);
-    }
-    let classes = facts.storage_classes.as_ref()?;
-    if let Some(class) = classes
-        .iter()
-        .find(|class| class.annotations().get(DEFAULT_CLASS).is_some_and(|value| value == "true"))
-    {
-        return passed(format!("the default StorageClass is {}", class.name_any()));
-    }
-    let choice = match classes.iter().map(ResourceExt::name_any).collect::<Vec<_>>() {
-        names if names.is_empty() => "a new StorageClass".to_owned(),
-        names => format!("one of {}", some_of(&names)),
-    };
-    let fix = format!(
-        "set the Helm value operator.persistence.storageClass to {choice}, or to `-` for a volume that you create"
-    );
-    problem(Verdict::Warning, "there is no default StorageClass for the operator's 1 GiB volume", fix)
-}
-
-fn claims(facts: &Facts) -> Judged {
-    let claims = facts.claims.as_ref()?;
-    let unbound = claims
-        .iter()
-        .find(|claim| claim.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Bound"));
-    match unbound.map(ResourceExt::name_any) {
-        Some(name) => {
-            let fix = format!("run `kubectl describe pvc {name} -n {}` for the cause", facts.namespace);
-            problem(Verdict::Failed, format!("the claim {name} has no volume"), fix)
-        }
-        None if claims.is_empty() => problem(
-            Verdict::Warning,
-            "the operator has no volume, so each new pod needs `kubectl sluice recover`",
-            "install with the Helm value operator.persistence.enabled=true",
-        ),
-        None => passed("the operator's volumes are bound"),
-    }
 }
 
 pub fn pod_security(facts: &Facts) -> Judged {

@@ -33,6 +33,7 @@ fn healthy() -> Facts {
         felix: Ok(None),
         kube_proxy: Ok(Some(json!({"mode": ""}))),
         storage_classes: Ok(vec![object(class)]),
+        csi_drivers: Ok(Vec::new()),
         namespace_labels: Ok(Some(
             [("pod-security.kubernetes.io/enforce".into(), "privileged".into())].into(),
         )),
@@ -88,4 +89,35 @@ fn a_replacement_makes_the_leftover_settings_of_kube_proxy_irrelevant() {
     assert_eq!(not_passed(&facts), []);
     let messages: Vec<String> = evaluate(&facts).into_iter().map(|outcome| outcome.message).collect();
     assert_eq!(messages[2..4], ["Cilium", "Cilium's kube-proxy replacement"]);
+}
+
+#[test]
+fn nodes_of_another_architecture_are_reported_unless_the_agents_select_them() {
+    let with = |architectures: &[&str]| {
+        let nodes = architectures.iter().map(|name| node("6.1.0", json!({"kubernetes.io/arch": name})));
+        Facts { nodes: Ok(nodes.collect()), ..healthy() }
+    };
+    assert_eq!(not_passed(&with(&["amd64", "arm64"])), [("architecture", Verdict::Warning)]);
+    let mut facts = with(&["arm64"]);
+    assert_eq!(not_passed(&facts), [("architecture", Verdict::Failed)]);
+    facts.daemon_sets.as_mut().unwrap().push(object(json!({
+        "metadata": {"namespace": "sluice-system", "labels": {"app.kubernetes.io/name": "sluice"}},
+        "spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/arch": "arm64"}}}},
+    })));
+    assert_eq!(not_passed(&facts), []);
+}
+
+#[test]
+fn a_storage_class_without_its_driver_is_not_recommended() {
+    for (provisioner, is_default) in [("kubernetes.io/aws-ebs", "false"), ("ebs.csi.aws.com", "true")] {
+        let metadata = json!({"name": "gp2", "annotations": {"storageclass.kubernetes.io/is-default-class": is_default}});
+        let class = object(json!({"metadata": metadata, "provisioner": provisioner}));
+        let mut facts = Facts { storage_classes: Ok(vec![class]), ..healthy() };
+        let (verdict, message, fix) = storage::storage(&facts).unwrap();
+        assert_eq!(verdict, Verdict::Warning);
+        assert!(message.contains("ebs.csi.aws.com") && !fix.unwrap().contains("gp2"), "{message}");
+        facts.csi_drivers = Ok(vec![object(json!({"metadata": {"name": "ebs.csi.aws.com"}}))]);
+        let (_, message, fix) = storage::storage(&facts).unwrap();
+        assert!(!message.contains("driver") && fix.unwrap_or(message).contains("gp2"));
+    }
 }

@@ -1,0 +1,87 @@
+//! Checks that the operator can get its volume. No I/O.
+
+use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
+use kube::ResourceExt;
+
+use super::facts::Facts;
+use super::outcome::{Judged, Verdict, passed, problem, some_of};
+
+const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+/// Provisioners that Kubernetes no longer includes, with the CSI drivers that serve their classes.
+const MIGRATED: [(&str, &str); 7] = [
+    ("kubernetes.io/aws-ebs", "ebs.csi.aws.com"),
+    ("kubernetes.io/azure-disk", "disk.csi.azure.com"),
+    ("kubernetes.io/azure-file", "file.csi.azure.com"),
+    ("kubernetes.io/cinder", "cinder.csi.openstack.org"),
+    ("kubernetes.io/gce-pd", "pd.csi.storage.gke.io"),
+    ("kubernetes.io/portworx-volume", "pxd.portworx.com"),
+    ("kubernetes.io/vsphere-volume", "csi.vsphere.vmware.com"),
+];
+
+pub fn storage(facts: &Facts) -> Judged {
+    if facts.operator.as_ref()?.is_some() {
+        return claims(facts);
+    }
+    let classes = facts.storage_classes.as_ref()?;
+    let needs_drivers = classes.iter().any(|class| csi_driver(class).is_some());
+    let drivers = if needs_drivers { &facts.csi_drivers.as_ref()?[..] } else { &[] };
+    let usable = classes.iter().filter(|class| missing_driver(class, drivers).is_none());
+    let usable: Vec<String> = usable.map(ResourceExt::name_any).collect();
+    let choice = if usable.is_empty() {
+        "a new StorageClass".to_owned()
+    } else {
+        format!("one of {}", some_of(&usable))
+    };
+    let fix = format!(
+        "set the Helm value operator.persistence.storageClass to {choice}, or to `-` for a volume that you create"
+    );
+    let is_default =
+        |class: &&StorageClass| class.annotations().get(DEFAULT_CLASS).is_some_and(|value| value == "true");
+    // Kubernetes uses the newest of several default classes.
+    let default = classes.iter().filter(is_default).max_by_key(|class| class.creation_timestamp());
+    if let Some(class) = default.or(classes.first().filter(|_| usable.is_empty()))
+        && let Some(driver) = missing_driver(class, drivers)
+    {
+        let message = format!(
+            "the StorageClass {} needs the CSI driver {driver}, which is not registered",
+            class.name_any()
+        );
+        return problem(Verdict::Warning, message, format!("install that driver, or {fix}"));
+    }
+    match default {
+        Some(class) => passed(format!("the default StorageClass is {}", class.name_any())),
+        None => {
+            problem(Verdict::Warning, "there is no default StorageClass for the operator's 1 GiB volume", fix)
+        }
+    }
+}
+
+/// Returns `None` for other provisioners, such as `rancher.io/local-path`, because no object shows whether they run.
+fn csi_driver(class: &StorageClass) -> Option<&str> {
+    let name = class.provisioner.as_str();
+    let migrated = MIGRATED.iter().find(|(provisioner, _)| *provisioner == name).map(|(_, driver)| *driver);
+    migrated.or((!name.contains('/') && name.split(['.', '-']).any(|word| word == "csi")).then_some(name))
+}
+
+fn missing_driver<'a>(class: &'a StorageClass, drivers: &[CSIDriver]) -> Option<&'a str> {
+    csi_driver(class).filter(|name| drivers.iter().all(|driver| driver.name_any() != *name))
+}
+
+fn claims(facts: &Facts) -> Judged {
+    let claims = facts.claims.as_ref()?;
+    let unbound = claims
+        .iter()
+        .find(|claim| claim.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Bound"));
+    match unbound.map(ResourceExt::name_any) {
+        Some(name) => {
+            let fix = format!("run `kubectl describe pvc {name} -n {}` for the cause", facts.namespace);
+            problem(Verdict::Failed, format!("the claim {name} has no volume"), fix)
+        }
+        None if claims.is_empty() => problem(
+            Verdict::Warning,
+            "the operator has no volume, so each new pod needs `kubectl sluice recover`",
+            "install with the Helm value operator.persistence.enabled=true",
+        ),
+        None => passed("the operator's volumes are bound"),
+    }
+}
