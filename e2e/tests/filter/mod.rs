@@ -10,3 +10,4 @@ mod multicast;
 mod redirect;
 mod released_stores;
 mod shape;
+mod stacked;

@@ -371,7 +371,7 @@ fn make_dirs(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns a function from a packet's interface to the interface whose XDP program saw it. They differ for the member of a bond.
+/// Returns a function from a packet's interface to the interface whose XDP program saw it. See [`LocalInterface::members`].
 fn attached_interface(
     links: &BTreeMap<AttachPoint, Link>,
     interfaces: &[LocalInterface],
@@ -380,7 +380,10 @@ fn attached_interface(
         if links.contains_key(&(ingress, Hook::Xdp)) {
             return ingress;
         }
-        interfaces.iter().find(|bond| bond.members.contains(&ingress)).map_or(ingress, |bond| bond.ifindex)
+        interfaces
+            .iter()
+            .find(|upper| upper.members.contains(&ingress) && links.contains_key(&(upper.ifindex, Hook::Xdp)))
+            .map_or(ingress, |upper| upper.ifindex)
     }
 }
 

@@ -87,7 +87,7 @@ impl DriverError {
         };
         match self.cause() {
             Cause::NoNativeXdp => {
-                format!("{problem}; the driver has no native XDP, so use attach.mode Auto or Generic")
+                format!("{problem}; the driver has no native XDP, so only generic mode works")
             }
             Cause::Mtu => format!("{problem}; lower the MTU with `ip link set dev {interface} mtu BYTES`"),
             Cause::Lro => format!("{problem}; run `ethtool -K {interface} lro off`"),

@@ -61,6 +61,8 @@ pub mod reason {
     pub const NO_FLOW_EVIDENCE: &str = "NoFlowEvidence";
     /// A warning: the filter's `connection` identifies flows by their remote end alone.
     pub const COARSE_FLOW_MATCHING: &str = "CoarseFlowMatching";
+    /// A warning: the filter runs on a bridge, and does not see the frames that the bridge forwards.
+    pub const GUESTS_NOT_COVERED: &str = "GuestsNotCovered";
     /// A user has paused automatic dropping on this node.
     pub const PAUSED: &str = "Paused";
 }

@@ -126,15 +126,18 @@ impl Link {
         }
     }
 
-    /// Returns the reason if mode Auto has fallen back to generic XDP.
-    pub fn fallback(&self, wanted: AttachMode) -> Option<String> {
-        let fell_back = wanted == AttachMode::Auto && self.mode == LinkMode::Generic;
-        let earlier = || {
-            "it was attached in generic mode while attach.mode was Generic, or by an earlier run of the agent: to \
-             retry native mode, set attach.mode to Native and then back to Auto"
-                .into()
-        };
-        fell_back.then(|| self.fallback.clone().unwrap_or_else(earlier))
+    /// Returns the cause, the cost and the fix if mode Auto has fallen back to generic XDP.
+    pub fn fallback(&self, selection: &Selection) -> Option<String> {
+        (selection.attach == AttachMode::Auto && self.mode == LinkMode::Generic).then(|| {
+            let cause = self.fallback.as_deref().unwrap_or(
+                "it was attached in generic mode while attach.mode was Generic, or by an earlier run of the agent",
+            );
+            let fix = match &selection.interface.physical_ports[..] {
+                [] => format!("to retry native mode, run `bpftool link detach pinned {}` on the node", self.pin.display()),
+                ports => format!("for native mode, write interfaces: {{names: [{}]}}, which selects all of that traffic", ports.join(", ")),
+            };
+            format!("{cause}; generic XDP can double the CPU time of bulk TCP: {fix}")
+        })
     }
 
     /// Whether the interface was removed or the link was detached.

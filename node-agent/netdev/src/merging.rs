@@ -1,6 +1,7 @@
 //! Detects interfaces whose packets are merged by GRO before generic XDP sees them.
 
 use crate::Nic;
+use crate::stacking::lower_devices;
 
 /// Returns the commands that turn GRO off on the NICs below a bridge, bond or VLAN device. The kernel skips GRO only on the
 /// interface that has the program. `all` is every interface of the node.
@@ -17,15 +18,6 @@ pub fn merging_fix(nic: &Nic, all: &[Nic]) -> Option<String> {
     }
     commands.sort();
     (!commands.is_empty()).then(|| commands.join(" and "))
-}
-
-fn lower_devices<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
-    if !matches!(nic.driver.as_deref(), Some("bridge" | "bond")) && nic.vlan_parent.is_none() {
-        return Vec::new();
-    }
-    all.iter()
-        .filter(|other| other.controller == Some(nic.index) || nic.vlan_parent == Some(other.index))
-        .collect()
 }
 
 #[cfg(test)]

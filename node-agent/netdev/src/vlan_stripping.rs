@@ -1,6 +1,7 @@
 //! Detects interfaces whose VLAN tags are removed before XDP sees a frame.
 
 use crate::Nic;
+use crate::stacking::lower_devices;
 
 /// Returns the fix if XDP on `nic` does not find VLAN tags in the frame. A driver that does not report the offload is assumed
 /// to keep them. `all` is every interface of the node.
@@ -13,7 +14,7 @@ pub fn vlan_stripping_fix(nic: &Nic, all: &[Nic]) -> Option<String> {
         Some("bridge") => Some("select the bridge's ports instead".into()),
         // A bond's own flag has no effect: its members receive the frames.
         Some("bond") => {
-            let members = all.iter().filter(|member| member.controller == Some(nic.index));
+            let members = lower_devices(nic, all).into_iter();
             let commands: Vec<String> = members.filter_map(command).collect();
             (!commands.is_empty()).then(|| format!("run {}", commands.join(" and ")))
         }

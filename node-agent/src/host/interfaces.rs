@@ -5,7 +5,9 @@ use std::net::IpAddr;
 
 use sluice_abi::MAX_NODE_SET;
 use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
-use sluice_netdev::{Facts, Nic, NodeAddr, merging_fix, vlan_stripping_fix};
+use sluice_netdev::{
+    Facts, Nic, NodeAddr, delegates, is_bypassed, merging_fix, physical_ports, vlan_stripping_fix,
+};
 use sluice_plan::NodePlan;
 
 use crate::host::node_facts::{is_of_pod, of_services};
@@ -23,11 +25,17 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
             backend_addresses: held.map(|own| own.address).collect(),
             has_subnet: with_subnet.contains(&nic.index) && !is_local_switch(nic, &facts.nics),
             is_of_pod: is_of_pod(nic, &facts.addresses),
+            members: members(nic, facts).iter().map(|member| member.index).collect(),
             related: relations.remove(&nic.index).into_iter().flatten().collect(),
             ..interface(nic, &facts.nics, plan)
         }
     };
     facts.nics.iter().map(describe).collect()
+}
+
+/// Returns the other interfaces that run this one's XDP program. The interfaces of pods can share a MAC address and a program without that.
+pub fn members<'a>(nic: &Nic, facts: &'a Facts) -> Vec<&'a Nic> {
+    if is_of_pod(nic, &facts.addresses) { Vec::new() } else { delegates(nic, &facts.nics) }
 }
 
 /// Whether packets of other machines can arrive for this node on the interface.
@@ -101,7 +109,8 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         merging_fix: merging_fix(nic, all).filter(|_| balances),
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
-        members: bond_members(nic, all),
+        physical_ports: physical_ports(nic, all).iter().map(|port| port.name.clone()).collect(),
+        is_bypassed: is_bypassed(nic, all),
         ..LocalInterface::default()
     };
     LocalInterface { rejection: balancer_rejection(nic, &interface, plan), ..interface }
@@ -114,13 +123,6 @@ fn is_local_switch(nic: &Nic, all: &[Nic]) -> bool {
         Some("bridge") => members.all(|member| matches!(member.driver.as_deref(), Some("veth" | "tun"))),
         driver => driver == Some("openvswitch"),
     }
-}
-
-fn bond_members(nic: &Nic, all: &[Nic]) -> Vec<u32> {
-    if nic.driver.as_deref() != Some("bond") {
-        return Vec::new();
-    }
-    all.iter().filter(|other| other.controller == Some(nic.index)).map(|member| member.index).collect()
 }
 
 /// Rejects a balancer on a trunk whose NIC strips VLAN tags: the frames that it sends back out would lose their tag.
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_bond_receives_packets_under_the_indexes_of_its_members() {
+    fn a_bond_receives_packets_under_the_indexes_of_its_members_and_a_bridge_does_not() {
         let nic = |index, driver: &str, controller| Nic {
             index,
             driver: Some(driver.into()),

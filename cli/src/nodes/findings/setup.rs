@@ -30,7 +30,7 @@ fn generic_xdp(subject: &Subject<'_>) -> Option<Finding> {
     let (severity, fix) = match subject.has_xdp_feature("basic") {
         true => (
             Severity::Warning,
-            "check the policy's `attach.mode`; `kubectl sluice why` shows the driver's objection",
+            "unless a filter's `attach.mode` asks for it, `kubectl sluice why` shows the driver's objection and the fix",
         ),
         false => {
             (Severity::Note, "use a NIC with native XDP; `kubectl sluice why` shows the driver's objection")

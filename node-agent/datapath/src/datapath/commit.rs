@@ -22,7 +22,7 @@ use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
 use crate::readback::ReadBack;
 use crate::select::{AttachPoint, Conflict, Selection, missing};
 use crate::slots::SlotKey;
-use crate::{program, redirect_targets, root, sets};
+use crate::{interface_warnings, program, redirect_targets, root, sets};
 
 impl Datapath {
     /// Freezes the tables, reads every element back, and then swaps each interface's program in one
@@ -96,6 +96,7 @@ impl Datapath {
         self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
         let needs = mss_clamp::Needs::of(&staged.plan.balancers, &staged.interfaces, &self.node_maps.site);
         let mut policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.site.next_hops)?;
+        interface_warnings::add(&staged.plan, &staged.interfaces, &mut policies);
         let members: Vec<_> = staged.selections.iter().map(|(_, member)| member.clone()).collect();
         let facts = members.iter().filter_map(|member| member.program.facts().ok());
         let program = facts.max_by_key(|facts| facts.verified_instructions);

@@ -227,7 +227,7 @@ impl Datapath {
         let link = self.links.get(&selection.place());
         let attachment = link.and_then(|link| {
             let program_id = link.attached_id().ok()?;
-            Some(Attachment { program_id, mode: link.mode(), fallback: link.fallback(selection.attach) })
+            Some(Attachment { program_id, mode: link.mode(), fallback: link.fallback(selection) })
         });
         InterfaceOutcome {
             name: selection.interface.name.clone(),

@@ -35,8 +35,12 @@ pub struct LocalInterface {
     pub backend_addresses: Vec<IpAddr>,
     /// Indexes of the interfaces that carry the same packets: its bond or bridge, its members, its VLAN devices and their parent.
     pub related: Vec<u32>,
-    /// For a bond, the indexes of its members. A native XDP program on the bond sees the member as a packet's interface.
+    /// The members of a bond, or the virtual function of an Azure NIC. A native XDP program sees their indexes as a packet's interface.
     pub members: Vec<u32>,
+    /// For a bridge or a VLAN device, the names of the NICs and bonds below it.
+    pub physical_ports: Vec<String>,
+    /// A bridge forwards frames between its ports without passing them to this interface.
+    pub is_bypassed: bool,
     /// Set if a NIC setting makes the interface unsuitable for XDP.
     pub rejection: Option<InterfaceRejection>,
 }

@@ -77,7 +77,10 @@ fn auto_keeps_generic_mode_and_explains_how_to_switch() {
         apply(AttachMode::Generic);
         let note = apply(AttachMode::Auto).policies[0].notes[0].clone();
         assert_eq!(note.reason, "GenericFallback");
-        assert!(note.detail.contains("set attach.mode to Native and then back to Auto"), "{}", note.detail);
+        let advice = note.detail.split('`').nth(1).expect("the warning has a command");
+        world::command("sh", &["-c", advice]);
+        assert_eq!(apply(AttachMode::Auto).policies[0].notes, []);
+        apply(AttachMode::Generic);
         apply(AttachMode::Native);
         assert_eq!(apply(AttachMode::Auto).policies[0].notes, []);
     });
