@@ -13,8 +13,6 @@ use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 pub(super) const TCP_HEADER: u32 = 20;
 /// The first two words of the IPv4 header: no options, 40 bytes in all, and the flag Don't Fragment.
 const IPV4_START: [u32; 2] = [0x4500_0028u32.to_be(), 0x0000_4000u32.to_be()];
-/// A longer rest of the SYN is cut off. A shorter one stays behind the IP packet as padding, which saves a call.
-const MAX_PADDING: i32 = 24;
 
 /// Returns the verdict.
 #[unsafe(no_mangle)]
@@ -42,12 +40,12 @@ fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
     finish(frame, packet.length as i32 - (transport as u32 + TCP_HEADER) as i32)
 }
 
-/// Turns the frame around, and removes the `excess` bytes behind the new headers.
+/// Turns the frame around, and removes the `excess` bytes behind the new headers. Checksum offload would add them to the checksum.
 #[inline(always)]
 pub(super) fn finish(frame: Frame, excess: i32) -> Option<()> {
     frame.swap_macs()?;
     // SAFETY: the kernel provides a valid context, and no pointer into the frame is used afterwards.
-    (excess <= MAX_PADDING || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
+    (excess <= 0 || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
 }
 
 #[inline(always)]
@@ -62,6 +60,8 @@ pub(super) fn ipv6_header(syn: &Segment) -> [u64; 5] {
     [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]]
 }
 
+/// In generic mode, the reply inherits a SYN's request for checksum offload. The NIC then expects the sum of the pseudo-header in the
+/// checksum field. The window is chosen so that this sum is also the final checksum, which makes the reply valid with and without offload.
 #[inline(always)]
 pub(super) fn tcp_header(syn: &Segment) -> [u32; 5] {
     let (acknowledged, ports, flags) = (syn.cookie(period()), syn.ports.rotate_left(16), 5 << 28 | ACK << 16);
@@ -71,7 +71,7 @@ pub(super) fn tcp_header(syn: &Segment) -> [u32; 5] {
         + halves(syn.source[1])
         + halves(syn.destination[0])
         + halves(syn.destination[1]);
-    let sum =
-        addresses + (protocol::TCP + TCP_HEADER) as u64 + ports as u64 + acknowledged as u64 + flags as u64;
-    [ports, 0, acknowledged, flags, checksum(sum) << 16].map(u32::to_be)
+    let partial = checksum(addresses + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
+    let window = checksum(2 * partial as u64 + ports as u64 + acknowledged as u64 + flags as u64);
+    [ports, 0, acknowledged, flags | window, partial << 16].map(u32::to_be)
 }

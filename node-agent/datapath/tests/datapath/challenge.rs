@@ -61,6 +61,10 @@ fn cookie(syn: &[u8], reply: &[u8]) -> u32 {
         _ => panic!("{reply:02x?}"),
     };
     assert_eq!(tcp.checksum(), checksum.unwrap());
+    // A NIC with checksum offload sums from the TCP header to the end of the frame.
+    let summed = &reply[tcp.slice().as_ptr().addr() - reply.as_ptr().addr()..];
+    let offloaded = etherparse::checksum::Sum16BitWords::new().add_slice(summed).ones_complement();
+    assert_eq!(offloaded.to_be(), tcp.checksum());
     assert_eq!((tcp.source_port(), tcp.destination_port()), (443, opening.source_port()));
     assert!(tcp.ack() && !tcp.syn() && !tcp.rst() && tcp.payload().is_empty() && reply.len() <= syn.len());
     assert_eq!(reply[..6], syn[6..12]);
@@ -96,6 +100,16 @@ fn a_source_is_trusted_once_it_returns_the_cookie() {
                 .filter(|port| run(&frame(&segment(*port, SYN, 2))).0 == XdpAction::Pass)
                 .count() as u64;
             assert!((SYNS_PER_TRUSTED_SOURCE..1_000).contains(&passed), "{passed}");
+        }
+    });
+}
+
+#[test]
+fn the_rest_of_a_syn_does_not_spoil_an_offloaded_checksum() {
+    with_challenge(|run| {
+        let segment = [&segment(40_000, SYN, 1)[..], &[7; 20]].concat();
+        for syn in [V4.frame(&segment), V6.frame(&segment)] {
+            cookie(&syn, &run(&syn).1);
         }
     });
 }
