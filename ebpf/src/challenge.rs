@@ -3,6 +3,7 @@
 //! `docs/design/defences.md` explains the method. This file has the pipeline's stages, and `fast.rs` the fast path's.
 
 mod fast;
+mod permit;
 pub mod reply;
 mod segment;
 mod trust;

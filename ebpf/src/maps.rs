@@ -12,7 +12,7 @@ use sluice_abi::{
     NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
     SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample,
     SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, defence_word,
-    table,
+    reply, table,
 };
 
 use crate::balancer_scratch::Scratch;
@@ -142,6 +142,8 @@ pub static TRUSTED: Array<TrustedSource, { TRUSTED_SLOTS as usize }> = Array::ne
 pub static SOURCE_TOKENS: Array<FullAt, { NETWORK_BUCKETS as usize }> = Array::new();
 #[btf_map]
 pub static CLIENT_TOKENS: Array<FullAt, { CLIENT_BUCKETS as usize }> = Array::new();
+#[btf_map]
+pub static REPLIES: Array<reply::Row, { reply::ROWS as usize }> = Array::new();
 #[btf_map]
 pub static BUDGETS: Array<FullAt, { Budget::BUCKETS as usize }> = Array::new();
 #[btf_map]

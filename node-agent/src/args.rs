@@ -1,6 +1,7 @@
 //! Command-line arguments of `sluice-agent`.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -91,6 +92,10 @@ pub struct RunArgs {
     /// Interval between counter reports, such as 1s or 500ms
     #[arg(long, env = "SLUICE_REPORT_INTERVAL", default_value = "1s", value_parser = duration)]
     pub report_interval: Duration,
+    /// The most SYN challenges that this node sends; in a larger flood, new clients wait for their first retransmission
+    #[arg(long, env = "SLUICE_CHALLENGES_PER_SECOND", value_name = "NUMBER")]
+    #[arg(default_value_t = Config::DEFAULT_CHALLENGES_PER_SECOND)]
+    pub challenges_per_second: NonZeroU32,
     /// Do not announce VIPs and backend addresses with ARP or IPv6 neighbour discovery
     #[arg(long, env = "SLUICE_NO_LAYER2", value_parser = BoolishValueParser::new())]
     pub no_layer2: bool,
@@ -153,6 +158,7 @@ impl TryFrom<RunArgs> for Config {
             metrics: Some(args.metrics),
             set_prefixes: args.set_prefixes,
             report_interval: args.report_interval,
+            challenges_per_second: args.challenges_per_second,
             layer2: !args.no_layer2,
             arp_bursts: args.arp_bursts,
             bgp_passwords: args.bgp_passwords,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub struct Config {
     /// Most prefixes of all address sets together, IPv6 ones counted six times; by its memory if `None`.
     pub set_prefixes: Option<u64>,
     pub report_interval: Duration,
+    pub challenges_per_second: NonZeroU32,
     /// Announce VIPs and backend addresses with ARP and neighbour discovery.
     pub layer2: bool,
     /// Whether announcements may exceed the ARP rate that switches allow by default.
@@ -39,5 +41,6 @@ pub struct Config {
 
 impl Config {
     pub const DEFAULT_BGP_PASSWORDS: &str = "/etc/sluice/bgp";
+    pub const DEFAULT_CHALLENGES_PER_SECOND: NonZeroU32 = NonZeroU32::new(250_000).expect("it is not zero");
     pub const DEFAULT_ROUTE_TABLE: u32 = 5353;
 }

@@ -10,6 +10,7 @@ mod expiry;
 mod host_events;
 mod initial_state;
 mod owed_turns;
+mod replies;
 mod state;
 
 pub use channels::{Inputs, Outputs};
@@ -87,6 +88,7 @@ pub struct Engine {
     set_prefixes: u64,
     outputs: Outputs,
     steering: Steering,
+    replies: replies::Replies,
     /// The step of edits that is being put in force.
     span: Span,
 }
@@ -129,6 +131,7 @@ impl Engine {
             set_prefixes,
             outputs,
             steering,
+            replies: replies::Replies::default(),
             span: Span::none(),
         };
         engine.report_rollback();
@@ -248,10 +251,11 @@ impl Engine {
         self.outputs.telemetry.send_modify(|telemetry| telemetry.backends = counters::backends(found));
     }
 
-    /// Reads the node's facts anew; the former ones stay where that fails.
+    /// Reads the node's facts again. Keeps the previous ones if that fails.
     async fn refresh(&mut self) {
         let read = self.netlink.facts_with(&self.default_routes).await;
         self.facts_are_stale = read.is_err();
+        self.replies.fdb = None;
         match read {
             Ok(facts) => self.take_facts(facts),
             Err(error) => tracing::warn!(%error, "cannot read the node's kernel and NIC information"),
@@ -297,6 +301,7 @@ impl Engine {
             let (addresses, operators) = (&self.addresses, &self.operators[..]);
             self.steering.sync(&Node { plan, facts, interfaces, attached, addresses, operators }).await;
         }
+        self.sync_reply_sources().await;
         let mut now = self.applied.verdicts();
         self.steering.amend(&mut now);
         if let Some(plan) = now.resources.first_mut() {

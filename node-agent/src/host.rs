@@ -4,4 +4,5 @@ pub mod capabilities;
 pub mod interfaces;
 mod memory;
 pub mod node_facts;
+pub mod reply_sources;
 pub mod stacking;

@@ -50,6 +50,11 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     let store = Arc::new(store);
     let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
     let has_booted = !datapath.call(|datapath| datapath.has_links()).await?;
+    let budget = config.challenges_per_second;
+    datapath
+        .call(move |datapath| datapath.reply_limits().set_budget(budget))
+        .await?
+        .context("setting the budget of challenges")?;
     let netlink = Netlink::open()?;
     let facts = netlink.facts().await.context("reading this node's interfaces")?;
     let restored = restore(plan, &store, &datapath, (&netlink, &facts), &operators).await?;

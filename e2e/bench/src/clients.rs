@@ -90,6 +90,9 @@ impl Scenario {
         if !self.is_automatic {
             fleet.write_policy("defences.yaml", &defences())?;
         }
+        // The node challenges only the frames for its own MAC address.
+        let mac = sluice_e2e::packets::typical::MAC.map(|byte| format!("{byte:02x}")).join(":");
+        fleet.edges[0].netns.ip(&["link", "set", "eth0", "address", &mac])?;
         fleet.route_between_edges()?;
         fleet.edges[0].netns.ip(&["address", "add", &format!("{SERVER}/32"), "dev", "lo"])?;
         fleet.start()?;

@@ -61,3 +61,23 @@ fn a_filter_on_a_bridge_names_the_setting_that_covers_its_guests() {
     assert_eq!(fleet.wait_ready("web", 1, &status.hash, PATIENCE).unwrap().warnings, [""; 0]);
     assert!(!reaches(&fleet, NODE) && !reaches(&fleet, GUEST));
 }
+
+#[test]
+fn a_bridge_port_challenges_for_the_node_and_its_guest_but_not_for_a_neighbour() {
+    const NEIGHBOUR: u8 = 4;
+    let directory = tempfile::tempdir().unwrap();
+    let (fleet, _guest) = bridged_fleet("slsc", &directory);
+    let script = "ethtool -K to-edge-1 gro on; ip neighbour add 10.80.1.4 lladdr 02:00:00:00:00:04 dev to-edge-1
+        nft 'table ip seen { chain input { type filter hook input priority 0; tcp sport 443 tcp flags == ack counter drop; }; }'";
+    fleet.hub.run("sh", &["-ec", script]).unwrap();
+    assert_eventually("the guest's answer", PATIENCE, || reaches(&fleet, GUEST));
+    write_filter(&fleet, "{names: [eth0]}", "Challenge");
+    fleet.wait_ready("web", 1, "", PATIENCE).unwrap();
+    let is_challenged = |host| {
+        let counter = || fleet.hub.run("nft", &["list", "ruleset"]).unwrap();
+        let before = counter();
+        reaches(&fleet, host);
+        counter() != before
+    };
+    assert_eq!([NEIGHBOUR, NODE, GUEST].map(is_challenged), [false, true, true]);
+}

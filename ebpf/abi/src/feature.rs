@@ -78,13 +78,13 @@ features! {
     /// Some entry matches on `connection`. Such a plan also has [`Feature::Continuing`].
     Connections: Node 1 << 8, Handled, [Flows, FlowSummary, Defence, Retries, Attempts, Budgets, ClientTokens];
     /// Some entry challenges SYNs. Such a plan also has [`Feature::Continuing`].
-    Challenge: Node 1 << 9, Handled, [Retries, Attempts, Budgets, Trusted, SourceTokens];
+    Challenge: Node 1 << 9, Handled, [Retries, Attempts, Budgets, Trusted, Replies, SourceTokens];
     /// Another program may translate the node's ports, so the flow table also identifies flows by their remote end alone.
     RemoteEnds: Node 1 << 10, Handled, [Flows, FlowSummary];
     /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
     Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
-    Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Defence, Retries, Attempts, Budgets, Trusted, SourceTokens, ClientTokens];
+    Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Defence, Retries, Attempts, Budgets, Trusted, Replies, SourceTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
 }

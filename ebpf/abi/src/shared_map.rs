@@ -11,6 +11,7 @@ use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
+use crate::reply;
 use crate::retry::RETRY_SLOTS;
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
@@ -75,6 +76,7 @@ shared_maps! {
     SetFronts: "SET_FRONTS", "set_fronts", Always, of_maps(2 * SET_PLACES, &SET_FRONT_MAP), Full;
     SetLargeFronts: "LARGE_FRONTS", "set_large_fronts", Always, of_maps(2 * SET_PLACES, &SET_LARGE_FRONT_MAP), Full;
     Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
+    Replies: "REPLIES", "replies", Always, array::<reply::Row>(reply::ROWS), Full;
     /// The balancer's four maps take about 11 MiB.
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
     Handshakes: "HANDSHAKES", "handshakes", OnDemand, array::<u64>(MAX_HANDSHAKES), Full;

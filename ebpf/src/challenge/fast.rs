@@ -8,6 +8,7 @@ use aya_ebpf::bindings::xdp_md;
 use sluice_abi::REPLIES_PER_NETWORK;
 use sluice_abi::defence_result::UNDECIDED;
 
+use super::permit::take_permit;
 use super::reply::{TCP_HEADER, finish, ipv4_header, ipv6_header, tcp_header};
 use super::segment::Segment;
 use super::trust::Trust;
@@ -39,7 +40,9 @@ fn decide<const IS_V6: bool>(context: *mut xdp_md, headers: Headers) -> u32 {
     if trust.is_some_and(Trust::has_answered) || !attempt.is_dropped_at_once() {
         return UNDECIDED;
     }
-    if !bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>) {
+    if !bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>)
+        || take_permit(Frame::new(context).by(Access::FirstBuffer)).is_none()
+    {
         return XDP_DROP;
     }
     let syn = read();

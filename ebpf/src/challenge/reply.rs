@@ -4,6 +4,7 @@ use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_xdp_adjust_tail;
 
+use super::permit::take_permit;
 use super::segment::{ACK, Segment, period};
 use crate::constants::may_challenge;
 use crate::frame::{Access, Frame};
@@ -29,6 +30,7 @@ pub extern "C" fn send_challenge(context: *mut xdp_md, packet: *const Packet) ->
 
 #[inline(always)]
 fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
+    take_permit(frame)?;
     let (network, syn) = (packet.network as usize & 0x1f, Segment::of(packet));
     let transport = network + if syn.is_v6 { 40 } else { 20 };
     frame.write(transport, tcp_header(&syn))?;

@@ -1,17 +1,27 @@
 //! Warns of interfaces on which a filter runs, but does less than its user expects. No I/O.
 
+use std::collections::BTreeSet;
+
+use sluice_abi::EntryAction;
 use sluice_plan::{FilterPart, NodePlan};
 
+use crate::bpf::LinkMode;
 use crate::error::{Problem, reason};
+use crate::load::entries;
 use crate::outcome::PolicyOutcome;
 use crate::select::{LocalInterface, selects};
 
 /// `policies` begins with the plan's filters, in their order.
 pub fn add(plan: &NodePlan, all: &[LocalInterface], policies: &mut [PolicyOutcome]) {
-    for (filter, policy) in plan.filters.parts.iter().zip(policies) {
+    let challenging = challenging_filters(plan);
+    for (position, (filter, policy)) in plan.filters.parts.iter().zip(policies).enumerate() {
         for outcome in &policy.interfaces {
             let Some(interface) = all.iter().find(|one| one.ifindex == outcome.ifindex) else { continue };
             policy.notes.extend(bypassed(filter, interface, all));
+            let is_native = outcome.attachment.as_ref().is_some_and(|own| own.mode == LinkMode::Native);
+            if is_native && challenging.contains(&position) {
+                policy.notes.extend(withheld_challenges(interface));
+            }
         }
     }
 }
@@ -28,4 +38,21 @@ fn bypassed(filter: &FilterPart, interface: &LocalInterface, all: &[LocalInterfa
         );
         Problem::new(reason::GUESTS_NOT_COVERED, detail)
     })
+}
+
+/// Returns the positions of the protections, and of the filters with a Challenge rule.
+pub fn challenging_filters(plan: &NodePlan) -> BTreeSet<usize> {
+    let rules = entries(plan).filter(|entry| entry.action == EntryAction::Challenge as u8);
+    let protections =
+        (0..plan.filters.parts.len()).filter(|position| plan.filters.parts[*position].is_sampled());
+    rules.map(|entry| entry.filter.into()).chain(protections).collect()
+}
+
+fn withheld_challenges(interface: &LocalInterface) -> Option<Problem> {
+    let fix = interface.vlan_stripping_fix.as_ref().filter(|_| interface.loses_vlan_tags)?;
+    let detail = format!(
+        "interface {} sends no challenges, because they would lose their VLAN tag; challenged clients wait a second: {fix}",
+        interface.name
+    );
+    Some(Problem::new(reason::VLAN_TAGS_STRIPPED, detail))
 }

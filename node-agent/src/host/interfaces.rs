@@ -11,6 +11,7 @@ use sluice_netdev::{
 use sluice_plan::NodePlan;
 
 use crate::host::node_facts::{is_of_pod, of_services};
+use crate::host::stacking::loses_vlan_tags;
 
 /// The kernel's limit on the depth of stacked devices.
 const MAX_NESTING: usize = 8;
@@ -25,6 +26,7 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
             backend_addresses: held.map(|own| own.address).collect(),
             has_subnet: with_subnet.contains(&nic.index) && !is_local_switch(nic, &facts.nics),
             is_of_pod: is_of_pod(nic, &facts.addresses),
+            loses_vlan_tags: loses_vlan_tags(nic, facts),
             members: members(nic, facts).iter().map(|member| member.index).collect(),
             related: relations.remove(&nic.index).into_iter().flatten().collect(),
             ..interface(nic, &facts.nics, plan)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sluice_netdev::{Facts, Nic};
+use sluice_netdev::{Facts, Nic, vlan_stripping_fix};
 
 /// Adds the VLAN devices, bonds and bridges that are stacked on these interfaces, at any depth.
 pub fn with_upper_devices(facts: &Facts, mut indexes: BTreeSet<u32>) -> BTreeSet<u32> {
@@ -20,4 +20,10 @@ pub fn top_controller<'a>(facts: &'a Facts, nic: &'a Nic) -> &'a Nic {
     let is_switch = |upper: &&Nic| matches!(upper.driver.as_deref(), Some("bond" | "bridge" | "team"));
     let chain = std::iter::successors(Some(nic), |nic| facts.nic(nic.controller?).filter(is_switch));
     chain.take(facts.nics.len()).last().unwrap_or(nic)
+}
+
+/// Whether the interface strips the tags of VLAN devices on itself, or on its bond or bridge.
+pub fn loses_vlan_tags(nic: &Nic, facts: &Facts) -> bool {
+    let chain = std::iter::successors(Some(nic), |nic| facts.nic(nic.controller?));
+    chain.take(facts.nics.len()).any(|nic| nic.vlan_devices) && vlan_stripping_fix(nic, &facts.nics).is_some()
 }

@@ -12,6 +12,7 @@ use sluice_plan::{NodePlan, StandbyDefence};
 use super::Datapath;
 use crate::armed::{ArmedMaps, KernelRule, widened};
 use crate::error::{Context, Result};
+use crate::replies::ReplyLimits;
 use crate::select::selects;
 use crate::sets;
 use crate::slots::SlotKey;
@@ -53,6 +54,10 @@ impl Datapath {
         let rules: Vec<_> = rules.iter().filter_map(|rule| self.kernel_rule(&current.plan, rule)).collect();
         let maps = ArmedMaps { rules: table.as_fd(), exemptions: exemptions.as_fd() };
         maps.write(&rules, open_ports, since_boot()? + LEASE).context(|| "arming the standby defences".into())
+    }
+
+    pub fn reply_limits(&self) -> ReplyLimits<'_> {
+        ReplyLimits(self.pinned.replies.as_fd())
     }
 
     /// Whether the address is one of the node's own, and no VIP.

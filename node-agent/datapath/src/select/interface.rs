@@ -29,6 +29,8 @@ pub struct LocalInterface {
     pub merging_fix: Option<String>,
     /// Instructions for disabling VLAN tag stripping, if tags are removed before XDP sees a frame.
     pub vlan_stripping_fix: Option<String>,
+    /// It carries VLANs and strips their tags, so a reply from native XDP would leave in the wrong VLAN.
+    pub loses_vlan_tags: bool,
     /// The driver offers a stripped VLAN tag as XDP metadata.
     pub has_vlan_metadata: bool,
     /// The plan's backend addresses that it holds, including those of its VLAN devices.

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use etherparse::{NetSlice, SlicedPacket, TransportSlice};
-use sluice_abi::{Counted, REPLIES_PER_NETWORK, SYNS_PER_TRUSTED_SOURCE};
+use sluice_abi::{Counted, REPLIES_PER_NETWORK, SYNS_PER_TRUSTED_SOURCE, SharedMap};
+use sluice_datapath::ReplyLimits;
+use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_policy::{Action, Filter, Match, PortRange};
 
@@ -139,6 +141,39 @@ fn forged_syns_cannot_flood_a_network_with_challenges() {
             "{replies}"
         );
         assert_eq!(from(114, 1), XdpAction::Tx);
+    });
+}
+
+#[test]
+fn a_node_challenges_from_its_own_mac_within_its_budget_and_still_admits_retries() {
+    world::run(|world| {
+        let [ingress, other] = ["eth0", "eth1"].map(|name| world.veth(name).ifindex);
+        let plan =
+            compile(&[filter("edge", &["eth0"], vec![rule("all", Action::Challenge, Match::default())])]);
+        for without_fast_path in [false, true] {
+            let loaded = load(
+                &plan,
+                &LoadSpec { without_fast_path, has_test_clock: true, ..LoadSpec::everything(&plan) },
+            )
+            .unwrap();
+            let limits = ReplyLimits(loaded.shared(SharedMap::Replies).unwrap());
+            limits.set_budget(1_000.try_into().unwrap()).unwrap();
+            limits.set_sources(&[(ingress, [2, 0, 0, 0, 0, 1])]).unwrap();
+            let run = |network: u8, host: u8, ingress| {
+                let mut frame = V4.frame(&segment(40_000, SYN, 1));
+                frame[..6].copy_from_slice(&[2, 0, 0, 0, 0, host]);
+                frame[26..30].copy_from_slice(&[198, 18, network, 1]);
+                loaded.run_live(&frame, ingress).unwrap().0
+            };
+            loaded.set_clock(Duration::from_secs(1_000)).unwrap();
+            assert_eq!((0..100).filter(|network| run(*network, 1, ingress) == XdpAction::Tx).count(), 21);
+            loaded.set_clock(Duration::from_secs(1_001)).unwrap();
+            assert_eq!(run(99, 1, ingress), XdpAction::Pass);
+            assert_eq!(
+                [run(200, 2, ingress), run(201, 1, other), run(202, 1, ingress)],
+                [XdpAction::Drop, XdpAction::Drop, XdpAction::Tx]
+            );
+        }
     });
 }
 

@@ -1,0 +1,76 @@
+//! Finds the MAC addresses from which an interface may send challenges. No I/O.
+//!
+//! A challenge has its SYN's destination as its source. A switch floods some frames for other hosts, and would learn from a reply
+//! that those hosts are behind this node's port.
+
+use sluice_datapath::ReplySource;
+use sluice_netdev::{Facts, FdbEntry, Nic, vlan_stripping_fix};
+
+use super::interfaces::members;
+use super::stacking::{loses_vlan_tags, with_upper_devices};
+
+/// A bridge puts untagged frames into this VLAN by default.
+const DEFAULT_VLAN: u16 = 1;
+
+/// Returns the node's own addresses on `nic`, and then those of its guests. Only generic XDP keeps a stripped VLAN tag in a reply.
+pub fn reply_sources(nic: &Nic, is_native: bool, facts: &Facts, fdb: &[FdbEntry]) -> Vec<ReplySource> {
+    if is_native && loses_vlan_tags(nic, facts) {
+        return Vec::new();
+    }
+    let ports = [vec![nic], members(nic, facts)].concat();
+    let stack = with_upper_devices(facts, [nic.index].into());
+    let own = stack
+        .iter()
+        .filter_map(|index| facts.nic(*index))
+        .chain(ports[1..].iter().copied())
+        .filter_map(|own| own.mac);
+    let strips_tags = is_native && vlan_stripping_fix(nic, &facts.nics).is_some();
+    let guests = fdb.iter().filter(|entry| match entry.bridge {
+        _ if strips_tags && entry.vlan > DEFAULT_VLAN => false,
+        Some(bridge) => bridge != nic.index && stack.contains(&bridge) && !stack.contains(&entry.port),
+        None => stack.contains(&entry.port),
+    });
+    let macs = own.chain(guests.map(|guest| guest.mac));
+    macs.flat_map(|mac| ports.iter().map(move |port| (port.index, mac))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interface_replies_for_the_node_and_its_guests_unless_it_would_lose_their_vlan() {
+        let nic = |index: u8, controller| Nic {
+            index: index.into(),
+            mac: Some([index; 6]),
+            controller,
+            ..Nic::default()
+        };
+        let mut facts = Facts {
+            nics: vec![nic(2, Some(4)), nic(4, None), nic(6, Some(4)), nic(8, None)],
+            ..Facts::default()
+        };
+        let (neighbour, guest, tagged_guest, macvlan) = (10, 12, 14, 16);
+        let fdb = [
+            (neighbour, 2, Some(4), 0),
+            (guest, 6, Some(4), 0),
+            (tagged_guest, 6, Some(4), 7),
+            (macvlan, 4, None, 0),
+        ]
+        .map(|(mac, port, bridge, vlan)| FdbEntry { mac: [mac; 6], port, bridge, vlan });
+        let macs = |facts: &Facts, position: usize, is_native| -> Vec<u8> {
+            reply_sources(&facts.nics[position], is_native, facts, &fdb)
+                .iter()
+                .map(|(_, mac)| mac[0])
+                .collect()
+        };
+        let all = [2, 4, guest, tagged_guest, macvlan];
+        assert_eq!(macs(&facts, 0, true), all);
+        assert_eq!(macs(&facts, 1, false), [4, macvlan]);
+        facts.nics[0].vlan_stripping = Some(true);
+        assert_eq!(macs(&facts, 0, true), [2, 4, guest, macvlan]);
+        facts.nics[1].vlan_devices = true;
+        assert!(macs(&facts, 0, true).is_empty());
+        assert_eq!(macs(&facts, 0, false), all);
+    }
+}
