@@ -132,6 +132,7 @@ fn agent_config(
         set_prefixes: None,
         report_interval: Duration::from_secs(1),
         challenges_per_second: sluice_agent::Config::DEFAULT_CHALLENGES_PER_SECOND,
+        take_turns: sluice_datapath::TakeTurns::Never,
         layer2: true,
         arp_bursts: false,
         route_table: Some(sluice_agent::Config::DEFAULT_ROUTE_TABLE),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, Parser, Subcommand};
+use sluice_datapath::TakeTurns;
 use sluice_telemetry::{LevelArgs, TelemetryArgs};
 
 use crate::Config;
@@ -92,6 +93,9 @@ pub struct RunArgs {
     /// Interval between counter reports, such as 1s or 500ms
     #[arg(long, env = "SLUICE_REPORT_INTERVAL", default_value = "1s", value_parser = duration)]
     pub report_interval: Duration,
+    /// Wait for this node's turn before a first attach or a last detach: auto (if the driver may reset the link), always or never
+    #[arg(long, env = "SLUICE_ATTACH_IN_TURNS", value_name = "WHEN", default_value = "auto", value_parser = take_turns)]
+    pub attach_in_turns: TakeTurns,
     /// The most SYN challenges that this node sends; in a larger flood, new clients wait for their first retransmission
     #[arg(long, env = "SLUICE_CHALLENGES_PER_SECOND", value_name = "NUMBER")]
     #[arg(default_value_t = Config::DEFAULT_CHALLENGES_PER_SECOND)]
@@ -159,6 +163,7 @@ impl TryFrom<RunArgs> for Config {
             set_prefixes: args.set_prefixes,
             report_interval: args.report_interval,
             challenges_per_second: args.challenges_per_second,
+            take_turns: args.attach_in_turns,
             layer2: !args.no_layer2,
             arp_bursts: args.arp_bursts,
             bgp_passwords: args.bgp_passwords,
@@ -187,6 +192,15 @@ pub fn wait(text: &str) -> Result<Duration, String> {
 fn duration(text: &str) -> Result<Duration, String> {
     let long_enough = wait(text).ok().filter(|duration| *duration >= Duration::from_millis(100));
     long_enough.ok_or_else(|| format!("`{text}` is not an interval of 100ms or more: write 1s or 500ms"))
+}
+
+fn take_turns(text: &str) -> Result<TakeTurns, &'static str> {
+    match text {
+        "auto" => Ok(TakeTurns::Auto),
+        "always" => Ok(TakeTurns::Always),
+        "never" => Ok(TakeTurns::Never),
+        _ => Err("write auto, always or never"),
+    }
 }
 
 fn route_table(text: &str) -> Result<u32, String> {

@@ -6,6 +6,8 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use sluice_datapath::TakeTurns;
+
 /// All that an agent must be told.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -26,6 +28,7 @@ pub struct Config {
     /// Most prefixes of all address sets together, IPv6 ones counted six times; by its memory if `None`.
     pub set_prefixes: Option<u64>,
     pub report_interval: Duration,
+    pub take_turns: TakeTurns,
     pub challenges_per_second: NonZeroU32,
     /// Announce VIPs and backend addresses with ARP and neighbour discovery.
     pub layer2: bool,

@@ -9,6 +9,7 @@ mod drift;
 mod expiry;
 mod host_events;
 mod initial_state;
+mod link_resets;
 mod owed_turns;
 mod replies;
 mod state;
@@ -89,6 +90,7 @@ pub struct Engine {
     outputs: Outputs,
     steering: Steering,
     replies: replies::Replies,
+    turn: Option<link_resets::TurnRequest>,
     /// The step of edits that is being put in force.
     span: Span,
 }
@@ -132,6 +134,7 @@ impl Engine {
             outputs,
             steering,
             replies: replies::Replies::default(),
+            turn: None,
             span: Span::none(),
         };
         engine.report_rollback();
@@ -169,7 +172,9 @@ impl Engine {
                 }
                 Ok(()) = inputs.last_heartbeat.changed() => {
                     let at = *inputs.last_heartbeat.borrow_and_update();
+                    let granted = *inputs.granted_turn.borrow();
                     self.on_heartbeat(at).await?;
+                    self.advance_turn(granted, at).await?;
                 }
                 () = sleep_until(silence_ends.unwrap_or_else(Instant::now)), if silence_ends.is_some() => {
                     self.on_confirm_timeout().await?;
@@ -285,8 +290,9 @@ impl Engine {
     }
 
     async fn publish(&mut self) {
-        let awaits_confirmation =
-            self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());
+        self.update_turn_request().await;
+        let awaits_confirmation = self.turn.is_some()
+            || self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());
         self.outputs.applied.send_replace(AppliedVersion { awaits_confirmation, ..self.applied.version() });
         self.publish_verdicts().await;
         self.publish_facts();
@@ -305,6 +311,7 @@ impl Engine {
         let mut now = self.applied.verdicts();
         self.steering.amend(&mut now);
         if let Some(plan) = now.resources.first_mut() {
+            plan.turn_request = self.turn.as_ref().map_or(0, |request| request.id);
             plan.on_trial = matches!(self.confirmation, Some(Confirmation::Pending { .. }));
         }
         self.outputs.verdicts.send_if_modified(|verdicts| {

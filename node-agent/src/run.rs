@@ -139,6 +139,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (health, found) = watch::channel(Vec::new());
     let (sampling_port, sampling) = watch::channel(v1::SampleRequest::default());
     let (heard_port, last_heartbeat) = watch::channel(Instant::now());
+    let (turn_port, granted_turn) = watch::channel(None);
     let (samples, samples_port) = mpsc::channel(SAMPLE_BATCHES);
     let (flows, flows_port) = mpsc::channel(SAMPLE_BATCHES);
     let (sampler_stats, sampler) = watch::channel(SamplerStats::default());
@@ -178,6 +179,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             reapply,
             health: found,
             last_heartbeat,
+            granted_turn,
             are_mitigations_needed: mitigations_port,
             report_interval: config.report_interval,
             watchdog: watchdog.clone(),
@@ -208,6 +210,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             network,
             sampling: sampling_port,
             last_heartbeat: heard_port,
+            granted_turn: turn_port,
             samples: samples_port,
             flows: flows_port,
             capture,

@@ -17,6 +17,7 @@ pub mod mitigations;
 mod rejected_edits;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -28,7 +29,7 @@ use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
 use sluice_index::{Desired, Index, Snapshot};
 use sluice_plan::{Epoch, encode};
-use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, Successors};
+use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, Successors, Turns};
 use sluice_status::{JOINING_MS, NodeRegistry};
 use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, watch};
@@ -54,6 +55,7 @@ use agent_events::is_join;
 use handovers::Handovers;
 use known_nodes::KnownNodes;
 use rejected_edits::RejectedEdits;
+use turns::TurnQueue;
 
 /// The view follows what agents say, but not sooner than this after the last,
 const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(5);
@@ -111,6 +113,7 @@ pub struct Reconciler {
     known_nodes: KnownNodes,
     rejected_edits: RejectedEdits,
     handovers: Handovers,
+    turns: TurnQueue,
     feeds: FeedManager,
     mitigations: Mitigations,
     watchdog: Watchdog,
@@ -179,6 +182,7 @@ impl Reconciler {
             known_nodes,
             rejected_edits: RejectedEdits::default(),
             handovers: Handovers::default(),
+            turns: TurnQueue::new(Arc::unwrap_or_clone(committed.blob().unwrap_or_default())),
             feeds: FeedManager::default(),
             mitigations,
             watchdog,
@@ -333,6 +337,9 @@ impl Reconciler {
         if !self.fleet_plan.drains.is_empty() || committed.blobs.contains_key(AllDrains::KEY) {
             blobs.extend([self.fleet_plan.drains.entry()]);
         }
+        if !self.turns.granted.0.is_empty() || committed.blobs.contains_key(Turns::KEY) {
+            blobs.extend([self.turns.granted.entry()]);
+        }
         blobs.extend(mitigations);
         blobs.extend(self.changes.blob(&self.fleet_plan, &committed));
         let command = Command::PutFleet {
@@ -397,7 +404,7 @@ impl Reconciler {
             .fold(self.published_at + MAX_STATUS_INTERVAL, Instant::min)
     }
 
-    /// Publishes the fleet status and advances the rollouts. Returns true if a new plan is due.
+    /// Publishes the fleet status and advances the rollouts and the turns. Returns true if a new plan is due.
     fn publish_status(&mut self) -> bool {
         let (begun, at) = (Instant::now(), Timestamps::now());
         let now = at.monotonic;
@@ -407,6 +414,8 @@ impl Reconciler {
             self.lapses = lapses;
         }
         let epoch = self.leadership.raft().state().borrow().epoch;
+        let have_turns_changed = self.turns.advance(&self.registry);
+        self.registry.turn_holders = self.turns.granted.0.keys().cloned().collect();
         let seen = self.expected.rollouts.observations(&self.registry, now);
         let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
         shown.addresses = self.addresses.clone();
@@ -436,7 +445,7 @@ impl Reconciler {
             .min();
         self.published_at = Instant::now();
         self.publish_took = self.published_at - begun;
-        moved || have_backends_changed
+        moved || have_backends_changed || have_turns_changed
     }
 }
 

@@ -19,7 +19,7 @@ fn what_an_agent_says_is_where_the_version_before_has_it() {
         ("says-want", Said::Want(Want { nonce: 1, hashes: vec![hash("shard-worse")] })),
         ("says-verdicts", Said::Verdicts(verdicts())),
         ("says-report", Said::Report(report())),
-        ("says-heartbeat", Said::Heartbeat(Heartbeat { at: 27 })),
+        ("says-heartbeat", Said::Heartbeat(Heartbeat { at: 27, granted_turn: None })),
         ("says-samples", Said::Samples(samples())),
     ] {
         let message = AgentMessage { kind: Some(kind) };
@@ -35,7 +35,7 @@ fn what_an_operator_says_is_where_the_version_before_has_it() {
     let go_away = GoAway { reason: "i".into(), retry_after_ms: 35, others: vec!["j:1".into()] };
     for (name, kind) in [
         ("hears-shards", Heard::Shards(Shards { shards: vec![shard] })),
-        ("hears-heartbeat", Heard::Heartbeat(Heartbeat { at: 33 })),
+        ("hears-heartbeat", Heard::Heartbeat(Heartbeat { at: 33, granted_turn: None })),
         ("hears-sample", Heard::Sample(SampleRequest { for_ms: 34, traffic: false })),
         ("hears-go-away", Heard::GoAway(go_away)),
         ("hears-say-again", Heard::SayAgain(SayAgain {})),
@@ -134,6 +134,7 @@ fn verdicts() -> Verdicts {
     let verdict = |(key, hash): (&str, Vec<u8>)| ResourceVerdict {
         lost: false,
         on_trial: false,
+        turn_request: 0,
         key: key.to_owned(),
         hash,
         stage: VerdictStage::Programmed.into(),

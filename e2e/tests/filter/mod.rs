@@ -11,3 +11,4 @@ mod redirect;
 mod released_stores;
 mod shape;
 mod stacked;
+mod turns;

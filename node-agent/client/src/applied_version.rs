@@ -20,7 +20,7 @@ pub struct AppliedVersion {
     pub schema: Schema,
     /// The certificate of the key that signed the resources.
     pub signer: Vec<u8>,
-    /// The plan is rolled back unless contact with the operator confirms it.
+    /// The node needs heartbeats soon, to confirm its plan or to get its turn to reset a link.
     pub awaits_confirmation: bool,
 }
 

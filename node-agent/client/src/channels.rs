@@ -39,6 +39,8 @@ pub struct ClientChannels {
     /// The time of the operator's last heartbeat. Only heartbeats prove contact with a quorum, because a partitioned replica
     /// still sends other messages.
     pub last_heartbeat: watch::Sender<Instant>,
+    /// The last heartbeat's `granted_turn`. It is set before `last_heartbeat` changes.
+    pub granted_turn: watch::Sender<Option<u64>>,
     /// Drop samples. Batches that were queued for a previous stream are discarded.
     pub samples: mpsc::Receiver<v1::SampleBatch>,
     /// Batches that wait while there is no stream are discarded, because the operator would count them as current.

@@ -155,6 +155,7 @@ impl FakeAgent {
             link: link_sender,
             received: received.clone(),
             sent: sent.clone(),
+            granted_turn: watch::Sender::new(None),
             last_heartbeat: watch::Sender::new(tokio::time::Instant::now()),
             network: Arc::default(),
             sampling: watch::Sender::default(),

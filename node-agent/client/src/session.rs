@@ -138,7 +138,10 @@ impl<'a> Session<'a> {
                         Some(In::Shards(shards)) => self.shards(shards).await?,
                         Some(In::SayAgain(_)) => self.resync(),
                         Some(In::GoAway(go_away)) => return Ok(CloseReason::GoAway(go_away)),
-                        Some(In::Heartbeat(_)) => _ = self.channels.last_heartbeat.send_replace(Instant::now()),
+                        Some(In::Heartbeat(heartbeat)) => {
+                            self.channels.granted_turn.send_replace(heartbeat.granted_turn);
+                            self.channels.last_heartbeat.send_replace(Instant::now());
+                        }
                         None => {}
                     }
                 }
@@ -170,7 +173,7 @@ impl<'a> Session<'a> {
                 _ = report.tick(), if self.pending => self.report().await?,
                 () = sleep_until(next_beat) => {
                     (beat, part) = ((Instant::now(), now_ms()), 1.0);
-                    self.send(Out::Heartbeat(v1::Heartbeat { at: now_ms() })).await?;
+                    self.send(Out::Heartbeat(v1::Heartbeat { at: now_ms(), granted_turn: None })).await?;
                     if self.disk_space_freed().await {
                         return Ok(CloseReason::DiskSpaceFreed);
                     }

@@ -8,6 +8,7 @@ mod exclusion;
 mod flow_evidence;
 mod flow_recording;
 mod images;
+mod link_resets;
 mod loaded_program;
 mod pause;
 mod set_audit;
@@ -17,6 +18,7 @@ mod swap;
 mod traffic_sampling;
 
 pub use drift::Drift;
+pub use link_resets::TakeTurns;
 pub use stage::Staged;
 pub use standby::StandbyRule;
 
@@ -85,6 +87,7 @@ pub struct Datapath {
     pinned: PinnedMaps,
     links: BTreeMap<AttachPoint, Link>,
     rejected_modes: BTreeMap<AttachPoint, RejectedMode>,
+    resets: link_resets::LinkResets,
     excluded: ExcludedFilters,
     marks: Marks,
     mark_headroom: MarkHeadroom,
@@ -159,6 +162,7 @@ impl Datapath {
             pinned,
             links,
             rejected_modes: BTreeMap::new(),
+            resets: link_resets::LinkResets::default(),
             marks,
             mark_headroom,
             sets: KernelSets::new(),

@@ -63,6 +63,8 @@ pub mod reason {
     pub const COARSE_FLOW_MATCHING: &str = "CoarseFlowMatching";
     /// A warning: the filter runs on a bridge, and does not see the frames that the bridge forwards.
     pub const GUESTS_NOT_COVERED: &str = "GuestsNotCovered";
+    /// The attach waits for the node's turn to reset its link.
+    pub const PENDING: &str = "Pending";
     /// A user has paused automatic dropping on this node.
     pub const PAUSED: &str = "Paused";
 }
@@ -95,6 +97,8 @@ pub enum Error {
     InterfaceMissing { interface: String },
     #[error("no interface of this node matches {selection}: change spec.interfaces or spec.nodeSelector")]
     NothingSelected { selection: String },
+    #[error("interface {interface} waits for the node's turn, because attaching can reset its link")]
+    AwaitsTurn { interface: String },
     #[error("interface {interface}: {detail}")]
     InterfaceRefused { interface: String, reason: String, detail: String },
     #[error(
@@ -204,6 +208,7 @@ impl Error {
             Error::NoPrivilege { .. } => reason::NO_PRIVILEGE,
             Error::InterfaceMissing { .. } | Error::NothingSelected { .. } => reason::INTERFACE_MISSING,
             Error::InterfaceRefused { reason, .. } => reason,
+            Error::AwaitsTurn { .. } => reason::PENDING,
             Error::NoEthernet { .. } => reason::NO_ETHERNET,
             Error::ForeignProgram { .. } | Error::Dispatcher { .. } | Error::OtherSluice { .. } => {
                 reason::FOREIGN_PROGRAM

@@ -209,6 +209,18 @@ impl Link {
         if attached.is_some() { Ok(()) } else { self.update(root.fd(), old) }
     }
 
+    /// Stops filtering at XDP, but leaves the driver a program.
+    pub fn pass_everything(&mut self) -> Result<()> {
+        if let Some(root) = self.attached_root() {
+            root.clear()?;
+        } else {
+            let root = Root::load_empty()?;
+            self.update(root.fd(), None)?;
+            self.root = Some(root);
+        }
+        self.ensure_pinned()
+    }
+
     fn update(&self, new: BorrowedFd<'_>, old: Option<BorrowedFd<'_>>) -> Result<()> {
         bpf::link_update(self.fd.as_fd(), new, old)
             .context(|| format!("replacing the expected program of {}", self.pin.display()))

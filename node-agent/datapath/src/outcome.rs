@@ -30,7 +30,7 @@ pub struct Applied {
     pub took: Duration,
 }
 
-/// An interface that at least one policy selects.
+/// An interface that a policy selects, or that waits to be detached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InterfaceOutcome {
     pub name: String,
@@ -40,6 +40,13 @@ pub struct InterfaceOutcome {
     pub attachment: Option<Attachment>,
     /// The reason why the plan is not active on this interface. Any previous program keeps running.
     pub problem: Option<Problem>,
+}
+
+impl InterfaceOutcome {
+    /// Whether the plan becomes active here in the node's turn.
+    pub fn is_waiting(&self) -> bool {
+        self.problem.as_ref().is_some_and(|problem| problem.reason == reason::PENDING)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

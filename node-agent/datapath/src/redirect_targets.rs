@@ -34,7 +34,10 @@ pub fn closed(
     // The interface's facts may have been read before Sluice attached its program.
     let opened = |ifindex: u32| all.iter().any(|outcome| outcome.ifindex == ifindex && is_in_driver(outcome));
     let closed = interfaces.iter().filter(|interface| {
-        used.contains(&interface.ifindex) && interface.forwards == Some(false) && !opened(interface.ifindex)
+        used.contains(&interface.ifindex)
+            && interface.forwards == Some(false)
+            && !opened(interface.ifindex)
+            && !all.iter().any(|outcome| outcome.ifindex == interface.ifindex && outcome.is_waiting())
     });
     // A Service's tunnel check fails there, and the node then hands the packets to its own kube-proxy.
     let discarding = interfaces.iter().filter(|interface| {

@@ -29,10 +29,14 @@ pub struct Root {
 impl Root {
     /// Loads a root that jumps to `target`.
     pub fn load(target: BorrowedFd<'_>) -> Result<Root> {
-        let (program, slot) = load_root()?;
-        let root = Root::new(program, slot).context(|| "querying the root program".into())?;
+        let root = Root::load_empty()?;
         root.set_target(target)?;
         Ok(root)
+    }
+
+    pub fn load_empty() -> Result<Root> {
+        let (program, slot) = load_root()?;
+        Root::new(program, slot).context(|| "querying the root program".into())
     }
 
     /// Opens the root of the link with this pin, if it has one.
@@ -66,6 +70,10 @@ impl Root {
     pub fn set_target(&self, program: BorrowedFd<'_>) -> Result<()> {
         bpf::update(self.slot.as_fd(), &0u32.to_ne_bytes(), &program.as_raw_fd().to_ne_bytes())
             .context(|| "writing the slot of the root program".into())
+    }
+
+    pub fn clear(&self) -> Result<()> {
+        bpf::remove_inner(self.slot.as_fd(), 0).context(|| "emptying the slot of the root program".into())
     }
 
     pub fn is_pinned(&self, link_pin: &Path) -> bool {

@@ -66,6 +66,16 @@ pub fn is_bypassed(nic: &Nic, all: &[Nic]) -> bool {
     is_any(nic, &["bridge"]) && lower.len() > 1 || lower.iter().any(|lower| is_bypassed(lower, all))
 }
 
+/// Whether the first native XDP program, or the removal of the last, may interrupt the link. Every device on a bus is assumed to do
+/// that, unless it is virtio or has no native XDP.
+pub fn resets_link(nic: &Nic, all: &[Nic]) -> bool {
+    members(nic, all).into_iter().chain([nic]).any(|port| {
+        port.details.device.is_some()
+            && !is_any(port, &["virtio_net"])
+            && port.xdp_features.is_none_or(|features| features.native())
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,6 +104,20 @@ mod tests {
         );
         assert_eq!(all.each_ref().map(|nic| is_bypassed(nic, &all)), [false, false, true, false, true]);
         assert!(physical_ports(&all[2], &all[2..]).is_empty());
+    }
+
+    #[test]
+    fn unknown_hardware_and_its_bond_are_assumed_to_reset_the_link() {
+        let mut all = [
+            nic(2, "new_driver", Some(4)),
+            nic(3, "virtio_net", None),
+            nic(4, "bond", None),
+            nic(5, "veth", None),
+        ];
+        for nic in &mut all[..2] {
+            nic.details.device = Some(crate::BusDevice { bus: "pci".into(), address: "0000:01:00.0".into() });
+        }
+        assert_eq!(all.each_ref().map(|nic| resets_link(nic, &all)), [true, false, true, false]);
     }
 
     #[test]

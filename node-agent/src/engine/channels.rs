@@ -24,6 +24,8 @@ pub struct Inputs {
     pub health: watch::Receiver<Vec<Health>>,
     /// When the operator said something last.
     pub last_heartbeat: watch::Receiver<Instant>,
+    /// The request that the last heartbeat granted. `None` if the operator is too old to give turns.
+    pub granted_turn: watch::Receiver<Option<u64>>,
     /// True while the plan's mitigations drop a flood that the node does not want.
     pub are_mitigations_needed: watch::Receiver<bool>,
     pub report_interval: Duration,

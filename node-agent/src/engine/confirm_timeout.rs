@@ -90,12 +90,18 @@ impl Engine {
         })
     }
 
-    /// A heartbeat of the operator came at this moment.
+    /// Handles a heartbeat that arrived at `at`.
     pub(super) async fn on_heartbeat(&mut self, at: Instant) -> anyhow::Result<()> {
         if at < self.settled {
             return Ok(());
         }
         match &self.confirmation {
+            // A plan that is not attached yet cannot have cut the node off, so its timeout starts again.
+            Some(Confirmation::Pending { former, .. }) if self.awaits_turn() => {
+                let until = now() + self.confirm_timeout_ms();
+                self.confirmation = Some(Confirmation::Pending { until, former: former.clone() });
+                return Ok(());
+            }
             Some(Confirmation::Pending { .. }) => {
                 self.set_confirmation(None);
                 self.forget_shards().await?;

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use sluice_abi::MAX_NODE_SET;
 use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
 use sluice_netdev::{
-    Facts, Nic, NodeAddr, delegates, is_bypassed, merging_fix, physical_ports, vlan_stripping_fix,
+    Facts, Nic, NodeAddr, delegates, is_bypassed, merging_fix, physical_ports, resets_link,
+    vlan_stripping_fix,
 };
 use sluice_plan::NodePlan;
 
@@ -112,6 +113,7 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
         physical_ports: physical_ports(nic, all).iter().map(|port| port.name.clone()).collect(),
+        resets_link: resets_link(nic, all),
         is_bypassed: is_bypassed(nic, all),
         ..LocalInterface::default()
     };

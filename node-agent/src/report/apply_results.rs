@@ -1,6 +1,6 @@
 //! Converts the result of applying a plan into protobuf messages for the operator.
 
-use sluice_datapath::{Applied, InterfaceOutcome, PolicyOutcome, Problem, ProgramFacts};
+use sluice_datapath::{Applied, InterfaceOutcome, PolicyOutcome, Problem, ProgramFacts, reason};
 use sluice_plan::{Epoch, Hash};
 use sluice_proto::v1::{self, VerdictStage};
 use sluice_proto::{PLAN, set_key};
@@ -73,10 +73,14 @@ fn refused(key: String, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
     }
 }
 
-/// A policy is programmed only where nothing is in its way on any interface that it selects.
+/// A policy is programmed if it runs on every interface that it selects. It is accepted while it only waits for the node's turn.
 fn policy(outcome: &PolicyOutcome) -> v1::PolicyVerdict {
-    let first = outcome.problems.first();
-    let stage = if first.is_some() { VerdictStage::Rejected } else { VerdictStage::Programmed };
+    let first = outcome.problems.iter().min_by_key(|problem| problem.reason == reason::PENDING);
+    let stage = match first {
+        None => VerdictStage::Programmed,
+        Some(problem) if problem.reason == reason::PENDING => VerdictStage::Accepted,
+        Some(_) => VerdictStage::Rejected,
+    };
     let details: Vec<_> = outcome.problems.iter().map(|problem| problem.detail.as_str()).collect();
     let note = |note: &Problem| v1::Note { reason: note.reason.clone(), detail: note.detail.clone() };
     v1::PolicyVerdict {

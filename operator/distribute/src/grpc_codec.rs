@@ -140,7 +140,7 @@ mod tests {
     }
 
     fn heartbeat(at: i64) -> AgentMessage {
-        AgentMessage { kind: Some(Word::Heartbeat(Heartbeat { at })) }
+        AgentMessage { kind: Some(Word::Heartbeat(Heartbeat { at, granted_turn: None })) }
     }
 
     /// Decodes the frames, and returns each message with the buffer capacity that remains after it.

@@ -9,6 +9,7 @@ use sluice_plan::Epoch;
 use sluice_proto::v1::agent_message::Kind as Word;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{AgentMessage, GoAway, Heartbeat, Hello, SayAgain, ServerMessage, Update};
+use sluice_raft::Turns;
 use sluice_telemetry::{step, traceparent};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -44,11 +45,15 @@ struct Owed {
 }
 
 impl Owed {
-    fn next(&mut self, clock: fn() -> SystemTime) -> Option<Kind> {
+    fn next(&mut self, shared: &Shared, node: &str) -> Option<Kind> {
         if std::mem::take(&mut self.say_again) {
             return Some(Kind::SayAgain(SayAgain {}));
         }
-        std::mem::take(&mut self.heartbeat).then(|| Kind::Heartbeat(Heartbeat { at: unix_millis(clock) }))
+        std::mem::take(&mut self.heartbeat).then(|| {
+            let turns = shared.state.borrow().blob::<Turns>().unwrap_or_default();
+            let granted_turn = Some(turns.0.get(node).copied().unwrap_or(0));
+            Kind::Heartbeat(Heartbeat { at: unix_millis(shared.clock), granted_turn })
+        })
     }
 }
 
@@ -240,7 +245,7 @@ async fn follow(
             () = capture.changed(node) => {}
             room = outgoing.reserve(), if due || owed.say_again || owed.heartbeat || capture.is_due() || sync.owes_shards() => {
                 let room = room.map_err(|_| End::Gone)?;
-                if let Some(word) = owed.next(shared.clock).or_else(|| capture.next(node).map(Kind::Capture)) {
+                if let Some(word) = owed.next(shared, node).or_else(|| capture.next(node).map(Kind::Capture)) {
                     room.send(message(word));
                     continue;
                 }

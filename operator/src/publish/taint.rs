@@ -52,7 +52,7 @@ fn is_wanted(node: &Node, agent: &NodeState, expected: Option<Hash>) -> Option<b
 
 /// Whether one of these filters is in the node's plan and not on every interface that it selects.
 fn is_open(agent: &NodeState, filters: &BTreeSet<&str>) -> bool {
-    agent.policies.rejected().any(|uid| filters.contains(uid))
+    agent.policies.unenforced().any(|uid| filters.contains(uid))
 }
 
 fn taints(node: &Node) -> &[Taint] {

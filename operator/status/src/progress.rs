@@ -2,6 +2,7 @@
 
 pub(crate) mod diagnose;
 pub(crate) mod rollout;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -42,6 +43,8 @@ pub struct NodeCounts {
     pub failing: Vec<(String, String, String)>,
     /// Warnings from the nodes that enforce the object, by reason.
     pub notes: BTreeMap<String, NodeNote>,
+    /// A remark on the nodes that wait for their turn to attach, or an empty string.
+    pub turns: String,
     pub dropped_packets: u64,
     pub dropped_per_second: f64,
     pub oversize: u64,
@@ -91,7 +94,7 @@ impl NodeProgress {
 }
 
 pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> NodeCounts {
-    let mut state = NodeCounts::default();
+    let mut state = NodeCounts { turns: turns::remark(input, registry, now), ..NodeCounts::default() };
     if input.expired_at().is_some() {
         state.count_expired(&input.uid, registry, now);
     }

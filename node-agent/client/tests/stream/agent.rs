@@ -171,6 +171,7 @@ impl Agent {
             sent: Arc::default(),
             network: Arc::default(),
             sampling: sampling_port,
+            granted_turn: watch::Sender::new(None),
             last_heartbeat: heard_port,
             samples: samples_port,
         };

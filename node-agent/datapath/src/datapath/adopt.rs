@@ -24,7 +24,12 @@ impl Datapath {
     /// its load parameters is kept, without a load or a link update. Other programs are replaced.
     pub fn adopt(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<Applied> {
         self.recognise(plan, interfaces)?;
-        self.apply(plan, interfaces)
+        // A node that has booted enforces at once. An agent that has only restarted finds its programs, even if they were not attached.
+        let had_turn = self.resets.has_turn;
+        self.resets.has_turn |= self.programs.is_empty() && self.links.is_empty();
+        let applied = self.apply(plan, interfaces);
+        self.resets.has_turn = had_turn;
+        applied
     }
 
     /// Assigns load parameters to each pinned program whose read-back matches them.

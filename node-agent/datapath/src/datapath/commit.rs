@@ -28,6 +28,7 @@ impl Datapath {
     /// Freezes the tables, reads every element back, and then swaps each interface's program in one
     /// step. After an error, the previous plan stays active on all interfaces.
     pub fn commit(&mut self, staged: Staged) -> Result<Applied> {
+        self.resets.is_new_plan = self.plan_hash() != Some(staged.hash);
         // Attribute the unmarked packets so far to the running programs, before they are replaced.
         let looked = self.find_unmarked();
         let read_back = tracing::info_span!("read-back");
@@ -90,7 +91,7 @@ impl Datapath {
         &mut self,
         staged: Staged,
         read_back: Option<ReadBack>,
-        outcomes: Vec<InterfaceOutcome>,
+        mut outcomes: Vec<InterfaceOutcome>,
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
         self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
@@ -123,7 +124,7 @@ impl Datapath {
         self.sets = staged.sets;
         self.altered.clear();
         self.offered.clear();
-        self.detach_all_but(&keep)?;
+        self.retire_links(&keep, &mut outcomes)?;
         self.marks.retain(&marking)?;
         // The recorder must run first, so it attaches last.
         if let Err(error) = self.clamp.follow(&needs, egress_filter(&self.links)) {
@@ -143,15 +144,6 @@ impl Datapath {
         let sets = self.sets.iter().map(|(name, set)| (name.clone(), set.outcome())).collect();
         let (interfaces, loaded) = (outcomes, staged.loaded);
         Ok(Applied { read_back, interfaces, policies, sets, program, ns_per_packet, loaded, took })
-    }
-
-    fn detach_all_but(&mut self, keep: &BTreeSet<AttachPoint>) -> Result<()> {
-        let gone: Vec<AttachPoint> =
-            self.links.keys().copied().filter(|place| !keep.contains(place)).collect();
-        for link in gone.iter().filter_map(|place| self.links.remove(place)).collect::<Vec<_>>() {
-            link.detach()?;
-        }
-        Ok(())
     }
 
     /// Keeps the programs of the active plan, and older ones that still run on an interface that rejected the new one.

@@ -166,7 +166,9 @@ impl Datapath {
                 Drift::InterfaceGone { interface }
             });
         };
-        if self.programs.iter().all(|member| member.program.id() != program_id) {
+        if !self.resets.idle.contains(&link.place())
+            && self.programs.iter().all(|member| member.program.id() != program_id)
+        {
             return Some(Drift::OtherProgram { interface, program_id });
         }
         if !link.is_pinned() {

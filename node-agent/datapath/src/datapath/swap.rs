@@ -111,6 +111,9 @@ impl Datapath {
                 self.swap_link(selection, member, undo)?;
                 not_moved
             }
+            None if self.must_wait(selection) => {
+                Some(Error::AwaitsTurn { interface: interface.name.clone() })
+            }
             None => {
                 let attached = self.attach(selection, target(selection, member));
                 undo.extend(attached.is_ok().then(|| Undo::Detach(selection.place())));
@@ -200,6 +203,10 @@ impl Datapath {
         // While an upper interface has a program, a detached program could not be reattached in either mode.
         if bpf::is_below_program(member.program.fd(), selection.interface.ifindex) {
             let error = Error::BelowProgram { interface: selection.interface.name.clone() };
+            return Ok(self.outcome(selection, Some(Problem::from(&error))));
+        }
+        if self.must_wait(selection) {
+            let error = Error::AwaitsTurn { interface: selection.interface.name.clone() };
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
         }
         let running = self.previous(selection.place());

@@ -43,6 +43,8 @@ pub struct LocalInterface {
     pub physical_ports: Vec<String>,
     /// A bridge forwards frames between its ports without passing them to this interface.
     pub is_bypassed: bool,
+    /// The first native XDP program, or the removal of the last, may interrupt the link.
+    pub resets_link: bool,
     /// Set if a NIC setting makes the interface unsuitable for XDP.
     pub rejection: Option<InterfaceRejection>,
 }

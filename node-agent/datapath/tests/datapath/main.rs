@@ -22,6 +22,7 @@ mod gso;
 mod jumbo;
 mod kernel;
 mod limits;
+mod link_resets;
 mod marks;
 mod modes;
 mod pins;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sluice_netdev::{Facts, Nic, Ring, Sriov, VirtualFunction};
+use sluice_netdev::{Facts, Nic, Ring, Sriov, VirtualFunction, resets_link};
 use sluice_proto::v1;
 
 use crate::host::interfaces::{below_vlans, is_outward};
@@ -58,6 +58,7 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
         advertised_speed_mbps: details.advertised_speed_mbps.unwrap_or(0),
         bus_address: details.device.as_ref().map(|device| device.address.clone()).unwrap_or_default(),
         controller: controller.map(|controller| controller.name.clone()).unwrap_or_default(),
+        resets_link: resets_link(nic, &facts.nics),
         has_vlan_devices: nic.vlan_devices,
         max_channels: details.max_channels,
         rx_ring: ring(details.rx_ring),

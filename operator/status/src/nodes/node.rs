@@ -53,6 +53,8 @@ pub struct NodeState {
     pub plan: Option<(Hash, VerdictStage)>,
     /// The start of a pending commit-confirm, in milliseconds. The node may still roll back anything that it applied since then.
     pub unconfirmed_since: Option<i64>,
+    /// The id of the node's request for a turn to reset its links, or 0.
+    pub turn_request: u64,
     /// The size and cost of the node's largest program.
     pub program: Option<v1::ProgramSize>,
     /// The hash, reason and detail of the last rejected plan.

@@ -21,10 +21,13 @@ impl PolicyResults {
         self.at(uid).map(|index| &self.verdicts[index])
     }
 
-    /// Returns the uids of the rejected policies.
-    pub fn rejected(&self) -> impl Iterator<Item = &str> {
-        let refused = self.verdicts.iter().filter(|verdict| verdict.stage() == VerdictStage::Rejected);
-        refused.map(|verdict| verdict.uid.as_str())
+    /// Returns the uids of the policies that are rejected, or that wait for the node's turn to attach.
+    pub fn unenforced(&self) -> impl Iterator<Item = &str> {
+        let open = self
+            .verdicts
+            .iter()
+            .filter(|verdict| matches!(verdict.stage(), VerdictStage::Rejected | VerdictStage::Accepted));
+        open.map(|verdict| verdict.uid.as_str())
     }
 
     pub fn since(&self, uid: &str) -> Option<i64> {

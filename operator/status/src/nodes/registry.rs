@@ -29,6 +29,8 @@ pub struct NodeRegistry {
     nodes: BTreeMap<String, Arc<NodeState>>,
     interner: ResultInterner,
     sums: Sums,
+    /// The nodes that have the turn to reset their links.
+    pub turn_holders: Vec<String>,
 }
 
 impl NodeRegistry {
@@ -167,6 +169,8 @@ impl NodeRegistry {
         let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return };
         node.last_seen = now;
         node.reported = true;
+        let requests = verdicts.resources.iter().map(|resource| resource.turn_request);
+        node.turn_request = requests.max().unwrap_or(0);
         let epoch = verdicts.epoch.map(Epoch::from);
         // The results list every resource that is enforced or rejected.
         let named: BTreeSet<&str> = verdicts.resources.iter().map(|resource| resource.key.as_str()).collect();

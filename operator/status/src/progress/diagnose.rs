@@ -177,6 +177,9 @@ fn on_the_node(asked: &DiagnoseInput, expected: &Expected, node: &NodeState) -> 
 }
 
 fn on_its_way(expected: &Expected, node: &NodeState) -> String {
+    if node.turn_request != 0 {
+        return "the node waits for its turn to attach, because that can reset its link".to_owned();
+    }
     let has = match &node.plan {
         Some((plan, _)) => format!("the agent last confirmed plan {}", plan.short()),
         None => "the agent has not confirmed a plan yet".to_owned(),

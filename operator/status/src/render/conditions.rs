@@ -169,7 +169,7 @@ fn enforcing(input: &StatusInput, state: &NodeCounts) -> String {
 }
 
 fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, String) {
-    let programmed = enforcing(input, state);
+    let programmed = enforcing(input, state) + &state.turns;
     let worst = state
         .failing
         .first()

@@ -1,0 +1,64 @@
+//! Asks the leader for a turn to reset the node's links, and ends the turn once they work again.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use super::{Engine, SETTLE};
+use crate::plan::schedule::now;
+
+pub(super) struct TurnRequest {
+    /// A grant names it, so that an old grant cannot answer a new request.
+    pub id: u64,
+    /// `None` until the node has used its turn. It then has the changed interfaces that were up before.
+    changed: Option<BTreeSet<u32>>,
+}
+
+impl Engine {
+    /// Opens a request if an interface waits, and withdraws an unused one if none does.
+    pub(super) async fn update_turn_request(&mut self) {
+        let is_needed = !self.waiting_interfaces().await.is_empty();
+        let kept = self.turn.take().filter(|request| is_needed || request.changed.is_some());
+        self.turn = kept
+            .or_else(|| is_needed.then(|| TurnRequest { id: now().unsigned_abs().max(1), changed: None }));
+    }
+
+    pub(super) fn awaits_turn(&self) -> bool {
+        self.turn.as_ref().is_some_and(|request| request.changed.is_none())
+    }
+
+    /// Handles a heartbeat that arrived at `at`. An operator that gives no turns lets every node go ahead.
+    pub(super) async fn advance_turn(&mut self, granted: Option<u64>, at: Instant) -> anyhow::Result<()> {
+        match &self.turn {
+            Some(TurnRequest { id, changed: None }) if granted.is_none_or(|granted| granted == *id) => {
+                self.use_turn(*id).await?
+            }
+            Some(TurnRequest { changed: Some(changed), .. }) if at >= self.settled => {
+                if changed.iter().filter_map(|index| self.facts.nic(*index)).any(|nic| !nic.up) {
+                    return Ok(());
+                }
+                tracing::info!("the links work after the node's turn");
+                self.turn = None;
+            }
+            _ => return Ok(()),
+        }
+        self.publish().await;
+        Ok(())
+    }
+
+    async fn use_turn(&mut self, id: u64) -> anyhow::Result<()> {
+        let mut changed = self.waiting_interfaces().await;
+        tracing::info!(interfaces = ?changed, "the node has its turn to attach or detach, which can reset these links");
+        changed.retain(|index| self.facts.nic(*index).is_some_and(|nic| nic.up));
+        self.datapath.call(|datapath| datapath.set_has_turn(true)).await?;
+        self.reapply().await?;
+        self.datapath.call(|datapath| datapath.set_has_turn(false)).await?;
+        self.turn = Some(TurnRequest { id, changed: Some(changed) });
+        self.settled = Instant::now() + SETTLE;
+        Ok(())
+    }
+
+    async fn waiting_interfaces(&self) -> BTreeSet<u32> {
+        self.datapath.call(|datapath| datapath.waiting_interfaces().clone()).await.unwrap_or_default()
+    }
+}
