@@ -2,6 +2,7 @@
 
 mod cluster;
 mod facts;
+mod first_attach;
 mod installation;
 mod network;
 mod outcome;
@@ -26,6 +27,7 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
     let facts = Facts::read(&client, &connection.namespace).await?;
     let mut outcomes = evaluate(&facts);
     outcomes.extend(installation::check(connection, &facts).await);
+    outcomes.push(Outcome::of("first-attach", first_attach::check(connection, &facts).await));
     match args.output {
         Output::Json | Output::Yaml => print_structured(&json!({"checks": outcomes}), args.output)?,
         Output::Table | Output::Wide => print(&outcomes)?,
