@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use sluice_datapath::{Applied, Datapath, Problem, State};
+use sluice_datapath::{Applied, Datapath, Problem, State, reason};
 use sluice_netdev::{Facts, Netlink};
 use sluice_plan::NodePlan;
 use tokio::time::timeout;
@@ -79,7 +79,8 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
 fn log_problems(applied: &Applied) {
     for outcome in &applied.policies {
         let (kind, name) = (&outcome.policy.kind, &outcome.policy.name);
-        for Problem { reason, detail } in &outcome.problems {
+        let failures = outcome.problems.iter().filter(|problem| problem.reason != reason::PENDING);
+        for Problem { reason, detail } in failures {
             tracing::error!(reason, "{kind}/{name} of the stored plan is not fully enforced: {detail}");
         }
     }
