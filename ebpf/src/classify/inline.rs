@@ -5,7 +5,8 @@ use core::ptr::read_volatile;
 
 use sluice_abi::{Counted, EntryAction, Feature, MAX_STRAIGHT, Straight, kind, tests};
 
-use super::{DROP, NO_ENTRY, PASS, decision, nothing};
+use super::{DROP, NO_ENTRY, PASS, decision, drops, nothing};
+use crate::barrier::computed;
 use crate::constants::{enabled, straight};
 use crate::count::count;
 use crate::packet::connection::ESTABLISHED;
@@ -21,22 +22,25 @@ pub extern "C" fn classify_among_few(packet: *mut Packet) -> u64 {
     if !enabled(Feature::Straight) {
         return nothing();
     }
-    decide(packet)
+    let Some((slot, decision)) = decide(packet) else { return nothing() };
+    count(packet, slot as u32, if drops(decision) { Counted::Drop } else { Counted::Pass });
+    decision
 }
 
+/// Returns the counter slot and the decision of the first entry that matches.
 #[inline(always)]
-fn decide(packet: &Packet) -> u64 {
+fn decide(packet: &Packet) -> Option<(u64, u64)> {
     macro_rules! first_of {
         ($($index:literal)*) => { $(
             let entry = straight::<$index>();
             if matches(packet, entry) {
-                return decided(packet, entry);
+                return Some(decided(entry));
             }
         )* };
     }
     const { assert!(MAX_STRAIGHT == 32) };
     first_of!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31);
-    nothing()
+    None
 }
 
 /// Reads a field of the entry so that the verifier knows its value and the compiler does not.
@@ -120,10 +124,10 @@ fn is_between(port: u32, first: u32, last: u32, later: bool) -> bool {
     (port >= first && port <= last) || (later && port == FIELD_LATER)
 }
 
+/// The barriers keep the reads with their entry, where the loader can replace them with constants.
 #[inline(always)]
-fn decided(packet: &Packet, entry: *const Straight) -> u64 {
-    let drops = constant!(entry, action) == EntryAction::Drop as u8;
-    let (verdict, counted) = if drops { (DROP, Counted::Drop) } else { (PASS, Counted::Pass) };
-    count(packet, constant!(entry, slot) as u32, counted);
-    decision(verdict, constant!(entry, entry) as u32, NO_ENTRY)
+fn decided(entry: *const Straight) -> (u64, u64) {
+    let verdict = if constant!(entry, action) == EntryAction::Drop as u8 { DROP } else { PASS };
+    let decision = decision(verdict, constant!(entry, entry) as u32, NO_ENTRY);
+    (computed(constant!(entry, slot) as u64), computed(decision))
 }
