@@ -176,7 +176,7 @@ impl Link {
         pin::ensure(&self.pin, self.fd.as_fd(), Kind::Link)
     }
 
-    /// Returns the program that decides packets. That is the root itself if its slot is empty.
+    /// Returns the active program. That is the root itself if its slot is empty.
     pub fn program_id(&self) -> Result<u32> {
         match self.attached_root() {
             Some(root) => Ok(root.target()?.unwrap_or(root.id())),

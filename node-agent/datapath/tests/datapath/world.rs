@@ -75,7 +75,7 @@ impl World {
     }
 }
 
-/// Returns the XDP program that decides an interface's packets.
+/// Returns an interface's active XDP program.
 pub fn running(interface: &LocalInterface) -> Option<Attached> {
     let found = attached(interface.ifindex).unwrap()?;
     Some(Attached { program_id: xdp::running_program(found.program_id), ..found })
