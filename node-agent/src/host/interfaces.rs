@@ -11,7 +11,7 @@ use sluice_netdev::{
 };
 use sluice_plan::NodePlan;
 
-use crate::host::node_facts::{is_of_pod, of_services};
+use crate::host::node_facts::{may_be_of_pod, of_services};
 use crate::host::stacking::loses_vlan_tags;
 
 /// The kernel's limit on the depth of stacked devices.
@@ -22,13 +22,14 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
     let (backends, mut relations) = (held_backends(facts, plan), relations(facts));
     let with_subnet = with_subnet(facts);
     let describe = |nic: &Nic| {
+        let is_of_pod = may_be_of_pod(nic) && !with_subnet.contains(&nic.index);
         let held = backends.iter().filter(|own| below_vlans(facts, own.index) == nic.index);
         LocalInterface {
             backend_addresses: held.map(|own| own.address).collect(),
             has_subnet: with_subnet.contains(&nic.index) && !is_local_switch(nic, &facts.nics),
-            is_of_pod: is_of_pod(nic, &facts.addresses),
+            is_of_pod,
             loses_vlan_tags: loses_vlan_tags(nic, facts),
-            members: members(nic, facts).iter().map(|member| member.index).collect(),
+            members: members(nic, is_of_pod, facts).iter().map(|member| member.index).collect(),
             related: relations.remove(&nic.index).into_iter().flatten().collect(),
             ..interface(nic, &facts.nics, plan)
         }
@@ -37,8 +38,8 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
 }
 
 /// Returns the other interfaces that run this one's XDP program. The interfaces of pods can share a MAC address and a program without that.
-pub fn members<'a>(nic: &Nic, facts: &'a Facts) -> Vec<&'a Nic> {
-    if is_of_pod(nic, &facts.addresses) { Vec::new() } else { delegates(nic, &facts.nics) }
+pub fn members<'a>(nic: &Nic, is_of_pod: bool, facts: &'a Facts) -> Vec<&'a Nic> {
+    if is_of_pod { Vec::new() } else { delegates(nic, &facts.nics) }
 }
 
 /// Whether packets of other machines can arrive for this node on the interface.

@@ -45,7 +45,12 @@ pub fn of_services(facts: &Facts) -> Option<u32> {
 /// address, but never a network. The uplink of a node that is a container itself is of the same kind.
 pub fn is_of_pod(nic: &Nic, addresses: &BTreeSet<NodeAddr>) -> bool {
     let has_network = || addresses.iter().any(|own| own.index == nic.index && own.global && !own.is_single());
-    matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route && !has_network()
+    may_be_of_pod(nic) && !has_network()
+}
+
+/// Whether the interface is a pod's, provided that it has no subnet.
+pub fn may_be_of_pod(nic: &Nic) -> bool {
+    matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route
 }
 
 /// Our programs by interface index, as the last apply left them.

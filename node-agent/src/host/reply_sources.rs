@@ -7,6 +7,7 @@ use sluice_datapath::ReplySource;
 use sluice_netdev::{Facts, FdbEntry, Nic, vlan_stripping_fix};
 
 use super::interfaces::members;
+use super::node_facts::is_of_pod;
 use super::stacking::{loses_vlan_tags, with_upper_devices};
 
 /// A bridge puts untagged frames into this VLAN by default.
@@ -17,7 +18,7 @@ pub fn reply_sources(nic: &Nic, is_native: bool, facts: &Facts, fdb: &[FdbEntry]
     if is_native && loses_vlan_tags(nic, facts) {
         return Vec::new();
     }
-    let ports = [vec![nic], members(nic, facts)].concat();
+    let ports = [vec![nic], members(nic, is_of_pod(nic, &facts.addresses), facts)].concat();
     let stack = with_upper_devices(facts, [nic.index].into());
     let own = stack
         .iter()
