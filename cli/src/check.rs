@@ -27,7 +27,6 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
     let facts = Facts::read(&client, &connection.namespace).await?;
     let mut outcomes = evaluate(&facts);
     outcomes.extend(installation::check(connection, &facts).await);
-    outcomes.push(Outcome::of("first-attach", first_attach::check(connection, &facts).await));
     match args.output {
         Output::Json | Output::Yaml => print_structured(&json!({"checks": outcomes}), args.output)?,
         Output::Table | Output::Wide => print(&outcomes)?,

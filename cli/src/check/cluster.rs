@@ -54,10 +54,8 @@ pub fn kernels(facts: &Facts) -> Judged {
 /// Compares the nodes with the installed agents' selector, or with the chart's default.
 pub fn architecture(facts: &Facts) -> Judged {
     let nodes = nodes(facts)?;
-    let agents = facts.daemon_sets.iter().flatten().find(|set| {
-        set.namespace().as_ref() == Some(&facts.namespace)
-            && set.labels().get("app.kubernetes.io/name").is_some_and(|name| name == "sluice")
-    });
+    let agents =
+        super::installation::agent_set(facts.daemon_sets.as_deref().unwrap_or_default(), &facts.namespace);
     let selected = agents.map_or(Some("amd64"), |agents| {
         Some(
             agents.spec.as_ref()?.template.spec.as_ref()?.node_selector.as_ref()?.get(ARCHITECTURE)?.as_str(),

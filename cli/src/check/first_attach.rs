@@ -1,25 +1,18 @@
 //! Says which links the first policy will interrupt.
 
-use sluice_proto::v1::{ListRequest, Nic, NodeStatus};
+use sluice_proto::v1::{Nic, NodeStatus};
 
 use super::facts::Facts;
 use super::outcome::{Judged, passed, some_of};
-use crate::args::Connection;
-use crate::connect::{answer, connect};
 
 const EFFECT: &str = "the first policy can interrupt the link for a few seconds, so nodes attach in turns";
 
-pub async fn check(connection: &Connection, facts: &Facts) -> Judged {
-    if facts.operator.as_ref()?.is_none() {
-        return passed(format!("installing attaches nothing; on a physical NIC, {EFFECT}"));
-    }
-    let nodes = async {
-        anyhow::Ok(answer(connect(connection).await?.list_nodes(ListRequest::default()).await)?.nodes)
-    };
-    passed(expectation(&nodes.await.map_err(|error| format!("{error:#}"))?))
+pub fn before_installation(facts: &Facts) -> Judged {
+    facts.operator.as_ref()?;
+    passed(format!("installing attaches nothing; on a physical NIC, {EFFECT}"))
 }
 
-fn expectation(nodes: &[NodeStatus]) -> String {
+pub fn expectation(nodes: &[NodeStatus]) -> String {
     let affected = nodes.iter().filter_map(|node| {
         let nics = &node.facts.as_ref()?.nics;
         let will_reset = |nic: &&Nic| {

@@ -5,6 +5,7 @@ use kube::ResourceExt;
 use sluice_proto::v1::{ListRequest, NodeStatus};
 
 use super::facts::Facts;
+use super::first_attach;
 use super::outcome::{Judged, Outcome, Verdict, passed, problem, some_of};
 use crate::args::Connection;
 use crate::connect::{answer, connect};
@@ -13,23 +14,33 @@ use crate::nodes::findings::{Severity, diagnose};
 pub async fn check(connection: &Connection, facts: &Facts) -> Vec<Outcome> {
     let pods = Outcome::of("installation", pods(facts));
     if !matches!(facts.operator, Ok(Some(_))) {
-        return vec![pods];
+        return vec![pods, Outcome::of("first-attach", first_attach::before_installation(facts))];
     }
     let nodes = async {
         anyhow::Ok(answer(connect(connection).await?.list_nodes(ListRequest::default()).await)?.nodes)
     };
     let nodes = nodes.await.map_err(|error| format!("{error:#}"));
-    vec![pods, Outcome::of("nodes", nodes.and_then(|nodes| diagnosis(&nodes)))]
+    let expected =
+        nodes.as_ref().map_err(String::clone).and_then(|nodes| passed(first_attach::expectation(nodes)));
+    vec![
+        pods,
+        Outcome::of("nodes", nodes.and_then(|nodes| diagnosis(&nodes))),
+        Outcome::of("first-attach", expected),
+    ]
 }
 
 /// Returns how many agent pods are ready, and how many should be.
 pub fn agents(sets: &[DaemonSet], namespace: &str) -> Option<(i32, i32)> {
+    let status = agent_set(sets, namespace)?.status.as_ref()?;
+    Some((status.number_ready, status.desired_number_scheduled))
+}
+
+pub fn agent_set<'a>(sets: &'a [DaemonSet], namespace: &str) -> Option<&'a DaemonSet> {
     let is_own = |set: &&DaemonSet| {
         set.namespace().as_deref() == Some(namespace)
             && set.labels().get("app.kubernetes.io/name").is_some_and(|name| name == "sluice")
     };
-    let status = sets.iter().find(is_own)?.status.as_ref()?;
-    Some((status.number_ready, status.desired_number_scheduled))
+    sets.iter().find(is_own)
 }
 
 fn pods(facts: &Facts) -> Judged {
