@@ -6,3 +6,4 @@ pub mod headers;
 pub mod inner_sum;
 pub mod probe;
 mod shift;
+mod vip_reply;

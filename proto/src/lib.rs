@@ -36,6 +36,13 @@ pub fn timetable_of(set: &str) -> String {
     format!("{set}{TIMETABLE}")
 }
 
+/// The suffix that turns a load balancer's uid into the `policy_uid` of its tunnel exchanges. Their results move no slots.
+pub const EXCHANGE: &str = "#exchange";
+
+pub fn exchange_of(uid: &str) -> String {
+    format!("{uid}{EXCHANGE}")
+}
+
 /// What the key of a successor begins with; the moment at which it takes the plan's place follows, in Unix milliseconds.
 pub const SUCCESSOR: &str = "successor/";
 /// Successors of a plan that an operator makes, and that an agent keeps.

@@ -72,6 +72,7 @@ fn hello() -> Hello {
             capture: false,
             without_kubernetes: false,
             timetables: false,
+            exchanges: false,
             entries: 10_240,
             set_prefixes: 1 << 22,
             successors: 0,

@@ -19,6 +19,8 @@ pub mod signal {
     pub const PING: u32 = 0x5c12;
     /// The answer to [`PING`].
     pub const PONG: u32 = 0x5c13;
+    /// The TCP window of a [`PING`] that asks for a SYN-ACK from the VIP, outside the tunnel. Releases before 0.6.0 send a pong.
+    pub const WANTS_REPLY: u16 = 0x5c14;
     /// The high bits of a flow label that holds a signal. Other flow labels have this bit clear.
     pub const LABEL: u32 = 0x8_0000;
 

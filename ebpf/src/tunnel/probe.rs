@@ -8,6 +8,7 @@ use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{FIRST_PROBE_PORT, Feature, PROBE_ETHER_TYPE, ProbeKey, proxy, signal};
 
 use super::encapsulate::encapsulate;
+use super::vip_reply::reply_from_vip;
 use crate::constants::enabled;
 use crate::frame::{Access, Frame, OFFSET_MASK};
 use crate::image::Image;
@@ -35,7 +36,10 @@ pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u
         return NO_PROBE;
     }
     if packet.decapsulated == signal::PING {
-        return answer(context, packet).unwrap_or(XDP_DROP);
+        return match reply_from_vip(context, packet) {
+            XDP_PASS => answer(context, packet).unwrap_or(XDP_DROP),
+            verdict => verdict,
+        };
     }
     let is_pong = packet.decapsulated == signal::PONG;
     if is_running(packet, is_pong).is_none() {

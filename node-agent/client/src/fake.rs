@@ -29,6 +29,7 @@ pub const CAPABILITIES: Capabilities = Capabilities {
     capture: true,
     without_kubernetes: false,
     timetables: false,
+    exchanges: false,
 };
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {

@@ -46,8 +46,10 @@ pub enum Route {
     Tunnel(Tunnel),
     /// The probe uses a kernel socket, and the backend must also answer a SYN through the tunnel.
     DirectAndTunnel(SocketAddr, Tunnel),
-    /// The backend's XDP program must answer a ping through the tunnel.
+    /// The backend's XDP program must answer a ping through the tunnel, and its reply from the VIP must arrive.
     Ping(Tunnel),
+    /// A SYN through the tunnel must get a reply from the VIP, from the backend's XDP program or its TCP stack.
+    Exchange(Tunnel),
 }
 
 /// The state of one backend of one balancer.
@@ -67,7 +69,13 @@ impl Health {
     pub fn cannot_connect(&self) -> bool {
         self.detail.starts_with(CANNOT_CONNECT)
     }
+
+    /// Whether an exchange failed although the backend answers this node in another way.
+    pub fn is_up_without_exchange(&self) -> bool {
+        self.detail.starts_with(IS_UP)
+    }
 }
 
-/// Begins the message of such a failure.
+/// These begin the messages of such failures.
+pub(crate) const IS_UP: &str = "the backend is up, but";
 pub(crate) const CANNOT_CONNECT: &str = "connect to";

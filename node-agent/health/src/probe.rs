@@ -6,6 +6,7 @@ use sluice_tunnel::{Ports, Session, Sessions, Tunnel};
 use tokio::sync::Semaphore;
 
 use crate::attempt::{Deadline, Outcome};
+use crate::exchange::{Asker, Proof};
 use crate::{Check, Route, direct, tunnel};
 
 /// Further checks wait for a kernel socket. The limit is half of the usual limit of 1,024 open files.
@@ -25,15 +26,20 @@ impl Prober {
 
     /// Returns `None` if the check cannot run. The timeout starts when a socket or a session is available. A ping also
     /// returns the flags of the backend's Service proxies.
-    pub async fn probe(&self, check: &Check, ports: &mut Ports) -> Option<Outcome<Option<u16>>> {
+    pub async fn probe(
+        &self,
+        check: &Check,
+        ports: &mut Ports,
+        proof: &mut Proof,
+    ) -> Option<Outcome<Option<u16>>> {
         if check.route == Route::Unknown {
             return None;
         }
         // The box frees the large state of TLS and HTTP between attempts.
-        Some(Box::pin(self.attempt(check, ports)).await)
+        Some(Box::pin(self.attempt(check, ports, proof)).await)
     }
 
-    async fn attempt(&self, check: &Check, ports: &mut Ports) -> Outcome<Option<u16>> {
+    async fn attempt(&self, check: &Check, ports: &mut Ports, proof: &mut Proof) -> Outcome<Option<u16>> {
         let deadline = || Deadline::after(check.timeout);
         let outcome = match &check.route {
             Route::Unknown | Route::Pass => Ok(()),
@@ -46,8 +52,10 @@ impl Prober {
                 tunnel::probe(&check.probe, self.session(way, ports).await?, deadline()).await
             }
             Route::Ping(way) => {
-                return tunnel::expect_pong(self.session(way, ports).await?, deadline()).await;
+                let proxies = tunnel::expect_pong(self.session(way, ports).await?, deadline()).await?;
+                return self.asker(check, ports)?.prove_after_pong(*way, proof).await.map(|()| proxies);
             }
+            Route::Exchange(way) => self.asker(check, ports)?.prove(*way, proof, &self.sockets).await,
             Route::DirectAndTunnel(address, way) => {
                 let permit = self.sockets.acquire().await;
                 let session = self.session(way, ports).await?;
@@ -63,9 +71,16 @@ impl Prober {
         outcome.map(|()| None)
     }
 
+    fn sessions(&self) -> Outcome<&Sessions> {
+        Ok(self.sessions.as_ref().ok_or("cannot use the tunnel: give the agent CAP_NET_RAW")?)
+    }
+
+    fn asker<'a>(&'a self, check: &Check, ports: &'a mut Ports) -> Outcome<Asker<'a>> {
+        Ok(Asker { sessions: self.sessions()?, ports, timeout: check.timeout })
+    }
+
     async fn session(&self, tunnel: &Tunnel, ports: &mut Ports) -> Result<Session, String> {
-        let sessions = self.sessions.as_ref().ok_or("cannot use the tunnel: give the agent CAP_NET_RAW")?;
-        sessions
+        self.sessions()?
             .open(*tunnel, ports)
             .await
             .map_err(|error| format!("cannot start a check through {tunnel}: {error}"))

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::Check;
+use crate::exchange::Proof;
 use crate::hysteresis::RiseFall;
 use crate::probe::Prober;
 
@@ -23,12 +24,12 @@ pub(crate) async fn repeat(
     report: impl Fn(Option<(bool, &str)>, Option<u16>),
 ) {
     let (mut state, mut proxies) = (State::default(), None);
-    let mut ports = Ports::starting_at(rand::random());
+    let (mut ports, mut proof) = (Ports::starting_at(rand::random()), Proof::default());
     sleep(delay).await;
     loop {
         let check = state.paced(&settings.borrow_and_update());
         let started = Instant::now();
-        let Some(result) = prober.probe(&check, &mut ports).await else {
+        let Some(result) = prober.probe(&check, &mut ports, &mut proof).await else {
             report(None, None);
             if settings.changed().await.is_err() {
                 return;

@@ -12,7 +12,8 @@ use sluice_plan::Probe;
 use sluice_tunnel::{Reply, Session, Tunnel};
 use tokio::time::timeout_at;
 
-use self::packets::{Answer, Flow};
+use self::packets::Flow;
+pub(crate) use self::packets::{Answer, Question};
 use crate::attempt::{Deadline, Outcome};
 use crate::protocol;
 use resend::Resend;
@@ -31,13 +32,13 @@ pub(crate) async fn probe(probe: &Probe, session: Session, deadline: Deadline) -
 
 /// Passes if the backend's XDP program or its TCP stack answers a ping.
 pub(crate) async fn expect_answer(mut session: Session, deadline: Deadline) -> Outcome {
-    explain(deadline.limit(ping(&mut session)).await, session.tunnel(), deadline).map(drop)
+    explain(deadline.limit(ask(&mut session, Question::Ping)).await, session.tunnel(), deadline).map(drop)
 }
 
 /// Passes only if the backend's XDP program answers a ping. Returns the flags of the backend's Service proxies.
 pub(crate) async fn expect_pong(mut session: Session, deadline: Deadline) -> Outcome<Option<u16>> {
     let tunnel = *session.tunnel();
-    match deadline.limit(ping(&mut session)).await {
+    match deadline.limit(ask(&mut session, Question::Ping)).await {
         Some(Ok(Answer::Pong(proxies))) => Ok(proxies),
         Some(Ok(_)) => Err(format!(
             "{tunnel} works, but no XDP program answered there: run an agent on the interface that receives the tunnel"
@@ -59,17 +60,18 @@ fn explain<T>(result: Option<io::Result<T>>, tunnel: &Tunnel, deadline: Deadline
         )),
         Some(Err(error)) => Err(format!("cannot send through {tunnel}: {error}")),
         None => Err(format!(
-            "no reply through {tunnel} for {vip} within {deadline}: if the host is up, run an agent there or set up the tunnel device"
+            "no reply through {tunnel} for {vip} within {deadline}: if the host is up, run an agent there or set up the tunnel device, \
+             and check that no stateful firewall or source address check drops its replies from the VIP"
         )),
     }
 }
 
-/// Sends a SYN with the ping signal until the backend answers.
-async fn ping(session: &mut Session) -> io::Result<Answer> {
+/// Repeats a SYN until the backend answers.
+pub(crate) async fn ask(session: &mut Session, question: Question) -> io::Result<Answer> {
     let flow = Flow::new(session);
     let mut resend = Resend::new();
     loop {
-        session.send(&flow.syn()?, signal::PING)?;
+        session.send(&flow.syn(question)?, signal::PING)?;
         let next = resend.next();
         while let Ok(reply) = timeout_at(next, session.receive()).await {
             if let Some(answer) = accept_answer(session, &flow, &reply)? {
@@ -104,7 +106,7 @@ async fn exchange(mut session: Session, request: &[u8], deadline: Deadline) -> R
                 is_tunnel_working |= accept_answer(&session, &flow, &reply)?.is_some();
             }
             if !is_tunnel_working {
-                session.send(&flow.syn()?, signal::PING)?;
+                session.send(&flow.syn(Question::Ping)?, signal::PING)?;
             }
         }
     };

@@ -1,5 +1,6 @@
 //! Runs the health checks of the active plan, and passes their findings on.
 
+mod exchanges;
 pub(super) mod kube_proxy;
 pub(super) mod routes;
 
@@ -85,13 +86,15 @@ impl Checker {
                 let mut checks = routes::checks(&view.plan, &paths, &interfaces);
                 routes::fail_where_packets_merge(&mut checks, &view);
                 checks.extend(kube_proxy::checks(&view.plan, &paths, &own_addresses(&view)));
+                checks.extend(exchanges::checks(&view.plan, &paths, &interfaces));
                 wanted.send_replace(checks);
             }
             if is_outdated || has_news || assessor.has_timers() {
                 let (found, own) = (results.borrow_and_update().clone(), own_addresses(&view));
                 assessor.lacks_operator = !matches!(*self.link.borrow(), LinkState::Connected(_));
-                let findings =
+                let mut findings =
                     assessor.assess(&view.plan, &wanted.borrow(), &paths, &found, &own, Instant::now());
+                findings.votes.extend(exchanges::votes(&found));
                 self.set_proxies(findings.proxies, &mut proxies).await?;
                 self.publish(findings, &mut installed).await?;
             }

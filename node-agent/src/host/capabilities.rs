@@ -29,6 +29,7 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         sampling: true,
         capture: true,
         timetables: true,
+        exchanges: true,
         without_kubernetes: !KUBERNETES_DIRECTORIES
             .iter()
             .any(|path| Path::new(path).try_exists().unwrap_or(true)),

@@ -232,10 +232,14 @@ impl MetricsSnapshot {
     }
 
     fn encode_backends(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let backends = &self.telemetry.backends;
-        let healthy = backends.iter().filter(|backend| backend.healthy).count() as i64;
+        let backends = self
+            .telemetry
+            .backends
+            .iter()
+            .filter(|backend| !backend.policy_uid.ends_with(sluice_proto::EXCHANGE));
+        let healthy = backends.clone().filter(|backend| backend.healthy).count() as i64;
         gauge(encoder, "backends_healthy", "Backends that this node's checks reach", healthy)?;
-        gauge(encoder, "backends_checked", "Backends that this node checks", backends.len() as i64)
+        gauge(encoder, "backends_checked", "Backends that this node checks", backends.count() as i64)
     }
 }
 

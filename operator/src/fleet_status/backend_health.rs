@@ -1,5 +1,6 @@
 //! Aggregates the nodes' health check reports into the health of each backend.
 
+mod exchanges;
 mod node_refusals;
 mod quorum;
 #[cfg(test)]
@@ -12,11 +13,14 @@ use sluice_compile::balance::Rings;
 use sluice_index::{Class, Snapshot};
 use sluice_plan::{NodePlan, Schema};
 use sluice_policy::Balancer;
+use sluice_proto::exchange_of;
 use sluice_proto::v1::BackendHealth;
 use sluice_raft::State;
 use sluice_status::{NodeRegistry, NodeState};
 
 use crate::planner::{AllDrains, AllRings, FleetPlan};
+pub use exchanges::Exchange;
+use exchanges::Exchanges;
 use node_refusals::refusals;
 use quorum::{BackendVotes, unhealthy};
 
@@ -40,7 +44,8 @@ pub fn restore(registry: &mut NodeRegistry, committed: &State) {
                 detail: String::new(),
             })
         });
-        let words: Vec<BackendHealth> = words.collect();
+        let words: Vec<BackendHealth> =
+            words.chain(plan.balancers.parts.iter().flat_map(exchanges::assumed)).collect();
         let nodes = committed.node_class.iter().filter(|(_, class)| *class == key);
         nodes.for_each(|(node, _)| registry.restore_backend_health(node, &words));
     }
@@ -56,9 +61,11 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
     }
     let snapshot = &fleet_plan.snapshot;
     let class = snapshot.node_class.get(name).and_then(|class| snapshot.classes.get(class));
-    let backends = class.into_iter().flat_map(checked).flat_map(|balancer| {
-        all_backends(snapshot, balancer)
-            .map(move |backend| (balancer.object.uid.clone(), backend.to_string()))
+    let checks = class.into_iter().flat_map(checked).map(|one| (one, one.object.uid.clone()));
+    let exchanges =
+        class.into_iter().flat_map(exchanges::with_exchanges).map(|one| (one, exchange_of(&one.object.uid)));
+    let backends = checks.chain(exchanges).flat_map(|(balancer, key)| {
+        all_backends(snapshot, balancer).map(move |backend| (key.clone(), backend.to_string()))
     });
     let backends: BTreeSet<(String, String)> = backends.collect();
     registry.retain_backends(name, |backend| backends.contains(backend));
@@ -78,6 +85,7 @@ pub struct HealthVotes {
     refusals: BTreeMap<String, BTreeMap<IpAddr, String>>,
     /// The uids of the balancers for which some node is still running a first check.
     checking: BTreeSet<String>,
+    exchanges: Exchanges,
     pub unhealthy: Unhealthy,
 }
 
@@ -126,7 +134,19 @@ impl HealthVotes {
             registry.nodes().values().filter(|node| node.connected).flat_map(|node| node.services.values());
         let checking =
             states.filter(|state| state.is_checking).map(|state| state.policy_uid.clone()).collect();
-        HealthVotes { reports, refusals, checking, unhealthy }
+        HealthVotes {
+            reports,
+            refusals,
+            checking,
+            exchanges: exchanges::collect(snapshot, registry),
+            unhealthy,
+        }
+    }
+
+    /// Returns the result of the tunnel exchanges with a backend that is in use.
+    pub fn exchange(&self, uid: &str, backend: IpAddr) -> Option<&Exchange> {
+        let is_in_use = self.unhealthy.get(uid).is_none_or(|out| !out.contains(&backend));
+        self.exchanges.get(uid)?.get(&backend).filter(|_| is_in_use)
     }
 
     /// Whether nodes are checking a balancer's backends, and none has a result yet except for itself.

@@ -9,7 +9,7 @@ use sluice_plan::Discard;
 use sluice_policy::{Balancer, Tunnel};
 use sluice_status::{Announcers, BackendInfo, BalancerInfo};
 
-use super::backend_health::{HealthVotes, unserved};
+use super::backend_health::{Exchange, HealthVotes, unserved};
 use super::eligibility::{Evidence, Objection};
 use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
@@ -30,6 +30,11 @@ pub fn balancer_info(
             Some((false, message)) => (BackendHealth::Unhealthy, message),
             None if balancer.is_checked() => (BackendHealth::Unknown, String::new()),
             None => (BackendHealth::Healthy, String::new()),
+        };
+        let (health, message) = match votes.exchange(uid, address) {
+            Some(Exchange::Failed(message)) => (BackendHealth::Unhealthy, message.clone()),
+            Some(Exchange::Unconfirmed(message)) => (health, message.clone()),
+            _ => (health, message),
         };
         let objection = evidence.get(&address).and_then(|one| one.objection().zip(one.explain()));
         if let Some((objection, message)) = objection.filter(|_| health != BackendHealth::Unhealthy) {
@@ -62,8 +67,10 @@ pub fn balancer_info(
     let needs_tunnel = !is_service || balancer.health_check.is_some();
     // A load balancer that was refused its addresses must not show the announcements of their owner.
     let vips = if fleet_plan.rings.contains_key(uid) { &balancer.addresses[..] } else { &[] };
-    let lacks_tunnel = !needs_tunnel && votes.failing_in_use(balancer).is_some();
-    let needs_pod = facts.health_port != 0 && (lacks_tunnel || balancer.options.tunnel == Tunnel::None);
+    let lacks_tunnel = votes.failing_in_use(balancer).filter(|_| !needs_tunnel);
+    let exchanges = || balancer.backends.iter().filter_map(|backend| votes.exchange(uid, backend.address));
+    let needs_pod =
+        facts.health_port != 0 && (lacks_tunnel.is_some() || balancer.options.tunnel == Tunnel::None);
     let mut announcements =
         fleet_plan.snapshot.bgp_peers.iter().flat_map(|peer| &peer.settings.announcements);
     let announcing = announcers.nodes(vips);
@@ -83,7 +90,13 @@ pub fn balancer_info(
         unserved: fleet_plan.rings.get(uid).map(unserved).unwrap_or_default(),
         empty_service: balancer.options.service.clone().filter(|_| facts.is_empty),
         failing: votes.failing_in_use(balancer).filter(|_| needs_tunnel),
-        awaits_tunnel_check: !needs_tunnel && votes.awaits_first_check(uid),
+        awaits_tunnel_check: (!needs_tunnel && votes.awaits_first_check(uid))
+            || exchanges().any(|exchange| *exchange == Exchange::Awaited),
+        failed_exchange: exchanges().find_map(|exchange| match exchange {
+            Exchange::Failed(message) => Some(message.clone()),
+            _ => None,
+        }),
+        has_unconfirmed_tunnel: exchanges().any(|exchange| matches!(exchange, Exchange::Unconfirmed(_))),
         lacks_tunnel,
         proxy_failure: best.filter(cannot_serve).and_then(Evidence::explain),
         announcers: announcing,

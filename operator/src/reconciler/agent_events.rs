@@ -230,6 +230,7 @@ fn capabilities(hello: &Hello) -> Capabilities {
         capture: _,
         without_kubernetes: _,
         timetables: _,
+        exchanges: _,
     }) = hello.capabilities
     else {
         return Capabilities { schema, sections, ..Capabilities::default() };

@@ -20,6 +20,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     capture: true,
     without_kubernetes: false,
     timetables: false,
+    exchanges: false,
     kernel: String::new(),
     tcx: true,
     entries: 10_240,

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use etherparse::{IpHeaders, PacketBuilder, PacketBuilderStep, SlicedPacket, TransportSlice};
-use sluice_abi::proxy;
+use sluice_abi::{proxy, signal};
 use sluice_tunnel::{Reply, Session};
 
 const TTL: u8 = 64;
@@ -12,11 +12,21 @@ const WINDOW: u16 = 1024;
 
 /// The backend's answer to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     /// With the backend's [`proxy`] flags, unless its release sends none.
     Pong(Option<u16>),
+    /// The backend's XDP program has sent a SYN-ACK from the VIP.
+    VipReply,
     SynAck,
     Reset,
+}
+
+/// The kinds of SYN that a check sends. A backend without an agent treats them alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Question {
+    Ping,
+    /// A ping that asks for [`Answer::VipReply`].
+    VipReply,
 }
 
 pub(super) struct Flow {
@@ -28,12 +38,13 @@ pub(super) struct Flow {
 
 impl Flow {
     pub fn new(session: &Session) -> Flow {
-        Flow { local: session.local(), vip: session.tunnel().vip, sequence: rand::random() }
+        Flow { local: session.local(), vip: session.tunnel().vip, sequence: rand::random_range(0..u32::MAX) }
     }
 
-    pub fn syn(&self) -> io::Result<Vec<u8>> {
+    pub fn syn(&self, question: Question) -> io::Result<Vec<u8>> {
+        let window = if question == Question::VipReply { signal::WANTS_REPLY } else { WINDOW };
         let mut packet = Vec::new();
-        let tcp = self.ip()?.tcp(self.local.port(), self.vip.port(), self.sequence, WINDOW);
+        let tcp = self.ip()?.tcp(self.local.port(), self.vip.port(), self.sequence, window);
         tcp.syn().write(&mut packet, &[]).map_err(io::Error::other)?;
         Ok(packet)
     }
@@ -63,6 +74,7 @@ impl Flow {
             Reply::Pong(_) => (tcp.sequence_number() == self.sequence)
                 .then_some(Answer::Pong(proxy::decode(tcp.acknowledgment_number()))),
             Reply::FromVip(_) if tcp.rst() => acknowledges.then_some(Answer::Reset),
+            Reply::FromVip(_) if tcp.sequence_number() == 0 => acknowledges.then_some(Answer::VipReply),
             Reply::FromVip(_) => (acknowledges && tcp.syn()).then_some(Answer::SynAck),
         }
     }

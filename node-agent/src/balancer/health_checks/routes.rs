@@ -84,7 +84,7 @@ pub fn fail_where_packets_merge(checks: &mut Checks, view: &NodeView) {
 }
 
 /// Returns the position of the first VIP that each backend serves.
-fn first_vips(part: &BalancerPart) -> BTreeMap<IpAddr, u32> {
+pub(super) fn first_vips(part: &BalancerPart) -> BTreeMap<IpAddr, u32> {
     let mut first = BTreeMap::new();
     for target in &part.targets {
         let position = first.entry(target.backend).or_insert(target.vip);
@@ -93,20 +93,20 @@ fn first_vips(part: &BalancerPart) -> BTreeMap<IpAddr, u32> {
     first
 }
 
-struct Destination<'a> {
-    part: &'a BalancerPart,
-    vip: &'a VipRef,
+pub(super) struct Destination<'a> {
+    pub part: &'a BalancerPart,
+    pub vip: &'a VipRef,
     /// The check's port.
-    port: u16,
-    backend: IpAddr,
+    pub port: u16,
+    pub backend: IpAddr,
 }
 
 impl Destination<'_> {
-    fn route(&self, path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
+    pub fn route(&self, path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
         let is_ping = self.part.settings.probe == Probe::Tunnel;
         let on_vip = SocketAddr::new(self.vip.address, self.port);
         let on_backend = SocketAddr::new(self.backend, self.port);
-        let (hop, other_source) = match path {
+        let way = match path {
             _ if self.part.service.without_tunnel => return Route::Pass,
             None => return Route::Unknown,
             Some(Path::Unresolved(reason)) => {
@@ -114,25 +114,34 @@ impl Destination<'_> {
             }
             Some(Path::Local) if is_ping => return Route::Pass,
             Some(Path::Local) => return Route::Direct(if self.is_balanced() { on_vip } else { on_backend }),
-            Some(Path::Resolved { hop, other_source }) => (*hop, *other_source),
+            Some(path) => self.tunnel(path, interfaces),
         };
-        let is_same_family = self.backend.is_ipv4() == on_vip.is_ipv4();
-        let local = if is_same_family { Some(from_abi(hop.source)) } else { other_source };
-        let Some(local) = local.filter(|_| interfaces.contains(&hop.ifindex)) else {
+        let Some(way) = way else {
             return if is_ping { Route::Unknown } else { Route::Direct(on_backend) };
         };
-        let tunnel = |port| {
-            let vip = SocketAddr::new(self.vip.address, port);
-            Tunnel { backend: self.backend, hop, is_gue: self.part.settings.is_gue, local, vip }
-        };
-        let tcp_port = self.ports(TCP).next().map(|(first, _)| first);
+        let tunnel = |port| Tunnel { vip: SocketAddr::new(self.vip.address, port), ..way };
+        let tcp_port = self.tcp_port();
         if is_ping {
-            Route::Ping(tunnel(tcp_port.unwrap_or(self.vip.port)))
+            Route::Ping(way)
         } else if self.is_balanced() {
             Route::Tunnel(tunnel(self.port))
         } else {
             Route::DirectAndTunnel(on_backend, tunnel(tcp_port.unwrap_or(self.port)))
         }
+    }
+
+    /// Returns the tunnel to the VIP's first TCP port, or else its first port, if the agent can use it.
+    pub fn tunnel(&self, path: &Path, interfaces: &BTreeSet<u32>) -> Option<Tunnel> {
+        let &Path::Resolved { hop, other_source } = path else { return None };
+        let vip = SocketAddr::new(self.vip.address, self.tcp_port().unwrap_or(self.vip.port));
+        let local =
+            if self.backend.is_ipv4() == vip.is_ipv4() { from_abi(hop.source) } else { other_source? };
+        let is_gue = self.part.settings.is_gue;
+        interfaces.contains(&hop.ifindex).then_some(Tunnel { backend: self.backend, hop, is_gue, local, vip })
+    }
+
+    pub fn tcp_port(&self) -> Option<u16> {
+        self.ports(TCP).next().map(|(first, _)| first)
     }
 
     /// Whether clients can reach the check's port and protocol on the VIP.

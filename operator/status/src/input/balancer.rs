@@ -21,10 +21,14 @@ pub struct BalancerInfo {
     pub empty_service: Option<String>,
     /// Describes a backend that keeps its connections although at least half of the nodes cannot reach it.
     pub failing: Option<String>,
-    /// Nodes do not announce a Service until they know whether its tunnel works.
+    /// The first check of the tunnel is running. Nodes do not announce a Service meanwhile.
     pub awaits_tunnel_check: bool,
-    /// The tunnel of a Service fails between most nodes, so they use their own kube-proxy.
-    pub lacks_tunnel: bool,
+    /// Describes a backend in use whose tunnel carries no exchange.
+    pub failed_exchange: Option<String>,
+    /// A backend without an agent does not answer the nodes.
+    pub has_unconfirmed_tunnel: bool,
+    /// The reason why the tunnel of a Service fails between most nodes, which then use their own kube-proxy.
+    pub lacks_tunnel: Option<String>,
     /// The reason why the best backend of a Service cannot serve it, such as a failure of its kube-proxy.
     pub proxy_failure: Option<String>,
     /// The VIPs that a node announces on a LAN, each with that node.

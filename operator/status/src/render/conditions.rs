@@ -255,6 +255,9 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
         );
         return (false, reason::CHECKS_FAILING, message);
     }
+    if let Some(failure) = input.balancer().and_then(|balancer| balancer.failed_exchange.as_ref()) {
+        return (false, reason::CHECKS_FAILING, format!("connections fail {failure}"));
+    }
     if let Some(failure) = input.balancer().and_then(|balancer| balancer.proxy_failure.as_ref()) {
         return (false, reason::CHECKS_FAILING, format!("no node takes new connections: {failure}"));
     }
@@ -271,15 +274,21 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     if let Some((why, message)) = input.balancer().and_then(|balancer| balancer.unannounced.clone()) {
         return (false, why, message);
     }
-    if input.balancer().is_some_and(|balancer| balancer.lacks_tunnel) {
+    if let Some(failure) = input.balancer().and_then(|balancer| balancer.lacks_tunnel.as_ref()) {
         let message = format!(
-            "{programmed}; the tunnel check fails, so nodes hand packets to their own kube-proxy: see status.backends"
+            "{programmed}; the tunnel check fails, so nodes hand packets to their own kube-proxy: {failure}"
         );
         return (true, reason::PROGRAMMED, message);
     }
     // A load balancer's status has no warnings.
     if let Some(conflict) = input.cni_conflict.as_ref().filter(|_| input.balancer().is_some()) {
         return (true, reason::PROGRAMMED, format!("{programmed}; {}", conflict.message()));
+    }
+    if input.balancer().is_some_and(|balancer| balancer.has_unconfirmed_tunnel) {
+        let message = format!(
+            "{programmed}; a backend without an agent does not answer the nodes: see status.backends"
+        );
+        return (true, reason::PROGRAMMED, message);
     }
     (true, reason::PROGRAMMED, programmed + &input.upstream.remark())
 }

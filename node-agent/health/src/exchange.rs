@@ -1,0 +1,104 @@
+//! Proves that the network carries a client's exchange: a SYN through the tunnel, and a reply from the VIP outside it.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use sluice_tunnel::{Ports, Sessions, Tunnel};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use crate::attempt::Outcome;
+use crate::check::IS_UP;
+use crate::tunnel::{self, Answer, Question};
+
+/// A proof is repeated after this time, because firewalls change.
+const PROOF_LIFETIME: Duration = Duration::from_secs(10);
+
+/// The last exchange of one check.
+#[derive(Default)]
+pub(crate) struct Proof(Option<(Tunnel, Instant)>);
+
+impl Proof {
+    fn fresh(&self) -> Option<Tunnel> {
+        self.0.filter(|(_, at)| at.elapsed() < PROOF_LIFETIME).map(|(tunnel, _)| tunnel)
+    }
+}
+
+/// Asks backends one question at a time.
+pub(crate) struct Asker<'a> {
+    pub sessions: &'a Sessions,
+    pub ports: &'a mut Ports,
+    /// For each question.
+    pub timeout: Duration,
+}
+
+impl Asker<'_> {
+    /// Returns `None` after the timeout.
+    pub async fn ask(&mut self, way: Tunnel, question: Question) -> Outcome<Option<Answer>> {
+        let failed = |error| format!("cannot send through {way}: {error}");
+        let mut session = self.sessions.open(way, self.ports).await.map_err(failed)?;
+        timeout(self.timeout, tunnel::ask(&mut session, question)).await.ok().transpose().map_err(failed)
+    }
+
+    /// Keeps the proof of a node that has just answered a ping.
+    ///
+    /// All Services share it. The VIP of the last proof also counts, so that a new VIP cannot take the tunnel from the others.
+    pub async fn prove_after_pong(&mut self, way: Tunnel, proof: &mut Proof) -> Outcome {
+        if proof.fresh().is_some() {
+            return Ok(());
+        }
+        let earlier = proof.0.map(|(Tunnel { local, vip, .. }, _)| Tunnel { local, vip, ..way });
+        for candidate in std::iter::once(way).chain(earlier.filter(|earlier| *earlier != way)) {
+            if self.renew(candidate, proof).await? {
+                return Ok(());
+            }
+        }
+        Err(replies_dropped(&way))
+    }
+
+    /// Keeps the proof of any backend, and finds the cause of a failure.
+    pub async fn prove(&mut self, way: Tunnel, proof: &mut Proof, sockets: &Semaphore) -> Outcome {
+        if proof.fresh() == Some(way) || self.renew(way, proof).await? {
+            return Ok(());
+        }
+        let (own_address, limit) = (SocketAddr::new(way.backend, way.vip.port()), self.timeout);
+        let connect = async {
+            let _permit = sockets.acquire().await;
+            matches!(timeout(limit, TcpStream::connect(own_address)).await, Ok(Ok(_)))
+        };
+        let (answer, is_up) = tokio::join!(self.ask(way, Question::Ping), connect);
+        match answer? {
+            // The tunnel may have come up between the two questions.
+            Some(_) if self.renew(way, proof).await? => Ok(()),
+            Some(_) => Err(replies_dropped(&way)),
+            None if is_up => Err(format!("{IS_UP} {}", no_answer(&way))),
+            None => Err(no_answer(&way)),
+        }
+    }
+
+    /// A pong counts too, because older agents cannot reply from the VIP.
+    async fn renew(&mut self, way: Tunnel, proof: &mut Proof) -> Outcome<bool> {
+        let has_answer = self.ask(way, Question::VipReply).await?.is_some();
+        if has_answer {
+            proof.0 = Some((way, Instant::now()));
+        }
+        Ok(has_answer)
+    }
+}
+
+pub(crate) fn replies_dropped(way: &Tunnel) -> String {
+    format!(
+        "{IS_UP} its replies from the VIP {} are lost, although {way} works: turn off the stateful security group, firewall \
+         or source address check between the nodes",
+        way.vip.ip()
+    )
+}
+
+pub(crate) fn no_answer(way: &Tunnel) -> String {
+    format!(
+        "a SYN for {} through {way} gets no reply: the backend needs an agent or a tunnel device, and firewalls must pass the \
+         tunnel and the untracked replies from the VIP",
+        way.vip
+    )
+}

@@ -1,0 +1,83 @@
+//! Collects the nodes' tunnel exchanges with the backends whose health check does not include one.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use sluice_index::{Class, Snapshot};
+use sluice_plan::BalancerPart;
+use sluice_policy::Balancer;
+use sluice_proto::exchange_of;
+use sluice_proto::v1::BackendHealth;
+use sluice_status::{NodeRegistry, NodeState};
+
+/// The results for one backend. Of several nodes' results, the greatest counts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exchange {
+    Awaited,
+    Passed,
+    /// A backend without an agent does not answer the node. Its firewall may admit only clients.
+    Unconfirmed(String),
+    Failed(String),
+}
+
+/// By balancer uid and backend.
+pub type Exchanges = BTreeMap<String, BTreeMap<IpAddr, Exchange>>;
+
+pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry) -> Exchanges {
+    let mut exchanges = Exchanges::new();
+    for class in snapshot.classes.values() {
+        for balancer in with_exchanges(class) {
+            let (uid, key) = (&balancer.object.uid, exchange_of(&balancer.object.uid));
+            let results = exchanges.entry(uid.clone()).or_default();
+            let nodes = class.nodes.iter().filter_map(|name| Some((name, registry.nodes().get(name)?)));
+            let nodes: Vec<_> = nodes.filter(|(_, node)| reports_exchanges(node)).collect();
+            for backend in balancer.backends.iter().filter(|backend| backend.weight > 0) {
+                let key = (key.clone(), backend.address.to_string());
+                let own_nodes = snapshot.backend_nodes.get(&backend.address);
+                let has_agent =
+                    own_nodes.into_iter().flatten().any(|name| registry.nodes().contains_key(name));
+                let others =
+                    nodes.iter().filter(|(name, _)| own_nodes.is_none_or(|own| !own.contains(*name)));
+                let found =
+                    others.map(|(name, node)| judge(name, node.backends.get(&key), balancer, has_agent));
+                let greatest = found.chain(results.remove(&backend.address)).max();
+                results.extend(greatest.map(|result| (backend.address, result)));
+            }
+        }
+    }
+    exchanges
+}
+
+fn reports_exchanges(node: &NodeState) -> bool {
+    node.connected && node.capabilities.as_ref().is_some_and(|capabilities| capabilities.exchanges)
+}
+
+fn judge(node: &str, vote: Option<&BackendHealth>, balancer: &Balancer, has_agent: bool) -> Exchange {
+    let describe = |vote: &BackendHealth| format!("from node {node} to {}: {}", vote.address, vote.detail);
+    match vote {
+        Some(vote) if !vote.healthy => Exchange::Failed(describe(vote)),
+        // The health check deals with a backend that is new or down.
+        _ if balancer.is_checked() => Exchange::Passed,
+        None => Exchange::Awaited,
+        Some(vote) if vote.detail.is_empty() => Exchange::Passed,
+        Some(vote) if has_agent => Exchange::Failed(describe(vote)),
+        Some(vote) => Exchange::Unconfirmed(describe(vote)),
+    }
+}
+
+/// A Service's default check includes the exchange.
+pub fn with_exchanges(class: &Class) -> impl Iterator<Item = &Balancer> {
+    let balancers = class.balancers.iter().filter(|chosen| chosen.balances).map(|chosen| &*chosen.balancer);
+    balancers.filter(|balancer| balancer.options.service.is_none() || balancer.health_check.is_some())
+}
+
+/// Returns the results that a new leader assumes until the nodes report, so that a working load balancer stays Ready.
+pub fn assumed(part: &BalancerPart) -> impl Iterator<Item = BackendHealth> {
+    let is_awaited = part.balances && part.check.is_none();
+    part.targets.iter().filter(move |_| is_awaited).map(|target| BackendHealth {
+        policy_uid: exchange_of(&part.policy.uid),
+        address: target.backend.to_string(),
+        healthy: true,
+        detail: String::new(),
+    })
+}
