@@ -9,6 +9,7 @@ mod outcome;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod traffic;
 
 use std::process::ExitCode;
 
@@ -23,6 +24,9 @@ use crate::connect::cluster_client;
 use crate::output::{Head, Tone, for_terminal, print_line, print_structured, print_table, table, toned};
 
 pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCode> {
+    if args.traffic {
+        return traffic::run(connection, args).await;
+    }
     let client = cluster_client(connection).await.context("check needs a Kubernetes cluster")?;
     let facts = Facts::read(&client, &connection.namespace).await?;
     let mut outcomes = evaluate(&facts);

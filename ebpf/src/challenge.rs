@@ -84,6 +84,14 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
     1
 }
 
+/// Makes the packet's source answer a challenge again.
+#[inline(always)]
+pub fn end_trust(packet: &Packet) {
+    if let Some(trust) = Segment::of(packet).trust().filter(|trust| trust.has_answered()) {
+        trust.clear();
+    }
+}
+
 #[inline(always)]
 fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
     Frame::new(context).read((packet.transport as usize + 4) & OFFSET_MASK).map(u32::from_be)

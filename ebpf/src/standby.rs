@@ -1,6 +1,7 @@
 //! Applies the rules that the agent has armed from its own samples. `docs/design/standby.md` explains them.
 
 pub mod capacity;
+mod check;
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
@@ -57,14 +58,18 @@ pub extern "C" fn standby(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if !is_doubtful(packet, rule) || is_exempt(packet, number) != 0 {
         return NO_SLOT;
     }
-    if was_chosen() && trickles(number) {
+    if was_chosen() && rule.action < armed_action::CHECK_DROP && trickles(number) {
         packet.connection |= TRICKLED;
         return NO_SLOT;
     }
     if !fails_test(context, packet, rule, number) {
         return NO_SLOT;
     }
-    count_live(rule.slot, Counted::Drop, packet.length);
+    if rule.action < armed_action::CHECK_DROP {
+        count_live(rule.slot, Counted::Drop, packet.length);
+    } else {
+        opaque(check::note_check_drop(packet, number, rule.action).into());
+    }
     rule.slot
 }
 
@@ -150,7 +155,7 @@ fn signature(packet: &Packet) -> u64 {
 #[inline(always)]
 fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
     match rule.action {
-        armed_action::LIMIT => true,
+        armed_action::LIMIT | armed_action::CHECK_DROP.. => true,
         // A Challenge rule or a load balancer has already admitted any other SYN.
         armed_action::CHALLENGE => packet.chosen == 0 && packet.decapsulated == 0,
         _ => {
@@ -222,7 +227,7 @@ fn fails_test(context: *mut xdp_md, packet: &mut Packet, rule: &ArmedRule, numbe
             let (cost, now) = (rule.interval as u64, unsafe { bpf_ktime_get_coarse_ns() });
             !take::<1>(bucket, (LIMIT_BURST + cost) * UNITS_PER_NS, cost * UNITS_PER_NS, now * UNITS_PER_NS)
         }),
-        armed_action::CHALLENGE => challenge_syn(context, packet) != 0,
+        armed_action::CHALLENGE | armed_action::CHECK_CHALLENGE => challenge_syn(context, packet) != 0,
         armed_action::DROP_UNKNOWN => {
             if packet.connection & RETRY_TESTED == 0 {
                 test_retry(packet);

@@ -20,5 +20,6 @@ mod scan_pause;
 mod service_states;
 mod tasks;
 
+pub use health_checks::Tunnels;
 pub use node_view::NodeView;
 pub use tasks::BalancerTasks;

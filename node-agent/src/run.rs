@@ -27,6 +27,7 @@ use crate::startup::start;
 use crate::steering::{Steering, sockets};
 use crate::storage::identity_store::DiskIdentityStore;
 use crate::storage::shard_store::DiskShardStore;
+use crate::traffic_check::{MAX_STEPS, TrafficChecker};
 use crate::{pause, readiness};
 
 /// Batches of samples that wait for the stream.
@@ -84,6 +85,7 @@ async fn follow(config: Config, started: Started, exit_request: CancellationToke
         prepared.cancel();
         std::future::pending().await
     });
+    parts.spawn(wired.checker.run(datapath.clone()));
     parts.spawn(wired.capturer.run(datapath.clone()));
     parts.spawn(drop_samples::follow(
         datapath.clone(),
@@ -115,6 +117,7 @@ struct Channels {
     http: HttpState,
     balancer: BalancerTasks,
     capturer: Capturer,
+    checker: TrafficChecker,
     traffic_lease: TrafficLease,
     sampling: watch::Receiver<v1::SampleRequest>,
     sampler: SamplerChannels,
@@ -147,7 +150,11 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (batches, captured) = mpsc::channel(1);
     let (reapply_port, reapply) = mpsc::channel(1);
     let (are_mitigations_needed, mitigations_port) = watch::channel(false);
+    let ((check_steps, steps), (observed, observations)) =
+        (mpsc::channel(MAX_STEPS), mpsc::channel(MAX_STEPS));
+    let tunnels = watch::Sender::default();
     Channels {
+        checker: TrafficChecker { steps, observed, view: view_port.clone(), tunnels: tunnels.subscribe() },
         sampler: SamplerChannels {
             batches: flows,
             traffic_batches: samples,
@@ -170,6 +177,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             telemetry: telemetry.clone(),
             announced,
             routed,
+            tunnels,
         },
         outputs: Outputs { applied, verdicts, telemetry, plan, view, paths, network: network.clone() },
         inputs: Inputs {
@@ -215,6 +223,8 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             flows: flows_port,
             capture,
             captured,
+            check_steps,
+            observations,
         },
         sampling,
     }

@@ -12,6 +12,7 @@ mod mitigations;
 mod node_stats;
 mod responses;
 mod revoke;
+mod traffic_check;
 pub mod traffic_history;
 mod visibility;
 
@@ -41,6 +42,8 @@ use crate::admin::auth::{Authorizer, Caller, Principal};
 use crate::admin::capture::CaptureStream;
 use crate::admin::drop_watch::{DropStream, DropWatch};
 use crate::admin::force_new_cluster::ForceNewCluster;
+use crate::admin::traffic_check::FindingStream;
+pub use crate::admin::traffic_check::TrafficChecks;
 use crate::enroll::join_token;
 use crate::reconciler::mitigations::Decision;
 use crate::revisions::{self, Revision};
@@ -65,6 +68,7 @@ pub struct AdminService {
     pub force_new_cluster: ForceNewCluster,
     pub drops: Drops,
     pub captures: Captures,
+    pub traffic_checks: TrafficChecks,
     pub history: traffic_history::TrafficHistory,
     /// Makes join tokens; a cluster's agents have the API server's.
     pub join: Option<Tokens>,
@@ -114,6 +118,7 @@ impl AdminService {
 impl Admin for AdminService {
     type WatchDropsStream = DropStream;
     type CaptureStream = CaptureStream;
+    type CheckTrafficStream = FindingStream;
 
     async fn list_policies(
         &self,
@@ -208,6 +213,18 @@ impl Admin for AdminService {
         let principal = self.authorizer.recognise(&self.caller(&request)).await?;
         let fleet_status = self.fleet_status.clone();
         capture::start(&self.captures, fleet_status, principal, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn check_traffic(
+        &self,
+        request: Request<v1::CheckTrafficRequest>,
+    ) -> Result<Response<FindingStream>, Status> {
+        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        // That permission already lets the caller drop and challenge any packet on any node.
+        principal.require("patch", Kind::XdpFilter).await?;
+        let findings = self.traffic_checks.start(self.fleet_status.borrow().clone(), request.get_ref())?;
+        tracing::info!(user = %principal, nodes = ?request.get_ref().nodes, "traffic check started");
+        Ok(Response::new(findings))
     }
 
     async fn list_revisions(

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use sluice_distribute::replicas::{AgentEventRouter, LeaderInbox, RelayTransport, RelayedEvent, relay};
-use sluice_distribute::{Captures, Drops, Flows};
+use sluice_distribute::{Captures, CheckSteps, Drops, Flows};
 use sluice_index::Desired;
 use sluice_pki::CertificateAuthority;
 use sluice_raft::{Leadership, ProposeError, Raft};
@@ -39,6 +39,7 @@ pub struct LeaderLoop {
     pub drops: Drops,
     pub flows: Flows,
     pub captures: Captures,
+    pub check_steps: CheckSteps,
     pub desired: watch::Receiver<Arc<Desired>>,
     /// Has the source list its objects anew.
     pub relist: watch::Sender<u64>,
@@ -70,7 +71,7 @@ impl LeaderLoop {
             let leadership = tokio::select! {
                 biased;
                 leadership = self.raft.lead() => leadership?,
-                never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops, &self.flows, &self.captures) => match never {},
+                never = relay(&self.raft, &*self.relay_transport, &self.router, &self.drops, &self.flows, &self.captures, &self.check_steps) => match never {},
             };
             tracing::info!(term = leadership.term(), "this replica became the leader");
             let outcome = self.lead(&leadership).await;
@@ -130,6 +131,7 @@ impl LeaderLoop {
             events: hear.clone(),
             drops: self.drops.clone(),
             captures: self.captures.clone(),
+            check_steps: self.check_steps.clone(),
             flows: self.flows.clone(),
         }));
         let edits = ChangeTracker::new(self.traced_nodes);

@@ -11,7 +11,7 @@ use anyhow::Context;
 use kube::Client;
 use rustls::ServerConfig;
 use sluice_distribute::replicas::{Addresses, AgentEventRouter, Channels, RaftHandler, ReplicationService};
-use sluice_distribute::{Captures, Distributor, Drops, Flows, LARGEST_REQUEST};
+use sluice_distribute::{Captures, CheckSteps, Distributor, Drops, Flows, LARGEST_REQUEST};
 use sluice_index::Desired;
 use sluice_pki::{
     CertificateAuthority, Credentials, Directory, NodeName, Tokens, accept, listen, server_tls,
@@ -213,6 +213,7 @@ async fn serve(
     let cluster_id = raft.identity().cluster_id.clone();
     let (decide, decisions) = mpsc::channel(1);
     let (drops, flows, captures) = (Drops::default(), Flows::default(), Captures::default());
+    let check_steps = CheckSteps::default();
     let Endpoints { listener, tls, channels, peers: _ } = endpoints;
     let restart = stop.child_token();
     let (join, tokens, limits) = parts.enrollment.parts(raft);
@@ -227,6 +228,7 @@ async fn serve(
         force_new_cluster: ForceNewCluster { dir: dir.to_owned(), restart: restart.clone() },
         drops: drops.clone(),
         captures: captures.clone(),
+        traffic_checks: crate::admin::TrafficChecks::new(check_steps.clone()),
         history: TrafficHistory::record(fleet_status.subscribe()),
         join,
         inbox: inbox.clone(),
@@ -243,6 +245,7 @@ async fn serve(
         drops: drops.clone(),
         flows: flows.clone(),
         captures: captures.clone(),
+        check_steps: check_steps.clone(),
         limits,
         clock: SystemTime::now,
     };
@@ -256,6 +259,7 @@ async fn serve(
         drops,
         flows,
         captures,
+        check_steps,
         desired: parts.desired,
         relist: parts.relist,
         confirm_deletion,

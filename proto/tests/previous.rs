@@ -73,6 +73,7 @@ fn hello() -> Hello {
             without_kubernetes: false,
             timetables: false,
             exchanges: false,
+            traffic_check: false,
             entries: 10_240,
             set_prefixes: 1 << 22,
             successors: 0,

@@ -6,6 +6,7 @@
 mod admin;
 pub mod distant;
 mod router;
+pub mod traffic_check;
 
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -129,6 +129,15 @@ impl Lan {
         });
     }
 
+    /// Replaces the nftables rules that the switch applies to the packets that it forwards, with connection tracking.
+    pub fn set_firewall(&self, rules: &str) {
+        let chain = format!(
+            "chain forward {{ type filter hook forward priority 0; ct state new counter; {rules}; }}"
+        );
+        let hooks = "ip link set lan type bridge nf_call_iptables 1 nf_call_ip6tables 1";
+        sh(&self.fleet.hub, &format!("{hooks}; nft 'flush ruleset; table inet switch {{ {chain}; }}'"));
+    }
+
     /// Sums a counter of the nodes.
     pub fn counted(&self, name: &str, verdict: &str) -> u64 {
         let counters = self.fleet.counters().unwrap_or_default().into_iter().flat_map(|node| node.counters);

@@ -21,6 +21,7 @@ mod protection;
 mod routers;
 mod simulate;
 mod traffic;
+mod traffic_check;
 mod tunnels;
 
 use fixture::Shop;

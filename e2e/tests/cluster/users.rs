@@ -90,6 +90,8 @@ impl User {
         let status = self.sluice(&["status"]).unwrap();
         assert!(status.contains("edge") && !status.contains("web"), "{status}");
         assert!(self.sluice(&["nodes"]).unwrap().contains("node-c"));
+        let error = self.sluice(&["check", "--traffic"]).unwrap_err();
+        assert!(format!("{error:#}").contains("may not patch xdpfilters"), "{error:#}");
         let replicas = self.sluice(&["replicas"]).unwrap();
         let states = |state: &str| replicas.matches(state).count();
         assert_eq!((states("decides"), states("follows")), (1, 2), "{replicas}");

@@ -12,4 +12,5 @@ mod offload;
 mod programs;
 mod standby;
 mod steering;
+mod traffic_check;
 mod without_agent;

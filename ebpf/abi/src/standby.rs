@@ -60,6 +60,12 @@ pub mod armed_action {
     pub const DROP_UNREQUESTED: u32 = 4;
     /// Limit the new flows.
     pub const CAPACITY: u32 = 5;
+    /// For a traffic check: drop every packet. A SYN always gets a challenge, and any other packet ends its source's trust.
+    ///
+    /// The rules of a check have no trickle. They count their drops in their first bucket instead of their slot.
+    pub const CHECK_DROP: u32 = 6;
+    /// [`CHALLENGE`] for a traffic check.
+    pub const CHECK_CHALLENGE: u32 = 7;
 }
 
 pub mod armed_flags {

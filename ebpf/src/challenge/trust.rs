@@ -51,6 +51,12 @@ impl Trust {
         unsafe { (&raw mut (*self.source).identity).write_volatile(identity) };
     }
 
+    #[inline(always)]
+    pub fn clear(self) {
+        // SAFETY: an aligned word of the map.
+        unsafe { (&raw mut (*self.source).identity).write_volatile(0) };
+    }
+
     /// The rate bounds a flood that forges the address of a trusted source.
     #[inline(always)]
     pub fn take_syn(self) -> bool {

@@ -48,6 +48,9 @@ pub struct ClientChannels {
     /// The capture that the operator requested last.
     pub capture: watch::Sender<v1::CaptureLease>,
     pub captured: mpsc::Receiver<v1::CaptureBatch>,
+    /// The steps of a traffic check, and their results.
+    pub check_steps: mpsc::Sender<v1::CheckStep>,
+    pub observations: mpsc::Receiver<v1::CheckObservation>,
 }
 
 /// The on-disk store of address sets. Its methods may block.

@@ -30,6 +30,7 @@ pub const CAPABILITIES: Capabilities = Capabilities {
     without_kubernetes: false,
     timetables: false,
     exchanges: false,
+    traffic_check: false,
 };
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {
@@ -164,6 +165,8 @@ impl FakeAgent {
             flows,
             capture: watch::Sender::default(),
             captured: mpsc::channel(1).1,
+            check_steps: mpsc::channel(1).0,
+            observations: mpsc::channel(1).1,
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { _ = crate::run(config, identity, channels).await });

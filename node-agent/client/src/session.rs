@@ -135,6 +135,7 @@ impl<'a> Session<'a> {
                         }
                         Some(In::Sample(request)) => _ = self.channels.sampling.send_replace(request),
                         Some(In::Capture(lease)) => _ = self.channels.capture.send_replace(lease),
+                        Some(In::CheckStep(step)) => _ = self.channels.check_steps.try_send(step),
                         Some(In::Shards(shards)) => self.shards(shards).await?,
                         Some(In::SayAgain(_)) => self.resync(),
                         Some(In::GoAway(go_away)) => return Ok(CloseReason::GoAway(go_away)),
@@ -159,6 +160,7 @@ impl<'a> Session<'a> {
                     }
                 }
                 Some(batch) = self.channels.samples.recv() => self.samples(batch),
+                Some(observed) = self.channels.observations.recv() => self.send(Out::Observed(observed)).await?,
                 // A batch waits for room without holding up the loop. Meanwhile the sampler counts what it cannot queue.
                 Some((batch, room)) = next_batch(&mut self.channels.flows, &outgoing) => {
                     let message = AgentMessage { kind: Some(Out::Flows(batch)) };

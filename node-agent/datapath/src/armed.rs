@@ -26,8 +26,7 @@ pub struct ArmedMaps<'a> {
 impl ArmedMaps<'_> {
     /// Replaces the rules. One that stays keeps its position, and has no gap. `until` is a time of CLOCK_MONOTONIC.
     pub fn write(&self, rules: &[KernelRule], open_ports: &BTreeSet<u16>, until: Duration) -> io::Result<()> {
-        let mut table: Box<ArmedRules> = Box::new(bytemuck::Zeroable::zeroed());
-        bpf::lookup(self.rules, &0u32.to_ne_bytes(), bytemuck::bytes_of_mut(&mut *table))?;
+        let mut table = read_table(self.rules)?;
         let rules = &rules[..rules.len().min(MAX_ARMED)];
         let (positions, kept) = positions(&table, rules);
         (table.armed, table.until) = (kept, u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
@@ -60,6 +59,12 @@ impl ArmedMaps<'_> {
     }
 }
 
+pub fn read_table(map: BorrowedFd) -> io::Result<Box<ArmedRules>> {
+    let mut table: Box<ArmedRules> = Box::new(bytemuck::Zeroable::zeroed());
+    bpf::lookup(map, &0u32.to_ne_bytes(), bytemuck::bytes_of_mut(&mut *table))?;
+    Ok(table)
+}
+
 /// Returns the position of each rule, and the bits of those that are already armed.
 fn positions(table: &ArmedRules, rules: &[KernelRule]) -> (Vec<usize>, u64) {
     let identity = |rule: &ArmedRule| {
@@ -85,6 +90,15 @@ pub fn widened(prefix: IpNet) -> (u128, u32) {
         IpNet::V4(net) => (net.network().to_ipv6_mapped().into(), 96 + u32::from(net.prefix_len())),
         IpNet::V6(net) => (net.network().into(), net.prefix_len().into()),
     }
+}
+
+pub fn halves(address: u128) -> [u64; 2] {
+    [(address >> 64) as u64, address as u64]
+}
+
+/// Returns the value of [`ArmedRule::interfaces`].
+pub fn interface_bits(indexes: &BTreeSet<u32>) -> u64 {
+    indexes.iter().fold(0, |bits, index| bits | 1 << (index % 64))
 }
 
 fn exemption(rule: usize, prefix: IpNet) -> Exemption {

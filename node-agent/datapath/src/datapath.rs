@@ -15,12 +15,14 @@ mod set_audit;
 mod stage;
 mod standby;
 mod swap;
+mod traffic_check;
 mod traffic_sampling;
 
 pub use drift::Drift;
 pub use link_resets::TakeTurns;
 pub use stage::Staged;
 pub use standby::StandbyRule;
+pub use traffic_check::CheckRules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -120,6 +122,7 @@ pub struct Datapath {
     /// See [`Datapath::set_traffic_watched`].
     is_traffic_watched: bool,
     is_paused: bool,
+    armed: std::sync::Mutex<standby::WantedRules>,
 }
 
 /// The active plan.
@@ -180,6 +183,7 @@ impl Datapath {
             program_bounds: ProgramLimits::default(),
             possible_cpus: counters::cpus()?,
             capture: None,
+            armed: Default::default(),
             is_traffic_watched: false,
             is_paused: false,
         })

@@ -71,7 +71,10 @@ pub(crate) async fn ask(session: &mut Session, question: Question) -> io::Result
     let flow = Flow::new(session);
     let mut resend = Resend::new();
     loop {
-        session.send(&flow.syn(question)?, signal::PING)?;
+        session.send(
+            &flow.syn(question)?,
+            if question == Question::Server { signal::NONE } else { signal::PING },
+        )?;
         let next = resend.next();
         while let Ok(reply) = timeout_at(next, session.receive()).await {
             if let Some(answer) = accept_answer(session, &flow, &reply)? {

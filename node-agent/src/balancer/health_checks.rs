@@ -3,6 +3,7 @@
 mod exchanges;
 pub(super) mod kube_proxy;
 pub(super) mod routes;
+mod tunnels;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -23,6 +24,7 @@ use super::next_hops::Paths;
 use crate::datapath_thread::DatapathHandle;
 use crate::storage::keys::DETOURS;
 use crate::store::Store;
+pub use tunnels::Tunnels;
 
 /// The program can be attached or detached without a new plan, so its interfaces are read this often.
 const POLL: Duration = Duration::from_millis(500);
@@ -38,6 +40,7 @@ pub struct Checker {
     /// The health of each load balancer's backends, for the operator.
     pub votes: watch::Sender<Vec<Health>>,
     pub assessment: watch::Sender<Arc<Assessment>>,
+    pub tunnels: watch::Sender<Tunnels>,
 }
 
 impl Checker {
@@ -49,6 +52,7 @@ impl Checker {
         let socket = open_socket(&self.kernel).await?;
         let sessions = socket.as_ref().map(ProbeSocket::sessions);
         let can_tunnel = sessions.is_some();
+        self.tunnels.send_modify(|lent| lent.sessions.clone_from(&sessions));
         let ((wanted, checks), (found, results)) =
             (watch::channel(Checks::new()), watch::channel(Vec::new()));
         tokio::select! {
@@ -88,6 +92,8 @@ impl Checker {
                 checks.extend(kube_proxy::checks(&view.plan, &paths, &own_addresses(&view)));
                 checks.extend(exchanges::checks(&view.plan, &paths, &interfaces));
                 wanted.send_replace(checks);
+                self.tunnels
+                    .send_modify(|lent| (lent.paths, lent.interfaces) = (paths.clone(), interfaces.clone()));
             }
             if is_outdated || has_news || assessor.has_timers() {
                 let (found, own) = (results.borrow_and_update().clone(), own_addresses(&view));

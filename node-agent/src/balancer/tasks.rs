@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::advertise::{Advertiser, RouteKeeper};
 use super::bgp::Bgp;
 use super::connection_records::RecordKeeper;
-use super::health_checks::Checker;
+use super::health_checks::{Checker, Tunnels};
 use super::next_hops::Paths;
 use super::{
     NodeView, backend_setup, connection_records, empty_services, fragments, next_hops, service_states,
@@ -38,6 +38,7 @@ pub struct BalancerTasks {
     pub telemetry: watch::Sender<Telemetry>,
     pub announced: watch::Sender<BTreeSet<IpAddr>>,
     pub routed: watch::Sender<BTreeSet<IpAddr>>,
+    pub tunnels: watch::Sender<Tunnels>,
 }
 
 impl BalancerTasks {
@@ -53,7 +54,8 @@ impl BalancerTasks {
         store: Arc<Store>,
         has_booted: bool,
     ) -> anyhow::Result<(RecordKeeper, AbortOnDropHandle<()>)> {
-        let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed } = self;
+        let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed, tunnels } =
+            self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted) = watch::channel(Announcements::default());
         let (assessment, assessed) = watch::channel(Arc::default());
@@ -99,6 +101,7 @@ impl BalancerTasks {
                 paths,
                 link,
                 votes: health,
+                tunnels,
                 assessment,
             }
             .run(),

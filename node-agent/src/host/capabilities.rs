@@ -30,6 +30,7 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         capture: true,
         timetables: true,
         exchanges: true,
+        traffic_check: true,
         without_kubernetes: !KUBERNETES_DIRECTORIES
             .iter()
             .any(|path| Path::new(path).try_exists().unwrap_or(true)),

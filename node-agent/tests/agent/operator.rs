@@ -88,6 +88,7 @@ impl Stopped {
             drops: Drops::default(),
             flows: Default::default(),
             captures: Default::default(),
+            check_steps: Default::default(),
             limits: Limits::default(),
             clock: SystemTime::now,
         };

@@ -21,7 +21,9 @@ use crate::set_deltas::SetDeltaCache;
 use crate::shared::Shared;
 use crate::signers::Signers;
 use crate::unauthenticated::{LARGEST_REQUEST, few_calls, few_connections};
-use crate::{AgentEvent, Captures, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec};
+use crate::{
+    AgentEvent, Captures, CheckSteps, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec,
+};
 
 /// The inputs and outputs of the server.
 pub struct Distributor {
@@ -39,6 +41,7 @@ pub struct Distributor {
     pub drops: Drops,
     pub flows: Flows,
     pub captures: Captures,
+    pub check_steps: CheckSteps,
     pub limits: Limits,
     pub clock: fn() -> SystemTime,
 }
@@ -96,6 +99,7 @@ impl Distributor {
             drops,
             flows,
             captures,
+            check_steps,
             limits,
             clock,
         } = self;
@@ -116,6 +120,7 @@ impl Distributor {
             drops,
             flows,
             captures,
+            check_steps,
             admission,
             drain,
             clock,

@@ -12,7 +12,7 @@ use tonic::Status;
 use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
 use crate::signers::Signers;
-use crate::{AgentEvent, Captures, Drops, Flows, Limits, Replica};
+use crate::{AgentEvent, Captures, CheckSteps, Drops, Flows, Limits, Replica};
 
 /// The state that all streams share.
 pub struct Shared {
@@ -34,6 +34,7 @@ pub struct Shared {
     pub drops: Drops,
     pub flows: Flows,
     pub captures: Captures,
+    pub check_steps: CheckSteps,
     pub admission: Arc<Semaphore>,
     pub drain: CancellationToken,
     /// The wall clock against which expiries are evaluated.

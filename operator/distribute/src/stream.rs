@@ -42,12 +42,20 @@ enum End {
 struct Owed {
     say_again: bool,
     heartbeat: bool,
+    check_step: Option<Box<sluice_proto::v1::CheckStep>>,
 }
 
 impl Owed {
+    fn is_due(&self) -> bool {
+        self.say_again || self.heartbeat || self.check_step.is_some()
+    }
+
     fn next(&mut self, shared: &Shared, node: &str) -> Option<Kind> {
         if std::mem::take(&mut self.say_again) {
             return Some(Kind::SayAgain(SayAgain {}));
+        }
+        if let Some(step) = self.check_step.take() {
+            return Some(Kind::CheckStep(*step));
         }
         std::mem::take(&mut self.heartbeat).then(|| {
             let turns = shared.state.borrow().blob::<Turns>().unwrap_or_default();
@@ -215,6 +223,7 @@ async fn follow(
     let mut answer_due = Instant::now();
     let mut asking = shared.drops.asking(node);
     let mut capture = shared.captures.lessor();
+    let mut mailbox = shared.check_steps.mailbox(node);
     let mut again = shared.again.clone();
     again.mark_unchanged();
     let mut owed = Owed::default();
@@ -243,7 +252,8 @@ async fn follow(
             }
             Ok(()) = again.changed() => owed.say_again = true,
             () = capture.changed(node) => {}
-            room = outgoing.reserve(), if due || owed.say_again || owed.heartbeat || capture.is_due() || sync.owes_shards() => {
+            Some(step) = mailbox.steps.recv(), if owed.check_step.is_none() => owed.check_step = Some(step),
+            room = outgoing.reserve(), if due || owed.is_due() || capture.is_due() || sync.owes_shards() => {
                 let room = room.map_err(|_| End::Gone)?;
                 if let Some(word) = owed.next(shared, node).or_else(|| capture.next(node).map(Kind::Capture)) {
                     room.send(message(word));
@@ -329,6 +339,10 @@ async fn hear(
         }
         Some(Word::Captured(batch)) => {
             shared.captures.publish(node, batch);
+            Ok(())
+        }
+        Some(Word::Observed(observation)) => {
+            shared.check_steps.publish(node, observation);
             Ok(())
         }
         Some(Word::Hello(_)) => Err(End::Refused(Status::invalid_argument("duplicate Hello on one stream"))),

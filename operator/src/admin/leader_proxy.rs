@@ -6,8 +6,8 @@ use sluice_proto::MAX_ANSWER_BYTES;
 use sluice_proto::v1::admin_client::AdminClient;
 use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
-    CaptureRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest, JoinResponse,
-    ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
+    CaptureRequest, CheckTrafficRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest,
+    JoinResponse, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
     ListReplicasResponse, ListRequest, ListRevisionsResponse, ListTrafficHistoryResponse,
     LookUpAddressesRequest, LookUpAddressesResponse, PauseMitigationsRequest, PauseMitigationsResponse,
     RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse, VersionResponse, WatchDropsRequest,
@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status};
 use super::AdminService;
 use crate::admin::capture::CaptureStream;
 use crate::admin::drop_watch::DropStream;
+use crate::admin::traffic_check::FindingStream;
 use crate::fleet_status::wait_for_leadership;
 
 /// Set by a replica that asks another for a caller; worth something only beside an operator's certificate.
@@ -81,6 +82,7 @@ impl LeaderProxy {
 impl Admin for LeaderProxy {
     type WatchDropsStream = DropStream;
     type CaptureStream = CaptureStream;
+    type CheckTrafficStream = FindingStream;
 
     async fn list_policies(
         &self,
@@ -199,6 +201,18 @@ impl Admin for LeaderProxy {
         match self.route(&mut request).await? {
             Target::Local => self.local.pause_mitigations(request).await,
             Target::Leader(mut leader) => leader.pause_mitigations(request).await,
+        }
+    }
+
+    async fn check_traffic(
+        &self,
+        mut request: Request<CheckTrafficRequest>,
+    ) -> Result<Response<FindingStream>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.check_traffic(request).await,
+            Target::Leader(mut leader) => {
+                Ok(leader.check_traffic(request).await?.map(|findings| Box::pin(findings) as FindingStream))
+            }
         }
     }
 

@@ -231,6 +231,7 @@ fn capabilities(hello: &Hello) -> Capabilities {
         without_kubernetes: _,
         timetables: _,
         exchanges: _,
+        traffic_check: _,
     }) = hello.capabilities
     else {
         return Capabilities { schema, sections, ..Capabilities::default() };

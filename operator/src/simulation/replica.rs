@@ -99,6 +99,7 @@ fn put_together(
     let (intake_sender, inbox) = watch::channel(None);
     let (drops, flows) = (Drops::default(), sluice_distribute::Flows::default());
     let captures = sluice_distribute::Captures::default();
+    let check_steps = sluice_distribute::CheckSteps::default();
     let distributor = Distributor {
         state: raft.state(),
         cluster_id: raft.identity().cluster_id.clone(),
@@ -110,6 +111,7 @@ fn put_together(
         drops: drops.clone(),
         flows: flows.clone(),
         captures: captures.clone(),
+        check_steps: check_steps.clone(),
         limits: Limits::default(),
         clock: SystemTime::now,
     };
@@ -128,6 +130,7 @@ fn put_together(
         drops,
         flows,
         captures,
+        check_steps,
         decisions: mpsc::channel(1).1,
         desired: world.desired[index].subscribe(),
         relist,

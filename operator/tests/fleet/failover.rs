@@ -21,6 +21,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     without_kubernetes: false,
     timetables: false,
     exchanges: false,
+    traffic_check: false,
     kernel: String::new(),
     tcx: true,
     entries: 10_240,

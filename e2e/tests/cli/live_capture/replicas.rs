@@ -65,6 +65,15 @@ fn followers_relay_a_capture() {
     assert!(!agent.log().contains("did not renew"), "the follower passes the end on");
 }
 
+#[test]
+fn followers_relay_a_traffic_check() {
+    let directory = tempfile::tempdir().unwrap();
+    let (fleet, _replicas, follower) = start_fleet("slct", 2, &directory);
+    fleet.route_between_edges().unwrap();
+    let report = fleet.check_traffic(&["--operator", &follower]).unwrap();
+    assert!(report.passes()[0] == 4 && report.only_says(&["XdpProtection"]), "{report:#?}");
+}
+
 /// Three unread streams exceed the HTTP/2 window of one connection.
 #[test]
 fn paused_readers_block_neither_other_commands_nor_signals() {

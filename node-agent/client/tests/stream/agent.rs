@@ -160,6 +160,8 @@ impl Agent {
             flows: mpsc::channel(1).1,
             capture: watch::Sender::default(),
             captured: mpsc::channel(1).1,
+            check_steps: mpsc::channel(1).0,
+            observations: mpsc::channel(1).1,
             applied: held_port,
             verdicts: verdicts_port,
             telemetry: telemetry_port,

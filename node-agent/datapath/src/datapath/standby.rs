@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -10,7 +11,7 @@ use sluice_abi::{ArmedRule, SharedMap, armed_action, kind, packet_signature};
 use sluice_plan::{NodePlan, StandbyDefence};
 
 use super::Datapath;
-use crate::armed::{ArmedMaps, KernelRule, widened};
+use crate::armed::{ArmedMaps, KernelRule, halves, interface_bits, widened};
 use crate::error::{Context, Result};
 use crate::replies::ReplyLimits;
 use crate::select::selects;
@@ -45,13 +46,30 @@ pub struct StandbyRule {
     pub spared: Vec<IpAddr>,
 }
 
+/// The defences and the rules of a traffic check, which share one table.
+#[derive(Default)]
+pub(super) struct WantedRules {
+    rules: Vec<StandbyRule>,
+    open_ports: BTreeSet<u16>,
+    pub check: Vec<KernelRule>,
+}
+
 impl Datapath {
     /// Replaces the armed rules. It leaves out those that the active plan does not allow. The caller repeats it while a rule is
     /// armed, and after each change of the plan.
     pub fn arm(&self, rules: &[StandbyRule], open_ports: &BTreeSet<u16>) -> Result<()> {
+        self.change_armed(|wanted| (wanted.rules, wanted.open_ports) = (rules.to_vec(), open_ports.clone()))
+    }
+
+    pub(super) fn change_armed(&self, change: impl FnOnce(&mut WantedRules)) -> Result<()> {
+        let mut wanted = self.armed.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut wanted);
+        let WantedRules { rules, open_ports, check } = &*wanted;
         let maps = [SharedMap::Armed, SharedMap::Exemptions].map(|map| self.pinned.on_demand(map));
         let ([Some(table), Some(exemptions)], Some(current)) = (maps, &self.current) else { return Ok(()) };
-        let rules: Vec<_> = rules.iter().filter_map(|rule| self.kernel_rule(&current.plan, rule)).collect();
+        let defences = rules.iter().filter_map(|rule| self.kernel_rule(&current.plan, rule));
+        // The last rules are left out of a full table.
+        let rules: Vec<_> = defences.chain(check.iter().cloned()).collect();
         let maps = ArmedMaps { rules: table.as_fd(), exemptions: exemptions.as_fd() };
         maps.write(&rules, open_ports, since_boot()? + LEASE).context(|| "arming the standby defences".into())
     }
@@ -86,7 +104,6 @@ impl Datapath {
         let [source, destination] = ports.map(Option::unwrap_or_default);
         let [source_mask, destination_mask] = ports.map(|port| port.map_or(0, |_| u16::MAX));
         let interval = |per_second: u64| (1_000_000_000 / per_second.max(1)) as u32;
-        let halves = |address: u128| [(address >> 64) as u64, address as u64];
         let exemptions =
             standby.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
         Some(KernelRule {
@@ -95,10 +112,7 @@ impl Datapath {
                 destination_mask: halves(u128::MAX.checked_shl(128 - length).unwrap_or(0)),
                 signature: packet_signature(family, rule.class, rule.protocol, source, destination),
                 signature_mask: packet_signature(u8::MAX, u8::MAX, u8::MAX, source_mask, destination_mask),
-                interfaces: self
-                    .interfaces_of(&rule.protection)
-                    .iter()
-                    .fold(0, |bits, index| bits | 1 << (index % 64)),
+                interfaces: interface_bits(&self.interfaces_of(&rule.protection)),
                 exempt_sets: standby
                     .exempt_sets
                     .iter()

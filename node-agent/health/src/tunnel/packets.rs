@@ -27,6 +27,10 @@ pub(crate) enum Question {
     Ping,
     /// A ping that asks for [`Answer::VipReply`].
     VipReply,
+    /// A ping that fills the tunnel's MTU.
+    FullSize,
+    /// A client's SYN, which goes to the server.
+    Server,
 }
 
 pub(super) struct Flow {
@@ -34,18 +38,28 @@ pub(super) struct Flow {
     vip: SocketAddr,
     /// The SYN's sequence number. It tells an answer from a late packet of an earlier check on the same port.
     sequence: u32,
+    /// The payload that makes a SYN fill the tunnel's MTU.
+    padding: u32,
 }
 
 impl Flow {
     pub fn new(session: &Session) -> Flow {
-        Flow { local: session.local(), vip: session.tunnel().vip, sequence: rand::random_range(0..u32::MAX) }
+        let headers = if session.local().is_ipv4() { 40 } else { 60 };
+        let padding = session.tunnel().mtu().saturating_sub(headers) as u32;
+        Flow {
+            padding,
+            local: session.local(),
+            vip: session.tunnel().vip,
+            sequence: rand::random_range(0..u32::MAX),
+        }
     }
 
     pub fn syn(&self, question: Question) -> io::Result<Vec<u8>> {
         let window = if question == Question::VipReply { signal::WANTS_REPLY } else { WINDOW };
         let mut packet = Vec::new();
         let tcp = self.ip()?.tcp(self.local.port(), self.vip.port(), self.sequence, window);
-        tcp.syn().write(&mut packet, &[]).map_err(io::Error::other)?;
+        let payload = vec![0; if question == Question::FullSize { self.padding as usize } else { 0 }];
+        tcp.syn().write(&mut packet, &payload).map_err(io::Error::other)?;
         Ok(packet)
     }
 
@@ -69,7 +83,9 @@ impl Flow {
     pub fn answer(&self, reply: &Reply) -> Option<Answer> {
         let (Reply::Pong(packet) | Reply::FromVip(packet)) = reply;
         let TransportSlice::Tcp(tcp) = SlicedPacket::from_ip(packet).ok()?.transport? else { return None };
-        let acknowledges = tcp.ack() && tcp.acknowledgment_number() == self.sequence.wrapping_add(1);
+        // A reset also acknowledges the payload.
+        let acknowledged = tcp.acknowledgment_number().wrapping_sub(self.sequence);
+        let acknowledges = tcp.ack() && [1, 1 + self.padding].contains(&acknowledged);
         match reply {
             Reply::Pong(_) => (tcp.sequence_number() == self.sequence)
                 .then_some(Answer::Pong(proxy::decode(tcp.acknowledgment_number()))),

@@ -2,7 +2,7 @@
 
 use tokio::sync::mpsc;
 
-use crate::{AgentEvent, Captures, Drops, Flows};
+use crate::{AgentEvent, Captures, CheckSteps, Drops, Flows};
 
 /// An event that reaches the leader.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,4 +23,5 @@ pub struct LeaderInbox {
     pub drops: Drops,
     pub flows: Flows,
     pub captures: Captures,
+    pub check_steps: CheckSteps,
 }

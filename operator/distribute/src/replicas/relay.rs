@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::replicas::samples::{Wanted, Watched};
 use crate::replicas::{AgentEventRouter, RelayTransport};
-use crate::{AgentEvent, AgentEventKind, Captures, Drops, Flows};
+use crate::{AgentEvent, AgentEventKind, Captures, CheckSteps, Drops, Flows};
 
 /// Relays to the current leader, unless that is this replica, for as long as it is polled.
 pub async fn relay(
@@ -22,11 +22,12 @@ pub async fn relay(
     drops: &Drops,
     flows: &Flows,
     captures: &Captures,
+    check_steps: &CheckSteps,
 ) -> std::convert::Infallible {
     loop {
         let ended = tokio::select! {
             biased;
-            ended = once(raft, lines, router, drops, flows, captures) => ended,
+            ended = once(raft, lines, router, drops, flows, captures, check_steps) => ended,
             () = raft.leader_changed() => continue,
         };
         if let Err(status) = ended {
@@ -44,6 +45,7 @@ async fn once(
     drops: &Drops,
     flows: &Flows,
     captures: &Captures,
+    check_steps: &CheckSteps,
 ) -> Result<(), Status> {
     // A leader receives its own agents' events directly.
     let Some((decides, leader)) = raft.leader().filter(|(leader, _)| leader != raft.identity()) else {
@@ -61,6 +63,7 @@ async fn once(
     let mut samples = Watched::new(drops.clone(), wanted);
     let mut flows = flows.subscribe();
     let mut captured = captures.feed();
+    let mut observations = check_steps.observations();
     loop {
         let next = tokio::select! {
             biased;
@@ -72,6 +75,7 @@ async fn once(
                         watched.send_replace(new);
                     }
                     captured.order(order.captures);
+                    order.check_step.into_iter().for_each(|step| check_steps.deliver(step));
                     continue;
                 }
                 None => return Ok(()),
@@ -79,6 +83,10 @@ async fn once(
             event = heard.recv() => match event {
                 Some(event) => to_wire(event),
                 None => return Ok(()),
+            },
+            observed = observations.recv() => match observed.as_deref().cloned() {
+                Ok((node, observation)) => Relayed { node, session: 0, kind: Some(Kind::Observed(observation)) },
+                Err(_) => continue,
             },
             (node, batch) = samples.next() => Relayed { node, session: 0, kind: Some(Kind::Samples(batch)) },
             received = flows.recv() => match received {
@@ -190,7 +198,8 @@ mod tests {
         let drops = Drops::default();
         let flows = Flows::default();
         let captures = Captures::default();
-        let relayed = relay(&raft, &lines, &router, &drops, &flows, &captures);
+        let check_steps = CheckSteps::default();
+        let relayed = relay(&raft, &lines, &router, &drops, &flows, &captures, &check_steps);
         assert!(timeout(10 * AGAIN, relayed).await.is_err(), "it goes on");
         assert_eq!(called.try_recv().ok(), None);
         raft.shutdown().await;

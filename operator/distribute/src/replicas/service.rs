@@ -129,12 +129,15 @@ async fn take_in(
     let mut watched = open.drops.watched();
     watched.mark_changed();
     let mut captures = open.captures.changes();
+    let mut steps = open.check_steps.for_relay();
     loop {
+        let mut check_step = None;
         tokio::select! {
             biased;
             _ = inbox.changed() => break,
             Ok(()) = watched.changed() => {}
             Ok(()) = captures.changed() => {}
+            step = steps.recv() => check_step = step.ok(),
             message = relayed.next() => {
                 let Some(Ok(message)) = message else { break };
                 if !pass_on(replica, &open, message).await {
@@ -148,6 +151,7 @@ async fn take_in(
             watches_traffic: selections.values().any(|selection| selection.traffic),
             watched: selections.into_values().map(|selection| selection.node).collect(),
             captures: open.captures.orders(),
+            check_step,
         };
         if orders.send(Ok(order)).await.is_err() {
             break;
@@ -181,6 +185,10 @@ async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
         }
         Some(Kind::Captured(batch)) => {
             open.captures.publish(&node, batch);
+            return true;
+        }
+        Some(Kind::Observed(observation)) => {
+            open.check_steps.publish(&node, observation);
             return true;
         }
         // Ignore a repeated addressee, and message kinds of newer releases.

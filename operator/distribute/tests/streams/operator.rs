@@ -72,6 +72,7 @@ impl Operator {
             drops: drops.clone(),
             flows: Default::default(),
             captures: Default::default(),
+            check_steps: Default::default(),
             limits,
             clock: SystemTime::now,
         };

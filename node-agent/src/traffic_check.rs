@@ -1,0 +1,108 @@
+//! Runs the steps of `kubectl sluice check --traffic`. The leader chooses them, and judges the observations.
+
+mod challenges;
+mod endpoints;
+mod peer;
+mod target;
+
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use sluice_health::Examined;
+use sluice_netdev::Netlink;
+use sluice_proto::v1::check_step::Action;
+use sluice_proto::v1::traffic_finding::Verdict;
+use sluice_proto::v1::{CheckObservation, CheckStep, TrafficFinding};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::balancer::{NodeView, Tunnels};
+use crate::datapath_thread::DatapathHandle;
+use target::Target;
+
+/// The steps that can wait, and those that can run at once.
+pub const MAX_STEPS: usize = 8;
+/// The most flows of one step.
+const MAX_COUNT: u32 = 32;
+
+pub struct TrafficChecker {
+    pub steps: mpsc::Receiver<CheckStep>,
+    pub observed: mpsc::Sender<CheckObservation>,
+    pub view: watch::Receiver<Arc<NodeView>>,
+    pub tunnels: watch::Receiver<Tunnels>,
+}
+
+impl TrafficChecker {
+    /// Runs until the client ends.
+    pub async fn run(mut self, kernel: DatapathHandle) -> anyhow::Result<()> {
+        let (mut target, mut running) = (Target::new(kernel.clone()), JoinSet::new());
+        loop {
+            let step = tokio::select! {
+                step = self.steps.recv(), if running.len() < MAX_STEPS => step,
+                Some(_) = running.join_next() => continue,
+                () = target.expiry() => Some(CheckStep { action: Action::Close.into(), ..CheckStep::default() }),
+            };
+            let Some(step) = step else { return Ok(()) };
+            let (id, observed) = (step.id, self.observed.clone());
+            let report = move |result: anyhow::Result<CheckObservation>| {
+                let failed =
+                    |error| CheckObservation { error: format!("{error:#}"), ..CheckObservation::default() };
+                _ = observed.try_send(CheckObservation { id, ..result.unwrap_or_else(failed) });
+            };
+            let done = |()| CheckObservation::default();
+            match step.action() {
+                Action::Listen => report(target.listen(&step).await.map(done)),
+                Action::Count => report(target.count(step.count).await),
+                Action::ArmDrop => report(target.arm(false).await.map(done)),
+                Action::ArmChallenge => report(target.arm(true).await.map(done)),
+                Action::Close => report(target.close().await.map(done)),
+                _ => {
+                    let work = observe(
+                        step,
+                        kernel.clone(),
+                        self.view.borrow().clone(),
+                        self.tunnels.borrow().clone(),
+                    );
+                    running.spawn(async move { report(work.await) });
+                }
+            }
+        }
+    }
+}
+
+/// Runs a step that keeps no state.
+async fn observe(
+    step: CheckStep,
+    kernel: DatapathHandle,
+    view: Arc<NodeView>,
+    tunnels: Tunnels,
+) -> anyhow::Result<CheckObservation> {
+    let (count, target) =
+        (step.count.min(MAX_COUNT), || step.target.parse().context("the step has no target"));
+    let mut seen = CheckObservation::default();
+    match step.action() {
+        Action::Describe => {
+            let (defended, is_paused) =
+                kernel.call(|datapath| (datapath.defended_interfaces(), datapath.is_paused())).await?;
+            seen.endpoints = endpoints::describe(&Netlink::open()?.facts().await?, &defended, is_paused);
+            seen.has_tunnels = tunnels.exist(&view.plan);
+        }
+        Action::SendDatagrams => peer::send_datagrams(target()?, step.token, count, step.mtu).await?,
+        Action::SendSyns => (seen.challenged, seen.corrupt) = challenges::provoke(target()?, count).await?,
+        Action::Connect => seen.connect_ms = peer::connect(target()?).await?,
+        Action::TestTunnels => {
+            seen.tunnels = tunnels.examine(&view.plan, step.id).await.into_iter().map(finding).collect()
+        }
+        _ => bail!("the agent does not know this step: upgrade it"),
+    }
+    Ok(seen)
+}
+
+fn finding(examined: Examined) -> TrafficFinding {
+    let (verdict, message) = match examined {
+        Examined::Works(message) => (Verdict::Passed, message),
+        Examined::Fails(message) => (Verdict::Failed, message),
+        Examined::Unknown(message) => (Verdict::Unknown, message),
+    };
+    TrafficFinding { verdict: verdict.into(), message, ..TrafficFinding::default() }
+}

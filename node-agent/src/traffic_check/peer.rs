@@ -1,0 +1,43 @@
+//! Sends datagrams and opens connections to the node that is checked, with ordinary sockets.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::Context;
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The pause between two flows.
+pub const PACE: Duration = Duration::from_millis(1);
+/// Lets the datagram before a connection arrive first, on any queue.
+const HEAD_START: Duration = Duration::from_millis(100);
+/// Allows for a retransmission.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// Sends each datagram from another port. A small one holds only the token, and a full-sized one begins with it.
+pub async fn send_datagrams(target: SocketAddr, token: u64, count: u32, mtu: u32) -> anyhow::Result<()> {
+    let (small, headers) = (token.to_be_bytes(), if target.is_ipv4() { 28 } else { 48 });
+    let mut full = small.to_vec();
+    full.resize(mtu.clamp(576, u16::MAX.into()) as usize - headers, 0);
+    for payload in (0..count).flat_map(|_| [&small[..], &full]).collect::<Vec<_>>() {
+        send(target, payload).await.with_context(|| format!("cannot send to {target}"))?;
+        sleep(PACE).await;
+    }
+    Ok(())
+}
+
+/// Returns the milliseconds of a handshake. The datagram before it makes an armed target challenge this node again.
+pub async fn connect(target: SocketAddr) -> anyhow::Result<Option<u32>> {
+    send(target, &[]).await.with_context(|| format!("cannot send to {target}"))?;
+    sleep(HEAD_START).await;
+    let begun = Instant::now();
+    let is_connected = matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await, Ok(Ok(_)));
+    Ok(is_connected.then(|| begun.elapsed().as_millis() as u32))
+}
+
+async fn send(target: SocketAddr, payload: &[u8]) -> io::Result<()> {
+    let any: IpAddr =
+        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    UdpSocket::bind((any, 0)).await?.send_to(payload, target).await.map(drop)
+}

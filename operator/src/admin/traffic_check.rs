@@ -1,0 +1,157 @@
+//! Runs `kubectl sluice check --traffic`. The caller names only nodes and a port, so packets go only to enrolled nodes and their VIPs.
+
+mod judge;
+mod pairs;
+mod steps;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use sluice_distribute::CheckSteps;
+use sluice_proto::v1::check_step::Action;
+use sluice_proto::v1::{CheckEndpoint, CheckStep, CheckTrafficRequest, TrafficFinding};
+use sluice_status::NodeState;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::fleet_status::FleetStatus;
+use pairs::{Assignment, MAX_NODES, Node};
+use steps::{Pair, ask};
+
+const TIME_LIMIT: Duration = Duration::from_secs(110);
+/// The agents that describe themselves at one time.
+const CONCURRENT_AGENTS: usize = 64;
+
+pub type FindingStream = Pin<Box<dyn Stream<Item = Result<TrafficFinding, Status>> + Send>>;
+
+#[derive(Clone)]
+pub struct TrafficChecks {
+    steps: CheckSteps,
+    /// An agent has one port for checks, so only one check runs at a time.
+    running: Arc<Semaphore>,
+}
+
+impl TrafficChecks {
+    pub fn new(steps: CheckSteps) -> TrafficChecks {
+        TrafficChecks { steps, running: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// The check runs to its end even if the caller hangs up, so that it closes its ports.
+    pub(super) fn start(
+        &self,
+        fleet: Arc<FleetStatus>,
+        request: &CheckTrafficRequest,
+    ) -> Result<FindingStream, Status> {
+        let port = validate(request, &fleet).map_err(Status::invalid_argument)?;
+        let permit = self.running.clone().try_acquire_owned();
+        let permit = permit
+            .map_err(|_| Status::resource_exhausted("another traffic check is running: try again shortly"))?;
+        let (findings, mut receiver) = mpsc::unbounded_channel();
+        let run = Run { steps: self.steps.clone(), fleet, wanted: request.nodes.clone(), port, findings };
+        tokio::spawn(async move {
+            if timeout(TIME_LIMIT, run.check_all()).await.is_err() {
+                run.report(
+                    "",
+                    judge::unknown("coverage", "the check ran out of time", "check fewer nodes with --node"),
+                );
+            }
+            drop(permit);
+        });
+        Ok(Box::pin(futures::stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok)))
+    }
+}
+
+/// Returns the port.
+fn validate(request: &CheckTrafficRequest, fleet: &FleetStatus) -> Result<u16, String> {
+    if request.nodes.len() > MAX_NODES {
+        return Err(format!(
+            "{} nodes are named, and one check takes at most {MAX_NODES}",
+            request.nodes.len()
+        ));
+    }
+    if let Some(name) = request.nodes.iter().find(|name| !fleet.nodes.contains_key(*name)) {
+        return Err(format!("no node is named {name:?}: see `kubectl sluice nodes`"));
+    }
+    let port = u16::try_from(request.port).ok().filter(|port| *port >= 1024);
+    port.ok_or_else(|| format!("the port is {}: choose one from 1024 to 65535", request.port))
+}
+
+struct Run {
+    steps: CheckSteps,
+    fleet: Arc<FleetStatus>,
+    wanted: Vec<String>,
+    port: u16,
+    findings: mpsc::UnboundedSender<TrafficFinding>,
+}
+
+impl Run {
+    async fn check_all(&self) {
+        let asked: Vec<_> = self.fleet.nodes.iter().map(|(name, state)| self.describe(name, state)).collect();
+        let described: Vec<_> =
+            futures::stream::iter(asked).buffer_unordered(CONCURRENT_AGENTS).collect().await;
+        let mut nodes: Vec<Node> = described.into_iter().flatten().collect();
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        let (chosen, left_out) = pairs::choose(&nodes, &self.wanted);
+        if self.wanted.is_empty() && (chosen.len() < nodes.len() || self.fleet.nodes.is_empty()) {
+            self.report("", judge::coverage(chosen.len(), nodes.len(), &left_out));
+        }
+        let assignments = pairs::assign(&nodes, &chosen);
+        futures::future::join_all(assignments.iter().map(|assignment| self.check_node(assignment))).await;
+    }
+
+    /// Reports a wanted node that cannot take part.
+    async fn describe(&self, name: &String, state: &NodeState) -> Option<Node> {
+        let described = match &state.capabilities {
+            _ if !state.connected => Err("the agent is not connected".to_owned()),
+            Some(can) if can.traffic_check => {
+                ask(&self.steps, name, Action::Describe, CheckStep::default()).await
+            }
+            _ => Err(format!("the agent (version {}) is too old for this check", state.version)),
+        };
+        if let Err(reason) = &described
+            && (self.wanted.is_empty() || self.wanted.contains(name))
+        {
+            self.report(name, judge::unknown("agent", reason, "see `kubectl sluice nodes`"));
+        }
+        Some(Node::new(name, state, described.ok()?))
+    }
+
+    async fn check_node(&self, Assignment { node, peers }: &Assignment<'_>) {
+        if node.endpoints.is_empty() {
+            let fix = "select an interface with an address in an XdpProtection";
+            self.report(
+                &node.name,
+                judge::unknown("control", "the node has no address on a protected interface", fix),
+            );
+        }
+        for ((address, endpoint), peer) in node.endpoints.iter().zip(peers) {
+            let report = |finding| {
+                let peer = peer.as_ref().map(|peer| peer.name.to_owned()).unwrap_or_default();
+                self.report(&node.name, TrafficFinding { endpoint: Some(endpoint.clone()), peer, ..finding });
+            };
+            match peer {
+                Ok(peer) => {
+                    let target = (address.addr(), self.port).into();
+                    Pair::new(&self.steps, &node.name, target, endpoint, *peer).check(&report).await;
+                }
+                Err(obstacle) => report(judge::no_peer(*obstacle, &node.name)),
+            }
+        }
+        let endpoint =
+            node.endpoints.first().map(|(_, one)| CheckEndpoint { address: String::new(), ..one.clone() });
+        let tested = ask(&self.steps, &node.name, Action::TestTunnels, CheckStep::default()).await;
+        for finding in judge::balance(tested) {
+            self.report(&node.name, TrafficFinding { endpoint: endpoint.clone(), ..finding });
+        }
+    }
+
+    fn report(&self, node: &str, finding: TrafficFinding) {
+        let state = self.fleet.nodes.get(node);
+        let kernel = state.map(|state| pairs::kernel(state)).unwrap_or_default();
+        let agent_version = state.map(|state| state.version.clone()).unwrap_or_default();
+        _ = self.findings.send(TrafficFinding { node: node.to_owned(), kernel, agent_version, ..finding });
+    }
+}

@@ -1,0 +1,223 @@
+//! Turns the agents' observations into findings, each with its cause and its fix. No I/O.
+
+use std::net::SocketAddr;
+
+use sluice_proto::v1::traffic_finding::Verdict;
+use sluice_proto::v1::{CheckEndpoint, CheckObservation, TrafficFinding};
+
+use super::pairs::{MAX_NODES, NoPeer, Peer};
+
+/// The connections of one step, and its datagrams of each size.
+pub const FLOWS: u32 = 32;
+/// TCP retransmits a SYN after a second, so a connection that is this much slower has waited for its timer.
+const TIMER_MS: u32 = 900;
+const REPORT: &str = "report it with the output of `kubectl sluice check --traffic -o json`";
+
+fn finding(
+    check: &str,
+    verdict: Verdict,
+    message: impl Into<String>,
+    fix: impl Into<String>,
+) -> TrafficFinding {
+    let (check, verdict, message, fix) = (check.to_owned(), verdict.into(), message.into(), fix.into());
+    TrafficFinding { check, verdict, message, fix, ..TrafficFinding::default() }
+}
+
+pub fn unknown(check: &str, message: impl Into<String>, fix: impl Into<String>) -> TrafficFinding {
+    finding(check, Verdict::Unknown, message, fix)
+}
+
+fn failed(check: &str, message: impl Into<String>, fix: impl Into<String>) -> TrafficFinding {
+    finding(check, Verdict::Failed, message, fix)
+}
+
+fn passed(check: &str, message: String) -> TrafficFinding {
+    finding(check, Verdict::Passed, message, "")
+}
+
+/// The address that is checked, and the node that sends to it.
+pub struct Subject<'a> {
+    pub node: &'a str,
+    pub target: SocketAddr,
+    pub endpoint: &'a CheckEndpoint,
+    pub peer: Peer<'a>,
+}
+
+impl Subject<'_> {
+    pub fn control(&self, connect_ms: Option<u32>, seen: &CheckObservation) -> TrafficFinding {
+        let (port, Peer { name: peer, mtu }) = (self.target.port(), self.peer);
+        let closed = match (connect_ms, seen.small_datagrams, seen.full_datagrams) {
+            (None, 0, _) => "TCP and UDP",
+            (None, ..) => "TCP",
+            (_, 0, _) => "UDP",
+            (.., 0) => {
+                let fix = "give the nodes' interfaces the MTU of the network between them";
+                return failed(
+                    "control",
+                    format!("packets of {mtu} bytes from {peer} are lost, and small ones arrive"),
+                    fix,
+                );
+            }
+            _ => return passed("control", format!("{peer} reaches port {port} over TCP and UDP")),
+        };
+        let fix = format!(
+            "open {closed} port {port} between the nodes in security groups, firewalls and XdpFilters, or pass --port"
+        );
+        unknown("control", format!("{peer} cannot reach {closed} port {port}"), fix)
+    }
+
+    /// Returns the reason why no rule can be armed.
+    pub fn obstacle(&self) -> Option<TrafficFinding> {
+        let CheckEndpoint { interface, is_defended, is_paused, resets_link, .. } = self.endpoint;
+        if *is_paused {
+            return Some(unknown(
+                "drop",
+                "automatic dropping is paused on this node",
+                "run `sluice-agent resume` there",
+            ));
+        }
+        let effect = if *resets_link {
+            "can interrupt the link for a few seconds"
+        } else {
+            "does not interrupt the link"
+        };
+        let message = format!("{interface} has no standby defences, which drop, transmit and challenge need");
+        let fix = format!(
+            "select {interface} in an XdpProtection that is in mode Auto and not paused; that {effect}"
+        );
+        (!is_defended).then(|| unknown("drop", message, fix))
+    }
+
+    pub fn drop(&self, seen: &CheckObservation) -> TrafficFinding {
+        let (sent, dropped, interface) = (2 * FLOWS, seen.dropped, &self.endpoint.interface);
+        match seen.small_datagrams.saturating_add(seen.full_datagrams) {
+            0 if dropped >= sent => {
+                passed("drop", format!("dropped {sent} of {sent} datagrams of up to {} bytes", self.peer.mtu))
+            }
+            0 => unknown(
+                "drop",
+                format!("only {dropped} of {sent} datagrams reached the rule, and none was delivered"),
+                "look for packet loss or a rate limit between the nodes",
+            ),
+            delivered => failed(
+                "drop",
+                format!(
+                    "{delivered} of {sent} datagrams were delivered: they bypass the defences on {interface}"
+                ),
+                format!(
+                    "they arrive on another interface, such as a second NIC, a virtual function or a tunnel: find it with `tcpdump -ni any \
+                     port {}` during a check, and select it in the XdpProtection",
+                    self.target.port()
+                ),
+            ),
+        }
+    }
+
+    /// `syns` have reached the node's rule.
+    pub fn transmit(&self, at_peer: &CheckObservation, syns: u32) -> TrafficFinding {
+        let CheckEndpoint { interface, vlan_stripping_fix, withholds_challenges, .. } = self.endpoint;
+        let (peer, arrived) = (self.peer.name, at_peer.challenged);
+        let summary = format!("{arrived} of {FLOWS} challenges reached {peer}");
+        if at_peer.corrupt > 0 {
+            let fix = format!("try `ethtool -K {interface} tx off`, and {REPORT}");
+            failed("transmit", format!("challenges reach {peer} with a wrong TCP checksum"), fix)
+        } else if arrived >= FLOWS {
+            passed("transmit", summary)
+        } else if *withholds_challenges {
+            failed(
+                "transmit",
+                format!("{interface} strips VLAN tags, so the node sends no challenges"),
+                vlan_stripping_fix,
+            )
+        } else if syns < FLOWS {
+            let message = format!("only {syns} of {FLOWS} SYNs reached the rule");
+            unknown("transmit", message, "look for a limit on SYNs or a SYN proxy between the nodes")
+        } else if arrived > 0 {
+            let fix = "check the bond's members, the transmit queues in `ethtool -S`, and whether a flood uses up --challenges-per-second";
+            failed("transmit", format!("{summary}: some flows lose the frames that XDP transmits"), fix)
+        } else {
+            failed("transmit", format!("{summary}: the driver or a firewall drops them"), self.transmit_fix())
+        }
+    }
+
+    fn transmit_fix(&self) -> String {
+        let CheckEndpoint { interface, driver, xdp_mode, vlan_stripping_fix, .. } = self.endpoint;
+        let own = if (&**driver, &**xdp_mode) == ("veth", "native") {
+            "turn GRO on at the other end of the veth pair".to_owned()
+        } else {
+            format!("look for XDP errors in `ethtool -S {interface}`")
+        };
+        let vlans = if vlan_stripping_fix.is_empty() { "" } else { "; if the frames have VLAN tags, " };
+        format!("{own}; let firewalls pass an ACK that answers a SYN{vlans}{vlan_stripping_fix}")
+    }
+
+    /// A challenged connection has two drops: the datagram before it, and its first SYN.
+    pub fn challenge(&self, usual_ms: u32, took_ms: Option<u32>, dropped: u32) -> TrafficFinding {
+        // The first connection may itself have been retransmitted.
+        let limit = TIMER_MS + if usual_ms < TIMER_MS { usual_ms } else { 0 };
+        let outcome = match took_ms {
+            Some(ms) if ms < limit && dropped >= 2 => {
+                return passed("challenge", format!("a challenged connection took {ms} ms"));
+            }
+            Some(ms) if ms < limit => {
+                return unknown(
+                    "challenge",
+                    "another Challenge rule has admitted the connection",
+                    "choose another port with --port",
+                );
+            }
+            Some(ms) => format!("took {ms} ms"),
+            None => "failed".to_owned(),
+        };
+        let message =
+            format!("a challenged connection {outcome}: the reset from {} does not arrive", self.peer.name);
+        failed(
+            "challenge",
+            message,
+            "let firewalls pass the reset that answers a challenge, or each connection waits during a SYN flood",
+        )
+    }
+}
+
+pub fn no_peer(obstacle: NoPeer, node: &str) -> TrafficFinding {
+    match obstacle {
+        NoPeer::Alone => unknown(
+            "control",
+            "no other node can send to this address",
+            "add a node with an address of this IP family",
+        ),
+        NoPeer::OverBudget => {
+            let fix =
+                format!("--node {node} checks up to three of its addresses, and two for each other node");
+            finding("control", Verdict::Skipped, "the nodes' packet budget is used up", fix)
+        }
+    }
+}
+
+pub fn balance(tested: Result<CheckObservation, String>) -> Vec<TrafficFinding> {
+    // A tunnel's message ends with its fix.
+    let of_tunnel = |one: &TrafficFinding| {
+        let (message, fix) = one.message.split_once(": ").unwrap_or((&one.message, ""));
+        finding("balance", one.verdict(), message, fix)
+    };
+    match tested {
+        Ok(seen) if seen.tunnels.is_empty() => {
+            vec![finding("balance", Verdict::Skipped, "the node has no tunnel to a backend", "")]
+        }
+        Ok(seen) => seen.tunnels.iter().map(of_tunnel).collect(),
+        Err(reason) => vec![unknown("balance", reason, "")],
+    }
+}
+
+/// `left_out` has one node of each kind that is not checked.
+pub fn coverage(checked: usize, all: usize, left_out: &[&str]) -> TrafficFinding {
+    let (summary, kind) = (format!("checked {checked} of {all} nodes"), "kernel, driver, mode and subnet");
+    match left_out.chunks(MAX_NODES).next() {
+        _ if all == 0 => unknown("coverage", "no node is enrolled", "start the agents"),
+        None => passed("coverage", format!("{summary}, with every {kind}")),
+        Some(next) => {
+            let message = format!("{summary}, which leaves out {} combinations of {kind}", left_out.len());
+            unknown("coverage", message, format!("continue with --node {}", next.join(",")))
+        }
+    }
+}
