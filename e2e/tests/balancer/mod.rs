@@ -19,6 +19,7 @@ mod no_resets;
 mod packets;
 mod protection;
 mod routers;
+mod security_group;
 mod simulate;
 mod traffic;
 mod traffic_check;

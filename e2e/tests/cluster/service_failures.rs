@@ -9,6 +9,7 @@ mod floods;
 mod outdated_endpoints;
 mod partition;
 mod router;
+mod security_group;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -280,6 +281,7 @@ fn services_on_a_lan_with_tunnels() {
             "outdated-endpoints",
             outdated_endpoints::a_node_whose_endpoints_are_outdated_gets_no_new_connections,
         ),
+        ("security-group", security_group::a_service_works_without_its_tunnel_behind_a_stateful_firewall),
         ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),
     ]);
 }
