@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use k8s_openapi::api::apps::v1::DaemonSet;
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, PodSpec};
 use kube::Client;
 use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, PostParams};
 use sluice_crds::{Condition, XdpFilter, XdpLoadBalancer, condition_type};
@@ -28,6 +28,8 @@ const DETACH: &str = "sluice-detach";
 const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the operator to report that no policy is Ready.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Further nodes derive their turns from their names, which keeps the pods small.
+const MAX_ORDERED: usize = 100;
 
 pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitCode> {
     if names_directory(connection) {
@@ -44,7 +46,9 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
     let mut nodes = Nodes::default();
     let known = pods_of(&pods, "agent").await?;
     known.iter().filter_map(node_of).for_each(|node| _ = nodes.reach(&node, Stage::Enforces));
-    if !replace_agents(&sets).await? {
+    // Without an uninstall, the command may be ending an outage, so no node waits.
+    let turns = if args.uninstall { turns(&nodes, args.timeout) } else { Vec::new() };
+    if !replace_agents(&sets, &turns).await? {
         // The user may have detached the nodes before uninstalling the Helm release.
         if args.ignore_unreached {
             print_line(format_args!("no agents in namespace {namespace}: nothing to detach"))?;
@@ -73,14 +77,23 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
     Ok(if args.ignore_unreached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Returns the variables that stagger the nodes' link resets. The last turn begins before the wait for progress times out.
+fn turns(nodes: &Nodes, timeout: Duration) -> Vec<EnvVar> {
+    let order = Vec::from_iter(nodes.detached().into_keys().take(MAX_ORDERED)).join(",");
+    let spread = format!("{}s", timeout.as_secs() * 5 / 6);
+    let variable =
+        |(name, value): (&str, _)| EnvVar { name: name.to_owned(), value: Some(value), value_from: None };
+    [("SLUICE_DETACH_ORDER", order), ("SLUICE_DETACH_SPREAD", spread)].map(variable).into()
+}
+
 /// Replaces the agents' DaemonSet with the detach DaemonSet. Returns false if neither exists.
-async fn replace_agents(sets: &Api<DaemonSet>) -> anyhow::Result<bool> {
+async fn replace_agents(sets: &Api<DaemonSet>, turns: &[EnvVar]) -> anyhow::Result<bool> {
     let Some(agents) = sets.get_opt(AGENT).await.context("reading DaemonSet sluice-agent")? else {
         // An earlier attempt may have been interrupted after it removed the agents.
         return Ok(sets.get_opt(DETACH).await?.is_some());
     };
     remove(sets, DETACH).await?;
-    sets.create(&PostParams::default(), &detach_daemon_set(agents)?)
+    sets.create(&PostParams::default(), &detach_daemon_set(agents, turns)?)
         .await
         .context("creating DaemonSet sluice-detach")?;
     remove(sets, AGENT).await?;
@@ -96,7 +109,7 @@ async fn remove(sets: &Api<DaemonSet>, name: &str) -> anyhow::Result<()> {
 }
 
 /// Derives the detach DaemonSet from the agents' DaemonSet. Each pod becomes Ready once its node is detached.
-fn detach_daemon_set(agents: DaemonSet) -> anyhow::Result<DaemonSet> {
+fn detach_daemon_set(agents: DaemonSet, turns: &[EnvVar]) -> anyhow::Result<DaemonSet> {
     let mut spec = agents.spec.with_context(|| format!("DaemonSet {AGENT} has no spec"))?;
     let labels = BTreeMap::from([(COMPONENT.to_owned(), "detach".to_owned())]);
     spec.selector.match_labels = Some(labels.clone());
@@ -123,7 +136,8 @@ fn detach_daemon_set(agents: DaemonSet) -> anyhow::Result<DaemonSet> {
             ..agent.clone()
         }
     };
-    let (first, then) = (command("detach", &["--wait=5m", "--forget"]), command("done", &["--stay"]));
+    let (mut first, then) = (command("detach", &["--wait=5m", "--forget"]), command("done", &["--stay"]));
+    first.env.get_or_insert_default().extend_from_slice(turns);
     *pod = PodSpec { init_containers: Some(vec![first]), containers: vec![then], ..pod.clone() };
     let metadata =
         ObjectMeta { name: Some(DETACH.to_owned()), labels: Some(labels), ..ObjectMeta::default() };

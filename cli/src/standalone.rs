@@ -87,7 +87,14 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
 async fn detach(args: &Standalone) -> anyhow::Result<()> {
     let _lock = state::lock(&args.state).context("the agent must be stopped first")?;
     let dirs = StateDirs { state: args.state.join("agent"), bpffs: args.bpffs.clone() };
-    sluice_agent::detach(DetachArgs { dirs, wait: Duration::ZERO, forget: false, stay: false }).await
+    sluice_agent::detach(DetachArgs {
+        dirs,
+        wait: Duration::ZERO,
+        forget: false,
+        stay: false,
+        turn: Default::default(),
+    })
+    .await
 }
 
 fn operator_args(args: &Standalone, listen: SocketAddr, policies: &Path, data: &Path) -> RunArgs {

@@ -138,6 +138,21 @@ pub struct DetachArgs {
     /// Keep running after detaching, until terminated (for a DaemonSet pod)
     #[arg(long)]
     pub stay: bool,
+    #[command(flatten)]
+    pub turn: DetachTurn,
+}
+
+/// The uninstall sets these as variables, which the agent of an older release ignores.
+#[derive(Clone, Debug, Default, Args)]
+pub struct DetachTurn {
+    /// Spread the link resets of all nodes over this time
+    #[arg(long, env = "SLUICE_DETACH_SPREAD", hide = true, default_value = "0s", value_parser = wait)]
+    pub spread: Duration,
+    /// The nodes in the order of their turns
+    #[arg(long, env = "SLUICE_DETACH_ORDER", hide = true, value_delimiter = ',')]
+    pub order: Vec<String>,
+    #[arg(long, env = "SLUICE_NODE", hide = true, default_value = "")]
+    pub node: String,
 }
 
 impl TryFrom<RunArgs> for Config {

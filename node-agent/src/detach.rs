@@ -1,5 +1,7 @@
 //! The `detach` command, which removes Sluice's programs, pins, VIPs, routes and stored plan from this node.
 
+mod turn;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -43,6 +45,7 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
     // The programs are detached even if an earlier step fails, because they may be locking the administrator out.
     let routes = remove_routes().await.context("removing the routes of VIPs");
     let backends = backend_setup::undo(&netlink, store.as_ref()).await;
+    turn::wait(&netlink, &args.turn).await;
     detach_programs(&netlink, &bpffs).await?;
     steering::undo(&netlink.facts().await?, store.as_ref()).await?;
     routes.and(backends)?;

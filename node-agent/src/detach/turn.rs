@@ -1,0 +1,43 @@
+//! Staggers the link resets of an uninstall. The agents are gone by then, so the turns follow the clock.
+
+use std::time::Duration;
+
+use sluice_netdev::{Netlink, XdpMode, resets_link};
+
+use crate::args::DetachTurn;
+
+const TURNS: usize = 5;
+
+/// Returns at once unless detaching may interrupt a link.
+pub async fn wait(netlink: &Netlink, turn: &DetachTurn) {
+    let (delay, Ok(facts)) = (delay(turn), netlink.facts().await) else { return };
+    let mut native = facts.nics.iter().filter(|nic| nic.xdp.is_some_and(|xdp| xdp.mode == XdpMode::Native));
+    if let Some(nic) = native.find(|nic| !delay.is_zero() && resets_link(nic, &facts.nics)) {
+        println!(
+            "detaching may interrupt the link of {}: waiting {} s for this node's turn",
+            nic.name,
+            delay.as_secs()
+        );
+        tokio::time::sleep(delay).await;
+    }
+}
+
+/// Neighbours in the order get different turns, because similar names suggest similar roles. A large cluster lists only some nodes.
+fn delay(DetachTurn { spread, order, node }: &DetachTurn) -> Duration {
+    let position =
+        order.iter().position(|name| name == node).unwrap_or_else(|| node.bytes().map(usize::from).sum());
+    *spread / TURNS as u32 * (position % TURNS) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neighbouring_nodes_get_different_turns_within_the_time() {
+        let (spread, order) = (Duration::from_secs(50), ["a", "f", "k"].map(String::from));
+        let seconds =
+            |node: &str| delay(&DetachTurn { spread, order: order.to_vec(), node: node.into() }).as_secs();
+        assert_eq!(["a", "f", "k", "n1", "n2"].map(seconds), [0, 10, 20, 40, 0]);
+    }
+}
