@@ -231,12 +231,13 @@ impl MetricsSnapshot {
         counters(encoder, "bgp_session_drops", "Established BGP sessions that have ended", drops)
     }
 
+    /// A tunnel exchange counts only if it fails, because one that was not needed passes too.
     fn encode_backends(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let backends = self
             .telemetry
             .backends
             .iter()
-            .filter(|backend| !backend.policy_uid.ends_with(sluice_proto::EXCHANGE));
+            .filter(|backend| !backend.healthy || !backend.policy_uid.ends_with(sluice_proto::EXCHANGE));
         let healthy = backends.clone().filter(|backend| backend.healthy).count() as i64;
         gauge(encoder, "backends_healthy", "Backends that this node's checks reach", healthy)?;
         gauge(encoder, "backends_checked", "Backends that this node checks", backends.count() as i64)
