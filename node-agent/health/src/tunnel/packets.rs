@@ -125,7 +125,12 @@ mod tests {
     use super::*;
 
     fn flow(sequence: u32) -> Flow {
-        Flow { local: ([192, 0, 2, 1], 61_500).into(), vip: ([203, 0, 113, 1], 80).into(), sequence }
+        Flow {
+            local: ([192, 0, 2, 1], 61_500).into(),
+            vip: ([203, 0, 113, 1], 80).into(),
+            sequence,
+            padding: 0,
+        }
     }
 
     fn syn_ack(acknowledged: u32) -> Vec<u8> {
@@ -137,7 +142,8 @@ mod tests {
 
     #[test]
     fn answers_to_an_earlier_check_are_ignored() {
-        let (pong, accepted) = (Reply::Pong(flow(7).syn().expect("a packet")), Reply::FromVip(syn_ack(8)));
+        let (pong, accepted) =
+            (Reply::Pong(flow(7).syn(Question::Ping).expect("a packet")), Reply::FromVip(syn_ack(8)));
         assert_eq!(
             [flow(7).answer(&pong), flow(7).answer(&accepted)],
             [Some(Answer::Pong(None)), Some(Answer::SynAck)]

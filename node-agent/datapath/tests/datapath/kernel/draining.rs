@@ -218,6 +218,32 @@ fn a_backend_answers_a_ping_of_its_balancers_only() {
     assert_eq!((ignored.verdict, ignored.frame_out), (XdpAction::Pass, frame));
 }
 
+#[test]
+fn a_backend_replies_from_the_vip_only_to_a_balancer_and_keeps_the_checksum() {
+    let backend = Node::backend(&plan(), &[BACKENDS[0]]);
+    let ask = |source, sequence: u32| {
+        let mut syn = tcp(61_500, 80, SYN);
+        syn[4..12].copy_from_slice(&(u64::from(sequence) << 32).to_be_bytes());
+        syn[14..16].copy_from_slice(&signal::WANTS_REPLY.to_be_bytes());
+        let inner = V4 { source, ..to_vip() }.packet(&syn);
+        let mut frame = V4 { source: BALANCER[0], destination: BACKENDS[0], protocol: 4, ..V4 }.frame(&inner);
+        frame[18..20].copy_from_slice(&(signal::PING as u16).to_be_bytes());
+        (inner, run(&backend.loaded, &frame).frame_out.split_off(14))
+    };
+    let sum = |bytes: &[u8]| {
+        bytes.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1])).sum::<u32>() % 0xffff
+    };
+    for sequence in [0, 0xffff, 0x1234_5678, u32::MAX - 1] {
+        let (syn, reply) = ask(BALANCER[0], sequence);
+        assert_eq!(reply[12..24], [&syn[16..20], &syn[12..16], &syn[22..24], &syn[20..22]].concat());
+        assert_eq!(
+            (&reply[28..32], reply[33], sum(&reply)),
+            (&(sequence + 1).to_be_bytes()[..], 0x12, sum(&syn))
+        );
+    }
+    assert_eq!(ask("198.51.100.9", 1).1[4..6], (signal::PONG as u16).to_be_bytes());
+}
+
 /// Segmentation counts the identification up. Release 0.3.0 sends a TTL of 64 and reads only the identification.
 #[test]
 fn drain_signals_survive_segmentation_and_reach_older_agents() {
