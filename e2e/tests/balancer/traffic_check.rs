@@ -102,7 +102,7 @@ fn each_fault_of_the_network_is_named() {
 #[test]
 fn a_virtual_function_is_defended_only_with_the_program() {
     let lan = Lan::open("sltv", &["edge", "backend"]);
-    let mac = sh(lan.node(1), "cat /sys/class/net/eth0/address");
+    let mac = sh(lan.node(1), "ip -brief link show eth0 | awk '{print $3}'");
     sh(
         lan.node(1),
         &format!("ip link add vf0 address {mac} type veth peer name to-vf netns {}", lan.fleet.hub.name()),
