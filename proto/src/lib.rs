@@ -36,11 +36,12 @@ pub fn timetable_of(set: &str) -> String {
     format!("{set}{TIMETABLE}")
 }
 
-/// The suffix that turns a load balancer's uid into the `policy_uid` of its tunnel exchanges. Their results move no slots.
+/// Ends the `policy_uid` under which a node reports its tunnel exchanges. Their results move no slots.
 pub const EXCHANGE: &str = "#exchange";
 
-pub fn exchange_of(uid: &str) -> String {
-    format!("{uid}{EXCHANGE}")
+/// An edit may change the tunnel or the VIPs, so each generation needs its own exchanges.
+pub fn exchange_of(uid: &str, generation: i64) -> String {
+    format!("{uid}/{generation}{EXCHANGE}")
 }
 
 /// What the key of a successor begins with; the moment at which it takes the plan's place follows, in Unix milliseconds.

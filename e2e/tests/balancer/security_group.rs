@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::fixture::PATIENCE;
 use super::lan::{Lan, VIPS, backends, check, v4, v6};
 
 /// Returns the status and the message of the condition Ready.
@@ -10,9 +11,16 @@ fn ready(lan: &Lan, name: &str) -> String {
     status.map(|status| format!("{} {}", status.ready, status.message)).unwrap_or_default()
 }
 
+/// Like [`ready`] for `web`, and asserts that it is not Ready.
+fn unready(lan: &Lan) -> String {
+    let ready = ready(lan, "web");
+    assert!(!ready.starts_with("True"), "{ready}");
+    ready
+}
+
 #[test]
 fn a_balancer_is_ready_only_while_replies_from_its_vip_arrive() {
-    let lan = Lan::open("slsq", &["edge", "backend", ""]);
+    let mut lan = Lan::open("slsq", &["edge", "backend", ""]);
     let _servers = [80, 81].map(|port| lan.serve(2, "::", port));
     let wait = |name: &str, status: &str, text: &str| {
         lan.wait_until(&format!("{name} is {status} with {text:?}"), || {
@@ -29,11 +37,7 @@ fn a_balancer_is_ready_only_while_replies_from_its_vip_arrive() {
     let udp = json!([{"name": "dns", "protocol": "UDP", "port": 53}]);
     lan.write("dns", json!({"addresses": ["192.0.2.201"], "ports": udp, "backends": backends([(v4(2), 1)])}));
     lan.write("foreign", json!({"addresses": ["192.0.2.202"], "backends": backends([(v4(3), 1)])}));
-    lan.wait_until("the status names the firewall", || {
-        let ready = ready(&lan, "web");
-        assert!(!ready.starts_with("True"), "{ready}");
-        ready.contains("stateful security group")
-    });
+    lan.wait_until("the status names the firewall", || unready(&lan).contains("stateful security group"));
     wait("checked", "False", "stateful security group");
     wait("dns", "True", "");
     wait("foreign", "True", "a backend without an agent does not answer");
@@ -42,5 +46,21 @@ fn a_balancer_is_ready_only_while_replies_from_its_vip_arrive() {
     ["web", "checked"].into_iter().for_each(|name| wait(name, "True", ""));
     let _without_tunnel = lan.serve(3, "0.0.0.0", 80);
     lan.set_firewall("ip protocol 4 drop");
-    ["foreign", "web"].into_iter().for_each(|name| wait(name, "False", "gets no reply"));
+    ["foreign", "web", "dns"].into_iter().for_each(|name| wait(name, "False", "gets no reply"));
+
+    drop(lan.fleet.edges[0].agent.take());
+    lan.wait_until("the node is unreachable", || unready(&lan).contains("unreachable"));
+}
+
+#[test]
+fn an_edit_needs_an_exchange_on_every_vip() {
+    let lan = Lan::open("slsv", &["edge", "backend"]);
+    lan.set_firewall("ip saddr 192.0.2.201 drop");
+    lan.write("web", json!({"backends": backends([(v4(2), 1)])}));
+    let before = lan.fleet.wait_ready("web", 1, "", PATIENCE).unwrap().hash;
+    lan.write("web", json!({"addresses": [VIPS[0], "192.0.2.201"], "backends": backends([(v4(2), 1)])}));
+    lan.wait_until("the edit is read", || lan.fleet.statuses().unwrap()[0].hash != before);
+    lan.wait_until("the status names the VIP", || unready(&lan).contains("replies from the VIP 192.0.2.201"));
+    let problems = lan.fleet.check_traffic(&[]).unwrap().problems().concat();
+    assert!(problems.contains("replies from the VIP 192.0.2.201"), "{problems}");
 }

@@ -48,8 +48,9 @@ pub enum Route {
     DirectAndTunnel(SocketAddr, Tunnel),
     /// The backend's XDP program must answer a ping through the tunnel, and its reply from the VIP must arrive.
     Ping(Tunnel),
-    /// A SYN through the tunnel must get a reply from the VIP, from the backend's XDP program or its TCP stack.
-    Exchange(Tunnel),
+    /// A SYN through each tunnel must get a reply from its VIP, sent by the backend's XDP program or its TCP stack. Without
+    /// `has_tcp` a pong suffices, because a stateful firewall passes UDP replies.
+    Exchange { ways: Vec<Tunnel>, has_tcp: bool },
 }
 
 /// The state of one backend of one balancer.

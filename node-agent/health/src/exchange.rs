@@ -20,8 +20,8 @@ const PROOF_LIFETIME: Duration = Duration::from_secs(10);
 pub(crate) struct Proof(Option<(Tunnel, Instant)>);
 
 impl Proof {
-    fn fresh(&self) -> Option<Tunnel> {
-        self.0.filter(|(_, at)| at.elapsed() < PROOF_LIFETIME).map(|(tunnel, _)| tunnel)
+    fn is_fresh(&self) -> bool {
+        self.0.is_some_and(|(_, at)| at.elapsed() < PROOF_LIFETIME)
     }
 }
 
@@ -45,21 +45,44 @@ impl Asker<'_> {
     ///
     /// All Services share it. The VIP of the last proof also counts, so that a new VIP cannot take the tunnel from the others.
     pub async fn prove_after_pong(&mut self, way: Tunnel, proof: &mut Proof) -> Outcome {
-        if proof.fresh().is_some() {
+        if proof.is_fresh() {
             return Ok(());
         }
         let earlier = proof.0.map(|(Tunnel { local, vip, .. }, _)| Tunnel { local, vip, ..way });
         for candidate in std::iter::once(way).chain(earlier.filter(|earlier| *earlier != way)) {
-            if self.renew(candidate, proof).await? {
+            if self.gets_reply(candidate).await? {
+                proof.0 = Some((candidate, Instant::now()));
                 return Ok(());
             }
         }
         Err(replies_dropped(&way))
     }
 
-    /// Keeps the proof of any backend, and finds the cause of a failure.
-    pub async fn prove(&mut self, way: Tunnel, proof: &mut Proof, sockets: &Semaphore) -> Outcome {
-        if proof.fresh() == Some(way) || self.renew(way, proof).await? {
+    /// Keeps the proof of any backend, on all of its VIPs.
+    pub async fn prove(
+        &mut self,
+        ways: &[Tunnel],
+        has_tcp: bool,
+        proof: &mut Proof,
+        sockets: &Semaphore,
+    ) -> Outcome {
+        if proof.is_fresh() {
+            return Ok(());
+        }
+        for &way in ways {
+            if has_tcp {
+                self.exchange(way, sockets).await?;
+            } else {
+                self.ask(way, Question::Ping).await?.ok_or_else(|| no_answer(&way))?;
+            }
+        }
+        proof.0 = ways.first().map(|way| (*way, Instant::now()));
+        Ok(())
+    }
+
+    /// Asks for a reply from the VIP, and finds the cause of a failure.
+    async fn exchange(&mut self, way: Tunnel, sockets: &Semaphore) -> Outcome {
+        if self.gets_reply(way).await? {
             return Ok(());
         }
         let (own_address, limit) = (SocketAddr::new(way.backend, way.vip.port()), self.timeout);
@@ -70,7 +93,7 @@ impl Asker<'_> {
         let (answer, is_up) = tokio::join!(self.ask(way, Question::Ping), connect);
         match answer? {
             // The tunnel may have come up between the two questions.
-            Some(_) if self.renew(way, proof).await? => Ok(()),
+            Some(_) if self.gets_reply(way).await? => Ok(()),
             Some(_) => Err(replies_dropped(&way)),
             None if is_up => Err(format!("{IS_UP} {}", no_answer(&way))),
             None => Err(no_answer(&way)),
@@ -78,12 +101,8 @@ impl Asker<'_> {
     }
 
     /// A pong counts too, because older agents cannot reply from the VIP.
-    async fn renew(&mut self, way: Tunnel, proof: &mut Proof) -> Outcome<bool> {
-        let has_answer = self.ask(way, Question::VipReply).await?.is_some();
-        if has_answer {
-            proof.0 = Some((way, Instant::now()));
-        }
-        Ok(has_answer)
+    async fn gets_reply(&mut self, way: Tunnel) -> Outcome<bool> {
+        Ok(self.ask(way, Question::VipReply).await?.is_some())
     }
 }
 
@@ -97,8 +116,8 @@ pub(crate) fn replies_dropped(way: &Tunnel) -> String {
 
 pub(crate) fn no_answer(way: &Tunnel) -> String {
     format!(
-        "a SYN for {} through {way} gets no reply: the backend needs an agent or a tunnel device, and firewalls must pass the \
+        "a test packet for {} through {way} gets no reply: the backend needs an agent or a tunnel device, and firewalls must pass the \
          tunnel and the untracked replies from the VIP",
-        way.vip
+        way.vip.ip()
     )
 }

@@ -55,7 +55,9 @@ impl Prober {
                 let proxies = tunnel::expect_pong(self.session(way, ports).await?, deadline()).await?;
                 return self.asker(check, ports)?.prove_after_pong(*way, proof).await.map(|()| proxies);
             }
-            Route::Exchange(way) => self.asker(check, ports)?.prove(*way, proof, &self.sockets).await,
+            Route::Exchange { ways, has_tcp } => {
+                self.asker(check, ports)?.prove(ways, *has_tcp, proof, &self.sockets).await
+            }
             Route::DirectAndTunnel(address, way) => {
                 let permit = self.sockets.acquire().await;
                 let session = self.session(way, ports).await?;

@@ -62,8 +62,10 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
     let snapshot = &fleet_plan.snapshot;
     let class = snapshot.node_class.get(name).and_then(|class| snapshot.classes.get(class));
     let checks = class.into_iter().flat_map(checked).map(|one| (one, one.object.uid.clone()));
-    let exchanges =
-        class.into_iter().flat_map(exchanges::with_exchanges).map(|one| (one, exchange_of(&one.object.uid)));
+    let exchanges = class
+        .into_iter()
+        .flat_map(exchanges::with_exchanges)
+        .map(|one| (one, exchange_of(&one.object.uid, one.object.generation)));
     let backends = checks.chain(exchanges).flat_map(|(balancer, key)| {
         all_backends(snapshot, balancer).map(move |backend| (key.clone(), backend.to_string()))
     });
@@ -138,7 +140,7 @@ impl HealthVotes {
             reports,
             refusals,
             checking,
-            exchanges: exchanges::collect(snapshot, registry),
+            exchanges: exchanges::collect(snapshot, registry, now),
             unhealthy,
         }
     }

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use sluice_health::{Check, CheckId, Checks, Health, Route};
-use sluice_plan::{NodePlan, Probe};
+use sluice_plan::{BalancerPart, NodePlan, Probe};
 use sluice_proto::{EXCHANGE, exchange_of};
 
-use super::routes::{Destination, first_vips};
+use super::routes::Destination;
 use crate::balancer::next_hops::Path;
 
 /// A backend that passes gets a packet only when its proof expires.
@@ -21,33 +21,50 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
     let balanced = plan.balancers.parts.iter().filter(|part| part.balances);
     let mut checks = Checks::new();
     for part in balanced.filter(|part| part.settings.probe != Probe::Tunnel) {
-        for (backend, position) in first_vips(part) {
-            let Some(vip) = part.vips.get(position as usize) else { continue };
-            let port = part.check.as_ref().map_or(0, |check| check.port);
-            let Some(route) =
-                route(&Destination { part, vip, port, backend }, paths.get(&backend), interfaces)
-            else {
-                continue;
-            };
+        for (backend, vips) in destinations(part) {
+            let route = route(&Vec::from_iter(vips.into_values()), paths.get(&backend), interfaces);
             let (probe, interval, timeout) = (Probe::Tunnel, INTERVAL, INTERVAL);
             let check = Check { probe, route, interval, timeout, rise: 1, fall: FALL, pace: None };
-            checks.insert(CheckId { policy: exchange_of(&part.policy.uid), backend }, check);
+            checks.insert(
+                CheckId { policy: exchange_of(&part.policy.uid, part.policy.generation), backend },
+                check,
+            );
         }
     }
     checks
 }
 
-/// An exchange that is needless or impossible passes, which also replaces an earlier result at the operator.
-fn route(to: &Destination, path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Option<Route> {
-    let Some(path) = path else { return to.part.service.without_tunnel.then_some(Route::Pass) };
-    let has_tcp_check = to.part.check.is_some() && !matches!(to.part.settings.probe, Probe::Udp { .. });
-    Some(match to.route(Some(path), interfaces) {
-        route @ (Route::Pass | Route::Fail(_)) => route,
-        Route::Tunnel(_) if has_tcp_check => Route::Pass,
-        // A stateful firewall passes UDP replies, so a SYN says nothing about them.
-        _ if to.tcp_port().is_none() => Route::Pass,
-        _ => to.tunnel(path, interfaces).map_or(Route::Pass, Route::Exchange),
-    })
+/// By backend and VIP.
+fn destinations(part: &BalancerPart) -> BTreeMap<IpAddr, BTreeMap<IpAddr, Destination<'_>>> {
+    let (mut all, port) =
+        (BTreeMap::<_, BTreeMap<_, _>>::new(), part.check.as_ref().map_or(0, |check| check.port));
+    for target in &part.targets {
+        let (Some(vip), backend) = (part.vips.get(target.vip as usize), target.backend) else { continue };
+        all.entry(backend).or_default().entry(vip.address).or_insert(Destination {
+            part,
+            vip,
+            port,
+            backend,
+        });
+    }
+    all
+}
+
+/// An exchange that is needless or impossible passes, so that the operator does not wait for it.
+fn route(vips: &[Destination], path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
+    let Some(first) = vips.first() else { return Route::Pass };
+    let has_tcp = first.tcp_port().is_some();
+    let checks_tcp = !matches!(first.part.settings.probe, Probe::Udp { .. });
+    let ways = Vec::from_iter(vips.iter().filter_map(|to| to.tunnel(path?, interfaces)));
+    match first.route(path, interfaces) {
+        route @ (Route::Unknown | Route::Pass | Route::Fail(_)) => route,
+        // The health check is the exchange.
+        Route::Tunnel(_) if first.part.check.is_some() && checks_tcp == has_tcp && vips.len() == 1 => {
+            Route::Pass
+        }
+        _ if ways.is_empty() => Route::Pass,
+        _ => Route::Exchange { ways, has_tcp },
+    }
 }
 
 /// Returns the results for the operator. A backend that never answers this node may still serve clients, so it gets only a detail.

@@ -84,7 +84,7 @@ pub fn fail_where_packets_merge(checks: &mut Checks, view: &NodeView) {
 }
 
 /// Returns the position of the first VIP that each backend serves.
-pub(super) fn first_vips(part: &BalancerPart) -> BTreeMap<IpAddr, u32> {
+fn first_vips(part: &BalancerPart) -> BTreeMap<IpAddr, u32> {
     let mut first = BTreeMap::new();
     for target in &part.targets {
         let position = first.entry(target.backend).or_insert(target.vip);

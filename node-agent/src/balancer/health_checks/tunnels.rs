@@ -1,6 +1,7 @@
 //! Lends the health checks' sessions and paths to a traffic check.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use sluice_health::{Examined, examine};
 use sluice_plan::NodePlan;
@@ -25,14 +26,15 @@ impl Tunnels {
         !self.destinations(plan).is_empty()
     }
 
-    /// Tests all tunnels, or a few that `random` chooses.
+    /// Tests all tunnels, or a few that `random` chooses. Every backend gets one test before any gets a second.
     pub async fn examine(&self, plan: &NodePlan, random: u64) -> Vec<Examined> {
-        let mut all = self.destinations(plan);
-        if all.len() > MAX_TESTED {
-            let first = random as usize % all.len();
-            all.rotate_left(first);
-            all.truncate(MAX_TESTED);
-        }
+        let (mut all, mut seen) = (self.destinations(plan), BTreeSet::new());
+        let name = |to: &Destination| (to.backend, to.vip.address);
+        all.sort_by_cached_key(|to| BuildHasherDefault::<DefaultHasher>::new().hash_one((random, name(to))));
+        let (mut all, further): (Vec<_>, Vec<_>) = all.into_iter().partition(|to| seen.insert(to.backend));
+        all.extend(further);
+        all.truncate(MAX_TESTED);
+        all.sort_by_key(name);
         futures::future::join_all(all.iter().map(|to| self.examine_one(to))).await
     }
 
@@ -53,24 +55,22 @@ impl Tunnels {
         }
     }
 
-    /// Returns one VIP for each remote backend, family and kind of tunnel. It prefers one with slots, and then one with TCP.
+    /// Returns the VIPs in use on each remote backend. A backend without slots is tested on one VIP, to find the reason.
     fn destinations<'a>(&self, plan: &'a NodePlan) -> Vec<Destination<'a>> {
-        let mut best = BTreeMap::new();
+        let mut all = BTreeMap::new();
         for part in plan.balancers.parts.iter().filter(|part| part.balances && !part.service.without_tunnel) {
             for target in
                 part.targets.iter().filter(|one| !matches!(self.paths.get(&one.backend), Some(Path::Local)))
             {
                 let Some(vip) = part.vips.get(target.vip as usize) else { continue };
-                let key = (target.backend, vip.address.is_ipv6(), part.settings.is_gue);
-                let rank = (target.healthy, vip.protocol == sluice_plan::protocol::TCP);
-                if best.get(&key).is_none_or(|(known, _)| *known < rank) {
-                    best.insert(
-                        key,
-                        (rank, Destination { part, vip, port: vip.port, backend: target.backend }),
-                    );
-                }
+                let to = Destination { part, vip, port: vip.port, backend: target.backend };
+                all.entry((target.backend, target.healthy.then_some((vip.address, part.settings.is_gue))))
+                    .or_insert(to);
             }
         }
-        best.into_values().map(|(_, to)| to).collect()
+        let in_use =
+            BTreeSet::from_iter(all.keys().filter(|(_, vip)| vip.is_some()).map(|(backend, _)| *backend));
+        all.retain(|(backend, vip), _| vip.is_some() || !in_use.contains(backend));
+        all.into_values().collect()
     }
 }

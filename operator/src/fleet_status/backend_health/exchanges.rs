@@ -23,14 +23,15 @@ pub enum Exchange {
 /// By balancer uid and backend.
 pub type Exchanges = BTreeMap<String, BTreeMap<IpAddr, Exchange>>;
 
-pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry) -> Exchanges {
+pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Exchanges {
     let mut exchanges = Exchanges::new();
     for class in snapshot.classes.values() {
         for balancer in with_exchanges(class) {
-            let (uid, key) = (&balancer.object.uid, exchange_of(&balancer.object.uid));
+            let (uid, key) =
+                (&balancer.object.uid, exchange_of(&balancer.object.uid, balancer.object.generation));
             let results = exchanges.entry(uid.clone()).or_default();
             let nodes = class.nodes.iter().filter_map(|name| Some((name, registry.nodes().get(name)?)));
-            let nodes: Vec<_> = nodes.filter(|(_, node)| reports_exchanges(node)).collect();
+            let nodes: Vec<_> = nodes.filter(|(_, node)| reports_exchanges(node, now)).collect();
             for backend in balancer.backends.iter().filter(|backend| backend.weight > 0) {
                 let key = (key.clone(), backend.address.to_string());
                 let own_nodes = snapshot.backend_nodes.get(&backend.address);
@@ -48,8 +49,9 @@ pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry) -> Exchanges {
     exchanges
 }
 
-fn reports_exchanges(node: &NodeState) -> bool {
-    node.connected && node.capabilities.as_ref().is_some_and(|capabilities| capabilities.exchanges)
+/// A node's results stand while its agent restarts.
+fn reports_exchanges(node: &NodeState, now: i64) -> bool {
+    !node.is_unreachable(now) && node.capabilities.as_ref().is_some_and(|capabilities| capabilities.exchanges)
 }
 
 fn judge(node: &str, vote: Option<&BackendHealth>, balancer: &Balancer, has_agent: bool) -> Exchange {
@@ -75,7 +77,7 @@ pub fn with_exchanges(class: &Class) -> impl Iterator<Item = &Balancer> {
 pub fn assumed(part: &BalancerPart) -> impl Iterator<Item = BackendHealth> {
     let is_awaited = part.balances && part.check.is_none();
     part.targets.iter().filter(move |_| is_awaited).map(|target| BackendHealth {
-        policy_uid: exchange_of(&part.policy.uid),
+        policy_uid: exchange_of(&part.policy.uid, part.policy.generation),
         address: target.backend.to_string(),
         healthy: true,
         detail: String::new(),

@@ -125,7 +125,10 @@ impl NodeState {
     /// Records the results of its backend checks. Returns whether any changed.
     pub(crate) fn update_backends(&mut self, words: &[v1::BackendHealth]) -> bool {
         let healthy = |words: &BackendReports| {
-            words.iter().map(|(key, word)| (key.clone(), word.healthy, word.healthy && word.detail.is_empty())).collect()
+            words
+                .iter()
+                .map(|(key, word)| (key.clone(), word.healthy, word.healthy && word.detail.is_empty()))
+                .collect()
         };
         let before: Vec<_> = healthy(&self.backends);
         // A report lists every result that the agent has. Drop restored failures, which have no detail, unless the agent repeats
