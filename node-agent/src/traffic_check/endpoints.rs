@@ -37,7 +37,14 @@ pub fn describe(facts: &Facts, defended: &BTreeSet<u32>, is_paused: bool) -> Vec
         },
         true,
     );
-    if endpoints.is_empty() { on(&|nic| nic.default_route, false) } else { endpoints }
+    // The ports below these devices are not known, so the check itself shows whether they are defended.
+    let may_be_covered = |nic: &Nic| {
+        nic.default_route
+            && !defended.is_empty()
+            && matches!(nic.driver.as_deref(), Some("macvlan" | "ipvlan" | "openvswitch"))
+    };
+    let choices = [endpoints, on(&may_be_covered, true), on(&|nic| nic.default_route, false)];
+    choices.into_iter().find(|choice| !choice.is_empty()).unwrap_or_default()
 }
 
 fn endpoint(facts: &Facts, nic: &Nic, own: &NodeAddr) -> CheckEndpoint {

@@ -21,7 +21,9 @@ pub async fn send_datagrams(target: SocketAddr, token: u64, count: u32, mtu: u32
     let mut full = small.to_vec();
     full.resize(mtu.clamp(576, u16::MAX.into()) as usize - headers, 0);
     for payload in (0..count).flat_map(|_| [&small[..], &full]).collect::<Vec<_>>() {
-        send(target, payload).await.with_context(|| format!("cannot send to {target}"))?;
+        send(target, payload)
+            .await
+            .with_context(|| format!("its routes or its firewall refuse packets to {target}"))?;
         sleep(PACE).await;
     }
     Ok(())
@@ -29,7 +31,9 @@ pub async fn send_datagrams(target: SocketAddr, token: u64, count: u32, mtu: u32
 
 /// Returns the milliseconds of a handshake. The datagram before it makes an armed target challenge this node again.
 pub async fn connect(target: SocketAddr) -> anyhow::Result<Option<u32>> {
-    send(target, &[]).await.with_context(|| format!("cannot send to {target}"))?;
+    send(target, &[])
+        .await
+        .with_context(|| format!("its routes or its firewall refuse packets to {target}"))?;
     sleep(HEAD_START).await;
     let begun = Instant::now();
     let is_connected = matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await, Ok(Ok(_)));

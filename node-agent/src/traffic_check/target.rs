@@ -115,5 +115,7 @@ impl Port {
 
 async fn drops(kernel: &DatapathHandle) -> anyhow::Result<u64> {
     let drops = kernel.call(|datapath| datapath.check_drops()).await??;
-    drops.context("the check's rules are not armed, because the protection has no defences or uses all of the node's rules")
+    drops.context(
+        "the check's rules are not armed, because the protection has changed or uses all of the node's rules",
+    )
 }

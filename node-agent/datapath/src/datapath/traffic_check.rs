@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use ipnet::IpNet;
 use sluice_abi::armed_action::{CHECK_CHALLENGE, CHECK_DROP};
 use sluice_abi::{ArmedRule, SharedMap, kind, packet_class, packet_signature};
+use sluice_plan::Hook;
 use sluice_plan::protocol::{TCP, UDP};
 
 use super::Datapath;
@@ -32,7 +33,16 @@ impl Datapath {
     /// Returns the interfaces on which armed rules apply.
     pub fn defended_interfaces(&self) -> BTreeSet<u32> {
         let protections = self.current.iter().flat_map(|current| &current.plan.standby);
-        protections.flat_map(|standby| self.interfaces_of(&standby.protection)).collect()
+        let active = protections.filter(|standby| !standby.defences.is_empty());
+        let selected =
+            BTreeSet::from_iter(active.flat_map(|standby| self.interfaces_of(&standby.protection)));
+        let is_defended =
+            |index: u32| selected.contains(&index) && self.links.contains_key(&(index, Hook::Xdp));
+        self.interfaces
+            .iter()
+            .filter(|one| is_defended(one.ifindex))
+            .flat_map(|one| one.ingress_indexes())
+            .collect()
     }
 
     pub fn set_check_rules(&self, check: Option<CheckRules>) -> Result<()> {

@@ -81,9 +81,10 @@ impl Subject<'_> {
         } else {
             "does not interrupt the link"
         };
-        let message = format!("{interface} has no standby defences, which drop, transmit and challenge need");
+        let message =
+            format!("{interface} has no XdpProtection that is attached, in mode Auto and not paused");
         let fix = format!(
-            "select {interface} in an XdpProtection that is in mode Auto and not paused; that {effect}"
+            "select {interface} in such a protection, and wait until it is Ready; attaching {effect}"
         );
         (!is_defended).then(|| unknown("drop", message, fix))
     }
@@ -187,8 +188,7 @@ pub fn no_peer(obstacle: NoPeer, node: &str) -> TrafficFinding {
             "add a node with an address of this IP family",
         ),
         NoPeer::OverBudget => {
-            let fix =
-                format!("--node {node} checks up to three of its addresses, and two for each other node");
+            let fix = format!("run the check again with --node {node}");
             finding("control", Verdict::Skipped, "the nodes' packet budget is used up", fix)
         }
     }
