@@ -1,5 +1,6 @@
 //! Runs `kubectl sluice check --traffic`. The caller names only nodes and a port, so packets go only to enrolled nodes and their VIPs.
 
+mod agents;
 mod judge;
 mod pairs;
 mod steps;
@@ -18,8 +19,9 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::fleet_status::FleetStatus;
+use agents::{Agents, StepError};
 use pairs::{Assignment, MAX_NODES, Node};
-use steps::{Pair, ask};
+use steps::Pair;
 
 const TIME_LIMIT: Duration = Duration::from_secs(110);
 /// The agents that describe themselves at one time.
@@ -50,7 +52,13 @@ impl TrafficChecks {
         let permit = permit
             .map_err(|_| Status::resource_exhausted("another traffic check is running: try again shortly"))?;
         let (findings, mut receiver) = mpsc::unbounded_channel();
-        let run = Run { steps: self.steps.clone(), fleet, wanted: request.nodes.clone(), port, findings };
+        let run = Run {
+            agents: Agents::new(self.steps.clone()),
+            fleet,
+            wanted: request.nodes.clone(),
+            port,
+            findings,
+        };
         tokio::spawn(async move {
             if timeout(TIME_LIMIT, run.check_all()).await.is_err() {
                 run.report(
@@ -80,7 +88,7 @@ fn validate(request: &CheckTrafficRequest, fleet: &FleetStatus) -> Result<u16, S
 }
 
 struct Run {
-    steps: CheckSteps,
+    agents: Agents,
     fleet: Arc<FleetStatus>,
     wanted: Vec<String>,
     port: u16,
@@ -105,18 +113,26 @@ impl Run {
     /// Reports a wanted node that cannot take part.
     async fn describe(&self, name: &String, state: &NodeState) -> Option<Node> {
         let described = match &state.capabilities {
-            _ if !state.connected => Err("the agent is not connected".to_owned()),
+            _ if !state.connected => Err(StepError {
+                message: "the agent is not connected".to_owned(),
+                fix: "see `kubectl sluice nodes`",
+            }),
             Some(can) if can.traffic_check => {
-                ask(&self.steps, name, Action::Describe, CheckStep::default()).await
+                self.agents.ask(name, Action::Describe, CheckStep::default()).await
             }
-            _ => Err(format!("the agent (version {}) is too old for this check", state.version)),
+            _ => Err(StepError {
+                message: format!("the agent (version {}) is too old for this check", state.version),
+                fix: "upgrade the agent",
+            }),
         };
-        if let Err(reason) = &described
-            && (self.wanted.is_empty() || self.wanted.contains(name))
-        {
-            self.report(name, judge::unknown("agent", reason, "see `kubectl sluice nodes`"));
+        match described {
+            Ok(seen) => return Some(Node::new(name, state, seen)),
+            Err(error) if self.wanted.is_empty() || self.wanted.contains(name) => {
+                self.report(name, error.finding("agent"))
+            }
+            Err(_) => {}
         }
-        Some(Node::new(name, state, described.ok()?))
+        None
     }
 
     async fn check_node(&self, Assignment { node, peers }: &Assignment<'_>) {
@@ -135,15 +151,17 @@ impl Run {
             match peer {
                 Ok(peer) => {
                     let target = (address.addr(), self.port).into();
-                    Pair::new(&self.steps, &node.name, target, endpoint, *peer).check(&report).await;
+                    Pair::new(&self.agents, &node.name, target, endpoint, *peer).check(&report).await;
                 }
                 Err(obstacle) => report(judge::no_peer(*obstacle, &node.name)),
             }
         }
         let endpoint =
             node.endpoints.first().map(|(_, one)| CheckEndpoint { address: String::new(), ..one.clone() });
-        let tested = ask(&self.steps, &node.name, Action::TestTunnels, CheckStep::default()).await;
-        for finding in judge::balance(tested) {
+        let tested = self.agents.ask(&node.name, Action::TestTunnels, CheckStep::default()).await;
+        for finding in
+            tested.map_or_else(|error| vec![error.finding("balance")], |seen| judge::balance(&seen.tunnels))
+        {
             self.report(&node.name, TrafficFinding { endpoint: endpoint.clone(), ..finding });
         }
     }

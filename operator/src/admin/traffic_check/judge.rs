@@ -194,19 +194,16 @@ pub fn no_peer(obstacle: NoPeer, node: &str) -> TrafficFinding {
     }
 }
 
-pub fn balance(tested: Result<CheckObservation, String>) -> Vec<TrafficFinding> {
+pub fn balance(tunnels: &[TrafficFinding]) -> Vec<TrafficFinding> {
     // A tunnel's message ends with its fix.
     let of_tunnel = |one: &TrafficFinding| {
         let (message, fix) = one.message.split_once(": ").unwrap_or((&one.message, ""));
         finding("balance", one.verdict(), message, fix)
     };
-    match tested {
-        Ok(seen) if seen.tunnels.is_empty() => {
-            vec![finding("balance", Verdict::Skipped, "the node has no tunnel to a backend", "")]
-        }
-        Ok(seen) => seen.tunnels.iter().map(of_tunnel).collect(),
-        Err(reason) => vec![unknown("balance", reason, "")],
+    if tunnels.is_empty() {
+        return vec![finding("balance", Verdict::Skipped, "the node has no tunnel to a backend", "")];
     }
+    tunnels.iter().map(of_tunnel).collect()
 }
 
 /// `left_out` has one node of each kind that is not checked.

@@ -2,18 +2,15 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use sluice_distribute::CheckSteps;
 use sluice_proto::v1::check_step::Action;
 use sluice_proto::v1::traffic_finding::Verdict;
 use sluice_proto::v1::{CheckEndpoint, CheckObservation, CheckStep, TrafficFinding};
-use tokio::time::timeout;
 
-use super::judge::{self, FLOWS, Subject};
+use super::agents::{Agents, StepError};
+use super::judge::{FLOWS, Subject};
 use super::pairs::Peer;
 
-const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The datagrams of each size before any rule is armed.
 const CONTROL_FLOWS: u32 = 4;
 /// One lost packet must not fail the challenge.
@@ -21,23 +18,8 @@ const CONNECTION_ATTEMPTS: usize = 2;
 
 type Report<'a> = &'a (dyn Fn(TrafficFinding) + Sync);
 
-pub async fn ask(
-    steps: &CheckSteps,
-    node: &str,
-    action: Action,
-    step: CheckStep,
-) -> Result<CheckObservation, String> {
-    match timeout(STEP_TIMEOUT, steps.run(CheckStep { node: node.to_owned(), action: action.into(), ..step }))
-        .await
-    {
-        Ok(seen) if seen.error.is_empty() => Ok(seen),
-        Ok(seen) => Err(format!("{node}: {}", seen.error)),
-        Err(_) => Err(format!("the agent of {node} did not answer within {} s", STEP_TIMEOUT.as_secs())),
-    }
-}
-
 pub struct Pair<'a> {
-    steps: &'a CheckSteps,
+    agents: &'a Agents,
     subject: Subject<'a>,
     token: u64,
     /// The name of the check in progress.
@@ -46,38 +28,32 @@ pub struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     pub fn new(
-        steps: &'a CheckSteps,
+        agents: &'a Agents,
         node: &'a str,
         target: SocketAddr,
         endpoint: &'a CheckEndpoint,
         peer: Peer<'a>,
     ) -> Pair<'a> {
         let token = RandomState::new().hash_one(target);
-        Pair { steps, subject: Subject { node, target, endpoint, peer }, token, stage: "control" }
+        Pair { agents, subject: Subject { node, target, endpoint, peer }, token, stage: "control" }
     }
 
     pub async fn check(mut self, report: Report<'_>) {
-        if let Err(reason) = self.on_node(Action::Listen, 0).await {
-            return report(judge::unknown(
-                self.stage,
-                reason,
-                "if the port is in use, choose another with --port",
-            ));
-        }
-        if let Err(reason) = self.stages(report).await {
-            report(judge::unknown(self.stage, reason, ""));
+        if let Err(error) = self.stages(report).await {
+            report(error.finding(self.stage));
         }
         // The agent also closes the port by itself.
         _ = self.on_node(Action::Close, 0).await;
     }
 
     /// Stops at the first check that does not pass, because each one needs those before it.
-    async fn stages(&mut self, report: Report<'_>) -> Result<(), String> {
+    async fn stages(&mut self, report: Report<'_>) -> Result<(), StepError> {
         let passes = |finding: TrafficFinding| {
             let has_passed = finding.verdict() == Verdict::Passed;
             report(finding);
             has_passed
         };
+        self.on_node(Action::Listen, 0).await?;
         let usual_ms = self.on_peer(Action::Connect, 0).await?.connect_ms;
         let mut seen = self.datagrams(CONTROL_FLOWS).await?;
         if seen.small_datagrams > 0 && seen.full_datagrams == 0 {
@@ -102,12 +78,12 @@ impl<'a> Pair<'a> {
         Ok(())
     }
 
-    async fn datagrams(&self, flows: u32) -> Result<CheckObservation, String> {
+    async fn datagrams(&self, flows: u32) -> Result<CheckObservation, StepError> {
         self.on_peer(Action::SendDatagrams, flows).await?;
         self.on_node(Action::Count, 2 * flows).await
     }
 
-    async fn challenge(&self, usual_ms: u32) -> Result<TrafficFinding, String> {
+    async fn challenge(&self, usual_ms: u32) -> Result<TrafficFinding, StepError> {
         self.on_node(Action::ArmChallenge, 0).await?;
         let mut finding = TrafficFinding::default();
         for _ in 0..CONNECTION_ATTEMPTS {
@@ -121,12 +97,12 @@ impl<'a> Pair<'a> {
         Ok(finding)
     }
 
-    async fn on_node(&self, action: Action, count: u32) -> Result<CheckObservation, String> {
-        ask(self.steps, self.subject.node, action, self.step(count)).await
+    async fn on_node(&self, action: Action, count: u32) -> Result<CheckObservation, StepError> {
+        self.agents.ask(self.subject.node, action, self.step(count)).await
     }
 
-    async fn on_peer(&self, action: Action, count: u32) -> Result<CheckObservation, String> {
-        ask(self.steps, self.subject.peer.name, action, self.step(count)).await
+    async fn on_peer(&self, action: Action, count: u32) -> Result<CheckObservation, StepError> {
+        self.agents.ask(self.subject.peer.name, action, self.step(count)).await
     }
 
     fn step(&self, count: u32) -> CheckStep {
