@@ -9,6 +9,8 @@ use netlink_packet_route::link::{LinkAttribute, LinkMessage, LinkXdp};
 use crate::bpf::LinkMode;
 use crate::rtnetlink::{self, Reply};
 
+pub const NO_NATIVE_XDP: &str = "the driver has no native XDP, so only generic mode works";
+
 /// `XDP_FLAGS_UPDATE_IF_NOEXIST`: the request cannot displace another program.
 const IF_NONE_ATTACHED: u32 = 1;
 /// `XDP_FLAGS_REPLACE`: the request applies only to the expected program.
@@ -87,7 +89,7 @@ impl DriverError {
         };
         match self.cause() {
             Cause::NoNativeXdp => {
-                format!("{problem}; the driver has no native XDP, so only generic mode works")
+                format!("{problem}; {NO_NATIVE_XDP}")
             }
             Cause::Mtu => format!("{problem}; lower the MTU with `ip link set dev {interface} mtu BYTES`"),
             Cause::Lro => format!("{problem}; run `ethtool -K {interface} lro off`"),

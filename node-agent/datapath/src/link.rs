@@ -10,6 +10,7 @@ use sluice_plan::{AttachMode, Hook};
 
 use crate::attached::{self, AttachedMode as XdpPlace};
 use crate::bpf::{self, Kind, LinkMode};
+use crate::driver_error::NO_NATIVE_XDP;
 use crate::error::{Context, Result};
 use crate::pin;
 use crate::root::Root;
@@ -133,6 +134,7 @@ impl Link {
                 "it was attached in generic mode while attach.mode was Generic, or by an earlier run of the agent",
             );
             let fix = match &selection.interface.physical_ports[..] {
+                [] if cause.contains(NO_NATIVE_XDP) => "if the interface is stacked on a NIC, select that NIC instead".to_owned(),
                 [] => format!("to retry native mode, run `bpftool link detach pinned {}` on the node", self.pin.display()),
                 ports => format!("for native mode, write interfaces: {{names: [{}]}}, which selects all of that traffic", ports.join(", ")),
             };
