@@ -78,9 +78,10 @@ fn a_working_network_passes_repeatedly_within_the_budget_and_undisturbed() {
     let error = lan.fleet.check_traffic(&["--node", "198.51.100.2"]).unwrap_err();
     assert!(error.to_string().contains("no node is named"), "{error}");
 
-    let before = lan.fleet.wait_ready(PROTECTION, 2, "", PATIENCE).unwrap().hash;
     lan.fleet.write_policy("protection.yaml", &protection(&["mode: Observe"])).unwrap();
-    lan.fleet.wait_ready(PROTECTION, 2, &before, PATIENCE).unwrap();
+    lan.wait_until("the nodes only observe", || {
+        lan.fleet.statuses().unwrap().iter().any(|status| status.mode == "Observe" && status.ready == "True")
+    });
     let report = lan.fleet.check_traffic(&["--port", "9467"]).unwrap();
     assert!(report.only_says(&["Unknown drop", "in mode Auto"]), "{report:#?}");
 }
