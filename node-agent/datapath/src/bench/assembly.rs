@@ -31,11 +31,14 @@ const AND_CONSTANT: u8 = 0x57;
 const OR_CONSTANT: u8 = 0x47;
 const IF_EQUAL_CONSTANT: u8 = 0x15;
 const IF_ABOVE: u8 = 0x2d;
+const IF_GREATER_CONSTANT: u8 = 0x65;
+const JUMP: u8 = 0x05;
 const CALL: u8 = 0x85;
 const EXIT: u8 = 0x95;
 
 const LOOKUP_ELEMENT: i32 = 1;
 const ADJUST_HEAD: i32 = 44;
+const ADJUST_TAIL: i32 = 65;
 const TAIL_CALL: i32 = 12;
 const MAP_BY_DESCRIPTOR: u8 = 1;
 const VALUE_BY_DESCRIPTOR: u8 = 2;
@@ -54,6 +57,7 @@ const SOURCE_ADDRESS: i16 = 14 + 12;
 const SOURCE_PORT: i16 = 14 + 20;
 const PROTOCOL: usize = 14 + 9;
 const SEQUENCE_NUMBER: i16 = 14 + 24;
+const NEXT_HEADER: usize = 14 + 6;
 const SOURCE_ADDRESS_V6: i16 = 14 + 8;
 /// These masks force the first byte of a 16-bit value into 64 to 95. No special-purpose IPv4 address begins
 /// with such a byte.
@@ -176,21 +180,9 @@ pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Vec<bpf_i
 
 /// Register 6 holds the context, 2 the frame's start, 3 its end.
 pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
-    let mut code = vec![
-        one(MOVE, 6, 1, 0, 0),
-        one(LOAD_U32, 2, 6, DATA, 0),
-        one(LOAD_U32, 3, 6, DATA_END, 0),
-        // Remove the bytes that the previous run has prepended to the frame.
-        one(MOVE, 4, 3, 0, 0),
-        one(SUBTRACT, 4, 2, 0, 0),
-        one(SUBTRACT_CONSTANT, 4, 0, 0, frame.len() as i32),
-        one(IF_EQUAL_CONSTANT, 4, 0, 5, 0),
-        one(MOVE, 1, 6, 0, 0),
-        one(MOVE, 2, 4, 0, 0),
-        one(CALL, 0, 0, 0, ADJUST_HEAD),
-        one(LOAD_U32, 2, 6, DATA, 0),
-        one(LOAD_U32, 3, 6, DATA_END, 0),
-    ];
+    let mut code =
+        vec![one(MOVE, 6, 1, 0, 0), one(LOAD_U32, 2, 6, DATA, 0), one(LOAD_U32, 3, 6, DATA_END, 0)];
+    code.extend(restore_length(frame));
     let mut restored = restore(frame);
     restored.extend(vary(frame, flows, maps.flows));
     code.extend([
@@ -210,6 +202,33 @@ pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
         one(EXIT, 0, 0, 0, 0),
     ]);
     code
+}
+
+/// Undoes the previous run's change of length. A tunnel changes the frame's start, and a challenge cuts the end off a TCP frame.
+fn restore_length(frame: &[u8]) -> Vec<bpf_insn> {
+    let is_tcp =
+        frame[if frame[14] >> 4 == 6 { NEXT_HEADER } else { PROTOCOL }] == sluice_plan::protocol::TCP;
+    let mut adjust = vec![one(MOVE, 1, 6, 0, 0), one(MOVE, 2, 4, 0, 0)];
+    if is_tcp {
+        adjust.extend([
+            one(IF_GREATER_CONSTANT, 4, 0, 3, 0),
+            one(MULTIPLY_CONSTANT, 2, 0, 0, -1),
+            one(CALL, 0, 0, 0, ADJUST_TAIL),
+            one(JUMP, 0, 0, 1, 0),
+        ]);
+    }
+    adjust.extend([
+        one(CALL, 0, 0, 0, ADJUST_HEAD),
+        one(LOAD_U32, 2, 6, DATA, 0),
+        one(LOAD_U32, 3, 6, DATA_END, 0),
+    ]);
+    let compare = [
+        one(MOVE, 4, 3, 0, 0),
+        one(SUBTRACT, 4, 2, 0, 0),
+        one(SUBTRACT_CONSTANT, 4, 0, 0, frame.len() as i32),
+        one(IF_EQUAL_CONSTANT, 4, 0, adjust.len() as i16, 0),
+    ];
+    compare.into_iter().chain(adjust).collect()
 }
 
 fn restore(frame: &[u8]) -> Vec<bpf_insn> {
