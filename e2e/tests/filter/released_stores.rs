@@ -91,6 +91,8 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
 fn agents_and_operator_resume_from_the_stores_of_release_0_3_0() {
     at_date("2026-12-26T21:40:00Z", || {
         let (mut fleet, _directory, traffic) = agents_without_operator("slrt", "0.3.0");
+        // The load balancer is Ready only if its tunnel reaches the second node.
+        fleet.hub.sysctl("net.ipv4.ip_forward", "1").unwrap();
         fleet.start_operator().unwrap();
         for policy in ["edge", "egress", "web", "ddos", "scanners"] {
             fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
