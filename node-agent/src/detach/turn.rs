@@ -10,9 +10,13 @@ const TURNS: usize = 5;
 
 /// Returns at once unless detaching may interrupt a link.
 pub async fn wait(netlink: &Netlink, turn: &DetachTurn) {
-    let (delay, Ok(facts)) = (delay(turn), netlink.facts().await) else { return };
+    let delay = delay(turn);
+    if delay.is_zero() {
+        return;
+    }
+    let Ok(facts) = netlink.facts().await else { return };
     let mut native = facts.nics.iter().filter(|nic| nic.xdp.is_some_and(|xdp| xdp.mode == XdpMode::Native));
-    if let Some(nic) = native.find(|nic| !delay.is_zero() && resets_link(nic, &facts.nics)) {
+    if let Some(nic) = native.find(|nic| resets_link(nic, &facts.nics)) {
         println!(
             "detaching may interrupt the link of {}: waiting {} s for this node's turn",
             nic.name,

@@ -1,6 +1,5 @@
 //! Sends datagrams and opens connections to the node that is checked, with ordinary sockets.
 
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -21,9 +20,7 @@ pub async fn send_datagrams(target: SocketAddr, token: u64, count: u32, mtu: u32
     let mut full = small.to_vec();
     full.resize(mtu.clamp(576, u16::MAX.into()) as usize - headers, 0);
     for payload in (0..count).flat_map(|_| [&small[..], &full]).collect::<Vec<_>>() {
-        send(target, payload)
-            .await
-            .with_context(|| format!("its routes or its firewall refuse packets to {target}"))?;
+        send(target, payload).await?;
         sleep(PACE).await;
     }
     Ok(())
@@ -31,17 +28,16 @@ pub async fn send_datagrams(target: SocketAddr, token: u64, count: u32, mtu: u32
 
 /// Returns the milliseconds of a handshake. The datagram before it makes an armed target challenge this node again.
 pub async fn connect(target: SocketAddr) -> anyhow::Result<Option<u32>> {
-    send(target, &[])
-        .await
-        .with_context(|| format!("its routes or its firewall refuse packets to {target}"))?;
+    send(target, &[]).await?;
     sleep(HEAD_START).await;
     let begun = Instant::now();
     let is_connected = matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await, Ok(Ok(_)));
     Ok(is_connected.then(|| begun.elapsed().as_millis() as u32))
 }
 
-async fn send(target: SocketAddr, payload: &[u8]) -> io::Result<()> {
+async fn send(target: SocketAddr, payload: &[u8]) -> anyhow::Result<()> {
     let any: IpAddr =
         if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    UdpSocket::bind((any, 0)).await?.send_to(payload, target).await.map(drop)
+    let sent = async { UdpSocket::bind((any, 0)).await?.send_to(payload, target).await };
+    sent.await.map(drop).with_context(|| format!("its routes or its firewall refuse packets to {target}"))
 }

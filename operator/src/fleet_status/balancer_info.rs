@@ -67,7 +67,8 @@ pub fn balancer_info(
     let needs_tunnel = !is_service || balancer.health_check.is_some();
     // A load balancer that was refused its addresses must not show the announcements of their owner.
     let vips = if fleet_plan.rings.contains_key(uid) { &balancer.addresses[..] } else { &[] };
-    let lacks_tunnel = votes.failing_in_use(balancer).filter(|_| !needs_tunnel);
+    let mut failing = votes.failing_in_use(balancer);
+    let lacks_tunnel = failing.take_if(|_| !needs_tunnel);
     let exchanges = || balancer.backends.iter().filter_map(|backend| votes.exchange(uid, backend.address));
     let needs_pod =
         facts.health_port != 0 && (lacks_tunnel.is_some() || balancer.options.tunnel == Tunnel::None);
@@ -89,7 +90,7 @@ pub fn balancer_info(
         checked: balancer.is_checked(),
         unserved: fleet_plan.rings.get(uid).map(unserved).unwrap_or_default(),
         empty_service: balancer.options.service.clone().filter(|_| facts.is_empty),
-        failing: votes.failing_in_use(balancer).filter(|_| needs_tunnel),
+        failing,
         awaits_tunnel_check: (!needs_tunnel && votes.awaits_first_check(uid))
             || exchanges().any(|exchange| *exchange == Exchange::Awaited),
         failed_exchange: exchanges().find_map(|exchange| match exchange {

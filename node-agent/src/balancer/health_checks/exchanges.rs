@@ -15,6 +15,7 @@ use crate::balancer::next_hops::Path;
 
 /// A backend that passes gets a packet only when its proof expires.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The first attempt can fail because the backend's agent is still loading the same edit.
 const FALL: u32 = 2;
 
 pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTreeSet<u32>) -> Checks {

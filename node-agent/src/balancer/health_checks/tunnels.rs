@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use sluice_health::{Examined, examine};
-use sluice_plan::NodePlan;
+use sluice_plan::{BalancerPart, NodePlan, TargetRef};
 use sluice_tunnel::Sessions;
 
 use super::routes::Destination;
 use crate::balancer::next_hops::{Path, Paths};
 
-/// The most tunnels that one check tests from this node.
+/// The most tunnels that one check tests from this node. Each costs up to 30 of the node's 1,000 packets.
 const MAX_TESTED: usize = 6;
 
 #[derive(Clone, Default)]
@@ -23,7 +23,17 @@ pub struct Tunnels {
 
 impl Tunnels {
     pub fn exist(&self, plan: &NodePlan) -> bool {
-        !self.destinations(plan).is_empty()
+        self.remote_targets(plan).next().is_some()
+    }
+
+    fn remote_targets<'a>(
+        &self,
+        plan: &'a NodePlan,
+    ) -> impl Iterator<Item = (&'a BalancerPart, &'a TargetRef)> {
+        let tunnelled =
+            plan.balancers.parts.iter().filter(|part| part.balances && !part.service.without_tunnel);
+        let targets = tunnelled.flat_map(|part| part.targets.iter().map(move |target| (part, target)));
+        targets.filter(|(_, target)| !matches!(self.paths.get(&target.backend), Some(Path::Local)))
     }
 
     /// Tests all tunnels, or a few that `random` chooses. Every backend gets one test before any gets a second.
@@ -58,15 +68,11 @@ impl Tunnels {
     /// Returns the VIPs in use on each remote backend. A backend without slots is tested on one VIP, to find the reason.
     fn destinations<'a>(&self, plan: &'a NodePlan) -> Vec<Destination<'a>> {
         let mut all = BTreeMap::new();
-        for part in plan.balancers.parts.iter().filter(|part| part.balances && !part.service.without_tunnel) {
-            for target in
-                part.targets.iter().filter(|one| !matches!(self.paths.get(&one.backend), Some(Path::Local)))
-            {
-                let Some(vip) = part.vips.get(target.vip as usize) else { continue };
-                let to = Destination { part, vip, port: vip.port, backend: target.backend };
-                all.entry((target.backend, target.healthy.then_some((vip.address, part.settings.is_gue))))
-                    .or_insert(to);
-            }
+        for (part, target) in self.remote_targets(plan) {
+            let Some(vip) = part.vips.get(target.vip as usize) else { continue };
+            let to = Destination { part, vip, port: vip.port, backend: target.backend };
+            all.entry((target.backend, target.healthy.then_some((vip.address, part.settings.is_gue))))
+                .or_insert(to);
         }
         let in_use =
             BTreeSet::from_iter(all.keys().filter(|(_, vip)| vip.is_some()).map(|(backend, _)| *backend));

@@ -13,7 +13,6 @@ const MAX_AS_PEER: usize = 2;
 /// The checked addresses of one node. Each costs it up to 80 packets.
 const MAX_ADDRESSES: usize = 3;
 
-#[derive(Clone, Default)]
 pub struct Node {
     pub name: String,
     pub endpoints: Vec<(IpNet, CheckEndpoint)>,
