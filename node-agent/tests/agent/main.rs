@@ -312,8 +312,10 @@ fn programmed_everywhere(kind: AgentEventKind) -> Option<Hash> {
     (whole && plan.stage() == VerdictStage::Programmed).then(|| Hash::from_slice(&plan.hash))?
 }
 
+/// Returns the result of the health check. The result of the tunnel exchange may arrive before or after it.
 fn health(kind: AgentEventKind) -> Option<BackendHealth> {
-    if let AgentEventKind::Report(report) = kind { report.backends.into_iter().next() } else { None }
+    let AgentEventKind::Report(report) = kind else { return None };
+    report.backends.into_iter().find(|backend| !backend.policy_uid.ends_with(sluice_proto::EXCHANGE))
 }
 
 /// A policy that is not in force although the plan is.
