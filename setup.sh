@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|cluster|test|verify|generate|kernels|bench|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni]…
+#   ./setup.sh [build|cluster|test|verify|generate|kernels|bench|apps|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni]…
 #
 #   The default is test and verify.
 #
@@ -12,6 +12,7 @@
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
 #     bench    build, and what Sluice is measured beside (xdp-filter, nft, iptables, BIRD) and with (unbound, nginx, wrk, ngtcp2)
+#     apps     bench, and the real servers and clients of `make test-apps`, which are unpacked and not installed
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #     dist     the tools that make packages: dpkg-deb, envsubst, Helm
 #     images   buildah, to test the Dockerfile
@@ -42,6 +43,7 @@ CLUSTER_PACKAGES=(runc containernetworking-plugins socat openssl python3 iptable
 TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
+APP_PACKAGES=(bind9 bind9-dnsutils nsd pdns-recursor chrony rsyslog wireguard-go wireguard-tools libenet7)
 FUZZ_PACKAGES=(g++)
 
 step() { printf '==> [%3d s] %s\n' "$SECONDS" "$*"; }
@@ -283,6 +285,23 @@ setup_bench() {
   ! on_debian || daemon BGP bird2 bird
 }
 
+# Installed, these packages would start name servers and replace the machine's time service. Only their libraries are installed.
+setup_apps() {
+  setup_bench
+  local folder=$CACHE/tools/apps libraries package
+  [ ! -d "$folder" ] || return 0
+  on_debian || fail "make test-apps needs Debian's packages: ${APP_PACKAGES[*]}"
+  [ -n "${UPDATED:-}" ] || [ "$(id -u)" != 0 ] || { apt update; UPDATED=1; }
+  mapfile -t libraries < <(LC_ALL=C apt-cache depends "${APP_PACKAGES[@]}" | awk '$1 == "Depends:" && $2 ~ /^(lib|bind9-libs)/ {print $2}' | sort -u)
+  packages "real servers and clients" "${libraries[@]}"
+  rm -rf "$folder.new"
+  mkdir -p "$folder.new"
+  (cd "$folder.new" && apt download "${APP_PACKAGES[@]}")
+  for package in "$folder.new"/*.deb; do dpkg-deb --extract "$package" "$folder.new"; done
+  rm "$folder.new"/*.deb
+  mv "$folder.new" "$folder"
+}
+
 setup_fuzz() {
   setup_build
   if on_debian; then packages "fuzzing" "${FUZZ_PACKAGES[@]}"; else commands c++; fi
@@ -379,8 +398,8 @@ main() {
   for part in "${parts[@]}"; do
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
-      cluster | push | release | arm64 | clients | wine | workflows | conformance | cni) ;;
-      *) sed -n '2,31s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      apps | cluster | push | release | arm64 | clients | wine | workflows | conformance | cni) ;;
+      *) sed -n '2,32s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"
