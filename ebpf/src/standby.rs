@@ -129,7 +129,23 @@ pub extern "C" fn rank_armed(packet: *const Packet, signature: u64, left: u64, b
     let is_symmetric = port == (signature >> 16) as u16;
     let excluded =
         is_open as u32 * armed_flags::CLOSED_PORTS | is_symmetric as u32 * armed_flags::DIFFERENT_PORTS;
-    if rule.flags & excluded != 0 { best } else { best.max(rule.action * MAX_ARMED as u32 + number) }
+    if rule.flags & excluded != 0 || !is_listed(packet, rule, number) {
+        return best;
+    }
+    best.max(rule.action * MAX_ARMED as u32 + number)
+}
+
+/// Returns true for a rule without a list.
+#[inline(always)]
+fn is_listed(packet: &Packet, rule: &ArmedRule, number: u32) -> bool {
+    rule.flags & armed_flags::LISTED_SOURCES == 0 || is_in_trie(Exemption::listed(number, 0), packet.source)
+}
+
+#[inline(always)]
+fn is_in_trie(rule: u32, halves: [u64; 2]) -> bool {
+    let key = Exemption { prefix_length: 32 + 128, rule, source: address(halves) };
+    // SAFETY: both types are the trie's key, and the library's has a lower alignment.
+    EXEMPTIONS.get(unsafe { &*(&raw const key).cast() }).is_some()
 }
 
 #[inline(always)]
@@ -177,12 +193,8 @@ pub extern "C" fn is_exempt(packet: *const Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     let Some(rule) = rule(number) else { return 0 };
-    if rule.flags & armed_flags::HAS_EXEMPTIONS != 0 {
-        let key = Exemption { prefix_length: 32 + 128, rule: number, source: address(packet.source) };
-        // SAFETY: both types are the trie's key, and the library's has a lower alignment.
-        if EXEMPTIONS.get(unsafe { &*(&raw const key).cast() }).is_some() {
-            return 1;
-        }
+    if rule.flags & armed_flags::HAS_EXEMPTIONS != 0 && is_in_trie(number, packet.source) {
+        return 1;
     }
     let mut left = rule.exempt_sets;
     for _ in 0..MAX_EXEMPT_SETS {

@@ -12,3 +12,4 @@ pub mod mine;
 pub mod mitigation;
 pub mod monitor;
 pub mod standby;
+pub mod tuning;

@@ -8,8 +8,6 @@
 //! 4. `refine` splits a refused candidate into narrower ones, and `search` tries the largest first. The splits include
 //!    the DNS names from `subdomains` and `reflected_dns`, and the p0f signatures from `signature`.
 //! 5. The samples that the accepted pattern matches are removed.
-//!
-//! [`defend`] chooses a stateful rule for a flood that has no pattern.
 
 mod analysis;
 mod baseline;
@@ -18,7 +16,6 @@ mod clients;
 mod closure;
 mod condition;
 mod counts;
-mod defence;
 mod evidence;
 mod field;
 mod library;
@@ -41,9 +38,9 @@ mod tolerances;
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;
 pub use clients::may_be_clients;
+pub(crate) use clients::repeats_contents;
 pub(crate) use condition::{Condition, Conditions};
 pub(crate) use counts::ranked;
-pub use defence::{Situation, defend};
 pub use evidence::{Evidence, FieldEvidence};
 pub(crate) use field::Field;
 pub(crate) use library::{is_amplified, reflector_port};

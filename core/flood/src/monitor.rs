@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use ipnet::IpNet;
+
 use crate::detect::{Capacity, Detector, FloodReport, Sample, Sender, Settings, Suspect, UsualRates};
 
 /// The protections that a monitor watches, by uid.
@@ -24,6 +26,8 @@ pub struct Report {
     pub baseline_samples: BTreeMap<String, u64>,
     /// By protection uid, for those that have any.
     pub usual: BTreeMap<String, Vec<UsualRates>>,
+    /// The [lowered thresholds](Detector::lowered), likewise.
+    pub lowered: BTreeMap<String, Vec<(IpNet, u32)>>,
 }
 
 pub struct Monitor {
@@ -80,6 +84,7 @@ impl Monitor {
             report
                 .usual
                 .extend(Some((uid.clone(), detector.usual_rates())).filter(|(_, usual)| !usual.is_empty()));
+            report.lowered.extend(Some((uid.clone(), detector.lowered())).filter(|(_, all)| !all.is_empty()));
             report.baseline_samples.insert(uid.clone(), detector.baseline_samples() as u64);
         }
         report

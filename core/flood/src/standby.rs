@@ -16,12 +16,14 @@ mod leader_rules;
 mod node;
 mod propose;
 mod report;
+mod requests;
 mod rule;
 mod senders;
 mod signs;
 mod trickle;
 mod waiting;
 
+pub use armed::Armed;
 pub use guard::Guard;
 pub use leader_rules::LeaderRules;
 pub use node::{Node, NodeSample, Treatment};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Capacity, Rejection, Standby, StandbyDefence};
+use sluice_plan::{Approval, Capacity, GuardSettings, Rejection, Standby, StandbyDefence};
 
 use crate::cluster::CLUSTER;
 use crate::filter::{Action, Filter, Malformed, Mode};
@@ -33,12 +33,15 @@ pub struct Protection {
     pub capacities: Vec<Capacity>,
 }
 
-/// The effects of users' decisions on the standby defences of one protection.
+/// The effects of the users' and the leader's decisions on the standby defences of one protection.
 #[derive(Clone, Debug, Default)]
 pub struct StandbyDecisions {
     pub rejections: Vec<Rejection>,
     /// The limits of approved records.
     pub capacities: Vec<Capacity>,
+    pub approvals: Vec<Approval>,
+    /// See [`GuardSettings::lowered`].
+    pub lowered: Vec<(IpNet, u32)>,
     pub is_paused: bool,
 }
 
@@ -63,6 +66,7 @@ impl From<StandbyDefence> for Defence {
             StandbyDefence::NoReceiver => Defence::NoReceiver,
             StandbyDefence::EchoLimit => Defence::EchoLimit,
             StandbyDefence::Capacity => Defence::Capacity,
+            StandbyDefence::HeavySources => Defence::HeavySources,
         }
     }
 }
@@ -111,7 +115,7 @@ impl Protection {
         }
     }
 
-    /// Returns the settings of the nodes' guards. Outside the mode Auto, they report crowds and arm only approved limits.
+    /// Returns the settings of the nodes' guards. Outside the mode Auto, they propose rules and arm only the approved ones.
     pub fn standby(&self, samples_per_second: u32, decisions: StandbyDecisions) -> Standby {
         let is_on = |defence: &StandbyDefence| match self.mode {
             _ if decisions.is_paused => false,
@@ -119,7 +123,13 @@ impl Protection {
             ProtectionMode::Approve => *defence == StandbyDefence::Capacity,
             ProtectionMode::Observe => false,
         };
-        let defences: Vec<_> = StandbyDefence::ALL.into_iter().filter(is_on).collect();
+        let defences: Vec<_> = StandbyDefence::LISTED.into_iter().filter(is_on).collect();
+        let is_automatic = self.mode == ProtectionMode::Auto && !decisions.is_paused;
+        let disabled = StandbyDefence::ALL.into_iter().filter(|defence| {
+            self.disabled_defences.contains(&Defence::from(*defence))
+                && !(is_automatic && StandbyDefence::LISTED.contains(defence))
+        });
+        let approvals = if is_automatic { Vec::new() } else { decisions.approvals };
         Standby {
             protection: self.object.uid.clone(),
             defences,
@@ -134,6 +144,7 @@ impl Protection {
             capacities: self.capacities.clone(),
             needs_approval: self.mode != ProtectionMode::Auto,
             approved: decisions.capacities,
+            guard: GuardSettings { disabled: disabled.collect(), lowered: decisions.lowered, approvals },
         }
     }
 }

@@ -175,7 +175,7 @@ fn the_defences_load_and_decide_live_packets() {
     filters[1].object.kind = "XdpProtection".to_owned();
     filters[1].standby = Some(Box::new(Standby {
         protection: filters[1].object.uid.clone(),
-        defences: StandbyDefence::ALL.into(),
+        defences: StandbyDefence::LISTED.into(),
         exempt_sets: vec![CLUSTER.to_owned()],
         ..Standby::default()
     }));

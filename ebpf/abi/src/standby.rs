@@ -75,6 +75,8 @@ pub mod armed_flags {
     pub const DIFFERENT_PORTS: u32 = 2;
     /// The map `EXEMPTIONS` has prefixes for the rule.
     pub const HAS_EXEMPTIONS: u32 = 4;
+    /// The rule matches only the sources that are [listed](super::Exemption::listed) with port 0.
+    pub const LISTED_SOURCES: u32 = 8;
 }
 
 /// The kinds of packet that a signature tells apart.
@@ -114,4 +116,12 @@ pub struct Exemption {
     /// The rule's position in [`ArmedRules::rules`].
     pub rule: u32,
     pub source: crate::Address,
+}
+
+impl Exemption {
+    /// Returns the field `rule` of a key that adds its address and this port to a rule's list, instead of exempting the address.
+    #[inline(always)]
+    pub const fn listed(rule: u32, port: u16) -> u32 {
+        (port as u32) << 16 | MAX_ARMED as u32 | rule
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use crate::bpf;
 pub struct KernelRule {
     pub rule: ArmedRule,
     pub exemptions: Vec<IpNet>,
+    /// See [`Exemption::listed`].
+    pub listed: Vec<(IpAddr, u16)>,
 }
 
 #[derive(Clone, Copy)]
@@ -33,11 +36,15 @@ impl ArmedMaps<'_> {
         (table.capacities, table.open_ports) = (0, [0; 1024]);
         open_ports.iter().for_each(|port| table.open_ports[usize::from(port / 64)] |= 1 << (port % 64));
         let mut exemptions = BTreeSet::new();
-        for (&position, KernelRule { rule, exemptions: prefixes }) in positions.iter().zip(rules) {
+        for (&position, KernelRule { rule, exemptions: prefixes, listed }) in positions.iter().zip(rules) {
             let flags = rule.flags | (u32::from(!prefixes.is_empty()) * armed_flags::HAS_EXEMPTIONS);
             table.rules[position] = ArmedRule { flags, ..*rule };
             table.capacities |= u64::from(rule.action == armed_action::CAPACITY) << position;
-            exemptions.extend(prefixes.iter().map(|prefix| exemption(position, *prefix)));
+            exemptions.extend(prefixes.iter().map(|prefix| exemption(position as u32, *prefix)));
+            let key = |&(address, port): &(IpAddr, u16)| {
+                exemption(Exemption::listed(position as u32, port), address.into())
+            };
+            exemptions.extend(listed.iter().map(key));
         }
         // The kernel copies the value while packets read it, so a new rule gets its bit only with the second write.
         let write =
@@ -101,7 +108,7 @@ pub fn interface_bits(indexes: &BTreeSet<u32>) -> u64 {
     indexes.iter().fold(0, |bits, index| bits | 1 << (index % 64))
 }
 
-fn exemption(rule: usize, prefix: IpNet) -> Exemption {
+fn exemption(rule: u32, prefix: IpNet) -> Exemption {
     let (address, length) = widened(prefix);
-    Exemption { prefix_length: u32::BITS + length, rule: rule as u32, source: address.to_be_bytes() }
+    Exemption { prefix_length: u32::BITS + length, rule, source: address.to_be_bytes() }
 }

@@ -45,7 +45,7 @@ impl CounterNames {
         names.limits = limits.into_iter().map(|(_, name)| name.clone()).collect();
         names.sets = plan.sets.iter().map(|name| sets::key(name)).collect();
         for standby in &plan.standby {
-            let counters = standby.defences.iter().map(|defence| defence.counter().to_owned());
+            let counters = standby.armable().map(|defence| defence.counter().to_owned());
             names.standby.extend(counters.map(|name| key(&standby.protection, name)));
         }
         for part in &plan.balancers.parts {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use sluice_abi::{armed_action, armed_flags, packet_class};
 use sluice_datapath::{Datapath, FlowSample, SampleVerdict, StandbyRule};
 use sluice_flood::detect::{CapturedPacket, Rate};
-use sluice_flood::mine::{Packet, Reaction};
-use sluice_flood::standby::{Guard, LeaderRules, NodeSample, Rule, Traffic, Treatment, echo_limit};
+use sluice_flood::mine::Packet;
+use sluice_flood::standby::{Armed, Guard, LeaderRules, NodeSample, Rule, Traffic, Treatment, echo_limit};
 use sluice_plan::{FlowLimit, NodePlan, Standby, StandbyDefence, protocol};
 use sluice_policy::Threshold;
 use sluice_policy::pattern::Connection;
@@ -93,24 +93,22 @@ impl Defences {
         }
     }
 
-    /// Tells the leader that an armed rule has dropped the packet, and how the node had reacted to such packets.
-    pub fn annotate(&mut self, sample: &FlowSample, note: &mut SampleNote) {
-        let packet = match self.treatment(sample) {
-            Treatment::DroppedByStandby => Packet::parse(&sample.bytes, sample.length),
-            Treatment::OverCapacity => None,
-            _ => return,
-        };
-        let assumed = packet
-            .and_then(|packet| self.guards.iter_mut().find_map(|guard| guard.assumed_reaction(&packet)));
-        (note.defended, note.no_such_name) = (true, None);
-        // A client's first packet is dropped too. The node has reacted to its retry by now.
-        if note.reaction() == v1::Reaction::Unanswered {
-            note.set_reaction(match assumed {
-                Some(Reaction::Unanswered) => v1::Reaction::Unanswered,
-                Some(Reaction::Rejected) => v1::Reaction::Rejected,
-                Some(Reaction::Answered) => v1::Reaction::Answered,
-                _ => v1::Reaction::Unspecified,
-            });
+    /// Tells the leader that an armed rule has dropped the packet, or has let it through to see the node's reaction.
+    pub fn annotate(&self, sample: &FlowSample, note: &mut SampleNote) {
+        match self.treatment(sample) {
+            Treatment::DroppedByStandby | Treatment::OverCapacity => {
+                (note.defended, note.no_such_name) = (true, None);
+                // Any other reaction is that to a client's retry.
+                if note.reaction() == v1::Reaction::Unanswered {
+                    note.set_reaction(v1::Reaction::Unspecified);
+                }
+            }
+            Treatment::Trickled => {
+                let mut rules = self.guards.iter().flat_map(Guard::rules);
+                let packet = Packet::parse(&sample.bytes, sample.length);
+                note.defended = packet.is_some_and(|packet| rules.any(|armed| armed.matches(&packet)));
+            }
+            _ => {}
         }
     }
 
@@ -137,9 +135,11 @@ impl Defences {
         for settings in &self.settings {
             let position = known.iter().position(|guard| guard.settings().protection == settings.protection);
             let mut guard = position.map_or_else(Guard::default, |at| known.swap_remove(at));
-            let defences = if is_paused { Vec::new() } else { settings.defences.clone() };
-            let settings = settings.clone().for_node(|address| datapath.is_local(address));
-            guard.configure(&Standby { defences, ..settings }, now);
+            let mut settings = settings.clone().for_node(|address| datapath.is_local(address));
+            if is_paused {
+                (settings.defences, settings.guard.disabled) = (Vec::new(), StandbyDefence::ALL.into());
+            }
+            guard.configure(&settings, now);
             self.guards.push(guard);
         }
         true
@@ -194,12 +194,9 @@ impl Defences {
     fn arm(&mut self, datapath: &Datapath) {
         let (mut rules, mut open_ports, mut armed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for guard in &self.guards {
-            for (rule, spared) in guard.rules() {
-                rules.push(StandbyRule {
-                    spared: spared.iter().copied().collect(),
-                    ..standby_rule(rule, guard.settings())
-                });
-                armed.insert((guard.settings().protection.clone(), rule));
+            for own in guard.rules() {
+                rules.push(standby_rule(own, guard.settings()));
+                armed.insert((guard.settings().protection.clone(), own.rule));
             }
             open_ports.extend(guard.open_ports());
         }
@@ -216,8 +213,8 @@ impl Defences {
     }
 }
 
-fn standby_rule(rule: Rule, settings: &Standby) -> StandbyRule {
-    let Rule { target, traffic } = rule;
+fn standby_rule(armed: &Armed, settings: &Standby) -> StandbyRule {
+    let rule @ Rule { target, traffic } = armed.rule;
     let (class, flags) = match traffic {
         Traffic::Syns { .. } | Traffic::NewFlows { protocol: protocol::TCP, .. } => (packet_class::SYN, 0),
         Traffic::SynAcks => (packet_class::SYN_ACK, 0),
@@ -226,6 +223,7 @@ fn standby_rule(rule: Rule, settings: &Standby) -> StandbyRule {
         Traffic::EchoRequests => (packet_class::ECHO_REQUEST, 0),
         Traffic::Replies { .. } => (packet_class::OTHER, armed_flags::DIFFERENT_PORTS),
         Traffic::ClosedPorts { port: None } => (packet_class::OTHER, armed_flags::CLOSED_PORTS),
+        Traffic::HeavySources { .. } => (packet_class::OTHER, armed_flags::LISTED_SOURCES),
         Traffic::ClosedPorts { .. }
         | Traffic::Junk { .. }
         | Traffic::Protocol(_)
@@ -252,6 +250,7 @@ fn standby_rule(rule: Rule, settings: &Standby) -> StandbyRule {
         limit: capacity.map_or(echo_limit(settings.packets_per_second), |limit| limit.per_second.into()),
         source_share: capacity.map_or(0, FlowLimit::share_of_source).into(),
         source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),
-        spared: Vec::new(),
+        spared: armed.spared.iter().copied().collect(),
+        listed: armed.banned.iter().map(|source| (*source, 0)).collect(),
     }
 }

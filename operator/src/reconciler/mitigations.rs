@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_crds::{Kind, reason};
 use sluice_distribute::Flows;
@@ -46,6 +47,8 @@ pub struct Mitigations {
     webhooks: Webhooks,
     counters: Arc<ProtectionCounters>,
     baseline_samples: BTreeMap<String, u64>,
+    /// The lowered thresholds, by protection uid.
+    lowered: BTreeMap<String, Vec<(IpNet, u32)>>,
     usual: KeptRates,
     pause: Pause,
     /// What the plan that is being committed contains.
@@ -65,6 +68,7 @@ impl Mitigations {
             webhooks: Webhooks::new(counters.clone()),
             counters,
             baseline_samples: BTreeMap::new(),
+            lowered: BTreeMap::new(),
             usual: KeptRates::read(committed, now),
             pause: Pause::read(committed),
             committing: Changes::default(),
@@ -134,6 +138,9 @@ impl Mitigations {
                 self.usual.update(report.usual, now());
                 protections.iter().for_each(|one| self.ledger.escalate(one, &IndexedNetwork(index), now()));
                 self.ledger.advance(&protections, now());
+                if std::mem::replace(&mut self.lowered, report.lowered) != self.lowered {
+                    return true;
+                }
             }
         }
         self.ledger.has_changes() || self.usual.has_changed()
@@ -245,6 +252,10 @@ impl Mitigations {
             let own = decisions.entry(record.protection_uid.clone()).or_default();
             own.rejections.extend(record.rejections());
             own.capacities.extend(record.approved_capacity());
+            own.approvals.extend(record.approval());
+        }
+        for (uid, lowered) in &self.lowered {
+            decisions.entry(uid.clone()).or_default().lowered.clone_from(lowered);
         }
         index.steer_standby(decisions, self.pause.is_on());
         let requests =

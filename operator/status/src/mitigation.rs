@@ -20,6 +20,8 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         let limit = record.limit.filter(|_| record.phase == MitigationPhase::Doubtful)?.per_second;
         Some(format!("it may be real clients; an approval limits each node to {limit} new flows per second"))
     };
+    // The nodes may only have proposed the rule.
+    let has_armed = record.phase == MitigationPhase::Enforced || record.dropped > 0;
     XdpMitigationStatus {
         protection: record.protection.clone(),
         target: record.target.to_string(),
@@ -27,7 +29,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         phase: phase(record.phase),
         message: record.status_message().map(str::to_owned).or_else(proposal),
         only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
-        armed_by: if record.is_in_doubt() { Vec::new() } else { record.armed_by.clone() },
+        armed_by: if has_armed { record.armed_by.clone() } else { Vec::new() },
         limit: record.limit.map(|limit| Capacity {
             new_flows_per_second: limit.per_second,
             new_flows_per_second_per_source: limit.per_source,

@@ -46,7 +46,7 @@ pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, 
 pub use schema::{Format, Schema};
 pub use section::{Part, Section, Sections};
 pub use slots::{SlotSet, standby};
-pub use standby::{Capacity, FlowLimit, Rejection, Standby, StandbyDefence};
+pub use standby::{Approval, Capacity, FlowLimit, GuardSettings, Rejection, Standby, StandbyDefence};
 
 /// Everything for one class of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,10 @@ use serde::Serialize;
 use strum::VariantArray;
 
 use crate::encoding::{DecodeError, decode, encode};
-use crate::{Advertising, BalancerSettings, BgpOptions, Exception, NodePlan, NodeSampling, ServiceSettings};
+use crate::{
+    Advertising, BalancerSettings, BgpOptions, Exception, GuardSettings, NodePlan, NodeSampling,
+    ServiceSettings,
+};
 
 /// One version of one section. A released encoding never changes: a new version is a new variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
@@ -38,6 +41,8 @@ pub enum Section {
     BgpOptions,
     /// [`NodePlan::standby`], unless it is empty.
     Standby,
+    /// Each [`Standby::guard`](crate::Standby::guard) that is not the default, with the protection's position.
+    StandbyGuard,
 }
 
 impl Section {
@@ -55,6 +60,8 @@ impl Section {
             Section::Advertising => ("advertising", 1),
             Section::BgpOptions => ("bgp-options", 1),
             Section::Standby => ("standby", 1),
+            // Sections are decoded in the order of their names, and this one extends `standby`.
+            Section::StandbyGuard => ("standby-guard", 1),
         }
     }
 
@@ -73,7 +80,8 @@ impl Section {
             Section::Bgp => "the node opens no BGP session",
             Section::Advertising => "the layer2 and withoutEndpoints settings of pools do not apply",
             Section::BgpOptions => "sourceAddress and flowSpec.communities of its peers do not apply",
-            Section::Standby => "the node stops floods only with the operator",
+            Section::Standby => "the node stops only floods that have a pattern, and only with the operator",
+            Section::StandbyGuard => "approved defences and lowered thresholds do not apply",
         }
     }
 
@@ -83,7 +91,7 @@ impl Section {
             Section::FailsafeExceptions | Section::Patterns | Section::Steering | Section::Defences => {
                 part == Part::Filter
             }
-            Section::Sampling | Section::Standby => part == Part::Protection,
+            Section::Sampling | Section::Standby | Section::StandbyGuard => part == Part::Protection,
             Section::Balancing | Section::Services | Section::Advertising => part == Part::Balancer,
             Section::Bgp | Section::BgpOptions => part == Part::BgpPeer,
         }
@@ -104,6 +112,7 @@ impl Section {
             }
             Section::Defences => None,
             Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
+            Section::StandbyGuard => encode_used(plan.standby.iter().map(|standby| &standby.guard)),
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
             Section::BgpOptions => encode_used(plan.bgp_peers.iter().map(|peer| &peer.options)),
             Section::Services => encode_used(plan.balancers.parts.iter().map(|part| &part.service)),
@@ -121,6 +130,11 @@ impl Section {
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Defences => {}
             Section::Standby => plan.standby = decode(bytes)?,
+            Section::StandbyGuard => {
+                for (position, guard) in decode::<Vec<(u32, GuardSettings)>>(bytes)? {
+                    plan.standby.get_mut(position as usize).ok_or(DecodeError::NotCanonical)?.guard = guard;
+                }
+            }
             Section::Bgp => plan.bgp_peers = decode(bytes)?,
             Section::BgpOptions => {
                 for (position, options) in decode::<Vec<(u32, BgpOptions)>>(bytes)? {

@@ -29,9 +29,51 @@ pub struct Standby {
     pub needs_approval: bool,
     /// The limits of the records that users have approved.
     pub approved: Vec<Capacity>,
+    /// Encoded in the section `standby-guard/1`.
+    #[serde(skip)]
+    pub guard: GuardSettings,
+}
+
+/// The settings that release 0.5.0 lacks. A default protection without a flood has none, so its stored plan survives a rollback.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuardSettings {
+    /// The defences that are turned off, as far as [`Standby::defences`] does not show that.
+    pub disabled: Vec<StandbyDefence>,
+    /// The targets of thinly spread floods, each with the divisor of its thresholds.
+    pub lowered: Vec<(IpNet, u32)>,
+    pub approvals: Vec<Approval>,
+}
+
+/// A defence that a node has proposed and a user has approved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Approval {
+    pub target: IpNet,
+    pub defence: StandbyDefence,
+    pub vector: String,
+    /// `None` means any.
+    pub destination_port: Option<u16>,
 }
 
 impl Standby {
+    /// Whether the node arms defences without an approval.
+    pub fn is_automatic(&self) -> bool {
+        !self.needs_approval && !self.defences.is_empty()
+    }
+
+    /// Whether the node may arm or propose the defence.
+    pub fn uses(&self, defence: StandbyDefence) -> bool {
+        let is_unlisted = StandbyDefence::LISTED.contains(&defence) && !self.defences.contains(&defence);
+        !(self.guard.disabled.contains(&defence) || (self.is_automatic() && is_unlisted))
+    }
+
+    /// Yields the defences that the node may arm for some target. Each has a counter.
+    pub fn armable(&self) -> impl Iterator<Item = StandbyDefence> {
+        StandbyDefence::ALL.into_iter().filter(|defence| {
+            let is_approved = self.guard.approvals.iter().any(|approval| approval.defence == *defence);
+            self.defences.contains(defence) || ((self.is_automatic() || is_approved) && self.uses(*defence))
+        })
+    }
+
     /// Returns the lowest limits of the capacities that cover this service.
     pub fn limit_of(&self, address: IpAddr, protocol: u8, port: u16) -> Option<FlowLimit> {
         let covering =
@@ -101,10 +143,17 @@ pub enum StandbyDefence {
     NoReceiver,
     EchoLimit,
     Capacity,
+    HeavySources,
 }
 
 impl StandbyDefence {
-    pub const ALL: [StandbyDefence; 6] = [
+    pub const ALL: [StandbyDefence; 7] = {
+        let [a, b, c, d, e, f] = StandbyDefence::LISTED;
+        [a, b, c, d, e, f, StandbyDefence::HeavySources]
+    };
+
+    /// The defences that [`Standby::defences`] can contain. Release 0.5.0 cannot decode the others.
+    pub const LISTED: [StandbyDefence; 6] = [
         StandbyDefence::SynChallenge,
         StandbyDefence::OutOfStateTcp,
         StandbyDefence::UnrequestedUdp,
@@ -122,6 +171,7 @@ impl StandbyDefence {
             StandbyDefence::NoReceiver => "no-receiver",
             StandbyDefence::EchoLimit => "echo-limit",
             StandbyDefence::Capacity => "capacity",
+            StandbyDefence::HeavySources => "heavy-sources",
         }
     }
 }

@@ -405,6 +405,7 @@ fn the_standby_section_has_these_bytes() {
     let net = "203.0.113.0/24".parse().unwrap();
     let limit = sluice_plan::FlowLimit { per_second: 500, per_source: Some(20) };
     let standby = Standby {
+        guard: Default::default(),
         capacities: vec![sluice_plan::Capacity {
             target: "203.0.113.10/32".parse().unwrap(),
             protocol: 17,
@@ -415,7 +416,7 @@ fn the_standby_section_has_these_bytes() {
         needs_approval: true,
         approved: Vec::new(),
         protection: "u".into(),
-        defences: StandbyDefence::ALL.into(),
+        defences: StandbyDefence::LISTED.into(),
         targets: vec![net],
         packets_per_second: 7,
         bits_per_second: 8,

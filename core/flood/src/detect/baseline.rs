@@ -59,9 +59,9 @@ impl Baseline {
     }
 
     /// Like [`Baseline::offer`], without the quarantine.
-    pub fn offer_wanted(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
+    pub fn offer_wanted(&mut self, packet: Packet, random: &mut SmallRng) {
         if self.admits(random) {
-            self.insert(Learned { at: now, is_doubtful: false, packet }, random);
+            self.insert(Learned { is_doubtful: false, packet }, random);
         }
     }
 
@@ -94,7 +94,7 @@ impl Baseline {
         while let Some((at, packet)) = self.quarantine.pop_front_if(|(at, _)| now - *at >= QUARANTINE_MS) {
             let standing = standing(at, &packet);
             if standing != Standing::Tainted {
-                self.insert(Learned { at, is_doubtful: standing == Standing::Doubtful, packet }, random);
+                self.insert(Learned { is_doubtful: standing == Standing::Doubtful, packet }, random);
             }
         }
         let offered = std::mem::take(&mut self.offered).max(1) as f64;

@@ -9,16 +9,17 @@ use rand::rngs::SmallRng;
 use crate::detect::backends::Backends;
 use crate::detect::baseline::{Baseline, Standing};
 use crate::detect::capacity::Capacity;
-use crate::detect::flow_spec;
-use crate::detect::known::{FloodReport, FloodWatch};
-use crate::detect::rate::{FLOOR_UNDER_ATTACK, Interval, Rate};
+use crate::detect::known::{FloodReport, FloodWatch, RuleKind};
+use crate::detect::rate::{Interval, Rate};
 use crate::detect::recent::{Recent, RecentSample};
 use crate::detect::sample::{Fate, Sample, Sender, Witness};
 use crate::detect::senders::{Senders, WARM_UP_MS};
 use crate::detect::settings::{Nets, Settings};
-use crate::detect::suspect::Suspect;
+use crate::detect::suspect::{AttackSample, Suspect};
 use crate::detect::targets::{Class, Limits, Target, Targets, UsualRates};
+use crate::detect::{flow_spec, spread};
 use crate::mine::{Packet, Reaction, may_be_clients};
+use crate::tuning::TUNING;
 
 /// A network with this many attacked hosts or prefixes is analysed instead of them.
 const CARPET_PARTS: usize = 4;
@@ -29,12 +30,6 @@ const MIN_SAMPLES: usize = 50;
 const MIN_SAMPLES_TO_REPORT: usize = 10;
 /// A target under attack adds to the baseline while its other traffic is below this multiple of the usual rate.
 const ORDINARY_UNDER_ATTACK: f64 = 2.0;
-/// An anomaly without a pattern is reported after this time.
-const NOTABLE_MS: i64 = 2_000;
-/// An anomaly without a pattern gets a defence after this time. By then, the connections of a crowd have begun to complete.
-const DEFENCE_MS: i64 = 600;
-/// The wanted packets of a surge arrive up to this much earlier than the samples that wait for a reaction.
-const SURGE_LEAD_MS: i64 = 1_000;
 /// Bounds the work of one tick.
 const MAX_SUSPECTS: usize = 4;
 
@@ -49,6 +44,8 @@ pub struct Detector {
     targets: Targets,
     recent: Recent,
     baseline: Baseline,
+    /// The divisor of the nodes' threshold for each target, and when it was last needed.
+    lowered: BTreeMap<IpNet, (u32, i64)>,
     random: SmallRng,
     first_batch: Option<i64>,
     ticked_at: i64,
@@ -64,6 +61,7 @@ impl Detector {
             targets: Targets::new(capacity.targets),
             recent: Recent::new(capacity.recent_samples),
             baseline: Baseline::new(capacity.baseline_samples),
+            lowered: BTreeMap::new(),
             random: SmallRng::seed_from_u64(now as u64),
             first_batch: None,
             ticked_at: now,
@@ -82,7 +80,7 @@ impl Detector {
         let mut watches = Vec::new();
         for flood in &settings.known {
             let before = self.settings.known.iter().position(|old| old.name == flood.name);
-            if before.is_none() {
+            if before.is_none() && flood.kind == RuleKind::Mined {
                 self.targets.restart(&flood.target, self.ticked_at);
                 // No tick has marked the samples that arrived while the flood was analysed.
                 self.baseline.discard_recent(&flood.target);
@@ -105,13 +103,13 @@ impl Detector {
 
     fn observe_one(&mut self, sample: &Sample, witness: &Witness, warm_at: Option<i64>, now: i64) {
         let Some(packet) = Packet::parse(sample.header, sample.length) else { return };
-        let (packet, is_wanted) = (
-            packet.with_reaction(sample.reaction).with_dns_answer(sample.no_such_name),
-            sample.reaction == Reaction::Wanted,
-        );
+        let (is_defended, is_wanted) = (sample.fate == Fate::Defended, sample.reaction == Reaction::Wanted);
+        let is_prevented = is_defended && sample.reaction == Reaction::Unknown;
+        let reaction = if is_prevented { Reaction::Prevented } else { sample.reaction };
+        let packet = packet.with_reaction(reaction).with_dns_answer(sample.no_such_name);
         let Some(nets) = self.settings.nets_of(packet.destination()) else { return };
         let is_replaced = self.backends.replace(sample, packet.destination(), now);
-        let flood = self.settings.flood_of(&packet);
+        let flood = self.settings.flood_of(&packet, is_defended);
         if !self.watches.is_empty()
             && (sample.reaction.is_welcome() || self.settings.is_exempt(packet.source()))
         {
@@ -126,7 +124,9 @@ impl Detector {
             if !is_replaced {
                 self.watches[known].add(sample, witness, &packet, pattern);
             }
-            return;
+            if !self.watches[known].awaits_miner(self.settings.known[known].kind) {
+                return;
+            }
         }
         let (is_dropped, is_welcome) = (sample.fate == Fate::Dropped, sample.reaction.is_welcome());
         let fills_uplink = self.settings.guards_uplink && *witness != Witness::Switches;
@@ -143,9 +143,9 @@ impl Detector {
         }
         // The nodes spare a wanted packet that matches a rule. In the baseline, it would keep the rule from being made again.
         match (flood, is_welcome) {
-            _ if is_dropped => {}
+            _ if is_dropped || is_defended => {}
             (Some(_), _) => {}
-            (None, true) => self.baseline.offer_wanted(packet, now, &mut self.random),
+            (None, true) => self.baseline.offer_wanted(packet, &mut self.random),
             (None, false) => self.baseline.offer(packet, now, &mut self.random),
         }
     }
@@ -180,19 +180,28 @@ impl Detector {
             }
         });
         self.recent.expire(now);
+        // A node renews a proposal only while it sees an excess.
+        let is_proposed =
+            |net| settings.known.iter().any(|one| one.kind == RuleKind::Proposed && one.overlaps(&net));
+        self.lowered.retain(|net, (_, needed_at)| now - *needed_at < TUNING.lowered_ms || is_proposed(*net));
         self.due(now).into_iter().filter_map(|net| self.suspect(net, now)).collect()
     }
 
     /// Reports on each known flood, by name.
     pub fn known_floods(&self) -> impl Iterator<Item = (&str, FloodReport)> {
         let watches = self.settings.known.iter().zip(&self.watches);
-        watches.map(|(flood, watch)| (flood.name.as_str(), watch.report(self.settings.floor())))
+        watches.map(|(flood, watch)| (flood.name.as_str(), watch.report(self.settings.floor(), flood.kind)))
     }
 
     /// Returns the usual rates that are high enough to raise their target's threshold.
     pub fn usual_rates(&self) -> Vec<UsualRates> {
         let factor = f64::from(self.settings.threshold.baseline_factor);
         self.targets.usual_rates(self.settings.floor().scaled(1.0 / factor))
+    }
+
+    /// Returns the targets of thinly spread floods, each with the divisor of the nodes' threshold.
+    pub fn lowered(&self) -> Vec<(IpNet, u32)> {
+        self.lowered.iter().map(|(target, (divisor, _))| (*target, *divisor)).collect()
     }
 
     pub fn baseline_samples(&self) -> usize {
@@ -234,32 +243,42 @@ impl Detector {
         let belongs =
             |sample: &RecentSample| net.contains(&sample.destination) && target.is_affected(sample.class);
         // The flood began before its rate crossed the limit.
-        let start = since - 200;
-        let mut attack = self.recent.draw(start, &mut self.random, belongs);
-        attack.retain(|sample| self.settings.flood_of(&sample.packet).is_none());
-        let lasted = now - since;
+        let (start, lasted, settings) = (since - 200, now - since, &self.settings);
+        let mut draw = |start, is_wanted: &dyn Fn(&RecentSample) -> bool| {
+            let mut drawn = self.recent.draw(start, &mut self.random, is_wanted);
+            drawn.retain_mut(|sample| is_unmined(settings, sample));
+            drawn
+        };
+        let attack = draw(start, &belongs);
+        let answered = draw(start, &|sample| belongs(sample) && sample.reaction == Reaction::Answered);
+        if lasted >= TUNING.spread_ms
+            && let newest = draw(now - TUNING.spread_ms / 2, &belongs)
+            && let Some(divisor) = spread::divisor(target, &newest, floor_of(settings, &net))
+        {
+            // Each new divisor is a new plan.
+            let known = self.lowered.get(&net).map(|(known, _)| *known).filter(|known| divisor < 2 * known);
+            self.lowered.insert(net, (known.unwrap_or(divisor), now));
+        }
         let has_enough = attack.len() >= if lasted < 1_000 { ENOUGH_SAMPLES } else { MIN_SAMPLES };
         // The first retries come quickly. An anomaly that persists has no pattern, and is analysed less often.
         target.not_before = now + (lasted / 4).clamp(if has_enough { 300 } else { 0 }, 500);
-        let is_lasting = lasted >= NOTABLE_MS;
+        let is_lasting = lasted >= TUNING.notable_ms;
         target.is_hostile =
             is_lasting && !may_be_clients(&attack.iter().map(|sample| &sample.packet).collect::<Vec<_>>());
         (has_enough || is_lasting && attack.len() >= MIN_SAMPLES_TO_REPORT).then(|| Suspect {
             target: net,
-            start: start - SURGE_LEAD_MS,
             rate: target.affected_rate(),
             usual: target.usual_total(),
             usual_unwanted: target.usual(),
             surge: target.surge(),
             floor: self.settings.floor(),
             current_floor: floor_of(&self.settings, &net),
-            vector_floor: self.settings.floor().scaled(FLOOR_UNDER_ATTACK),
             excess_share: target.excess_share(),
             attack,
+            answered,
             baseline: self.baseline.snapshot(&mut self.random),
             never_drop: self.settings.never_drop.clone(),
             is_lasting,
-            may_defend: lasted >= DEFENCE_MS,
             guards_uplink: self.settings.guards_uplink,
             disabled_defences: self.settings.disabled_defences.clone(),
             has_enough_samples: has_enough,
@@ -267,12 +286,19 @@ impl Detector {
     }
 }
 
+/// Whether no mined rule matches the sample. A sample for which a node has proposed a rule counts as defended.
+fn is_unmined(settings: &Settings, sample: &mut AttackSample) -> bool {
+    let kind = settings.flood_of(&sample.packet, false).map(|(at, _)| settings.known[at].kind);
+    sample.is_defended |= kind.is_some();
+    kind != Some(RuleKind::Mined)
+}
+
 fn is_attacked(settings: &Settings, net: &IpNet) -> bool {
     settings.known.iter().any(|flood| flood.overlaps(net))
 }
 
 fn floor_of(settings: &Settings, net: &IpNet) -> Rate {
-    settings.floor().scaled(if is_attacked(settings, net) { FLOOR_UNDER_ATTACK } else { 1.0 })
+    settings.floor().scaled(if is_attacked(settings, net) { TUNING.under_attack } else { 1.0 })
 }
 
 fn packets((_, target): &Anomaly) -> f64 {

@@ -4,25 +4,21 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_policy::Defence;
 
 use crate::detect::flow_spec::FlowSpecVerdict;
-use crate::detect::rate::{CONTINUES, Interval, Meter, Rate};
+use crate::detect::rate::{Interval, Meter, Rate};
 use crate::detect::regulars::Regulars;
 use crate::detect::sample::{Fate, Sample, Witness};
 use crate::mine::{MAX_EXCEPTIONS, Name, Packet, Pattern, Reaction};
+use crate::tuning::TUNING;
 
-/// Other witnesses confirm a flood when they see this share of the threshold.
-pub(crate) const CONFIRMING: f64 = 0.05;
 /// A rule is wrong if the node takes up this many of the last 32 packets that got through. Below the threshold, fewer are enough.
 const ACCEPTED: u32 = 8;
 const ACCEPTED_WITHOUT_FLOOD: u32 = 3;
-/// A defence lets clients through on purpose, so it is wrong only if nearly all of its trickle is taken up too. Busy clients can hide
-/// the trickle among the last 32 packets, so its unwanted samples per second must be few as well.
-const ACCEPTED_BY_DEFENCE: u32 = 28;
+/// The retry test admits clients on purpose, and they can hide its trickle. It is wrong only below this many ignored samples per second.
 const IGNORED_BY_DEFENCE: f64 = 10.0;
 /// The failsafe is worth a mention if it passes this share of a flood.
-pub(crate) const FAILSAFE_SHARE: f64 = 0.1;
+const FAILSAFE_SHARE: f64 = 0.1;
 
 /// A flood that already has patterns. Its packets count neither towards anomalies nor towards the baseline.
 #[derive(Clone, Debug)]
@@ -32,11 +28,25 @@ pub struct KnownFlood {
     pub patterns: Vec<Pattern>,
     /// Set until a second witness has confirmed the flood.
     pub sole_witness: Option<Witness>,
+    pub kind: RuleKind,
+}
+
+/// The leader judges only mined rules. It measures the floods of the rules that nodes have armed or proposed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RuleKind {
+    Mined,
+    Armed,
+    Proposed,
 }
 
 impl KnownFlood {
-    pub(crate) fn pattern_of(&self, packet: &Packet) -> Option<&Pattern> {
-        let patterns = self.target.contains(&packet.destination()).then_some(&self.patterns)?;
+    pub(crate) fn pattern_of(&self, packet: &Packet, is_defended: bool) -> Option<&Pattern> {
+        let applies = match self.kind {
+            RuleKind::Mined => true,
+            RuleKind::Armed => is_defended,
+            RuleKind::Proposed => !packet.reaction().is_welcome(),
+        };
+        let patterns = (applies && self.target.contains(&packet.destination())).then_some(&self.patterns)?;
         patterns.iter().find(|pattern| pattern.matches(packet))
     }
 
@@ -87,7 +97,8 @@ pub(crate) struct FloodWatch {
     has_new_reactions: bool,
     /// The last interval had too few matching packets for a flood.
     is_quiet: bool,
-    defence: Option<Defence>,
+    flooded_seconds: f64,
+    is_defence: bool,
     regulars: Regulars,
     existing_names: BTreeSet<Name>,
     /// One bit for each of the last packets that got through.
@@ -96,6 +107,11 @@ pub(crate) struct FloodWatch {
 }
 
 impl FloodWatch {
+    /// Whether the miner still gets the flood's samples, in order to refine a node's rule.
+    pub fn awaits_miner(&self, kind: RuleKind) -> bool {
+        kind != RuleKind::Mined && self.flooded_seconds < TUNING.refining_seconds
+    }
+
     /// Takes a sample of another witness than the sole one.
     pub fn add_confirmation(&mut self, sample: &Sample) {
         self.of_other_witnesses.add(sample.packets(), sample.length);
@@ -103,10 +119,8 @@ impl FloodWatch {
 
     pub fn add(&mut self, sample: &Sample, witness: &Witness, packet: &Packet, pattern: &Pattern) {
         let before = pattern.evidence().reactions.unwrap_or_default().typical();
-        self.defence = pattern.defence();
-        let is_challenge = self.defence == Some(Defence::SynChallenge);
-        // A SYN-ACK goes to forged sources too.
-        let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected) && !is_challenge;
+        self.is_defence = pattern.defence().is_some();
+        let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected);
         let existing = pattern.existing_name(packet);
         let is_accepted = existing.is_some()
             || (packet.name_exists != Some(false)
@@ -119,18 +133,17 @@ impl FloodWatch {
             (&mut self.all, true),
             (&mut self.of_nodes, *witness != Witness::Switches),
             // A defence applies at the failsafe too.
-            (&mut self.of_failsafe, sample.fate == Fate::Failsafe && self.defence.is_none()),
-            (&mut self.of_clients, self.defence.is_some() && is_accepted && has_passed),
+            (&mut self.of_failsafe, sample.fate == Fate::Failsafe && !self.is_defence),
+            (&mut self.of_clients, self.is_defence && is_accepted && has_passed),
         ];
         for (meter, _) in meters.into_iter().filter(|(_, applies)| *applies) {
             meter.add(sample.packets(), sample.length);
         }
-        if self.defence.is_some_and(|defence| defence != Defence::HeavySources) {
+        if pattern.admits_retries() {
             self.regulars.add(packet, sample.packets(), is_accepted && has_passed, pattern);
         }
-        // A challenge lets only clients through, so their reactions say nothing about the rest.
-        // The same holds for the retry test between two pulses.
-        let admits_only_clients = is_challenge || (self.is_quiet && pattern.admits_retries());
+        // Between two pulses, only clients pass the retry test. Their reactions say nothing about the flood.
+        let admits_only_clients = self.is_quiet && pattern.admits_retries();
         if !has_passed || sample.reaction == Reaction::Unknown || admits_only_clients {
             return;
         }
@@ -143,7 +156,8 @@ impl FloodWatch {
 
     /// `floor` is the protection's threshold.
     pub fn tick(&mut self, interval: Interval, floor: Rate) {
-        self.is_quiet = !self.all.latest(interval).exceeds(floor.scaled(CONTINUES));
+        self.is_quiet = !self.all.latest(interval).exceeds(floor.scaled(TUNING.continues));
+        self.flooded_seconds += if self.is_quiet { 0.0 } else { interval.seconds };
         [
             &mut self.all,
             &mut self.of_nodes,
@@ -161,15 +175,20 @@ impl FloodWatch {
     }
 
     /// `floor` is the protection's threshold.
-    pub fn report(&self, floor: Rate) -> FloodReport {
+    pub fn report(&self, floor: Rate, kind: RuleKind) -> FloodReport {
+        if kind != RuleKind::Mined {
+            // A pattern makes a narrower FlowSpec rule, so the miner goes first.
+            let flow_spec = if self.awaits_miner(kind) { Vec::new() } else { self.flow_spec.clone() };
+            let (rate, at_nodes) = (self.all.rate, self.of_nodes.rate);
+            return FloodReport { rate, at_nodes, flow_spec, ..FloodReport::default() };
+        }
         // A defence has dropped one packet of each client before it let the next one in.
         let rate = self.all.rate.plus(self.of_clients.rate.scaled(-2.0)).max(Rate::default());
-        let accepted = self.accepted.count_ones();
-        let is_accepted = match self.defence {
-            None => accepted >= if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD },
-            Some(_) => {
-                accepted >= ACCEPTED_BY_DEFENCE
-                    && self.ignored_samples.rate.packets_per_second < IGNORED_BY_DEFENCE
+        let (accepted, ignored) = (self.accepted.count_ones(), self.ignored_samples.rate.packets_per_second);
+        let is_accepted = match self.is_defence {
+            false => accepted >= if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD },
+            true => {
+                f64::from(accepted) >= TUNING.taken_up * f64::from(u32::BITS) && ignored < IGNORED_BY_DEFENCE
             }
         };
         let mistake = if is_accepted {
@@ -180,7 +199,7 @@ impl FloodWatch {
         FloodReport {
             rate,
             at_nodes: self.of_nodes.rate.min(rate),
-            is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(CONFIRMING)),
+            is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(TUNING.confirming)),
             is_overridden: self.of_failsafe.rate.packets_per_second
                 > rate.packets_per_second * FAILSAFE_SHARE,
             mistake,

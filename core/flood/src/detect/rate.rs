@@ -5,11 +5,6 @@ use serde::{Deserialize, Serialize};
 /// Time constant of a measured rate. A flood at twice the threshold crosses it after about 200 ms.
 pub(crate) const SMOOTHING_SECONDS: f64 = 0.3;
 
-/// While a target has a rule, this share of the threshold is enough for another. A flood's lesser vectors are found so.
-pub(crate) const FLOOR_UNDER_ATTACK: f64 = 0.25;
-/// A flood continues while its rate is above this share of the threshold. That is just below the rate of a lesser vector.
-pub(crate) const CONTINUES: f64 = 0.2;
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rate {

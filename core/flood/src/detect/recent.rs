@@ -31,7 +31,7 @@ pub(crate) struct RecentSample {
     witness: Witness,
     is_early: bool,
     fate: Fate,
-    reaction: Reaction,
+    pub reaction: Reaction,
     no_such_name: Option<bool>,
     rate: u32,
     length: u32,
@@ -42,7 +42,7 @@ pub(crate) struct RecentSample {
 impl RecentSample {
     /// `is_early` says that the sender is still warming up.
     pub fn new(at: i64, sample: &Sample, packet: &Packet, witness: Witness, is_early: bool) -> RecentSample {
-        let Sample { header, length, rate, reaction, .. } = *sample;
+        let (Sample { header, length, rate, .. }, reaction) = (*sample, packet.reaction());
         let (captured, mut bytes) = (header.len().min(HEADER_BYTES), [0; HEADER_BYTES]);
         bytes[..captured].copy_from_slice(&header[..captured]);
         let (destination, class, captured) = (packet.destination(), Class::of(packet), captured as u8);
@@ -68,16 +68,8 @@ impl RecentSample {
         let packet = Packet::parse(&captured.bytes, captured.length)?
             .with_reaction(self.reaction)
             .with_dns_answer(self.no_such_name);
-        let RecentSample { is_early, fate, .. } = *self;
-        let (is_at_failsafe, is_defended) = (fate == Fate::Failsafe, fate == Fate::Defended);
-        Some(AttackSample {
-            packet,
-            captured,
-            witness: self.witness.clone(),
-            is_early,
-            is_at_failsafe,
-            is_defended,
-        })
+        let (witness, is_defended) = (self.witness.clone(), self.fate == Fate::Defended);
+        Some(AttackSample { packet, captured, witness, is_early: self.is_early, is_defended })
     }
 }
 

@@ -6,13 +6,13 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 
 use crate::mine::{Packet, Pattern};
+use crate::tuning::TUNING;
 
 const SLOTS: usize = 4_096;
 /// A sender is judged after this time, and with this many samples.
 const MIN_SECONDS: f64 = 1.0;
 const MIN_SAMPLES: u32 = 8;
-/// A busy client has this many packets per second accepted, and they are this share of all from its address.
-const BUSY_CLIENT: f64 = 100.0;
+/// A busy client's accepted packets are this share of all from its address.
 const OWN_SHARE: f64 = 0.1;
 /// A stream has this many packets per second. All streams together are at most this share of a flood, or they are part of it.
 const STREAM: f64 = 10.0;
@@ -67,7 +67,8 @@ impl Regulars {
             .filter(|tally| tally.votes >= MIN_SAMPLES && self.seconds - tally.since >= MIN_SECONDS);
         let (mut streams, mut clients): (Vec<&Tally>, Vec<&Tally>) =
             judged.partition(|tally| tally.key.1.is_some());
-        clients.retain(|tally| rate(tally) >= BUSY_CLIENT && tally.packets >= OWN_SHARE * tally.others);
+        clients
+            .retain(|tally| rate(tally) >= TUNING.busy_client && tally.packets >= OWN_SHARE * tally.others);
         streams.retain(|tally| rate(tally) >= STREAM);
         if streams.iter().copied().map(rate).sum::<f64>() <= STREAMS_SHARE * flood {
             clients.extend(streams);
@@ -80,7 +81,7 @@ impl Regulars {
         let slot = self.slot(key);
         let tally = slot.get_or_insert(Tally { key, votes: 0, since: now, packets: 0.0, others: 0.0 });
         // A sender that has been slow so far begins anew, so that its past does not hide a burst.
-        let least = if key.1.is_some() { STREAM } else { BUSY_CLIENT };
+        let least = if key.1.is_some() { STREAM } else { TUNING.busy_client };
         let is_stale = now - tally.since > MIN_SECONDS && tally.packets < least / 2.0 * (now - tally.since);
         if is_stale || (tally.key != key && tally.votes == 1) {
             *slot = None;

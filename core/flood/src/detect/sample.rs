@@ -33,7 +33,7 @@ pub enum Fate {
     /// The failsafe passed it before any rule.
     Failsafe,
     Dropped,
-    /// A defence that the node has armed dropped it. The detector treats it as passed, so that it still finds a pattern.
+    /// A defence that the node has armed dropped it, or let it through to see the reaction.
     Defended,
     /// A load balancer sent it to a backend.
     Balanced,

@@ -31,10 +31,11 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the position of the known flood whose rules match the packet, and the matching pattern.
-    pub(crate) fn flood_of(&self, packet: &Packet) -> Option<(usize, &Pattern)> {
-        let found =
-            self.known.iter().enumerate().find_map(|(at, flood)| Some((at, flood.pattern_of(packet)?)))?;
+    /// Returns the position of the known flood whose rules match the packet, and the matching pattern. Mined rules come first.
+    pub(crate) fn flood_of(&self, packet: &Packet, is_defended: bool) -> Option<(usize, &Pattern)> {
+        let known = self.known.iter().enumerate();
+        let matching = known.filter_map(|(at, flood)| Some((at, flood.pattern_of(packet, is_defended)?)));
+        let found = matching.min_by_key(|(at, _)| self.known[*at].kind)?;
         (!self.is_exempt(packet.source())).then_some(found)
     }
 

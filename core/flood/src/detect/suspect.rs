@@ -11,12 +11,12 @@ use sluice_policy::Defence;
 
 use crate::detect::baseline::Snapshot;
 use crate::detect::captured::CapturedPacket;
-use crate::detect::known::{CONFIRMING, FAILSAFE_SHARE};
 use crate::detect::rate::Rate;
 use crate::detect::sample::Witness;
 use crate::detect::sources::Sources;
 use crate::detect::summary::summary;
-use crate::mine::{Analysis, Options, Packet, Pattern, Reaction, Situation, defend};
+use crate::mine::{Analysis, Options, Packet, Pattern, Reaction};
+use crate::tuning::TUNING;
 
 /// A mitigation may take this many of a node's 32 payload entries.
 const MAX_PAYLOAD_ENTRIES: usize = 4;
@@ -26,9 +26,6 @@ const EVIDENCE: usize = 64;
 const ONE_HOST: f64 = 0.98;
 /// Fewer samples of other witnesses confirm nothing, whatever rate they stand for.
 const CONFIRMING_SAMPLES: usize = 10;
-/// A surge brings unwanted packets with it, such as the SYNs of distant clients or a switch's view of the same flows. An anomaly
-/// without a pattern is therefore reported only if it exceeds the growth of the wanted traffic by this factor.
-const BEYOND_SURGE: f64 = 1.5;
 
 pub(crate) struct AttackSample {
     pub packet: Packet,
@@ -36,16 +33,20 @@ pub(crate) struct AttackSample {
     pub witness: Witness,
     /// Its sender was still warming up.
     pub is_early: bool,
-    pub is_at_failsafe: bool,
-    /// A defence that its node has armed dropped it.
+    /// Its node has armed or proposed a rule for it.
     pub is_defended: bool,
+}
+
+impl AttackSample {
+    /// An answered datagram may as well come from a crowd. A handshake that never completes does not.
+    pub fn is_unwanted(&self) -> bool {
+        self.packet.reaction() != Reaction::Answered || self.packet.protocol() == TCP
+    }
 }
 
 /// A target with unusually much traffic that it does not want, and the samples that are needed to describe it.
 pub struct Suspect {
     pub(crate) target: IpNet,
-    /// When the flood began.
-    pub(crate) start: i64,
     pub(crate) rate: Rate,
     /// The usual rate of all traffic, and of its unwanted part.
     pub(crate) usual: Rate,
@@ -55,22 +56,21 @@ pub struct Suspect {
     /// The protection's threshold, and the lower one that holds while the target has a mitigation.
     pub(crate) floor: Rate,
     pub(crate) current_floor: Rate,
-    /// The least rate of one vector.
-    pub(crate) vector_floor: Rate,
     pub(crate) excess_share: f64,
     pub(crate) attack: Vec<AttackSample>,
+    /// The samples that a node has answered since the anomaly began.
+    pub(crate) answered: Vec<AttackSample>,
     pub(crate) baseline: Snapshot,
     pub(crate) never_drop: Vec<Arc<AddressSet>>,
     /// Whether the anomaly has lasted long enough to be reported without a pattern.
     pub(crate) is_lasting: bool,
-    pub(crate) may_defend: bool,
     pub(crate) guards_uplink: bool,
     pub(crate) disabled_defences: Vec<Defence>,
     pub(crate) has_enough_samples: bool,
 }
 
 /// A flood.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Finding {
     pub target: IpNet,
     /// Empty if no pattern is safe.
@@ -95,9 +95,7 @@ impl Suspect {
         let (patterns, mut remainder) = self.mine();
         let is_flood = |sample: &&AttackSample| match &patterns[..] {
             // The node reports what it drops by itself.
-            [] if sample.is_defended && !self.guards_uplink => false,
-            // A datagram that was answered may as well come from a crowd. A handshake that never completes does not.
-            [] => sample.packet.reaction() != Reaction::Answered || sample.packet.protocol() == TCP,
+            [] => !sample.is_defended && sample.is_unwanted(),
             patterns => patterns.iter().any(|pattern| pattern.matches(&sample.packet)),
         };
         let flood: Vec<&AttackSample> = self.attack.iter().filter(is_flood).collect();
@@ -107,7 +105,7 @@ impl Suspect {
             self.is_lasting
                 && !is_early
                 && rate.exceeds(self.floor)
-                && rate.packets_per_second > BEYOND_SURGE * self.surge
+                && rate.packets_per_second > TUNING.beyond_surge * self.surge
         } else {
             // Any busy target looks abnormal while its usual rate is unknown, so the patterns must stand out on their own.
             !is_early || (share >= 0.5 && rate.exceeds(self.floor))
@@ -117,6 +115,7 @@ impl Suspect {
         }
         if let Some(reason) = remainder.as_mut().filter(|_| patterns.is_empty()) {
             reason.extend(summary(flood.iter().map(|sample| &sample.packet)).map(|text| format!(". {text}")));
+            reason.extend(self.disabled_defences.first().map(|_| ". spec.defences turns some defences off"));
         }
         let target = main_host(flood.iter().map(|sample| sample.packet.destination()).collect())
             .map_or(self.target, IpNet::from);
@@ -167,9 +166,8 @@ impl Suspect {
     fn mine(&self) -> (Vec<Pattern>, Option<String>) {
         let is_exempt = |packet: &Packet| self.never_drop.iter().any(|set| set.contains(packet.source()));
         let packets = self.attack.iter().map(|sample| &sample.packet);
-        let droppable: Vec<Packet> = packets.filter(|packet| !is_exempt(packet)).cloned().collect();
         // Exempt sources may be the whole excess. The other samples are then ordinary traffic.
-        let droppable_share = self.share(droppable.len());
+        let droppable_share = self.share(packets.filter(|packet| !is_exempt(packet)).count());
         let excess = self.excess_share - (1.0 - droppable_share);
         let refused = |reason: &str| (Vec::new(), Some(reason.to_owned()));
         if droppable_share < 0.5 && excess <= droppable_share / 2.0 {
@@ -195,66 +193,29 @@ impl Suspect {
         let for_miner: Vec<Packet> =
             self.attack.iter().map(for_miner).filter(|packet| !is_exempt(packet)).collect();
         let Analysis { patterns, remainder, .. } = self.baseline.mine(&self.target, &for_miner, &options);
-        self.choose(&droppable, patterns, remainder)
+        // A pattern with the retry test is a mitigation of its own. The next analysis finds the others of its kind again.
+        let refined = patterns.into_iter().filter_map(|pattern| self.within_defence(pattern));
+        let (mut tested, plain): (Vec<_>, Vec<_>) = refined.partition(Pattern::admits_retries);
+        tested.truncate(1);
+        let patterns = if plain.is_empty() { tested } else { plain };
+        let reason = || "a pattern could drop clients, and no node has found a safe defence".to_owned();
+        let remainder = remainder.or(patterns.is_empty().then(reason));
+        (patterns, remainder)
     }
 
-    /// Chooses between the miner's result and a defence.
-    fn choose(
-        &self,
-        droppable: &[Packet],
-        patterns: Vec<Pattern>,
-        remainder: Option<String>,
-    ) -> (Vec<Pattern>, Option<String>) {
-        let disabled = &self.disabled_defences[..];
-        // The failsafe overrides a pattern, and not a defence.
-        if patterns.is_empty() || self.is_at_failsafe() {
-            if !self.may_defend {
-                return (Vec::new(), remainder);
-            }
-            if let Some(defence) = self.defend(droppable, &patterns, disabled) {
-                return (vec![defence], None);
-            }
+    /// Keeps a pattern from dropping what the node's own rule would spare. Only the node knows which of its ports are open.
+    fn within_defence(&self, mut pattern: Pattern) -> Option<Pattern> {
+        let matches_requests = || self.answered.iter().any(|sample| pattern.matches(&sample.packet));
+        match pattern.refines().filter(|defence| !self.disabled_defences.contains(defence)) {
+            Some(Defence::UnrequestedUdp) if !matches_requests() => return Some(pattern.admitting_retries()),
+            Some(Defence::UnrequestedUdp | Defence::NoReceiver) => pattern.is_for_routers = true,
+            _ => {}
         }
-        match &patterns[..] {
-            [] if !disabled.is_empty() => {
-                let reason = |defence: Pattern| {
-                    format!("{} would stop it, but spec.defences turns that off", defence.vector())
-                };
-                (patterns, self.defend(droppable, &[], &[]).map(reason).or(remainder))
-            }
-            _ if !disabled.contains(&Defence::UnrequestedUdp) => (admitting_retries(patterns), remainder),
-            _ => (patterns, remainder),
-        }
-    }
-
-    /// Returns a defence if the packets that it covers are a notable vector.
-    fn defend(&self, droppable: &[Packet], patterns: &[Pattern], disabled: &[Defence]) -> Option<Pattern> {
-        let [baseline, recent] = self.baseline.of_target(&self.target, self.start);
-        let situation = Situation {
-            baseline: &baseline,
-            recent: &recent,
-            usual_rate: self.usual.packets_per_second,
-            disabled,
-            is_lasting: self.is_lasting,
-            is_early: self.is_early(),
-            is_at_failsafe: self.is_at_failsafe(),
-            has_pattern: droppable
-                .iter()
-                .any(|packet| packet.is_syn() && patterns.iter().any(|one| one.matches(packet))),
-        };
-        let defence = defend(droppable, &situation)?;
-        let covered = self.share(droppable.iter().filter(|packet| defence.matches(packet)).count());
-        let rate = self.rate.scaled(covered);
-        (rate.exceeds(self.vector_floor) && rate.packets_per_second > BEYOND_SURGE * self.surge)
-            .then_some(defence)
+        (self.guards_uplink || !pattern.is_for_routers).then_some(pattern)
     }
 
     fn is_early(&self) -> bool {
         self.share(self.attack.iter().filter(|sample| sample.is_early).count()) > 0.5
-    }
-
-    fn is_at_failsafe(&self) -> bool {
-        self.share(self.attack.iter().filter(|sample| sample.is_at_failsafe).count()) > FAILSAFE_SHARE
     }
 
     fn sole_witness(&self, flood: &[&AttackSample]) -> Option<Witness> {
@@ -263,22 +224,13 @@ impl Suspect {
         let (largest, own) = samples.into_iter().max_by_key(|(_, samples)| *samples)?;
         let others = flood.len() - own;
         let is_confirmed = others >= CONFIRMING_SAMPLES
-            && self.rate.scaled(self.share(others)).exceeds(self.floor.scaled(CONFIRMING));
+            && self.rate.scaled(self.share(others)).exceeds(self.floor.scaled(TUNING.confirming));
         (!is_confirmed).then(|| largest.clone())
     }
 
     fn share(&self, samples: usize) -> f64 {
         samples as f64 / self.attack.len() as f64
     }
-}
-
-/// Adds the retry test to the patterns that need it. That makes them defences, and a defence is a mitigation of its own. The plain
-/// patterns therefore come first, and the next analysis finds the rest again.
-fn admitting_retries(patterns: Vec<Pattern>) -> Vec<Pattern> {
-    let (mut defences, plain): (Vec<_>, Vec<_>) =
-        patterns.into_iter().map(Pattern::admitting_retries).partition(Pattern::admits_retries);
-    defences.truncate(1);
-    if plain.is_empty() { defences } else { plain }
 }
 
 /// Returns the destination of nearly all packets, if there is one.

@@ -13,7 +13,7 @@ use crate::mine::condition::{Condition, Conditions, Form};
 use crate::mine::evidence::{Evidence, FieldEvidence, Measurement};
 use crate::mine::field::Field;
 use crate::mine::names::{MAX_EXCEPTIONS, Name};
-use crate::mine::packet::{Chain, Packet, UDP};
+use crate::mine::packet::{ACK, Chain, Packet, RST, SYN, TCP, UDP};
 use crate::mine::reaction::{Reaction, ReactionCounts};
 use crate::mine::render::{self, FlowSpec};
 use crate::mine::{clients, counts, naming, one_way};
@@ -46,6 +46,9 @@ pub struct Pattern {
     /// Sources that the rule leaves alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     spared: Vec<IpAddr>,
+    /// Only routers get a rule. The nodes keep their own, which spares more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_for_routers: bool,
 }
 
 impl Pattern {
@@ -80,6 +83,7 @@ impl Pattern {
             defence: None,
             connection: None,
             spared: Vec::new(),
+            is_for_routers: false,
         }
     }
 
@@ -89,13 +93,14 @@ impl Pattern {
         conditions: Conditions,
         defence: Defence,
         connection: Option<Connection>,
+        banned: Vec<IpAddr>,
         attack: &[Packet],
         reactions: ReactionCounts,
     ) -> Pattern {
         let seed = Seed { origin: Origin::Frequent, conditions, name: Some(name.to_owned()) };
         let mut pattern = Pattern::new(&Candidate::new(seed, &Vec::from_iter(attack)), attack, &[], false);
         pattern.evidence.reactions = Some(reactions);
-        pattern.into_defence(defence, connection, Vec::new())
+        pattern.into_defence(defence, connection, banned)
     }
 
     /// Returns its protocol and its destination port, each if it has only one.
@@ -104,7 +109,7 @@ impl Pattern {
     }
 
     /// Only a ban has `sources`. Any other defence applies to all, because forged ones can change at any time.
-    pub(crate) fn into_defence(
+    fn into_defence(
         mut self,
         defence: Defence,
         connection: Option<Connection>,
@@ -149,22 +154,28 @@ impl Pattern {
         Some(self.sparing(spared))
     }
 
-    /// Turns a pattern for UDP junk at an open port or at random ports into a defence, because the first packet of a new client may match it too.
-    #[must_use]
-    pub fn admitting_retries(self) -> Pattern {
-        let Pattern { conditions, evidence, .. } = &self;
-        let reactions = evidence.reactions.unwrap_or_default();
-        let is_direct = conditions.protocol() == Some(UDP)
-            && conditions.exact(Field::SourcePort).is_none()
+    /// Returns the defence that a node arms against the same packets, if the pattern rests on the node's reactions.
+    pub(crate) fn refines(&self) -> Option<Defence> {
+        let (conditions, reactions) = (&self.conditions, self.evidence.reactions?);
+        let is_direct = conditions.exact(Field::SourcePort).is_none()
             && conditions.get(Field::Fragment).is_none()
             && conditions.names().is_none();
-        let is_closed = conditions.exact(Field::DestinationPort).is_some() && reactions.rejected > 0;
         let is_ignored = matches!(reactions.typical(), Reaction::Unanswered | Reaction::Rejected);
-        if self.needs_flow && is_direct && is_ignored && !is_closed && self.sources.is_empty() {
-            self.into_defence(Defence::UnrequestedUdp, Some(Connection::Unknown), Vec::new())
-        } else {
-            self
+        let is_open = conditions.exact(Field::DestinationPort).is_some() && reactions.rejected == 0;
+        match (conditions.protocol()?, conditions.tcp_flags()) {
+            _ if !self.needs_flow => None,
+            (TCP, Some((_, set))) if set & (SYN | ACK | RST) == SYN => Some(Defence::SynChallenge),
+            (TCP, Some((mask, set))) if mask & !set & SYN != 0 => Some(Defence::OutOfStateTcp),
+            (UDP, _) if is_direct && is_ignored && is_open => Some(Defence::UnrequestedUdp),
+            (UDP, _) if is_direct && is_ignored => Some(Defence::NoReceiver),
+            _ => None,
         }
+    }
+
+    /// Adds the retry test, because the first packet of a new client may match the pattern too.
+    pub(crate) fn admitting_retries(self) -> Pattern {
+        let sources = self.sources.clone();
+        self.into_defence(Defence::UnrequestedUdp, Some(Connection::Unknown), sources)
     }
 
     /// Whether its rule lets a sender in that retries.

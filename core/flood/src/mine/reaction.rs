@@ -16,6 +16,8 @@ pub enum Reaction {
     Unanswered,
     /// The node sent a RST or an ICMP error.
     Rejected,
+    /// The node's own defence dropped the packet. The reactions to the packets that got through stand for it.
+    Prevented,
 }
 
 impl Reaction {
@@ -26,7 +28,7 @@ impl Reaction {
 
     /// Whether the node has sent anything about the packet's flow.
     pub fn is_visible(self) -> bool {
-        !matches!(self, Reaction::Unknown | Reaction::Unanswered)
+        !matches!(self, Reaction::Unknown | Reaction::Unanswered | Reaction::Prevented)
     }
 
     pub(crate) fn is_reply(self) -> bool {
@@ -64,6 +66,7 @@ impl FromIterator<Reaction> for ReactionCounts {
         let mut counts = ReactionCounts::default();
         for reaction in reactions {
             *match reaction {
+                Reaction::Prevented => continue,
                 Reaction::Unknown => &mut counts.unknown,
                 Reaction::Wanted | Reaction::Accepted | Reaction::Answered => &mut counts.answered,
                 Reaction::Unanswered => &mut counts.unanswered,

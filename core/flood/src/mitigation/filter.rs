@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sluice_pattern::{dns, p0f};
 use sluice_plan::protocol::UDP;
 use sluice_policy::limits::MAX_ENTRIES;
-use sluice_policy::pattern::DnsMatch;
+use sluice_policy::pattern::{Connection, DnsMatch};
 use sluice_policy::{
     Action, Defence, Filter, Hook, LaterFragments, LimitKey, Match, Mode, ObjectRef, Patterns, PortRange,
     PrefixSet, Protection, Rate, RateLimit, Rule, Sparing,
@@ -63,28 +63,20 @@ impl Mitigation {
             )
         });
         let is_ipv4 = self.target.addr().is_ipv4();
-        let drops = self.matches().zip(&self.patterns).map(|((name, mut matches), pattern)| {
+        let for_nodes = self.matches().zip(&self.patterns).filter(|(_, pattern)| !pattern.is_for_routers);
+        let drops = for_nodes.map(|((name, mut matches), pattern)| {
             for net in protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == is_ipv4) {
                 matches.sources.get_or_insert_default().push_exception(*net);
             }
-            let action = match pattern.defence() {
+            // A mined rule applies the test of the defence that it refines.
+            let refined = pattern.refines().filter(|defence| !protection.disabled_defences.contains(defence));
+            if refined == Some(Defence::OutOfStateTcp) {
+                matches.patterns.connection = Some(Connection::Unknown);
+            }
+            let action = match pattern.defence().or(refined) {
                 Some(Defence::SynChallenge) => Action::Challenge,
-                Some(Defence::EchoLimit) => {
-                    let limit = echo_limit(protection.threshold.packets_per_second);
-                    Action::RateLimit(RateLimit {
-                        rate: Rate::PacketsPerSecond(limit),
-                        burst: limit,
-                        per: LimitKey::Rule,
-                    })
-                }
-                Some(Defence::Capacity) => {
-                    let limit = self.limit.map_or(1, |limit| limit.per_second.into());
-                    Action::RateLimit(RateLimit {
-                        rate: Rate::PacketsPerSecond(limit),
-                        burst: limit,
-                        per: LimitKey::Rule,
-                    })
-                }
+                Some(Defence::EchoLimit) => limit_to(echo_limit(protection.threshold.packets_per_second)),
+                Some(Defence::Capacity) => limit_to(self.limit.map_or(1, |limit| limit.per_second.into())),
                 _ => Action::Drop,
             };
             let sparing = if pattern.needs_flow() { Sparing::WantedAndForwarded } else { Sparing::Wanted };
@@ -119,6 +111,10 @@ impl Mitigation {
             ..protection.sampling_filter()
         })
     }
+}
+
+fn limit_to(limit: u64) -> Action {
+    Action::RateLimit(RateLimit { rate: Rate::PacketsPerSecond(limit), burst: limit, per: LimitKey::Rule })
 }
 
 fn exemption(name: String, sources: PrefixSet) -> Rule {

@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use sluice_policy::{Protection, ProtectionMode};
 
-use crate::detect::{CONTINUES, Finding, FloodReport, Mistake, Rate};
+use crate::detect::{Finding, FloodReport, Mistake, Rate, RuleKind};
 use crate::mine::Pattern;
 use crate::mitigation::record::{Mitigation, MitigationPhase};
+use crate::tuning::TUNING;
 pub use escalate::Network;
 use escalations::Reading;
 
@@ -98,8 +99,7 @@ impl Ledger {
         std::mem::take(&mut self.changes)
     }
 
-    /// Starts a mitigation, unless an active one already describes the finding. A finding with a pattern ends its target's
-    /// record in the phase Unmitigated.
+    /// Starts a mitigation, unless an active one already describes the finding.
     pub fn add(&mut self, protection: &Protection, mut finding: Finding, now: i64) {
         let uid = &protection.object.uid;
         let covering = self.active(|record| {
@@ -142,19 +142,26 @@ impl Ledger {
                     self.edit(at).message = None;
                 }
             }
-            // The flood has a rule now. If a part of it still has none, the detector reports that again.
-            for at in self.active(|record| {
-                record.protection_uid == *uid
-                    && record.phase == MitigationPhase::Unmitigated
-                    && record.target == finding.target
-            }) {
+        }
+        let record = Mitigation::new(protection, finding, now);
+        self.last_seen.insert(record.name.clone(), now);
+        self.start_record(protection, record, now);
+    }
+
+    /// Also ends the records that the new one replaces. If a part of the flood still has no rule, the detector reports that again.
+    fn start_record(&mut self, protection: &Protection, record: Mitigation, now: i64) {
+        let has_rule = !record.patterns.is_empty() && !record.is_doubtful;
+        for at in self.active(|old| has_rule && old.protection_uid == record.protection_uid) {
+            let old = &self.records[at];
+            let is_proposal = old.known_flood().is_some_and(|flood| flood.kind == RuleKind::Proposed);
+            if (old.patterns.is_empty() && old.target == record.target)
+                || (is_proposal && standby::describes(&record, &old.evidence))
+            {
                 self.edit(at).message = Some("a later mitigation has a rule for this flood".to_owned());
                 self.end(at, now);
             }
         }
-        let record = Mitigation::new(protection, finding, now);
         let phase = phase_of(&record, protection.mode);
-        self.last_seen.insert(record.name.clone(), now);
         self.records.push(Arc::new(record));
         self.renew(protection, now);
         self.set_phase(self.records.len() - 1, phase);
@@ -166,7 +173,7 @@ impl Ledger {
             bits_per_second: protection.threshold.bits_per_second as f64,
         };
         for at in self.active(|record| record.name == name) {
-            self.update(at, seen, seen.rate.exceeds(floor.scaled(CONTINUES)), now);
+            self.update(at, seen, seen.rate.exceeds(floor.scaled(TUNING.continues)), now);
         }
     }
 

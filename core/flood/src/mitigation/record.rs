@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Capacity, FlowLimit, FlowRule, Hash, Rejection};
+use sluice_plan::{Approval, Capacity, FlowLimit, FlowRule, Hash, Rejection, StandbyDefence};
 use sluice_policy::Protection;
 
-use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, Sources, Witness, hex_packets};
+use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Witness, hex_packets};
 use crate::mine::Pattern;
 
 /// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
@@ -65,7 +65,7 @@ pub struct Mitigation {
     /// Empty in the records of releases before 0.5.0.
     #[serde(default, skip_serializing_if = "Sources::is_empty")]
     pub sources: Sources,
-    /// Some of the nodes that have armed the rule by themselves. If there are any, the leader sends no filter to the nodes.
+    /// Some of the nodes that have armed or proposed the rule. If there are any, the leader sends no filter to the nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub armed_by: Vec<String>,
     /// The last value of the approval annotation that has had its effect.
@@ -128,17 +128,7 @@ impl Route {
 impl Mitigation {
     /// The ledger sets the phase and the deadline.
     pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
-        let Finding {
-            target,
-            patterns,
-            remainder,
-            rate,
-            usual,
-            evidence,
-            sole_witness,
-            sources,
-            is_doubtful,
-        } = finding;
+        let Finding { target, patterns, rate, usual, evidence, sole_witness, sources, .. } = finding;
         let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).map(|witness| match witness {
             Witness::Node(name) => name.to_string(),
             Witness::Switches => String::new(),
@@ -153,7 +143,7 @@ impl Mitigation {
             protection_uid: protection.object.uid.clone(),
             target,
             patterns,
-            message: remainder,
+            message: finding.remainder,
             load_failure: None,
             sole_witness,
             is_overridden: false,
@@ -174,7 +164,7 @@ impl Mitigation {
             sources,
             armed_by: Vec::new(),
             annotation: None,
-            is_doubtful,
+            is_doubtful: finding.is_doubtful,
             limit: None,
         }
     }
@@ -189,18 +179,8 @@ impl Mitigation {
     ) -> Mitigation {
         let (name, uid) = name_and_uid(protection, route.vector(), &format!("{} {now} {route:?}", self.uid));
         let Mitigation { target, peak: rate, usual, .. } = *self;
-        let evidence = self.evidence.to_vec();
-        let finding = Finding {
-            target,
-            patterns: Vec::new(),
-            remainder: None,
-            rate,
-            usual,
-            evidence,
-            sole_witness: None,
-            sources: self.sources.clone(),
-            is_doubtful: false,
-        };
+        let (evidence, sources) = (self.evidence.to_vec(), self.sources.clone());
+        let finding = Finding { target, rate, usual, evidence, sources, ..Finding::default() };
         let escalation = Some(Escalation { parent: self.name.clone(), route, hold_ms });
         Mitigation {
             name,
@@ -249,6 +229,19 @@ impl Mitigation {
         })
     }
 
+    /// Returns the defence that nodes may arm because a user has approved this record.
+    pub fn approval(&self) -> Option<Approval> {
+        let is_approved = self.is_standby() && self.is_approved && self.phase == MitigationPhase::Enforced;
+        let pattern = self.patterns.first().filter(|_| is_approved && self.limit.is_none())?;
+        let defence = StandbyDefence::ALL.into_iter().find(|one| pattern.defence() == Some((*one).into()))?;
+        Some(Approval {
+            target: self.target,
+            defence,
+            vector: self.vector(),
+            destination_port: pattern.service().1,
+        })
+    }
+
     /// Whether nodes should have its filter.
     pub fn is_on_nodes(&self) -> bool {
         self.escalation.is_none()
@@ -257,10 +250,16 @@ impl Mitigation {
     }
 
     /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
-    /// again. A flood that some nodes drop by themselves is not known, because the others may still need a rule.
+    /// again.
     pub fn known_flood(&self) -> Option<KnownFlood> {
-        let is_left_to_nodes = self.is_standby() && self.rejections().next().is_none();
-        (self.is_active() && !self.patterns.is_empty() && !is_left_to_nodes).then(|| KnownFlood {
+        let kind = match self.phase {
+            _ if !self.is_standby() || self.rejections().next().is_some() => RuleKind::Mined,
+            MitigationPhase::Enforced => RuleKind::Armed,
+            _ if self.limit.is_none() => RuleKind::Proposed,
+            _ => return None,
+        };
+        (self.is_active() && !self.patterns.is_empty()).then(|| KnownFlood {
+            kind,
             name: self.name.clone(),
             target: self.target,
             patterns: self.patterns.clone(),

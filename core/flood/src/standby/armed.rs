@@ -1,22 +1,22 @@
 //! Follows one armed rule: its flood, the senders that it must spare, and the moment to end it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_plan::Standby;
 
 use super::node::{Node, NodeSample, Treatment};
-use super::propose::Proposal;
 use super::report::Report;
 use super::rule::{Rule, Traffic};
 use super::trickle::Trickle;
-use crate::detect::{CONTINUES, CapturedPacket, Interval, Meter, Rate, Regulars};
-use crate::mine::{MAX_SPARED, Pattern, Reaction};
+use crate::detect::{CapturedPacket, Interval, Meter, Rate, Regulars};
+use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
+use crate::tuning::TUNING;
 
-pub(super) const EVIDENCE: usize = 32;
-/// A load balancer sees no reactions. Its challenge is wrong if it admits this many SYNs for each that it drops.
-const ADMITTED_SHARE: f64 = 0.75;
+const EVIDENCE: usize = 32;
+/// The interval of reports and of other work that need not be prompt.
+pub(super) const SECOND: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
@@ -26,21 +26,40 @@ pub(super) enum Ending {
     Lifted,
 }
 
-pub(super) struct Armed {
+#[derive(Clone)]
+pub(super) struct Proposal {
+    pub rule: Rule,
+    /// Each has the node's reaction.
+    pub samples: Vec<NodeSample>,
+    /// When the flood began.
+    pub began: i64,
+    /// The one-way senders and the busy clients to spare.
+    pub spared: [BTreeSet<IpAddr>; 2],
+    pub banned: BTreeSet<IpAddr>,
+    /// Only the node's rejections show that there is no receiver.
+    pub rests_on_rejections: bool,
+}
+
+pub struct Armed {
     pub rule: Rule,
     pub spared: BTreeSet<IpAddr>,
+    /// If there are any, the rule applies only to these sources.
+    pub banned: BTreeSet<IpAddr>,
+    /// The data plane does not get the rule, because the mode forbids it.
+    pub(super) is_proposed: bool,
+    /// The leader may have lowered it.
+    threshold: Rate,
     pattern: Pattern,
     armed_at: i64,
-    flooded_at: i64,
-    pub ended: Option<(Ending, i64)>,
-    pub reported_at: Option<i64>,
+    pub(super) flooded_at: i64,
+    ended: Option<(Ending, i64)>,
+    pub(super) reported_at: Option<i64>,
     /// The reports that have been sent since the end.
-    pub final_reports: u32,
+    pub(super) final_reports: u32,
     rests_on_rejections: bool,
     evidence: Arc<[CapturedPacket]>,
-    /// The node's reactions before the rule, and the next one to stand in for that of a dropped packet.
-    reactions: Vec<Reaction>,
-    next_reaction: usize,
+    /// The node's reactions before the rule.
+    reactions: ReactionCounts,
     dropped: Meter,
     dropped_by_filters: Meter,
     admitted: Meter,
@@ -51,12 +70,15 @@ pub(super) struct Armed {
     trickled: Vec<NodeSample>,
     trickle: Trickle,
     regulars: Regulars,
+    /// The spared sources that are clients, and the load that the node has ignored from each in this second.
+    busy: BTreeSet<IpAddr>,
+    forged: BTreeMap<IpAddr, f64>,
 }
 
 impl Armed {
-    pub fn new(proposal: Proposal, threshold: Rate, now: i64) -> Armed {
-        let Proposal { rule, samples, spared, rests_on_rejections } = proposal;
-        let reactions: Vec<Reaction> = samples.iter().map(|sample| sample.packet.reaction()).collect();
+    pub(super) fn new(proposal: Proposal, threshold: Rate, is_proposed: bool, now: i64) -> Armed {
+        let Proposal { rule, samples, spared: [one_way, busy], banned, rests_on_rejections, .. } = proposal;
+        let reactions = samples.iter().map(|sample| sample.packet.reaction()).collect();
         let length =
             samples.iter().map(|sample| sample.captured.length).sum::<u32>() / samples.len().max(1) as u32;
         // The flood has at least the rate at which its packets reach the threshold.
@@ -64,8 +86,13 @@ impl Armed {
             threshold.packets_per_second.min(threshold.bits_per_second / 8.0 / f64::from(length.max(1)));
         Armed {
             rule,
-            spared,
-            pattern: rule.pattern(&[], reactions.iter().copied().collect()),
+            spared: one_way.into_iter().chain(busy.clone()).take(MAX_SPARED).collect(),
+            busy,
+            forged: BTreeMap::new(),
+            banned,
+            is_proposed,
+            threshold,
+            pattern: rule.pattern(Vec::new(), &[], reactions),
             armed_at: now,
             flooded_at: now,
             ended: None,
@@ -74,11 +101,10 @@ impl Armed {
             rests_on_rejections,
             evidence: samples.into_iter().take(EVIDENCE).map(|sample| sample.captured).collect(),
             reactions,
-            next_reaction: 0,
             dropped: Meter::default(),
             dropped_by_filters: Meter::default(),
             admitted: Meter::default(),
-            peak: Rate::of(least * CONTINUES, length),
+            peak: Rate::of(least * TUNING.continues, length),
             total: 0,
             load: 0.0,
             trickled: Vec::new(),
@@ -87,12 +113,20 @@ impl Armed {
         }
     }
 
-    pub fn with_peak(self, peak: Rate) -> Armed {
-        Armed { peak, ..self }
+    /// Notes that its flood has exceeded the threshold again.
+    pub(super) fn renew(&mut self, rate: Rate, now: i64) {
+        (self.flooded_at, self.peak) = (now, self.peak.max(rate));
+    }
+
+    /// Whether the data plane tests the packet, if its flow is unknown.
+    pub fn matches(&self, packet: &Packet) -> bool {
+        !self.is_proposed
+            && self.rule.matches(packet)
+            && (self.banned.is_empty() || self.banned.contains(&packet.source()))
     }
 
     /// Takes a matching sample of a flow that the node does not want yet.
-    pub fn add(&mut self, sample: &NodeSample, threshold: Rate) {
+    pub(super) fn add(&mut self, sample: &NodeSample) {
         let (packets, length) = (f64::from(sample.rate), sample.captured.length);
         match sample.treatment {
             Treatment::OverCapacity if !self.rule.is_capacity() => {}
@@ -100,7 +134,7 @@ impl Armed {
                 self.dropped.add(packets, length);
                 self.regulars.add(&sample.packet, packets, false, &self.pattern);
                 (self.total, self.load) =
-                    (self.total + u64::from(sample.rate), self.load + sample.load(threshold));
+                    (self.total + u64::from(sample.rate), self.load + sample.load(self.threshold));
             }
             Treatment::DroppedByMitigation | Treatment::Dropped => {
                 self.dropped_by_filters.add(packets, length)
@@ -110,16 +144,20 @@ impl Armed {
         }
     }
 
-    /// Takes a sample that the rule has admitted, and that the node has then served.
-    pub fn add_client(&mut self, sample: &NodeSample) {
-        self.regulars.add(&sample.packet, sample.rate.into(), true, &self.pattern);
+    /// Takes a sample that the rule has admitted, once the node has reacted to it.
+    pub(super) fn add_admitted(&mut self, sample: &NodeSample, is_served: bool) {
+        let source = sample.packet.source();
+        if is_served {
+            self.regulars.add(&sample.packet, sample.rate.into(), true, &self.pattern);
+        } else if self.busy.contains(&source) && sample.packet.reaction() != Reaction::Unknown {
+            *self.forged.entry(source).or_default() += sample.load(self.threshold);
+        }
     }
 
     /// Ends an interval. Returns the reason to end the rule, if there is one.
-    pub fn tick(
+    pub(super) fn tick(
         &mut self,
         node: &impl Node,
-        threshold: Rate,
         hold_down: i64,
         elapsed: i64,
         now: i64,
@@ -131,17 +169,17 @@ impl Armed {
         self.regulars.tick(interval.seconds);
         self.peak = self.peak.max(self.dropped.rate);
         // Between two pulses only clients meet the rule. That must not make it look wrong.
-        let is_flooded = std::mem::take(&mut self.load) > CONTINUES * interval.seconds;
+        let is_flooded = std::mem::take(&mut self.load) > TUNING.continues * interval.seconds;
         for sample in self.trickled.drain(..).filter(|_| is_flooded) {
-            self.trickle.add(&sample, now);
+            self.trickle.add(&sample, self.reactions.typical() == Reaction::Answered, now);
         }
         self.trickle.poll(node, now);
-        let least = threshold.scaled(CONTINUES);
-        if self.dropped.rate.exceeds(least) {
+        let least = self.threshold.scaled(TUNING.continues);
+        if is_flooded && self.dropped.rate.exceeds(least) {
             self.flooded_at = now;
         }
         let is_taken_over = self.dropped_by_filters.rate.exceeds(least.max(self.dropped.rate.scaled(4.0)));
-        if self.is_wrong(is_flooded && self.flooded_at == now) {
+        if self.is_wrong(self.flooded_at == now) {
             Some(Ending::Lifted)
         } else {
             (is_taken_over || now - self.flooded_at > hold_down).then_some(Ending::Expired)
@@ -151,35 +189,41 @@ impl Armed {
     fn is_wrong(&self, is_flooded: bool) -> bool {
         let is_blind = self.trickle.is_empty() && matches!(self.rule.traffic, Traffic::Syns { .. });
         let admits_most =
-            self.admitted.rate.packets_per_second > ADMITTED_SHARE * self.dropped.rate.packets_per_second;
+            self.admitted.rate.packets_per_second > TUNING.taken_up * self.dropped.rate.packets_per_second;
         self.trickle.is_taken_up()
             || (self.rests_on_rejections && self.trickle.is_never_rejected())
             || (is_blind && is_flooded && admits_most)
     }
 
-    /// Spares the real senders that it has held back. A capacity is meant to hold them back.
-    pub fn spare_regulars(&mut self) {
-        if self.rule.is_capacity() {
+    /// Spares the real senders that it has held back, until the flood forges their addresses. A capacity or a ban is meant to hold them back.
+    pub(super) fn spare_regulars(&mut self) {
+        if self.rule.is_capacity() || !self.banned.is_empty() {
             return;
+        }
+        for (source, _) in std::mem::take(&mut self.forged).iter().filter(|(_, load)| **load > 1.0) {
+            self.spared.remove(source);
+            self.regulars = Regulars::default();
         }
         let found = self.regulars.found(self.dropped.rate.packets_per_second);
         let new: Vec<IpAddr> = found.into_iter().filter(|source| !self.spared.contains(source)).collect();
+        self.busy.extend(new.iter().filter(|_| !self.pattern.covers_many_ports()));
         self.spared.extend(new.into_iter().take(MAX_SPARED - self.spared.len()));
+        self.busy.retain(|source| self.spared.contains(source));
     }
 
-    pub fn end(&mut self, ending: Ending, now: i64) {
+    pub(super) fn end(&mut self, ending: Ending, now: i64) {
         (self.ended, self.reported_at, self.regulars) = (Some((ending, now)), None, Regulars::default());
     }
 
-    /// Returns the reactions from before the rule, one after another.
-    pub fn assumed_reaction(&mut self) -> Reaction {
-        self.next_reaction += 1;
-        self.reactions.get(self.next_reaction % self.reactions.len().max(1)).copied().unwrap_or_default()
-    }
-
-    pub fn report(&self, settings: &Standby, now: i64) -> Report {
+    /// Returns a report if one is due. A proposed defence needs a flood of at least a second, because it asks for a person.
+    pub(super) fn take_report(&mut self, settings: &Standby, now: i64) -> Option<Report> {
+        let is_brief =
+            self.is_proposed && !self.rule.is_capacity() && self.flooded_at - self.armed_at < SECOND;
+        (!is_brief && self.reported_at.is_none_or(|at| now - at >= SECOND)).then_some(())?;
+        self.reported_at = Some(now);
+        self.final_reports += u32::from(self.ended.is_some());
         let ago = |at: i64| u32::try_from(now - at).unwrap_or(u32::MAX);
-        Report {
+        Some(Report {
             protection: settings.protection.clone(),
             rule: self.rule,
             id: self.armed_at,
@@ -188,10 +232,13 @@ impl Armed {
             is_lifted: self.ended.is_some_and(|(ending, _)| ending == Ending::Lifted),
             peak: self.peak,
             dropped: self.total,
-            reactions: self.reactions.iter().copied().collect(),
+            reactions: self.reactions,
             limit: self.rule.limit(settings),
             usual: None,
             evidence: self.evidence.clone(),
-        }
+            is_proposed: self.is_proposed,
+            banned: self.banned.iter().copied().collect(),
+            spared: self.spared.iter().copied().collect(),
+        })
     }
 }

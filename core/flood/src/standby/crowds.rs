@@ -6,26 +6,24 @@ use std::net::IpAddr;
 use ipnet::Ipv6Net;
 use sluice_plan::{FlowLimit, Standby};
 
-use super::armed::EVIDENCE;
+use super::armed::{Armed, Proposal};
 use super::excess::Excess;
 use super::node::NodeSample;
 use super::report::Report;
 use super::rule::Rule;
 use crate::detect::{Interval, Meter, Rate};
+use crate::tuning::TUNING;
 
 const MAX_CROWDS: usize = 1_024;
 /// Bursts of new flows are common, so their excess counts only this much.
 const WEIGHT: f64 = 0.2;
-/// A crowd is doubtful above this multiple of its usual rate. That is also the proposed limit.
-const ABOVE_USUAL: f64 = 4.0;
 /// The lowest proposed limit, as a share of the threshold.
 const LEAST_LIMIT: f64 = 0.05;
 /// The time constant of a usual rate. A service without new flows is forgotten after the same time.
 const MEMORY: i64 = 300_000;
 /// A doubtful crowd becomes usual after about a third of this time.
 const MEMORY_IN_DOUBT: i64 = 6 * 3_600_000;
-/// A doubt is reported this often, until it has not been renewed for `DOUBT`.
-const REPORT_INTERVAL: i64 = 1_000;
+/// A doubt ends unless it is renewed within this time.
 const DOUBT: i64 = 3_000;
 
 #[derive(Default)]
@@ -46,13 +44,9 @@ struct Crowd {
 }
 
 struct Doubt {
-    since: i64,
-    renewed_at: i64,
-    reported_at: Option<i64>,
-    peak: Rate,
+    proposed: Armed,
     /// As it was before.
     usual: Rate,
-    samples: Vec<NodeSample>,
 }
 
 impl Crowds {
@@ -61,7 +55,7 @@ impl Crowds {
     }
 
     /// Takes a sample of a new flow.
-    pub fn add(&mut self, rule: Rule, sample: &NodeSample, settings: &Standby, now: i64) {
+    pub fn add(&mut self, rule: Rule, sample: &NodeSample, settings: &Standby, arrived: i64) {
         let limit = rule.limit(settings);
         // Services without a capacity leave half of the room to those with one.
         let room = if limit.is_some() { MAX_CROWDS } else { MAX_CROWDS / 2 };
@@ -71,27 +65,28 @@ impl Crowds {
         let (crowd, flows) = (self.crowds.entry(rule).or_default(), f64::from(sample.rate));
         let allowed = limit.map_or_else(|| crowd.doubtful_rate(settings), |limit| limit.per_second.into());
         crowd.meter.add(flows, sample.captured.length);
-        crowd.total.used_at = now;
-        crowd.total.add(sample.clone(), now, WEIGHT * flows / allowed);
+        crowd.total.used_at = arrived;
+        crowd.total.add(sample.clone(), arrived, WEIGHT * flows / allowed);
         if let Some(allowed) = limit.and_then(|limit| limit.per_source) {
             let source = crowd.sources.entry(network_of(sample.packet.source())).or_default();
-            source.add(sample.clone(), now, WEIGHT * flows / f64::from(allowed));
+            source.add(sample.clone(), arrived, WEIGHT * flows / f64::from(allowed));
         }
     }
 
-    /// Ends an interval. Returns the services that exceed their capacity, each with its samples and its rate.
-    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<(Rule, Vec<NodeSample>, Rate)> {
+    /// Ends an interval. Returns the services that exceed their capacity or are doubtful, each with its rate.
+    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<(Proposal, Rate)> {
         self.age += elapsed;
         let (interval, mut exceeded) = (Interval::of(elapsed), Vec::new());
         self.crowds.retain(|rule, crowd| {
             let is_enforced = rule.is_enforced(settings);
             crowd.meter.tick(interval);
-            match crowd.take_excess(WEIGHT * interval.seconds) {
-                Some(samples) if is_enforced => exceeded.push((*rule, samples, crowd.meter.rate)),
-                Some(samples) => crowd.renew_doubt(samples, now),
-                None => {}
+            if let Some(proposal) = crowd.take_excess(*rule, WEIGHT * interval.seconds) {
+                let (rate, usual) = (crowd.meter.rate, crowd.usual);
+                let new = || Doubt { proposed: Armed::new(proposal.clone(), rate, true, now), usual };
+                crowd.doubt.get_or_insert_with(new).proposed.renew(rate, now);
+                exceeded.push((proposal, rate));
             }
-            crowd.doubt.take_if(|doubt| is_enforced || now - doubt.renewed_at > DOUBT);
+            crowd.doubt.take_if(|doubt| is_enforced || now - doubt.proposed.flooded_at > DOUBT);
             // The traffic that a starting agent finds may have been there all along.
             let memory =
                 if crowd.doubt.is_some() { MEMORY_IN_DOUBT } else { self.age.clamp(elapsed.max(1), MEMORY) };
@@ -107,64 +102,33 @@ impl Crowds {
         settings: &'a Standby,
         now: i64,
     ) -> impl Iterator<Item = Report> + 'a {
-        self.crowds.iter_mut().filter_map(move |(rule, crowd)| {
-            let doubt = crowd
-                .doubt
-                .as_mut()
-                .filter(|doubt| doubt.reported_at.is_none_or(|at| now - at >= REPORT_INTERVAL))?;
-            doubt.reported_at = Some(now);
-            let limit = (ABOVE_USUAL * doubt.usual.packets_per_second)
-                .max(LEAST_LIMIT * settings.packets_per_second as f64);
-            Some(Report {
-                protection: settings.protection.clone(),
-                rule: *rule,
-                id: doubt.since,
-                armed_ms_ago: u32::try_from(now - doubt.since).unwrap_or(u32::MAX),
-                ended_ms_ago: None,
-                is_lifted: false,
-                peak: doubt.peak,
-                dropped: 0,
-                reactions: doubt.samples.iter().map(|sample| sample.packet.reaction()).collect(),
-                limit: rule
-                    .limit(settings)
-                    .or(Some(FlowLimit { per_second: rounded_up(limit), per_source: None })),
-                usual: Some(doubt.usual),
-                evidence: doubt.samples.iter().map(|sample| sample.captured.clone()).collect(),
-            })
+        self.crowds.values_mut().filter_map(move |crowd| {
+            let Doubt { proposed, usual } = crowd.doubt.as_mut()?;
+            let report = proposed.take_report(settings, now)?;
+            let least = LEAST_LIMIT * settings.packets_per_second as f64;
+            let per_second = rounded_up((TUNING.above_usual * usual.packets_per_second).max(least));
+            let limit = report.limit.unwrap_or(FlowLimit { per_second, per_source: None });
+            Some(Report { limit: Some(limit), usual: Some(*usual), ..report })
         })
     }
 }
 
 impl Crowd {
     fn doubtful_rate(&self, settings: &Standby) -> f64 {
-        (ABOVE_USUAL * self.usual.packets_per_second).max(settings.packets_per_second as f64)
+        (TUNING.above_usual * self.usual.packets_per_second).max(settings.packets_per_second as f64)
     }
 
-    /// Returns the samples of an excess that has tripped, and resets it.
-    fn take_excess(&mut self, allowed: f64) -> Option<Vec<NodeSample>> {
+    /// Returns the proposal of an excess that has tripped, and resets it.
+    fn take_excess(&mut self, rule: Rule, allowed: f64) -> Option<Proposal> {
         let mut found = None;
         for excess in self.sources.values_mut().chain([&mut self.total]) {
             if excess.trips_after(allowed) {
-                found =
-                    Some(excess.samples.iter().take(EVIDENCE).map(|(sample, _)| sample.clone()).collect());
+                found = Some(excess.proposal(rule));
                 excess.reset();
             }
         }
         self.sources.retain(|_, excess| excess.is_positive());
         found
-    }
-
-    fn renew_doubt(&mut self, samples: Vec<NodeSample>, now: i64) {
-        let (peak, usual) = (self.meter.rate, self.usual);
-        let doubt = self.doubt.get_or_insert(Doubt {
-            since: now,
-            renewed_at: now,
-            reported_at: None,
-            peak,
-            usual,
-            samples,
-        });
-        (doubt.renewed_at, doubt.peak) = (now, doubt.peak.max(peak));
     }
 }
 

@@ -5,14 +5,15 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 
+use super::armed::Proposal;
 use super::node::NodeSample;
+use super::rule::Rule;
+use crate::tuning::TUNING;
 
-/// The excess at which a flood begins, in seconds of traffic at the threshold.
-const TRIPS_AT: f64 = 0.1;
 /// The excess must also amount to this many samples.
 const MIN_SAMPLES: f64 = 12.0;
 const KEPT_SAMPLES: usize = 64;
-/// The history of handshakes counts for this long.
+/// The history of handshakes counts for this long. A flood that pauses for longer begins anew.
 const FRESH: i64 = 1_000;
 
 #[derive(Default)]
@@ -26,6 +27,9 @@ pub(super) struct Excess {
     pub known_senders: BTreeSet<IpAddr>,
     /// One bit for each of the last SYNs with a known outcome, set if it completed no handshake, and the time of the last.
     handshakes: Option<(u16, i64)>,
+    /// The arrival of the first and of the last sample of the current flood.
+    pub began: i64,
+    exceeded_at: Option<i64>,
     pub used_at: i64,
     /// No rule is proposed before this time.
     pub not_before: i64,
@@ -34,6 +38,9 @@ pub(super) struct Excess {
 impl Excess {
     pub fn add(&mut self, sample: NodeSample, arrived: i64, load: f64) {
         if load > 0.0 && !self.known_senders.contains(&sample.packet.source()) {
+            if self.exceeded_at.is_none_or(|at| arrived - at > FRESH) {
+                self.began = arrived;
+            }
             (self.seconds, self.step) = (self.seconds + load, load);
             self.samples.push_back((sample, arrived));
             self.samples.drain(..self.samples.len().saturating_sub(KEPT_SAMPLES));
@@ -47,7 +54,18 @@ impl Excess {
     /// Subtracts the traffic that the threshold allows. Returns true if there is a flood.
     pub fn trips_after(&mut self, allowed: f64) -> bool {
         self.seconds = (self.seconds - allowed).max(0.0);
-        self.seconds > TRIPS_AT.max(MIN_SAMPLES * self.step)
+        let last = self.samples.back().filter(|_| self.seconds > 2.0 * self.step);
+        self.exceeded_at = last.map(|(_, arrived)| *arrived).or(self.exceeded_at);
+        self.seconds > TUNING.trips_at.max(MIN_SAMPLES * self.step)
+    }
+
+    /// Returns the rule with the samples that it matches.
+    pub fn proposal(&self, rule: Rule) -> Proposal {
+        let samples = self.samples.iter().map(|(sample, _)| sample);
+        let samples =
+            samples.filter(|one| rule.is_capacity() || rule.matches(&one.packet)).cloned().collect();
+        let (spared, banned) = Default::default();
+        Proposal { rule, samples, began: self.began, spared, banned, rests_on_rejections: false }
     }
 
     pub fn is_positive(&self) -> bool {

@@ -4,36 +4,32 @@ mod capacity;
 mod judge;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
+use ipnet::IpNet;
 use sluice_plan::Standby;
 
-use super::armed::{Armed, Ending};
+use super::armed::{Armed, Ending, Proposal, SECOND};
 use super::crowds::Crowds;
 use super::excess::Excess;
 use super::node::{Node, NodeSample};
 use super::propose::Proposer;
 use super::report::Report;
+use super::requests::Requests;
 use super::rule::{Rule, Traffic};
 use super::senders::Senders;
 use super::signs::Signs;
 use super::waiting::{Wait, Waiting};
-use crate::detect::{FLOOR_UNDER_ATTACK, Rate, Settings};
-use crate::mine::{Packet, Reaction};
+use crate::detect::{Rate, Settings};
+use crate::tuning::TUNING;
 
-/// Armed rules of one protection, besides its capacities. As many ended ones wait for their reports.
+/// The defences of one protection, and likewise its capacities. As many ended ones wait for their reports.
 const MAX_RULES: usize = 32;
-/// The interval of reports and of other work that need not be prompt.
-const SECOND: i64 = 1_000;
 /// An ended rule is reported this often, because nothing confirms a report.
 const FINAL_REPORTS: u32 = 30;
 /// After a refusal, the facts are checked again this much later.
 const RETRY_AFTER: i64 = 200;
 /// An excess without samples is forgotten after this time.
 const IDLE: i64 = 5_000;
-/// A lifted rule is not armed again during the first of these times, and needs the longest wait during the second.
-const PAUSE_AFTER_MISTAKE: i64 = 30_000;
-const PATIENCE_AFTER_MISTAKE: i64 = 600_000;
 
 #[derive(Default)]
 pub struct Guard {
@@ -50,6 +46,7 @@ pub struct Guard {
     crowds: Crowds,
     signs: Signs,
     senders: Senders,
+    requests: Requests,
     open_ports: BTreeSet<u16>,
     tidied_at: i64,
     has_changed: bool,
@@ -60,6 +57,7 @@ impl Guard {
     pub fn configure(&mut self, settings: &Standby, now: i64) {
         self.settings.clone_from(settings);
         self.targets.targets.clone_from(&settings.targets);
+        self.armed.iter_mut().for_each(|armed| armed.is_proposed = !armed.rule.is_enforced(settings));
         let endings = self.armed.iter().map(|armed| (!self.allows(&armed.rule)).then_some(Ending::Expired));
         self.end(endings.collect(), now);
     }
@@ -80,10 +78,7 @@ impl Guard {
         self.waiting.begin(elapsed, now);
         samples.for_each(|sample| self.receive(sample, node, now));
         let hold_down = i64::try_from(self.settings.hold_down_ms).unwrap_or(i64::MAX);
-        let thresholds: Vec<Rate> = self.armed.iter().map(|armed| self.threshold_of(&armed.rule)).collect();
-        let rules = self.armed.iter_mut().zip(thresholds);
-        let endings =
-            rules.map(|(armed, threshold)| armed.tick(node, threshold, hold_down, elapsed, now)).collect();
+        let endings = self.armed.iter_mut().map(|armed| armed.tick(node, hold_down, elapsed, now)).collect();
         self.end(endings, now);
         for wait in Wait::ALL {
             let mut covered = 0;
@@ -108,9 +103,9 @@ impl Guard {
         self.waiting.discount_slow();
     }
 
-    /// Yields each armed rule with the sources that it spares.
-    pub fn rules(&self) -> impl Iterator<Item = (Rule, &BTreeSet<IpAddr>)> {
-        self.armed.iter().map(|armed| (armed.rule, &armed.spared))
+    /// Yields the rules for the data plane.
+    pub fn rules(&self) -> impl Iterator<Item = &Armed> {
+        self.armed.iter().filter(|armed| !armed.is_proposed)
     }
 
     /// Returns the UDP ports that a rule for closed ports leaves out.
@@ -118,36 +113,35 @@ impl Guard {
         &self.open_ports
     }
 
-    /// Returns the reaction that a dropped packet would probably have got, or `None` if no rule of this guard matches it.
-    pub fn assumed_reaction(&mut self, packet: &Packet) -> Option<Reaction> {
-        let mut rules = self.armed.iter_mut().chain(self.ended.iter_mut().rev());
-        rules.find(|armed| armed.rule.matches(packet)).map(Armed::assumed_reaction)
-    }
-
     /// Returns up to `limit` reports that are due. Call it only while the leader is reachable.
     pub fn take_reports(&mut self, limit: usize, now: i64) -> Vec<Report> {
-        let is_due = |armed: &&mut Armed| armed.reported_at.is_none_or(|at| now - at >= SECOND);
-        let mut reports = Vec::new();
-        for armed in self.ended.iter_mut().chain(&mut self.armed).filter(is_due).take(limit) {
-            armed.reported_at = Some(now);
-            armed.final_reports += u32::from(armed.ended.is_some());
-            reports.push(armed.report(&self.settings, now));
-        }
+        let mut rules = Vec::from_iter(self.ended.iter_mut().chain(&mut self.armed));
+        rules.sort_by_key(|armed| armed.reported_at);
+        let due = rules.into_iter().filter_map(|armed| armed.take_report(&self.settings, now));
+        let mut reports = Vec::from_iter(due.take(limit));
         reports.extend(self.crowds.take_reports(&self.settings, now).take(limit - reports.len()));
         self.ended.retain(|armed| armed.final_reports < FINAL_REPORTS);
         reports
     }
 
-    fn threshold(&self) -> Rate {
+    /// Returns the threshold for a target, which the leader may have lowered.
+    fn threshold(&self, target: IpNet) -> Rate {
         let Standby { packets_per_second, bits_per_second, .. } = self.settings;
         Rate { packets_per_second: packets_per_second as f64, bits_per_second: bits_per_second as f64 }
+            .scaled(1.0 / f64::from(self.divisor(target)))
+    }
+
+    fn divisor(&self, target: IpNet) -> u32 {
+        let lowered = self.settings.guard.lowered.iter();
+        let own = lowered.filter(|(net, _)| net.contains(&target) || target.contains(net));
+        own.map(|(_, divisor)| *divisor).fold(1, u32::max)
     }
 
     fn allows(&self, rule: &Rule) -> bool {
-        let Standby { defences, targets, rejections, .. } = &self.settings;
+        let Standby { targets, rejections, .. } = &self.settings;
         let needs_retries = rule.traffic == Traffic::ClosedPorts { port: None };
-        defences.contains(&rule.traffic.defence())
-            && (!needs_retries || defences.contains(&Traffic::Junk { port: 0 }.defence()))
+        self.settings.uses(rule.traffic.defence())
+            && (!needs_retries || self.settings.uses(Traffic::Junk { port: 0 }.defence()))
             && (targets.is_empty() || targets.iter().any(|net| net.contains(&rule.target)))
             && match rule.is_capacity() {
                 true => rule.is_enforced(&self.settings),
@@ -167,8 +161,8 @@ impl Guard {
             let armed: Vec<Rule> =
                 self.armed.iter().map(|armed| armed.rule).filter(|rule| !rule.is_capacity()).collect();
             let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| **rule != wide));
-            let share =
-                if attacks.any(|rule| rule.overlaps(&wide.target)) { FLOOR_UNDER_ATTACK } else { 1.0 };
+            let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
+            let share = if is_attacked && self.divisor(wide.target) == 1 { TUNING.under_attack } else { 1.0 };
             if !excess.trips_after(share * covered as f64 / 1e3) || now < excess.not_before {
                 continue;
             }
@@ -176,22 +170,39 @@ impl Guard {
             let proposal =
                 Proposer { node, targets, signs, senders, armed: &armed, now }.propose(wide, excess);
             excess.reset();
-            match proposal
-                .filter(|one| self.allows(&one.rule) && !armed.contains(&one.rule) && armed.len() < MAX_RULES)
-            {
-                Some(proposal) => {
-                    let threshold = self.threshold_of(&proposal.rule);
-                    self.armed.push(Armed::new(proposal, threshold, now));
-                    self.find_open_ports(node, now);
-                    self.has_changed = true;
-                }
-                None => excess.not_before = now + RETRY_AFTER,
+            // A ban costs the clients no retry.
+            let junk = proposal.as_ref().filter(|one| matches!(one.rule.traffic, Traffic::Junk { .. }));
+            let (ban, before) = (junk.and_then(|junk| self.senders.ban(junk)), self.rules().count());
+            if ban.into_iter().chain(proposal).any(|one| self.arm(one, Rate::default(), now)) {
+                self.find_open_ports(node, now);
+            }
+            if self.rules().count() == before {
+                excess.not_before = now + RETRY_AFTER;
             }
         }
         // A node with many services must keep room for the one that is attacked next.
         let is_crowded = excesses.len() >= judge::MAX_EXCESSES;
         excesses.retain(|_, excess| !is_crowded || excess.is_positive());
         self.excesses = excesses;
+    }
+
+    /// Arms or proposes a rule, or renews its proposal. Returns false if it does none of that.
+    fn arm(&mut self, proposal: Proposal, rate: Rate, now: i64) -> bool {
+        let rule = proposal.rule;
+        if let Some(known) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
+            known.renew(rate, now);
+            return known.is_proposed;
+        }
+        let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
+        let is_allowed = self.allows(&rule) && alike.count() < MAX_RULES;
+        if is_allowed {
+            let mut armed =
+                Armed::new(proposal, self.threshold_of(&rule), !rule.is_enforced(&self.settings), now);
+            armed.renew(rate, now);
+            self.armed.push(armed);
+            self.has_changed = true;
+        }
+        is_allowed
     }
 
     /// `endings` has one element for each armed rule.
@@ -235,7 +246,7 @@ impl Guard {
         self.signs.expire(now);
         self.senders.expire(now);
         self.excesses.retain(|_, excess| now - excess.used_at < IDLE);
-        self.mistakes.retain(|_, at| now - *at < PATIENCE_AFTER_MISTAKE);
+        self.mistakes.retain(|_, at| now - *at < TUNING.patience_ms);
         self.find_open_ports(node, now);
         self.armed.iter_mut().for_each(Armed::spare_regulars);
         self.has_changed |= !self.armed.is_empty();

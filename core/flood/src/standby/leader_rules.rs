@@ -2,7 +2,8 @@
 
 use super::node::{Node, NodeSample, Treatment};
 use super::trickle::Trickle;
-use crate::detect::{CONTINUES, Interval, Meter, Rate};
+use crate::detect::{Interval, Meter, Rate};
+use crate::tuning::TUNING;
 
 /// The rules stay while their flood pauses for at most this long.
 const PAUSE: i64 = 5_000;
@@ -32,11 +33,11 @@ impl LeaderRules {
             load += sample.load(threshold);
         }
         self.dropped.tick(interval);
-        if load > CONTINUES * interval.seconds {
-            with(Treatment::Trickled).for_each(|sample| self.trickle.add(sample, now));
+        if load > TUNING.continues * interval.seconds {
+            with(Treatment::Trickled).for_each(|sample| self.trickle.add(sample, false, now));
         }
         self.trickle.poll(node, now);
-        if self.dropped.rate.exceeds(threshold.scaled(CONTINUES)) {
+        if self.dropped.rate.exceeds(threshold.scaled(TUNING.continues)) {
             self.flooded_at = Some(now);
         }
         self.flooded_at.is_some_and(|at| now - at <= PAUSE) && !self.trickle.is_taken_up()

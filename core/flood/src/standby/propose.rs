@@ -6,31 +6,22 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 
+use super::armed::Proposal;
 use super::excess::Excess;
 use super::node::{Node, NodeSample};
 use super::rule::{Rule, Traffic};
 use super::senders::Senders;
 use super::signs::{Sign, Signs};
 use crate::detect::Settings;
-use crate::mine::{MAX_SPARED, Packet, Reaction, is_amplified, ranked};
+use crate::mine::{Packet, Reaction, is_amplified, ranked};
+use crate::tuning::TUNING;
 
-/// A rule is narrowed to an address or a port that has this share of the samples.
-const MOST: f64 = 0.8;
 /// The protocols that Linux itself may receive, for tunnels, IPsec, SCTP and routing.
 const KERNEL_PROTOCOLS: [u8; 15] = [2, 4, 33, 41, 47, 50, 51, 103, 108, 115, 132, 136, 137, 143, 144];
 /// The default node ports of Kubernetes.
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 /// A port with this many of the samples is not hit at random.
 const CHOSEN_PORT: usize = 3;
-
-pub(super) struct Proposal {
-    pub rule: Rule,
-    /// Each has the node's reaction.
-    pub samples: Vec<NodeSample>,
-    pub spared: BTreeSet<IpAddr>,
-    /// Only the node's rejections show that there is no receiver.
-    pub rests_on_rejections: bool,
-}
 
 pub(super) struct Proposer<'a, N> {
     pub node: &'a N,
@@ -62,8 +53,8 @@ impl<N: Node> Proposer<'_, N> {
         let rests_on_rejections = self.check(&rule, &samples, excess)?;
         // A flood may forge the address of a busy client.
         let busy = self.senders.busy(&rule).into_iter().filter(|source| from(source) * 4 <= samples.len());
-        let spared = one_way.into_iter().chain(busy).take(MAX_SPARED).collect();
-        Some(Proposal { rule, samples, spared, rests_on_rejections })
+        let spared = [one_way, busy.collect()];
+        Some(Proposal { spared, rests_on_rejections, ..excess.proposal(rule) })
     }
 
     fn narrowed(&self, wide: Rule, samples: &[NodeSample]) -> Option<Rule> {
@@ -105,9 +96,10 @@ impl<N: Node> Proposer<'_, N> {
                 let is_answered = |(sample, arrived): &&(NodeSample, i64)| {
                     sample.flow.is_some_and(|flow| self.node.reaction(flow, self.now - arrived).is_reply())
                 };
-                excess.samples.iter().filter(is_answered).count() * 8 < excess.samples.len()
+                (excess.samples.iter().filter(is_answered).count() as f64)
+                    < TUNING.answered * samples.len() as f64
             }
-            Traffic::EchoRequests | Traffic::NewFlows { .. } => true,
+            Traffic::EchoRequests | Traffic::HeavySources { .. } | Traffic::NewFlows { .. } => true,
             Traffic::Replies { .. } => {
                 let small: Vec<&Packet> = packets().filter(|packet| !is_amplified(packet)).collect();
                 self.find_receivers(&small, false)?.0 * 2 < samples.len()
@@ -167,5 +159,5 @@ fn main_value<T: Ord + Copy>(
     value_of: impl Fn(&NodeSample) -> Option<T>,
 ) -> Option<T> {
     let (value, count) = *ranked(samples.iter().filter_map(value_of)).first()?;
-    (count as f64 >= MOST * samples.len() as f64).then_some(value)
+    (count as f64 >= TUNING.most * samples.len() as f64).then_some(value)
 }

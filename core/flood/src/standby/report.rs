@@ -1,5 +1,6 @@
 //! The description of an armed rule that an agent sends to the leader. Its JSON is a transmitted format.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,7 @@ use sluice_plan::FlowLimit;
 
 use super::rule::Rule;
 use crate::detect::{CapturedPacket, Rate, hex_packets};
-use crate::mine::ReactionCounts;
+use crate::mine::{MAX_SPARED, Packet, Pattern, ReactionCounts};
 
 /// Its times are relative, so the two clocks need not agree.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -33,9 +34,22 @@ pub struct Report {
     pub usual: Option<Rate>,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,
+    /// The node would arm the rule in the mode Auto.
+    #[serde(default)]
+    pub is_proposed: bool,
+    #[serde(default)]
+    pub banned: Vec<IpAddr>,
+    #[serde(default)]
+    pub spared: Vec<IpAddr>,
 }
 
 impl Report {
+    /// Describes the rule in the terms of a mitigation.
+    pub fn pattern(&self, evidence: &[Packet]) -> Pattern {
+        let bounded = |sources: &[IpAddr]| sources.iter().copied().take(MAX_SPARED).collect();
+        self.rule.pattern(bounded(&self.banned), evidence, self.reactions).sparing(bounded(&self.spared))
+    }
+
     pub fn is_doubtful(&self) -> bool {
         self.usual.is_some()
     }

@@ -1,9 +1,11 @@
 //! The rules that a node can arm.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
-use sluice_plan::{FlowLimit, Rejection, Standby, StandbyDefence};
+use sluice_plan::{Approval, FlowLimit, Rejection, Standby, StandbyDefence};
 use sluice_policy::pattern::Connection;
 
 use crate::mine::{ACK, Condition, Conditions, Field, Fragment, Packet, Pattern, RST, ReactionCounts, SYN};
@@ -40,6 +42,10 @@ pub enum Traffic {
     Junk {
         port: u16,
     },
+    /// The same from a few sources that are no clients.
+    HeavySources {
+        port: u16,
+    },
     /// UDP at ports without a receiver.
     ClosedPorts {
         port: Option<u16>,
@@ -63,6 +69,7 @@ impl Traffic {
                 StandbyDefence::UnrequestedUdp
             }
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => StandbyDefence::NoReceiver,
+            Traffic::HeavySources { .. } => StandbyDefence::HeavySources,
             Traffic::EchoRequests => StandbyDefence::EchoLimit,
             Traffic::NewFlows { .. } => StandbyDefence::Capacity,
         }
@@ -83,7 +90,9 @@ impl Traffic {
     pub fn port(self) -> Option<u16> {
         match self {
             Traffic::Syns { port } | Traffic::Segments { port } | Traffic::ClosedPorts { port } => port,
-            Traffic::Junk { port } | Traffic::NewFlows { port, .. } => Some(port),
+            Traffic::Junk { port } | Traffic::HeavySources { port } | Traffic::NewFlows { port, .. } => {
+                Some(port)
+            }
             _ => None,
         }
     }
@@ -122,6 +131,7 @@ impl Traffic {
             Traffic::Replies { .. } => "unrequested-udp",
             Traffic::Fragments => "unrequested-fragments",
             Traffic::Junk { .. } => "unknown-udp",
+            Traffic::HeavySources { .. } => "heavy-sources",
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => "no-receiver",
             Traffic::EchoRequests => "echo-limit",
             Traffic::NewFlows { .. } => "new-flows",
@@ -143,9 +153,18 @@ impl Rule {
         settings.limit_of(self.target.addr(), protocol, port)
     }
 
-    /// Whether it is a rule for new flows that the node may arm.
+    /// Whether the node may arm the rule, and not only propose it.
     pub(super) fn is_enforced(&self, settings: &Standby) -> bool {
-        matches!(self.traffic, Traffic::NewFlows { protocol, port } if settings.enforces_limit(self.target.addr(), protocol, port))
+        let Rule { target, traffic } = self;
+        let is_approved = |approval: &Approval| {
+            approval.target.contains(target)
+                && approval.vector == traffic.vector()
+                && approval.destination_port.is_none_or(|port| traffic.port() == Some(port))
+        };
+        match *traffic {
+            Traffic::NewFlows { protocol, port } => settings.enforces_limit(target.addr(), protocol, port),
+            _ => settings.is_automatic() || settings.guard.approvals.iter().any(is_approved),
+        }
     }
 
     pub fn is_capacity(&self) -> bool {
@@ -168,9 +187,10 @@ impl Rule {
         let kind = match self.traffic {
             Traffic::Syns { .. } => Traffic::Syns { port: None },
             Traffic::Segments { .. } => Traffic::Segments { port: None },
-            Traffic::Replies { .. } | Traffic::Junk { .. } | Traffic::ClosedPorts { .. } => {
-                Traffic::ClosedPorts { port: None }
-            }
+            Traffic::Replies { .. }
+            | Traffic::Junk { .. }
+            | Traffic::HeavySources { .. }
+            | Traffic::ClosedPorts { .. } => Traffic::ClosedPorts { port: None },
             other => other,
         };
         let (source_port, port) = (packet.source_port(), packet.destination_port());
@@ -195,7 +215,7 @@ impl Rule {
     }
 
     /// Describes the rule in the terms of a mitigation.
-    pub fn pattern(&self, attack: &[Packet], reactions: ReactionCounts) -> Pattern {
+    pub fn pattern(&self, banned: Vec<IpAddr>, attack: &[Packet], reactions: ReactionCounts) -> Pattern {
         let is_ipv4 = self.target.addr().is_ipv4();
         let own = match self.traffic {
             Traffic::Syns { .. } | Traffic::NewFlows { protocol: TCP, .. } => {
@@ -216,14 +236,7 @@ impl Rule {
             .chain(own)
             .chain(port)
             .collect();
-        let Rule { traffic, .. } = self;
-        Pattern::of_standby(
-            traffic.vector(),
-            conditions,
-            traffic.defence().into(),
-            traffic.connection(),
-            attack,
-            reactions,
-        )
+        let (defence, connection) = (self.traffic.defence().into(), self.traffic.connection());
+        Pattern::of_standby(self.traffic.vector(), conditions, defence, connection, banned, attack, reactions)
     }
 }

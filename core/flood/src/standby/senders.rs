@@ -5,9 +5,11 @@ use std::net::IpAddr;
 
 use sluice_plan::protocol::UDP;
 
+use super::armed::Proposal;
 use super::node::NodeSample;
 use super::rule::{Rule, Traffic};
-use crate::mine::{MAX_SPARED, Reaction};
+use crate::mine::{MAX_SPARED, Reaction, ranked};
+use crate::tuning::TUNING;
 
 const CAPACITY: usize = 8_192;
 /// A sender is known after this time. That is longer than a node needs to arm a rule against it.
@@ -16,8 +18,6 @@ const KNOWN_AFTER: i64 = 5_000;
 /// spare.
 const PAUSE: i64 = 3_000;
 const PAUSE_OF_KNOWN: i64 = 600_000;
-/// A client that opens this many flows per second would come near the data plane's limit for one source.
-const BUSY: f64 = 50.0;
 
 /// A source, with the destination, protocol and port to which it sends.
 type Key = (IpAddr, IpAddr, u8, u16);
@@ -39,12 +39,12 @@ impl Sender {
     }
 
     fn is_busy(&self) -> bool {
-        self.served * 1e3 >= BUSY * (self.last - self.first) as f64
+        self.served * 1e3 >= TUNING.busy_client * (self.last - self.first) as f64
     }
 
     /// A few answers do not count, because another client may share its address.
     fn is_one_way(&self) -> bool {
-        self.served * 8.0 < self.ignored
+        self.served < TUNING.answered * self.ignored
     }
 }
 
@@ -82,6 +82,24 @@ impl Senders {
         self.known(rule, |sender| {
             matches!(rule.traffic, Traffic::Syns { .. } | Traffic::Junk { .. }) && sender.is_busy()
         })
+    }
+
+    /// Narrows a rule for a UDP port to the few sources that send most of its flood. A client is never among them, because its
+    /// address may be forged.
+    pub fn ban(&self, proposal: &Proposal) -> Option<Proposal> {
+        let (Proposal { rule: Rule { target, traffic }, samples, began, .. }, mut ban) =
+            (proposal, proposal.clone());
+        let port = traffic.port()?;
+        let is_client = |source: IpAddr| {
+            let sender = self.0.get(&(source, target.addr(), UDP, port));
+            sender.is_some_and(|sender| sender.served > 0.0 && sender.first < *began)
+        };
+        let heaviest =
+            ranked(samples.iter().map(|one| one.packet.source())).into_iter().take(TUNING.heavy_sources);
+        ban.banned.extend(heaviest.filter(|(one, count)| *count > 1 && !is_client(*one)).map(|(one, _)| one));
+        ban.samples.retain(|sample| ban.banned.contains(&sample.packet.source()));
+        ban.rule.traffic = Traffic::HeavySources { port };
+        (ban.samples.len() as f64 >= TUNING.most * samples.len() as f64).then_some(ban)
     }
 
     fn known(&self, rule: &Rule, is_wanted: impl Fn(&Sender) -> bool) -> BTreeSet<IpAddr> {

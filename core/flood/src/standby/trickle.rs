@@ -7,11 +7,11 @@ use sluice_plan::protocol::TCP;
 use super::node::{Node, NodeSample};
 use super::waiting::Wait;
 use crate::mine::Reaction;
+use crate::tuning::TUNING;
 
 /// They cover the longest wait for an answer.
 const KEPT: usize = 128;
-/// A rule is wrong if the node takes up the first of these numbers of packets among the second, in a row.
-const TAKEN_UP: usize = 24;
+/// A rule is judged by this many packets in a row.
 const RUN: usize = 32;
 const POLL_INTERVAL: i64 = 200;
 
@@ -24,24 +24,24 @@ pub(super) struct Trickle {
 struct Probe {
     flow: u64,
     at: i64,
-    /// A SYN-ACK goes to forged sources too, so TCP needs more than an answer.
-    is_tcp: bool,
+    /// The node answers the flood too, as it does forged SYNs.
+    needs_more: bool,
     reaction: Reaction,
 }
 
 impl Probe {
     fn is_taken_up(&self) -> bool {
-        self.reaction == Reaction::Accepted || (self.reaction == Reaction::Answered && !self.is_tcp)
+        self.reaction == Reaction::Accepted || (self.reaction == Reaction::Answered && !self.needs_more)
     }
 }
 
 impl Trickle {
-    pub fn add(&mut self, sample: &NodeSample, now: i64) {
-        let is_tcp = sample.packet.protocol() == TCP;
+    pub fn add(&mut self, sample: &NodeSample, was_answered: bool, now: i64) {
+        let needs_more = was_answered || sample.packet.protocol() == TCP;
         self.probes.extend(sample.flow.map(|flow| Probe {
             flow,
             at: now,
-            is_tcp,
+            needs_more,
             reaction: Reaction::Unknown,
         }));
         self.probes.drain(..self.probes.len().saturating_sub(KEPT));
@@ -69,7 +69,9 @@ impl Trickle {
 
     pub fn is_taken_up(&self) -> bool {
         let taken: Vec<bool> = self.probes.iter().map(Probe::is_taken_up).collect();
-        taken.windows(RUN).any(|run| run.iter().filter(|is_taken| **is_taken).count() >= TAKEN_UP)
+        taken.windows(RUN).any(|run| {
+            run.iter().filter(|is_taken| **is_taken).count() as f64 >= TUNING.taken_up * RUN as f64
+        })
     }
 
     /// Whether the node has rejected none of many packets. The kernel still sends one error per second to a single source.

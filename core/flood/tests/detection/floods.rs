@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
-use sluice_flood::detect::{Capacity, Detector, Finding, KnownFlood, Reaction, Sample, Settings};
+use sluice_flood::detect::{Capacity, Detector, Finding, KnownFlood, Reaction, RuleKind, Sample, Settings};
 use sluice_frames::clients;
 use sluice_frames::floods::Flood;
 
@@ -88,7 +88,13 @@ fn samples_that_arrive_during_the_analysis_do_not_enter_the_baseline() {
     send(&mut world, 20_000);
     let Finding { target, patterns, .. } = world.detector.tick(20_100).pop().unwrap().analyse().unwrap();
     send(&mut world, 20_150);
-    let known = vec![KnownFlood { name: "first".to_owned(), target, patterns, sole_witness: None }];
+    let known = vec![KnownFlood {
+        name: "first".to_owned(),
+        target,
+        patterns,
+        sole_witness: None,
+        kind: RuleKind::Mined,
+    }];
     world.detector.configure(Settings { known, ..Settings::default() });
     world.now = 20_150;
     world.run(5_000, 0, ntp);

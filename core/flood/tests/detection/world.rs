@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_flood::detect::{Capacity, Detector, Finding, KnownFlood, Reaction, Sample, Sender, Settings};
+use sluice_flood::detect::{
+    Capacity, Detector, Finding, KnownFlood, Reaction, RuleKind, Sample, Sender, Settings,
+};
 use sluice_flood::mine::Packet;
 use sluice_frames::clients;
 
@@ -63,6 +65,7 @@ impl World {
                 if !finding.patterns.is_empty() {
                     let Finding { target, patterns, sole_witness, .. } = finding.clone();
                     self.settings.known.push(KnownFlood {
+                        kind: RuleKind::Mined,
                         name: self.now.to_string(),
                         target,
                         patterns,

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use sluice_flood::mitigation::Network;
+use sluice_flood::standby::{Rule, Traffic};
 
 use super::*;
 
@@ -203,8 +204,12 @@ fn traffic_that_could_be_retries_at_a_closed_port_needs_approval() {
             .unwrap()
             .with_reaction(sluice_flood::mine::Reaction::Rejected)
     };
-    let retries =
-        sluice_flood::mine::defend(&Vec::from_iter((0..300).map(packet)), &Default::default()).unwrap();
+    let rule = Rule {
+        target: "203.0.113.10/32".parse().unwrap(),
+        traffic: Traffic::ClosedPorts { port: Some(9000) },
+    };
+    let packets = Vec::from_iter((0..300).map(packet));
+    let retries = rule.pattern(Vec::new(), &packets, packets.iter().map(Packet::reaction).collect());
     for (setting, expected) in [
         (None, &[Announced, AwaitingApproval, AwaitingApproval][..]),
         (Some("Auto"), &[Announced, AwaitingApproval]),

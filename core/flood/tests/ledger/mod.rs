@@ -14,7 +14,7 @@ use sluice_policy::{Action, Filter, Mode, Protection, Sparing};
 
 const FLOODING: Rate = Rate { packets_per_second: 100_000.0, bits_per_second: 4e8 };
 
-fn protection(mut spec: Value) -> Protection {
+pub fn protection(mut spec: Value) -> Protection {
     spec["interfaces"] = json!({"defaultRoute": true});
     let metadata = json!({"name": "edge", "uid": "uid-of-edge", "generation": 1});
     sluice_admit::admit_protection(

@@ -18,13 +18,13 @@ fn report(flood: Stream, armed_ms_ago: u32, ended_ms_ago: Option<u32>) -> Report
 fn the_nodes_that_arm_one_rule_share_a_record_that_ends_with_the_last() {
     let (protection, mut ledger) = (protection(json!({})), Ledger::default());
     ledger.adopt(&protection, "a", &report(SYNS, 1_000, None), 1_000);
-    assert_eq!(phases(&ledger), [], "the leader may still find a rule");
+    assert_eq!(phases(&ledger), [Enforced]);
     for node in ["a", "b", "a"] {
         ledger.adopt(&protection, node, &report(SYNS, 3_000, None), 3_000);
     }
     let record = ledger.records()[0].clone();
     assert_eq!((record.armed_by.join(" "), record.dropped, record.started), ("a b".into(), 2_000, 0));
-    assert!(record.vector() == "syn-challenge" && !record.is_on_nodes() && record.known_flood().is_none());
+    assert!(record.vector() == "syn-challenge" && !record.is_on_nodes());
     for (node, now, expected) in [("a", 7_000, Enforced), ("b", 8_000, Expired)] {
         ledger.adopt(&protection, node, &report(SYNS, now, Some(0)), now.into());
         ledger.advance(&[&protection], now.into());

@@ -101,7 +101,7 @@ fn forged_syns_above_a_capacity_get_the_challenge_below_the_threshold() {
     let mut world = World::with(&settings);
     let forged = Stream { per_second: THRESHOLD / 10, ..SYNS };
     world.run(&[forged, Stream { to: POD, ..forged }], 2_000);
-    assert!(world.guard.rules().all(|(rule, _)| rule.target == std::net::IpAddr::from(NODE).into()));
+    assert!(world.guard.rules().all(|armed| armed.rule.target == std::net::IpAddr::from(NODE).into()));
     assert!(world.armed().contains(&Traffic::Syns { port: Some(443) }), "{:?}", world.armed());
 }
 

@@ -31,7 +31,7 @@ fn each_flood_gets_its_rule_within_300_ms() {
         let mut world = World::new();
         world.run(&[flood], 300);
         assert_eq!(world.armed(), [expected]);
-        assert_eq!(world.guard.rules().next().unwrap().0.target.addr(), flood.to);
+        assert_eq!(world.guard.rules().next().unwrap().rule.target.addr(), flood.to);
     }
 }
 
@@ -103,7 +103,7 @@ fn a_known_one_way_sender_is_no_flood_and_is_spared_during_one() {
     let burst = Stream { per_second: 3 * THRESHOLD, ..sender };
     assert_eq!(world.run(&[PLAYERS, burst], 3_000), None);
     world.run(&[PLAYERS, burst, DATAGRAMS], 1_500);
-    assert_eq!(Vec::from_iter(world.guard.rules().map(|(_, spared)| spared.len())), [1]);
+    assert_eq!(Vec::from_iter(world.guard.rules().map(|armed| armed.spared.len())), [1]);
 }
 
 #[test]
@@ -211,4 +211,12 @@ fn the_settings_prevent_a_rule_and_end_an_armed_one() {
     }
     let exempting = Standby { never_drop: vec!["198.0.0.0/8".parse().unwrap()], ..settings() };
     assert_eq!(World::with(&exempting).run(&[SYNS], 1_000), None);
+}
+
+#[test]
+fn queries_that_a_slow_resolver_has_not_answered_yet_get_no_defence() {
+    let mut world = World::new();
+    (world.facts.sockets, world.facts.has_leader) = ([7777].into(), true);
+    world.run(&[PLAYERS], 1_000);
+    assert_eq!(world.run(&[Stream { reaction: (Answered, 1_500), ..DATAGRAMS }], 4_500), None);
 }

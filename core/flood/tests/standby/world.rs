@@ -61,8 +61,8 @@ pub struct Facts {
     pub host_ports: BTreeSet<u16>,
     pub has_cni_program: bool,
     pub has_leader: bool,
-    /// By flow.
-    reactions: Vec<(Reaction, i64, bool)>,
+    /// By flow: the reaction, its delay, and whether the packet is a SYN.
+    pub reactions: Vec<(Reaction, i64, bool)>,
 }
 
 impl Node for Facts {
@@ -110,7 +110,7 @@ impl Node for Facts {
 pub fn settings() -> Standby {
     Standby {
         protection: "uid-of-edge".into(),
-        defences: StandbyDefence::ALL.into(),
+        defences: StandbyDefence::LISTED.into(),
         packets_per_second: THRESHOLD.into(),
         bits_per_second: 500_000_000,
         hold_down_ms: 10_000,
@@ -136,7 +136,7 @@ impl World {
     }
 
     pub fn armed(&self) -> Vec<Traffic> {
-        self.guard.rules().map(|(rule, _)| rule.traffic).collect()
+        self.guard.rules().map(|armed| armed.rule.traffic).collect()
     }
 
     /// Runs the streams. Returns the milliseconds at which a rule was armed, from the first to the last.
@@ -170,12 +170,10 @@ impl World {
             CapturedPacket { length: frame.len() as u32, bytes: frame[..frame.len().min(128)].to_vec() };
         let packet = Packet::parse(&captured.bytes, captured.length).unwrap();
         self.facts.reactions.push((stream.reaction.0, stream.reaction.1, packet.is_syn()));
-        let is_tested = self.guard.rules().any(|(rule, spared)| {
-            rule.target.contains(&packet.destination())
-                && !rule.is_capacity()
-                && rule.pattern(&[], Default::default()).matches(&packet)
-                && !spared.contains(&packet.source())
-        });
+        let is_tested = self
+            .guard
+            .rules()
+            .any(|armed| armed.matches(&packet) && !armed.spared.contains(&packet.source()));
         let treatment = match stream.treatment {
             Treatment::Passed if is_tested && position < 3 => Treatment::Trickled,
             Treatment::Passed | Treatment::Balanced if is_tested => Treatment::DroppedByStandby,

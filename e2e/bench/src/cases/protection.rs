@@ -47,7 +47,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
 }
 
 fn with_standby(mut node: Node) -> Node {
-    node.plan.standby.push(Standby { defences: StandbyDefence::ALL.into(), ..Standby::default() });
+    node.plan.standby.push(Standby { defences: StandbyDefence::LISTED.into(), ..Standby::default() });
     node
 }
 

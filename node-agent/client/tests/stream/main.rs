@@ -47,7 +47,8 @@ async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
             "bgp/1",
             "advertising/1",
             "bgp-options/1",
-            "standby/1"
+            "standby/1",
+            "standby-guard/1"
         ]
     );
     assert_eq!(hello.signer, Hash::of(b"a certificate").0);

@@ -44,6 +44,8 @@ pub struct StandbyRule {
     pub source_ceiling: u64,
     /// Further sources that it leaves alone.
     pub spared: Vec<IpAddr>,
+    /// The addresses and ports of a rule with one of the flags `LISTED_*`.
+    pub listed: Vec<(IpAddr, u16)>,
 }
 
 /// The defences and the rules of a traffic check, which share one table.
@@ -94,8 +96,9 @@ impl Datapath {
     fn kernel_rule(&self, plan: &NodePlan, rule: &StandbyRule) -> Option<KernelRule> {
         let standby = plan.standby.iter().find(|standby| standby.protection == rule.protection)?;
         let needs_flows = !matches!(rule.action, armed_action::LIMIT | armed_action::CHALLENGE);
-        (standby.defences.contains(&rule.defence) && (!needs_flows || self.has_flow_evidence()))
-            .then_some(())?;
+        (standby.armable().any(|defence| defence == rule.defence)
+            && (!needs_flows || self.has_flow_evidence()))
+        .then_some(())?;
         let counter = SlotKey { policy: rule.protection.clone(), name: rule.defence.counter().to_owned() };
         let set_bit = |name: &String| self.state.set_places.get(&sets::key(name)).map(|place| 1u64 << place);
         let is_ipv4 = rule.target.addr().is_ipv4();
@@ -125,6 +128,7 @@ impl Datapath {
                 flags: rule.flags,
             },
             exemptions: exemptions.filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).collect(),
+            listed: rule.listed.clone(),
         })
     }
 }

@@ -24,7 +24,7 @@ fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
     let uid = protection.object.uid.clone();
     protection.standby = Some(Box::new(Standby {
         protection: uid.clone(),
-        defences: StandbyDefence::ALL.into(),
+        defences: StandbyDefence::LISTED.into(),
         never_drop: vec!["192.0.2.16/28".parse().unwrap()],
         exempt_sets: vec!["partners".into()],
         ..Standby::default()
@@ -50,6 +50,7 @@ fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
         source_share: 1,
         source_ceiling: 1,
         spared: vec![Ipv4Addr::new(192, 0, 2, 2).into()],
+        listed: Vec::new(),
     };
     (datapath, rule)
 }

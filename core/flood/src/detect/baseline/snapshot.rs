@@ -20,7 +20,6 @@ const RUNS: usize = 3;
 const COUNTEREXAMPLES: usize = 500;
 
 pub(super) struct Learned {
-    pub at: i64,
     pub is_doubtful: bool,
     pub packet: Packet,
 }
@@ -60,14 +59,6 @@ impl Snapshot {
     pub fn has_reactions_at(&self, target: &IpNet) -> bool {
         let mut packets = self.samples.iter().map(|sample| &sample.packet);
         packets.any(|packet| packet.reaction().is_visible() && target.contains(&packet.destination()))
-    }
-
-    /// Returns the target's ordinary packets from before `start`, and its other packets.
-    pub fn of_target(&self, target: &IpNet, start: i64) -> [Vec<Packet>; 2] {
-        let own = || self.samples.iter().filter(|sample| target.contains(&sample.packet.destination()));
-        let with_age =
-            |is_old| own().filter(move |sample| (sample.at < start && !sample.is_doubtful) == is_old);
-        [true, false].map(|is_old| with_age(is_old).map(|sample| sample.packet.clone()).collect())
     }
 
     /// Finds patterns that match no ordinary sample. Failing that, it finds patterns that match only a few unwanted samples, and spares

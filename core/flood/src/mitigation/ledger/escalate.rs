@@ -35,7 +35,8 @@ struct Context<'a> {
 impl Context<'_> {
     /// A node with a session could announce any route itself. Other lone witnesses must not gain that power through their samples.
     fn trusts(&self, flood: &Mitigation) -> bool {
-        flood.sole_witness.as_deref().is_none_or(|node| self.network.is_speaker(node, &self.upstream.peers))
+        let lone = if let [node] = &flood.armed_by[..] { Some(node) } else { flood.sole_witness.as_ref() };
+        lone.is_none_or(|node| self.network.is_speaker(node, &self.upstream.peers))
     }
 }
 

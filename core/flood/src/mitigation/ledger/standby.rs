@@ -1,4 +1,4 @@
-//! Records the rules that nodes have armed by themselves. The nodes keep control of those rules.
+//! Records the rules that nodes have armed or proposed. The nodes keep control of those rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,15 +6,14 @@ use std::sync::Arc;
 use sluice_plan::FlowLimit;
 use sluice_policy::{Protection, ProtectionMode};
 
-use super::{Ledger, hold_down, phase_of};
-use crate::detect::{Finding, Sources};
+use super::{Ledger, hold_down};
+use crate::detect::{CapturedPacket, Finding, Sources};
 use crate::mine::{Packet, Pattern};
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 use crate::standby::{Report, Rule};
 
-/// The leader gets this much time to find a rule of its own, which the node then prefers. It is also the longest gap between the
-/// reports of a node that is connected.
-const GRACE_MS: i64 = 3_000;
+/// The longest gap between the reports of a connected node.
+const REPORT_GAP_MS: i64 = 3_000;
 /// The figures of an active record are committed this often.
 const FIGURES_MS: i64 = 5_000;
 /// A rule is forgotten after this time without a report.
@@ -60,9 +59,7 @@ impl Ledger {
             return;
         }
         let dropped_before = self.armed.0.get(&key).map(|armed| armed.dropped);
-        let is_approved = || report.rule.is_capacity() && protection.mode == ProtectionMode::Approve;
-        let is_allowed = (protection.mode == ProtectionMode::Auto || report.is_doubtful() || is_approved())
-            && !protection.disabled_defences.contains(&report.rule.traffic.defence().into())
+        let is_allowed = !protection.disabled_defences.contains(&report.rule.traffic.defence().into())
             && (protection.targets.is_empty()
                 || protection.targets.iter().any(|net| net.contains(&report.rule.target)))
             && (dropped_before.is_some() || self.armed.0.len() < MAX_FOLLOWED);
@@ -97,17 +94,16 @@ impl Ledger {
         };
         if !has_ended {
             self.last_seen.insert(name, now);
-        } else if report.is_lifted && self.armed.of(&name).all(|armed| armed.has_ended) {
-            let message = "lifted, because the node receives the packets that the rule lets through";
-            let record = self.edit(at);
-            (record.is_lifted, record.message) = (true, Some(message.to_owned()));
-        }
-        // The flood ended before the leader received the first report.
-        if let Some(ago) = report
-            .ended_ms_ago
-            .filter(|_| !self.last_seen.contains_key(&self.records[at].name) && self.records[at].is_active())
-        {
-            self.end(at, now - i64::from(ago));
+        } else if self.armed.of(&name).all(|armed| armed.has_ended) {
+            if report.is_lifted {
+                let message = "lifted, because the node receives the packets that the rule lets through";
+                let record = self.edit(at);
+                (record.is_lifted, record.message) = (true, Some(message.to_owned()));
+            }
+            let record = &self.records[at];
+            if record.is_active() && record.phase != MitigationPhase::Rejected && !record.is_approved {
+                self.end(at, now - i64::from(report.ended_ms_ago.unwrap_or_default()));
+            }
         }
     }
 
@@ -116,7 +112,7 @@ impl Ledger {
         let evidence = &report.evidence[..report.evidence.len().min(MAX_EVIDENCE)];
         let packets: Vec<Packet> =
             evidence.iter().filter_map(|one| Packet::parse(&one.bytes, one.length)).collect();
-        let (pattern, target) = (report.rule.pattern(&packets, report.reactions), report.rule.target.trunc());
+        let (pattern, target) = (report.pattern(&packets), report.rule.target.trunc());
         let (started, ended) =
             (now - i64::from(report.armed_ms_ago), report.ended_ms_ago.map(|ago| now - i64::from(ago)));
         let is_concurrent = |record: &Mitigation| {
@@ -124,7 +120,8 @@ impl Ledger {
                 && match ended {
                     None => record.is_active(),
                     Some(ended) => {
-                        record.started <= ended + GRACE_MS && record.ended.is_none_or(|own| own >= started)
+                        record.started <= ended + REPORT_GAP_MS
+                            && record.ended.is_none_or(|own| own >= started)
                     }
                 }
         };
@@ -136,13 +133,6 @@ impl Ledger {
                 && record.target == target
                 && record.patterns.iter().map(Pattern::to_match).eq([pattern.to_match()])
         };
-        let is_described = |record: &Mitigation| {
-            let matches = |packet: &&Packet| {
-                record.target.contains(&packet.destination())
-                    && record.patterns.iter().any(|one| one.matches(packet))
-            };
-            !record.is_standby() && packets.iter().filter(matches).count() * 2 > packets.len()
-        };
         if let Some(at) = self.records.iter().rposition(|record| is_concurrent(record) && is_own(record)) {
             return Some(at);
         }
@@ -152,37 +142,29 @@ impl Ledger {
                 && record.limit.is_some() == is_capacity
         };
         let has_room = self.active(is_alike).len() < MAX_RECORDS;
-        let is_due = match protection.mode {
-            _ if report.is_doubtful() => true,
-            ProtectionMode::Auto if is_capacity => report.limit.is_some(),
-            ProtectionMode::Auto => ended.is_some() || now - started >= GRACE_MS,
-            ProtectionMode::Approve | ProtectionMode::Observe => false,
-        };
-        (has_room
-            && is_due
-            && !self.records.iter().any(|record| is_concurrent(record) && is_described(record)))
-        .then_some(())?;
+        // A node may still have the plan of another mode.
+        let fits_mode =
+            report.is_doubtful() || report.is_proposed != (protection.mode == ProtectionMode::Auto);
+        let is_described =
+            self.records.iter().any(|record| is_concurrent(record) && describes(record, evidence));
+        (has_room && fits_mode && is_capacity == report.limit.is_some() && !is_described).then_some(())?;
         let patterns = vec![pattern];
         let finding = Finding {
             target,
             sources: Sources::of(&Vec::from_iter(&packets), &patterns),
             patterns,
-            remainder: None,
             rate: report.peak,
             usual: report.usual.unwrap_or_default(),
             is_doubtful: report.is_doubtful(),
             evidence: evidence.to_vec(),
-            sole_witness: None,
+            ..Finding::default()
         };
         let record = Mitigation {
             armed_by: vec![node.to_owned()],
             limit: report.limit,
             ..Mitigation::new(protection, finding, started)
         };
-        let phase = phase_of(&record, protection.mode);
-        self.records.push(Arc::new(record));
-        self.renew(protection, now);
-        self.set_phase(self.records.len() - 1, phase);
+        self.start_record(protection, record, now);
         Some(self.records.len() - 1)
     }
 
@@ -191,7 +173,17 @@ impl Ledger {
         let record = &self.records[at];
         let have_all_ended = self.armed.of(&record.name).map(|armed| armed.has_ended).min() == Some(true);
         let is_over = have_all_ended && record.phase == MitigationPhase::Enforced;
-        (protection.mode == ProtectionMode::Auto || record.is_doubtful)
-            && self.idle_for(at, now) < if is_over { GRACE_MS } else { hold_down(protection).max(GRACE_MS) }
+        self.idle_for(at, now)
+            < if is_over { REPORT_GAP_MS } else { hold_down(protection).max(REPORT_GAP_MS) }
     }
+}
+
+/// Whether the record has mined rules for the nodes that match most of these packets.
+pub(super) fn describes(record: &Mitigation, evidence: &[CapturedPacket]) -> bool {
+    let matches = |packet: &Packet| {
+        record.target.contains(&packet.destination())
+            && record.patterns.iter().any(|one| !one.is_for_routers && one.matches(packet))
+    };
+    let packets = evidence.iter().filter_map(|one| Packet::parse(&one.bytes, one.length));
+    !record.is_standby() && packets.filter(matches).count() * 2 > evidence.len()
 }

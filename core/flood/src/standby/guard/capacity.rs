@@ -4,24 +4,20 @@ use sluice_plan::protocol::TCP;
 
 use super::Guard;
 use crate::detect::Rate;
-use crate::standby::armed::Armed;
+use crate::mine::repeats_contents;
+use crate::standby::armed::Proposal;
 use crate::standby::node::{Node, NodeSample, Treatment};
-use crate::standby::propose::Proposal;
 use crate::standby::rule::{Rule, Traffic};
-
-/// Armed capacities of one protection, and of one address. The second keeps one team's Service from using all of them.
-const MAX_CAPACITIES: usize = 32;
-const MAX_OF_ADDRESS: usize = 4;
 
 impl Guard {
     /// Takes any sample as it arrives.
     pub(super) fn count_arrival(&mut self, sample: &NodeSample, node: &impl Node, now: i64) {
-        let (packet, threshold) = (&sample.packet, self.threshold());
+        let packet = &sample.packet;
         let Some(rule) = Rule::for_new_flows(packet) else { return };
         let has_capacity = rule.limit(&self.settings).is_some();
         if let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
             if sample.treatment == Treatment::OverCapacity {
-                armed.add(sample, threshold);
+                armed.add(sample);
             }
             return;
         }
@@ -40,31 +36,36 @@ impl Guard {
     }
 
     /// Takes a new flow that the node has served. Without a capacity only those count, because other rules see to the rest.
-    pub(super) fn count_served(&mut self, sample: &NodeSample, now: i64) {
+    pub(super) fn count_served(&mut self, sample: &NodeSample, arrived: i64) {
         if let Some(rule) =
             Rule::for_new_flows(&sample.packet).filter(|rule| rule.limit(&self.settings).is_none())
         {
-            self.crowds.add(rule, sample, &self.settings, now);
+            self.crowds.add(rule, sample, &self.settings, arrived);
         }
     }
 
     pub(super) fn arm_capacities(&mut self, elapsed: i64, now: i64) {
-        for (rule, samples, rate) in self.crowds.tick(&self.settings, elapsed, now) {
-            let armed = || self.armed.iter().map(|armed| armed.rule).filter(Rule::is_capacity);
-            let has_room = armed().count() < MAX_CAPACITIES
-                && armed().filter(|other| other.target == rule.target).count() < MAX_OF_ADDRESS;
-            if has_room && self.allows(&rule) && !armed().any(|other| other == rule) {
-                let proposal =
-                    Proposal { rule, samples, spared: Default::default(), rests_on_rejections: false };
-                self.armed.push(Armed::new(proposal, self.threshold_of(&rule), now).with_peak(rate));
-                self.has_changed = true;
+        for (proposal, rate) in self.crowds.tick(&self.settings, elapsed, now) {
+            if let Some(ban) = self.senders.ban(&proposal).filter(|ban| self.repeats_a_new_request(ban)) {
+                self.arm(ban, rate, now);
             }
+            self.arm(proposal, rate, now);
         }
+    }
+
+    /// A new resolver or NAT also sends much from one address. Its requests differ from each other, or clients send them too.
+    fn repeats_a_new_request(&self, ban: &Proposal) -> bool {
+        let (packets, usual) =
+            (Vec::from_iter(ban.samples.iter().map(|one| &one.packet)), self.requests.before(ban));
+        let is_usual =
+            |one: &&NodeSample| packets.iter().any(|own| own.payload.bytes() == one.packet.payload.bytes());
+        let is_udp = packets.iter().all(|packet| packet.protocol() != TCP);
+        is_udp && repeats_contents(&packets) && !usual.is_empty() && !usual.iter().any(is_usual)
     }
 
     /// Returns the rate against which the rule's traffic is measured. Forged SYNs would use up a capacity below the threshold.
     pub(super) fn threshold_of(&self, rule: &Rule) -> Rate {
-        let threshold = self.threshold();
+        let threshold = self.threshold(rule.target);
         let per_second = match rule.traffic {
             Traffic::Syns { port: Some(port) } => {
                 let service = Rule { traffic: Traffic::NewFlows { protocol: TCP, port }, ..*rule };

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use sluice_plan::protocol::UDP;
 
-use super::{Guard, PAUSE_AFTER_MISTAKE};
+use super::Guard;
 use crate::mine::{Packet, Reaction, is_amplified, reflector_port};
 use crate::standby::armed::Armed;
 use crate::standby::excess::Excess;
@@ -12,10 +12,9 @@ use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::rule::{Rule, Traffic};
 use crate::standby::signs::Sign;
 use crate::standby::waiting::{Wait, Waiter};
+use crate::tuning::TUNING;
 
 pub(super) const MAX_EXCESSES: usize = 256;
-/// An answered datagram offsets this many ignored ones. An overloaded server thus keeps its crowd, as long as it answers an eighth.
-const ANSWER_WEIGHT: f64 = 7.0;
 /// A load balancer sees no answers. Each real connection sends it at least this many segments of at most this length.
 const SMALL_SEGMENTS: f64 = 2.0;
 const SMALL_SEGMENT: u32 = 200;
@@ -24,7 +23,7 @@ const SYNS: Traffic = Traffic::Syns { port: None };
 
 impl Guard {
     pub(super) fn receive(&mut self, sample: &NodeSample, node: &impl Node, now: i64) {
-        let (packet, threshold) = (&sample.packet, self.threshold());
+        let (packet, threshold) = (&sample.packet, self.threshold(sample.packet.destination().into()));
         let Some(kind) = Traffic::of(packet).filter(|_| self.targets.nets_of(packet.destination()).is_some())
         else {
             return;
@@ -35,7 +34,7 @@ impl Guard {
         }
         let mut is_armed = false;
         if let Some(armed) = self.rule_of(packet) {
-            armed.add(sample, threshold);
+            armed.add(sample);
             is_armed = true;
         }
         let (traffic, wait) = match (sample.treatment, kind) {
@@ -61,15 +60,12 @@ impl Guard {
         };
         let is_blind = sample.treatment == Treatment::Balanced || kind == Traffic::EchoRequests;
         if (sample.flow.is_some() || is_blind) && !self.is_exempt(packet, node) {
-            let (traffic, wait) = match self
-                .mistakes
-                .iter()
-                .filter(|(rule, _)| rule.matches(packet))
-                .map(|(_, at)| *at)
-                .max()
-            {
-                Some(at) if now - at < PAUSE_AFTER_MISTAKE => (None, wait),
+            let mistakes = self.mistakes.iter().filter(|(rule, _)| rule.matches(packet));
+            let (traffic, wait) = match mistakes.map(|(_, at)| *at).max() {
+                Some(at) if now - at < TUNING.pause_ms => (None, wait),
                 Some(_) if !is_blind => (traffic, Wait::SlowApplication),
+                // A proposal is not urgent, and has no trickle that would correct it.
+                _ if !is_blind && !self.settings.is_automatic() => (traffic, wait.max(Wait::Application)),
                 _ => (traffic, wait),
             };
             self.waiting.add(wait, now, Waiter { sample: sample.clone(), traffic });
@@ -118,8 +114,8 @@ impl Guard {
     /// Returns the rule that the data plane applies to the packet. A rule that admits no retry has precedence.
     fn rule_of(&mut self, packet: &Packet) -> Option<&mut Armed> {
         let is_open = packet.destination_port().is_some_and(|port| self.open_ports.contains(&port));
-        let matching = self.armed.iter_mut().filter(|Armed { rule, .. }| {
-            rule.matches(packet) && !(is_open && rule.traffic == Traffic::ClosedPorts { port: None })
+        let matching = self.armed.iter_mut().filter(|armed| {
+            armed.matches(packet) && !(is_open && armed.rule.traffic == Traffic::ClosedPorts { port: None })
         });
         matching.max_by_key(|armed| {
             armed.rule.traffic.connection() == Some(sluice_policy::pattern::Connection::Unrequested)
@@ -139,23 +135,19 @@ impl Guard {
                 && wait < Wait::SlowApplication
                 && self.has_receiver(sample.packet.destination(), port)
             {
-                self.waiting.add(
-                    Wait::SlowApplication,
-                    arrived,
-                    Waiter { sample: sample.clone(), traffic: None },
-                );
+                let waiter = Waiter { sample: sample.clone(), traffic: None };
+                self.waiting.add(Wait::SlowApplication, arrived, waiter);
             }
         }
         let is_served = sample.treatment == Treatment::Passed
             && (reaction == Reaction::Accepted || (is_udp && reaction.is_reply()));
         if is_served {
-            self.count_served(&sample, now);
+            self.count_served(&sample, arrived);
+            let port = sample.packet.destination_port().filter(|_| is_udp);
+            port.into_iter().for_each(|port| self.requests.add(&sample, port, arrived));
         }
         if let Some(armed) = self.rule_of(&sample.packet) {
-            if is_served {
-                armed.add_client(&sample);
-            }
-            return;
+            return armed.add_admitted(&sample, is_served);
         }
         if is_udp || traffic == Some(SYNS) {
             self.senders.add(&sample, reaction, now);
@@ -168,7 +160,7 @@ impl Guard {
     fn count(&mut self, sample: NodeSample, traffic: Traffic, wait: Wait, arrived: i64, now: i64) {
         let (target, port) = (sample.packet.destination().into(), sample.packet.destination_port());
         let (threshold, of_service) =
-            (self.threshold(), self.threshold_of(&Rule { target, traffic: Traffic::Syns { port } }));
+            (self.threshold(target), self.threshold_of(&Rule { target, traffic: Traffic::Syns { port } }));
         let Some(excess) = self.excess(&sample.packet, traffic, wait, now) else { return };
         // A load balancer that serves no share itself cannot tell forged SYNs from those that a backend's limit drops.
         let sees_handshakes = sample.treatment != Treatment::Balanced || excess.failed_share(now).is_some();
@@ -190,7 +182,9 @@ impl Guard {
                 // Only the load balancer can challenge a SYN that comes out of its tunnel.
                 f64::from(!reaction.is_welcome() && !sample.is_at_backend)
             }
-            (Traffic::Junk { .. }, _) if reaction.is_reply() => return excess.subtract(ANSWER_WEIGHT * load),
+            (Traffic::Junk { .. }, _) if reaction.is_reply() => {
+                return excess.subtract(load / TUNING.answered - load);
+            }
             _ => f64::from(!reaction.is_reply()),
         };
         excess.add(sample, arrived, share * load);
@@ -203,7 +197,7 @@ impl Guard {
             // Another address may receive a one-way stream at the same port.
             Traffic::Junk { .. } => Rule { target: nets.host, traffic },
             // A low capacity must not get other services challenged.
-            SYNS if self.threshold_of(&service) != self.threshold() => service,
+            SYNS if self.threshold_of(&service) != self.threshold(nets.host) => service,
             _ => Rule { target: nets.whole, traffic },
         };
         let key = (rule, wait);

@@ -1,0 +1,18 @@
+//! Adds up a flood that no single node sees above the threshold.
+
+use crate::detect::rate::Rate;
+use crate::detect::suspect::AttackSample;
+use crate::detect::targets::Target;
+use crate::mine::ranked;
+use crate::tuning::TUNING;
+
+/// Returns the number by which the nodes should divide their threshold for the target. `newest` are the last samples of its anomaly.
+///
+/// The nodes still judge their own samples, so a node that lies can only make the others more attentive.
+pub(crate) fn divisor(target: &Target, newest: &[AttackSample], floor: Rate) -> Option<u32> {
+    let passed = Vec::from_iter(newest.iter().filter(|sample| !sample.is_defended && sample.is_unwanted()));
+    let (_, of_busiest) = *ranked(passed.iter().map(|sample| &sample.witness)).first()?;
+    let rate = target.affected_rate().scaled(passed.len() as f64 / newest.len() as f64);
+    let is_flood = rate.exceeds(floor) && rate.packets_per_second > TUNING.beyond_surge * target.surge();
+    is_flood.then(|| (passed.len() as f64 / of_busiest as f64 / TUNING.under_attack) as u32)
+}

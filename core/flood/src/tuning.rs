@@ -1,0 +1,58 @@
+//! The thresholds by which nodes and the leader judge a flood. "The threshold" is that of the XdpProtection.
+
+pub struct Tuning {
+    /// A node's flood begins when its excess is worth this many seconds of traffic at the threshold.
+    pub trips_at: f64,
+    /// While a target has a rule, this share of the threshold is enough for another.
+    pub under_attack: f64,
+    /// A flood continues while its rate is above this share of the threshold.
+    pub continues: f64,
+    /// A rule is narrowed to an address, a port or a few sources that have this share of its samples.
+    pub most: f64,
+    /// A ban lists at most this many sources.
+    pub heavy_sources: usize,
+    /// A server that answers this share of the traffic is overloaded, and not attacked.
+    pub answered: f64,
+    /// A client with this many new flows per second comes near the limit for one source, so rules spare it.
+    pub busy_client: f64,
+    /// A defence is wrong if the node takes up this share of the packets that it tests.
+    pub taken_up: f64,
+    /// A lifted rule is not armed again for this long.
+    pub pause_ms: i64,
+    /// For this long, its traffic gets the longest wait for a reaction.
+    pub patience_ms: i64,
+    /// A crowd is doubtful above this multiple of its usual rate. That is also the proposed limit.
+    pub above_usual: f64,
+    /// A surge brings unwanted packets with it. A flood exceeds the growth of the wanted traffic by this factor.
+    pub beyond_surge: f64,
+    /// Other witnesses confirm a flood when they see this share of the threshold.
+    pub confirming: f64,
+    /// The leader lowers the nodes' threshold for a flood that still passes after this time.
+    pub spread_ms: i64,
+    /// The threshold stays low for this long. An armed rule keeps it until the rule ends.
+    pub lowered_ms: i64,
+    /// The leader reports an anomaly without a rule after this time.
+    pub notable_ms: i64,
+    /// The miner looks for a pattern in this much of a flood that has a node's rule.
+    pub refining_seconds: f64,
+}
+
+pub const TUNING: Tuning = Tuning {
+    trips_at: 0.1,
+    under_attack: 0.25,
+    continues: 0.2,
+    most: 0.8,
+    heavy_sources: 16,
+    answered: 0.125,
+    busy_client: 50.0,
+    taken_up: 0.75,
+    pause_ms: 30_000,
+    patience_ms: 600_000,
+    above_usual: 4.0,
+    beyond_surge: 1.5,
+    confirming: 0.05,
+    spread_ms: 400,
+    lowered_ms: 5_000,
+    notable_ms: 2_000,
+    refining_seconds: 3.0,
+};
