@@ -6,17 +6,21 @@ mod fast;
 mod permit;
 pub mod reply;
 mod segment;
+pub mod truncation;
 mod trust;
 
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{Budget, Counted, Feature, REPLIES_PER_NETWORK, kind};
+use sluice_abi::{Budget, Counted, Feature, REPLIES_PER_NETWORK, kind, proof};
 
+use crate::clock::coarse_ns;
 use crate::constants::{enabled, may_challenge};
 use crate::count::count;
-use crate::frame::{Frame, OFFSET_MASK};
+use crate::flow_table::handshake::completes;
+use crate::frame::{Access, Frame, OFFSET_MASK};
 use crate::maps::ENTRIES;
 use crate::packet::connection::GETS_CHALLENGE;
 use crate::packet::{Packet, SPECIAL};
+use crate::proofs;
 use crate::retry::Attempt;
 use crate::source_bucket::SourceBucket;
 use segment::{ACK, RST, SYN, Segment, period};
@@ -78,10 +82,62 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
     if segment.cookie(period.wrapping_sub((period ^ answer) & 1)) != answer {
         return 0;
     }
-    if let Some(trust) = segment.trust() {
-        trust.store(trust.is_confirmed());
+    // Forged SYNs provoke answers too, so an answer does not extend the trust.
+    if let Some(trust) = segment.trust().filter(|trust| !trust.is_confirmed()) {
+        trust.store(false);
     }
+    proofs::set(proof::UNANSWERED, 0);
+    note_dns_client(packet);
     1
+}
+
+#[inline(always)]
+pub fn may_complete_handshake(packet: &Packet) -> bool {
+    packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == ACK && packet.staged == 0
+}
+
+/// Trusts the source if the segment acknowledges the node's SYN-ACK. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| may_challenge()) else { return 0 };
+    let ack = Frame::new(context).by(Access::Helper).read((packet.transport as usize + 8) & OFFSET_MASK);
+    if !ack.is_some_and(|ack| completes(packet, ack)) {
+        return 0;
+    }
+    let Some(trust) = Segment::of(packet).trust() else { return 0 };
+    let (index, hash) = waiting_place(packet);
+    if proofs::get(index) == hash {
+        proofs::set(index, 0);
+        if !trust.has_answered() {
+            proofs::set(proof::UNANSWERED, proofs::get(proof::UNANSWERED) + 1);
+            proofs::set(proof::UNANSWERED + 1, coarse_ns());
+        }
+    }
+    trust.store(true);
+    note_dns_client(packet);
+    1
+}
+
+#[inline(always)]
+fn note_dns_client(packet: &Packet) {
+    if packet.destination_port == truncation::DNS_PORT {
+        proofs::set(proof::DNS_HANDSHAKES + packet.destination[1] as u8 as u32, coarse_ns());
+    }
+}
+
+/// Returns the index and the value of the source's word in [`proof::WAITED`].
+#[inline(always)]
+fn waiting_place(packet: &Packet) -> (u32, u64) {
+    let hash = Segment::of(packet).source_hash();
+    (proof::WAITED + (hash >> 32) as u32 % proof::WAITED_SLOTS, hash)
+}
+
+/// Whether the packet's source has proved that it receives packets at its address.
+#[inline(always)]
+pub fn is_trusted(packet: &Packet) -> bool {
+    Segment::of(packet).trust().is_some_and(|trust| trust.is_confirmed())
 }
 
 /// Makes the packet's source answer a challenge again.
@@ -113,5 +169,10 @@ fn is_admitted(packet: &Packet, attempt: Attempt) -> bool {
         is_repeat || attempt.service.take(Budget::Repeats, 0)
     });
     // A retransmission lets a client in whose challenge or answer was lost or filtered.
-    is_trusted || attempt.is_admitted()
+    let has_waited = !is_trusted && attempt.is_admitted();
+    if has_waited {
+        let (index, hash) = waiting_place(packet);
+        proofs::set(index, hash);
+    }
+    is_trusted || has_waited
 }

@@ -1,11 +1,13 @@
 //! Finds flows in the flow table. `ebpf/abi/src/flow.rs` describes the table, and `flow_table/record.rs` fills it.
 
+pub mod handshake;
 mod lookup;
 #[cfg(not(feature = "tc"))]
 pub mod newcomer;
 #[cfg(feature = "tc")]
 mod record;
 pub mod reply;
+pub mod served;
 #[cfg(feature = "tc")]
 mod summarise;
 #[cfg(not(feature = "tc"))]

@@ -67,6 +67,8 @@ mod packet;
 mod parse;
 #[cfg(target_arch = "bpf")]
 mod program;
+#[cfg(target_arch = "bpf")]
+mod proofs;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod redirect;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]

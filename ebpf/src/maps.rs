@@ -151,6 +151,8 @@ pub static ATTEMPTS: Array<LogBucket, { (LOG_BUCKETS + SEGMENT_BUCKETS) as usize
     Array::new();
 
 #[btf_map]
+pub static PROOFS: Array<u64, { sluice_abi::proof::WORDS as usize }> = Array::new();
+#[btf_map]
 pub static ARMED: Array<ArmedRules, 1> = Array::new();
 #[btf_map]
 pub static ARMED_TOKENS: Array<FullAt, { ARMED_BUCKETS as usize }> = Array::new();

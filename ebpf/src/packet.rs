@@ -46,6 +46,12 @@ pub mod connection {
     /// A rule would have dropped the packet, and lets it through to see the node's reaction.
     #[cfg(not(feature = "tc"))]
     pub const TRICKLED: u32 = 1 << 11;
+    /// The packet is a DNS query that is dropped and gets a truncated answer.
+    #[cfg(not(feature = "tc"))]
+    pub const GETS_TRUNCATED: u32 = 1 << 12;
+    /// A NIC may still complete the checksum of that answer.
+    #[cfg(not(feature = "tc"))]
+    pub const MAY_BE_OFFLOADED: u32 = 1 << 13;
     /// The packet satisfies the entry flag of the same name and value.
     #[cfg(not(feature = "tc"))]
     pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;

@@ -24,7 +24,10 @@ use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
 use crate::{
     balance::{balance, choice::Choice, forwarded::note_forwarding},
-    challenge::{accept_answer, challenge, may_be_answer, reply::send_challenge},
+    challenge::{
+        accept_answer, accept_handshake, challenge, may_be_answer, may_complete_handshake,
+        reply::send_challenge, truncation::send_truncated,
+    },
     constants::{defends_failsafe, may_challenge, sparing_entries},
     failsafe::{charge_at_open_port, is_at_open_port},
     flow_table::unknown::note_unknown_flow,
@@ -32,7 +35,7 @@ use crate::{
     mark,
     packet::{
         SPECIAL,
-        connection::{DEFENDED_FAILSAFE, GETS_CHALLENGE},
+        connection::{DEFENDED_FAILSAFE, GETS_CHALLENGE, GETS_TRUNCATED},
     },
     redirect::redirect,
     standby::{capacity::limit_new_flows, is_armed, standby},
@@ -85,9 +88,12 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     if packet.staged != 0 {
         outcome.trace(packet);
     }
-    // Samples and captures show a challenged SYN as dropped.
+    // Samples and captures show a challenged SYN or a truncated query as dropped.
     if may_challenge() && packet.connection & GETS_CHALLENGE != 0 {
         return send_challenge(context, packet);
+    }
+    if enabled(Feature::Standby) && packet.connection & GETS_TRUNCATED != 0 {
+        return send_truncated(context, packet);
     }
     outcome.verdict
 }
@@ -139,6 +145,10 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if may_challenge() && may_be_answer(packet) && accept_answer(context, packet) != 0 {
         return Outcome::of(XDP_DROP, Stage::None);
+    }
+    #[cfg(not(feature = "tc"))]
+    if may_challenge() && may_complete_handshake(packet) {
+        accept_handshake(context, packet);
     }
     if enabled(Feature::Failsafe) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
         return pass_failsafe(context, packet);

@@ -2,6 +2,7 @@
 
 pub mod capacity;
 mod check;
+mod datagrams;
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
@@ -18,18 +19,19 @@ use crate::classify::lowest;
 use crate::constants::enabled;
 use crate::count::count_live;
 use crate::flow_table::unknown::{note_unknown_flow, test_retry};
+use crate::flow_table::wanted::is_wanted;
 use crate::maps::{ARMED, ARMED_TOKENS, EXEMPTIONS};
 use crate::packet::connection::{RETRY_TESTED, TRICKLED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, SPECIAL, address, protocol};
 use crate::sets::{is_in_v4, is_in_v6};
 use crate::tap::flows::was_chosen;
-use crate::token_bucket::{take, take_packet};
+use crate::token_bucket::take;
 
 const SYN: u32 = 0x02;
 const RST: u32 = 0x04;
 const ACK: u32 = 0x10;
-/// The bucket of a limit holds the packets of this many nanoseconds.
-const LIMIT_BURST: u64 = 100_000_000;
+/// The bucket of a limit or a trickle holds the packets of this many nanoseconds.
+const BURST: u64 = 100_000_000;
 
 #[inline(always)]
 pub fn is_armed() -> bool {
@@ -58,7 +60,13 @@ pub extern "C" fn standby(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if !is_doubtful(packet, rule) || is_exempt(packet, number) != 0 {
         return NO_SLOT;
     }
-    if was_chosen() && rule.action < armed_action::CHECK_DROP && trickles(number) {
+    if rule.flags & armed_flags::SPARES_REGULARS != 0
+        && datagrams::spares_datagram(context, packet, number) != 0
+    {
+        return NO_SLOT;
+    }
+    let has_trickle = rule.action < armed_action::CHECK_DROP && rule.flags & armed_flags::NO_TRICKLE == 0;
+    if has_trickle && was_chosen() && trickles(rule, number) {
         packet.connection |= TRICKLED;
         return NO_SLOT;
     }
@@ -138,7 +146,12 @@ pub extern "C" fn rank_armed(packet: *const Packet, signature: u64, left: u64, b
 /// Returns true for a rule without a list.
 #[inline(always)]
 fn is_listed(packet: &Packet, rule: &ArmedRule, number: u32) -> bool {
-    rule.flags & armed_flags::LISTED_SOURCES == 0 || is_in_trie(Exemption::listed(number, 0), packet.source)
+    let (port, halves) = match rule.flags & (armed_flags::LISTED_SOURCES | armed_flags::LISTED_SERVICES) {
+        0 => return true,
+        armed_flags::LISTED_SOURCES => (0, packet.source),
+        _ => (packet.destination_port as u16, packet.destination),
+    };
+    is_in_trie(Exemption::listed(number, port), halves)
 }
 
 #[inline(always)]
@@ -174,6 +187,8 @@ fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
         armed_action::LIMIT | armed_action::CHECK_DROP.. => true,
         // A Challenge rule or a load balancer has already admitted any other SYN.
         armed_action::CHALLENGE => packet.chosen == 0 && packet.decapsulated == 0,
+        // The load balancer truncates the queries for its VIPs, because it also sees their clients come back.
+        _ if rule.flags & armed_flags::TRUNCATES != 0 => packet.decapsulated == 0 && !is_wanted(packet, 0),
         _ => {
             if packet.connection & UNREQUESTED == 0 {
                 if enabled(Feature::Balancer) {
@@ -224,21 +239,33 @@ pub extern "C" fn is_from_set(packet: *const Packet, sets: u64) -> u32 {
 }
 
 #[inline(always)]
-fn trickles(number: u32) -> bool {
-    ARMED_TOKENS.get_ptr_mut(2 * number).is_some_and(|bucket| {
-        // SAFETY: a helper without arguments.
-        take_packet::<TRICKLE_PER_SECOND, 5>(bucket, unsafe { bpf_ktime_get_coarse_ns() })
-    })
+fn trickles(rule: &ArmedRule, number: u32) -> bool {
+    let cost =
+        if rule.flags & armed_flags::SLOW_TRICKLE != 0 { BURST } else { 1_000_000_000 / TRICKLE_PER_SECOND };
+    take_armed_token(2 * number, BURST, cost) != 0
+}
+
+#[inline(always)]
+fn is_within_limit(rule: &ArmedRule, number: u32) -> bool {
+    take_armed_token(2 * number + 1, BURST + rule.interval as u64, rule.interval as u64) != 0
+}
+
+/// Returns 1 if the bucket has room. `depth` and `cost` are in nanoseconds.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn take_armed_token(bucket: u32, depth: u64, cost: u64) -> u32 {
+    let Some(bucket) = enabled(Feature::Standby).then(|| ARMED_TOKENS.get_ptr_mut(bucket)).flatten() else {
+        return 0;
+    };
+    // SAFETY: a helper without arguments.
+    let now = unsafe { bpf_ktime_get_coarse_ns() };
+    take::<1>(bucket, depth * UNITS_PER_NS, cost * UNITS_PER_NS, now * UNITS_PER_NS) as u32
 }
 
 #[inline(always)]
 fn fails_test(context: *mut xdp_md, packet: &mut Packet, rule: &ArmedRule, number: u32) -> bool {
     match rule.action {
-        armed_action::LIMIT => ARMED_TOKENS.get_ptr_mut(2 * number + 1).is_some_and(|bucket| {
-            // SAFETY: a helper without arguments.
-            let (cost, now) = (rule.interval as u64, unsafe { bpf_ktime_get_coarse_ns() });
-            !take::<1>(bucket, (LIMIT_BURST + cost) * UNITS_PER_NS, cost * UNITS_PER_NS, now * UNITS_PER_NS)
-        }),
+        armed_action::LIMIT => !is_within_limit(rule, number),
         armed_action::CHALLENGE | armed_action::CHECK_CHALLENGE => challenge_syn(context, packet) != 0,
         armed_action::DROP_UNKNOWN => {
             if packet.connection & RETRY_TESTED == 0 {

@@ -61,12 +61,12 @@ impl Budget {
     }
 }
 
-/// A source that has answered a challenge.
+/// A source that has answered a challenge or completed a handshake.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct TrustedSource {
     /// A hash of the address in the high half. The low half has the second of the answer, above a bit that is set once the source has
-    /// also repeated its SYN.
+    /// also repeated its SYN. A handshake sets both.
     pub identity: u64,
     /// The token bucket for its SYNs.
     pub full_at: u64,

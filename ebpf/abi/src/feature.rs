@@ -58,7 +58,7 @@ features! {
     /// Some entry matches on address sets.
     Sets: Plan 1 << SOURCE_SETS | 1 << DESTINATION_SETS, Handled, [Sets, SetFronts, SetLargeFronts];
     /// Some entry matches the connections of local sockets and the replies to recorded flows.
-    Established: Plan 1 << ESTABLISHED, Handled, [Flows, FlowSummary];
+    Established: Plan 1 << ESTABLISHED, Handled, [Flows, FlowSummary, Proofs];
 
     Failsafe: Node 1 << 0, Handled, [NodeAddresses, Peers, PeerPorts, FailsafeBuckets];
     /// The program has a balancer image: it balances, or its node is a backend.
@@ -74,17 +74,17 @@ features! {
     /// The program samples dropped packets while a user watches them.
     DropStream: Node 1 << 6, Handled, [Samples, Sampling, Tap, SampleTokens];
     /// Samples say whether the node wants their flow, and mitigations spare such flows. The program also has [`Feature::Sampling`].
-    FlowTable: Node 1 << 7, Handled, [Flows, FlowSummary, Trickle, Defence];
+    FlowTable: Node 1 << 7, Handled, [Flows, FlowSummary, Proofs, Trickle, Defence];
     /// Some entry matches on `connection`. Such a plan also has [`Feature::Continuing`].
-    Connections: Node 1 << 8, Handled, [Flows, FlowSummary, Defence, Retries, Attempts, Budgets, ClientTokens];
+    Connections: Node 1 << 8, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, ClientTokens];
     /// Some entry challenges SYNs. Such a plan also has [`Feature::Continuing`].
-    Challenge: Node 1 << 9, Handled, [Retries, Attempts, Budgets, Trusted, Replies, SourceTokens];
+    Challenge: Node 1 << 9, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, SourceTokens];
     /// Another program may translate the node's ports, so the flow table also identifies flows by their remote end alone.
-    RemoteEnds: Node 1 << 10, Handled, [Flows, FlowSummary];
+    RemoteEnds: Node 1 << 10, Handled, [Flows, FlowSummary, Proofs];
     /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
     Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
-    Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Defence, Retries, Attempts, Budgets, Trusted, Replies, SourceTokens, ClientTokens];
+    Standby: Node 1 << 12, Handled, [Armed, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, SourceTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
 }

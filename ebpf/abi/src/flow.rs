@@ -59,12 +59,14 @@ pub mod flow_state {
     pub const SENT: u64 = 4;
     /// Datagrams in different seconds.
     pub const CONVERSING: u64 = 5;
-    /// TCP segments after the handshake.
+    /// TCP segments after the handshake, or a SYN-ACK that the client has acknowledged.
     pub const CONNECTED: u64 = 6;
     /// A FIN or a RST after the handshake.
     pub const CLOSING: u64 = 7;
     /// A flag beside the state: the last datagram was a DNS answer with the code NXDOMAIN. Release 0.4.0 ignores it.
     pub const NO_SUCH_NAME: u64 = 8;
+    /// The same flag beside [`FORWARDED`]: the last packet was a SYN, so the client has not completed its handshake.
+    pub const HALF_OPEN: u64 = 8;
 }
 
 use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, FORWARDED, REJECTED, SENT};
@@ -293,6 +295,12 @@ impl SampledFlow {
         FlowKey(self.0 & ((1 << KEY_BITS) - 1))
     }
 
+    /// Returns the seconds from this time of the table until the packet's arrival, or 0 if the time is later.
+    pub const fn seconds_since(self, time: u64) -> u64 {
+        let seconds = (self.0 >> KEY_BITS).wrapping_sub(time) & TIME_MASK;
+        if seconds > TIME_MASK - 64 { 0 } else { seconds }
+    }
+
     pub const fn was_wanted(self) -> bool {
         self.0 & Self::WANTED != 0
     }
@@ -313,6 +321,9 @@ impl SampledFlow {
                 Reaction::Tolerated
             }
             _ if self.was_wanted() => Reaction::Wanted,
+            FORWARDED if entry.is_some_and(|entry| entry.0 & flow_state::HALF_OPEN != 0) => {
+                Reaction::Answered
+            }
             FORWARDED => return None,
             EMPTY => Reaction::Unanswered,
             REJECTED => Reaction::Rejected,

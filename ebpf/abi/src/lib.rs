@@ -24,6 +24,7 @@ mod limit;
 mod mark;
 mod payload;
 mod plan_rings;
+pub mod proof;
 pub mod reply;
 mod retry;
 mod sample;

@@ -11,7 +11,6 @@ use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
-use crate::reply;
 use crate::retry::RETRY_SLOTS;
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
@@ -20,6 +19,7 @@ use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
 use crate::tunnel::{
     Claim, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey,
 };
+use crate::{proof, reply};
 
 macro_rules! shared_maps {
     ($($(#[$doc:meta])* $map:ident: $name:literal, $pin:literal, $pinning:ident, $shape:expr, $private:expr;)*) => {
@@ -97,6 +97,7 @@ shared_maps! {
     ClientTokens: "CLIENT_TOKENS", "client_tokens", OnDemand, array::<FullAt>(CLIENT_BUCKETS), Full;
     Budgets: "BUDGETS", "budgets", OnDemand, array::<FullAt>(Budget::BUCKETS), Full;
     Attempts: "ATTEMPTS", "attempts", OnDemand, ATTEMPT_LOG, Full;
+    Proofs: "PROOFS", "proofs", OnDemand, array::<u64>(proof::WORDS), Full;
     Armed: "ARMED", "armed", OnDemand, array::<ArmedRules>(1), Full;
     ArmedTokens: "ARMED_TOKENS", "armed_tokens", OnDemand, array::<FullAt>(ARMED_BUCKETS), Full;
     Exemptions: "EXEMPTIONS", "exemptions", OnDemand, prefixes::<Exemption, u8>(MAX_EXEMPTIONS), Full;

@@ -41,7 +41,8 @@ pub struct ArmedRule {
     pub exempt_sets: u64,
     /// For [`armed_action::LIMIT`] and [`armed_action::CAPACITY`], the nanoseconds between two packets.
     pub interval: u32,
-    /// For [`armed_action::CAPACITY`], the same for a source at its share, and at the most that it can get.
+    /// For [`armed_action::CAPACITY`], the same for a source at its share, and at the most that it can get. For
+    /// [`armed_action::DROP_UNKNOWN`], the rule passes the IP packets whose length is at least the first and below the second.
     pub share_interval: u32,
     pub ceiling_interval: u32,
     /// The counter slot.
@@ -77,6 +78,23 @@ pub mod armed_flags {
     pub const HAS_EXEMPTIONS: u32 = 4;
     /// The rule matches only the sources that are [listed](super::Exemption::listed) with port 0.
     pub const LISTED_SOURCES: u32 = 8;
+    /// The rule matches only the listed destinations and ports. Each has its own token buckets.
+    pub const LISTED_SERVICES: u32 = 1 << 4;
+    pub const NO_TRICKLE: u32 = 1 << 5;
+    /// The trickle is slow enough for the agent to stop it before it fills a server's slots.
+    pub const SLOW_TRICKLE: u32 = 1 << 6;
+    /// The rule passes the sources that the node has served before the flood, at its [`interval`](super::ArmedRule::interval).
+    pub const SPARES_REGULARS: u32 = 1 << 7;
+    /// A DNS query gets a truncated answer instead of the retry test.
+    pub const TRUNCATES: u32 = 1 << 8;
+    /// Only as many queries are truncated as would trickle.
+    pub const PROBES: u32 = 1 << 9;
+    /// As many of the regulars' queries are truncated too.
+    pub const PROBES_REGULARS: u32 = 1 << 10;
+    /// A program runs in generic mode, where a reply inherits its request's checksum offload.
+    pub const GENERIC: u32 = 1 << 11;
+    /// The bits from this one on hold the start of the flood, as a time of [`Served`](crate::proof::Served).
+    pub const BEGAN_SHIFT: u32 = 12;
 }
 
 /// The kinds of packet that a signature tells apart.

@@ -67,13 +67,14 @@ pub(super) fn ipv6_header(syn: &Segment) -> [u64; 5] {
 #[inline(always)]
 pub(super) fn tcp_header(syn: &Segment) -> [u32; 5] {
     let (acknowledged, ports, flags) = (syn.cookie(period()), syn.ports.rotate_left(16), 5 << 28 | ACK << 16);
-    // The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
-    let halves = |word: u64| (word >> 32) + (word as u32 as u64);
-    let addresses = halves(syn.source[0])
-        + halves(syn.source[1])
-        + halves(syn.destination[0])
-        + halves(syn.destination[1]);
-    let partial = checksum(addresses + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
+    let partial = checksum(address_sum(syn) + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
     let window = checksum(2 * partial as u64 + ports as u64 + acknowledged as u64 + flags as u64);
     [ports, 0, acknowledged, flags | window, partial << 16].map(u32::to_be)
+}
+
+/// The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
+#[inline(always)]
+pub(super) fn address_sum(Segment { source, destination, .. }: &Segment) -> u64 {
+    let halves = |word: u64| (word >> 32) + (word as u32 as u64);
+    halves(source[0]) + halves(source[1]) + halves(destination[0]) + halves(destination[1])
 }

@@ -42,11 +42,13 @@ impl Segment {
         hash.finish((self.ports as u16 as u64) << 32 | period as u64, 14) as u32 & !1 | period & 1
     }
 
-    /// The hash leaves the source port out, because a NAT may give the retransmission another.
+    /// A NAT may give the retransmission another port and address, so the hash has only the /8 or the IPv6 /32 of the source.
     #[inline(always)]
     pub fn attempt(&self, sequence: u32) -> Attempt {
         let port = self.ports as u16;
-        let hash = mix(address_hash(self.source), (port as u64) << 32 | sequence as u64);
+        let [high, low] = self.source;
+        let network = if self.is_v6 { [high >> 32, 0] } else { [0, low >> 24] };
+        let hash = mix(address_hash(network), (port as u64) << 32 | sequence as u64);
         Attempt { hash, service: Service::of_challenge(fold(self.is_v6, self.destination), port) }
     }
 
@@ -61,6 +63,11 @@ impl Segment {
             ([0, low as u32 as u64 >> 8], low as u32 >= 0xe000_0000)
         };
         if is_multicast { None } else { SourceBucket::of_network(address_hash(network)) }
+    }
+
+    #[inline(always)]
+    pub fn source_hash(&self) -> u64 {
+        address_hash(self.source)
     }
 
     #[inline(always)]

@@ -1,4 +1,4 @@
-//! The table of the sources that have answered a challenge.
+//! The table of the sources that have answered a challenge or completed a handshake.
 //!
 //! Any live host answers a challenge, even if the SYN was forged. A source is therefore trusted only once it has also repeated its SYN.
 
@@ -43,7 +43,7 @@ impl Trust {
         self.has_answered() && self.identity & CONFIRMED != 0
     }
 
-    /// Notes an answer, or with `is_confirmed` the SYN that follows it.
+    /// Notes an answer, or with `is_confirmed` the SYN that follows it or a completed handshake.
     #[inline(always)]
     pub fn store(self, is_confirmed: bool) {
         let identity = (self.tag as u64) << 32 | now() as u64 | is_confirmed as u64;

@@ -1,8 +1,10 @@
 //! Exempts packets from a mitigation's Drop rules: those of wanted flows, those that a backend must judge, and a trickle of the others.
+//! A rule with the retry test also spares the sources that the node has served, as the node's own rule does.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, entry_flags, flow_request};
 
+use crate::flow_table::served::find_served;
 use crate::flow_table::wanted::is_wanted;
 use crate::maps::TRICKLE;
 use crate::packet::Packet;
@@ -25,6 +27,9 @@ pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32
         return 1;
     }
     if is_wanted(packet, needs_flow * flow_request::OR_FORWARDED) {
+        return 1;
+    }
+    if flags & entry_flags::UNKNOWN as u32 != 0 && find_served(packet) != 0 {
         return 1;
     }
     let is_trickle = was_chosen() && trickles(filter);

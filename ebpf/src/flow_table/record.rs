@@ -6,17 +6,19 @@ use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use sluice_abi::defence_word::RECORDED_INTERFACES;
 use sluice_abi::flow_state::{
-    ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, NO_SUCH_NAME, REJECTED, SENT,
+    ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, HALF_OPEN, NO_SUCH_NAME, REJECTED, SENT,
 };
 use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, FlowKey, REJECTION_REPLACES, kind};
 
+use super::handshake::note_syn_ack;
 use super::lookup::is_ruled_out;
+use super::served::note_served;
 use super::summarise::summarise;
 use super::{Bucket, Flow, now, remote_end};
 use crate::barrier::computed;
 use crate::constants::enabled;
 use crate::established::icmp_error;
-use crate::frame::{Access, Context, Frame};
+use crate::frame::{Access, Context, Frame, OFFSET_MASK};
 use crate::maps::DEFENCE;
 use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 use crate::parse::{Ipv4, Ipv6, parse};
@@ -43,8 +45,8 @@ pub fn sluice_record(context: TcContext) -> i32 {
         record_forwarded(context);
     }
     match plain(Frame::new(context).by(Access::FirstBuffer)) {
-        Some((flow, state)) => record(flow, state),
-        None => _ = record_parsed(context),
+        Some((flow, state)) if state != ACKNOWLEDGED => record(flow, state),
+        _ => _ = record_parsed(context),
     }
     CONTINUE
 }
@@ -65,7 +67,8 @@ pub extern "C" fn record_forwarded(context: *mut Context) -> u32 {
         return 0;
     };
     let flow = Flow::incoming(packet);
-    refresh_flow(flow, flow.keys(), now(), FORWARDED);
+    let is_syn = packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == SYN;
+    refresh_flow(flow, flow.keys(), now(), FORWARDED | is_syn as u64 * HALF_OPEN);
     1
 }
 
@@ -125,13 +128,20 @@ fn state_of_segment(flags: u32) -> u64 {
     }
 }
 
-/// Records any other packet. The result is unused.
+/// Records a SYN-ACK or any other packet. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
     let mut place = MaybeUninit::uninit();
     let Some(packet) = read(context, &mut place) else { return 0 };
     if let Some((flow, state)) = parsed(Frame::new(context), packet) {
+        let sequence =
+            || Frame::new(context).by(Access::Helper).read((packet.transport as usize + 4) & OFFSET_MASK);
+        if state == ACKNOWLEDGED
+            && let Some(sequence) = sequence()
+        {
+            note_syn_ack(flow, sequence);
+        }
         record(flow, state);
     }
     1
@@ -159,20 +169,25 @@ fn parsed(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
 #[inline(always)]
 fn record(flow: Flow, state: u64) {
     let (keys @ [_, peer], now) = (flow.keys(), now());
-    refresh_flow(flow, keys, now, state);
+    let was_stale = refresh_flow(flow, keys, now, state);
     if flow.protocol == protocol::UDP && state & !NO_SUCH_NAME == SENT {
         refresh(peer.peer_bucket(), FlowEntry::new(peer, (flow.ports >> 16) as u16, now, SENT));
+        if was_stale {
+            computed(note_served(peer.bits(), flow.ports).into());
+        }
     }
 }
 
-/// Updates the remote end only together with the flow's own entry, so a busy flow pays for it once per second.
+/// Updates the remote end only together with the flow's own entry, so a busy flow pays for it once per second. Returns
+/// whether it did.
 #[inline(always)]
-fn refresh_flow(flow: Flow, [key, peer]: [FlowKey; 2], now: u64, state: u64) {
+fn refresh_flow(flow: Flow, [key, peer]: [FlowKey; 2], now: u64, state: u64) -> bool {
     let was_stale = refresh(key.flow_bucket(), FlowEntry::new(key, flow.ports as u16, now, state));
     if was_stale && enabled(Feature::RemoteEnds) {
         let end = remote_end(peer, flow.protocol, flow.ports);
         update_flow(end.flow_bucket(), FlowEntry::new(end, flow.ports as u16, now, state).0);
     }
+    was_stale
 }
 
 /// Returns whether the entry needed an update. Most packets belong to a flow that has already been recorded in this second.

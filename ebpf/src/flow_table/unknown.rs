@@ -4,11 +4,11 @@ use sluice_abi::defence_result::{KNOWN, UNDECIDED};
 use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED, TCP_FLAGS_SHIFT};
 use sluice_abi::{FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
-use super::Flow;
 use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
+use super::{Flow, served};
 use crate::barrier::computed;
-use crate::constants::may_test_connection;
+use crate::constants::{may_test_connection, sparing_entries};
 use crate::hash::mix;
 use crate::maps::DEFENCE;
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
@@ -79,13 +79,17 @@ pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u3
     match live_peer(peer, request) {
         Some(peer) if covers(peer, ports, request) => KNOWN,
         _ if request & ADMITS_RETRIES == 0 => defence_result::UNKNOWN,
+        // A mitigation spares the sources that the node has served.
+        None if sparing_entries() != 0 && attempt.service.is_udp() && served::find(peer.bits()) != 0 => {
+            UNDECIDED
+        }
         None if attempt.is_dropped_at_once() => defence_result::UNKNOWN,
         _ => UNDECIDED,
     }
 }
 
 #[inline(always)]
-pub(super) fn attempt_of(packet: &Packet) -> Attempt {
+pub fn attempt_of(packet: &Packet) -> Attempt {
     let port = if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later() {
         packet.destination_port
     } else {

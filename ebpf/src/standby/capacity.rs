@@ -1,6 +1,8 @@
 //! Limits the new flows of a service. `docs/design/standby.md` explains the ranks.
 
-use sluice_abi::{ArmedRule, Counted, Feature, MAX_ARMED, NO_SLOT, UNITS_PER_NS, flow_rank, kind};
+use sluice_abi::{
+    ARMED_BUCKETS, Counted, Feature, MAX_ARMED, NO_SLOT, UNITS_PER_NS, armed_flags, flow_rank, kind, proof,
+};
 
 use super::{find_armed, is_exempt, rule};
 use crate::balance::forwarded::note_forwarding;
@@ -9,8 +11,9 @@ use crate::clock::jiffies_ns;
 use crate::constants::enabled;
 use crate::count::count_live;
 use crate::flow_table::newcomer::{is_new_flow, rank_new_flow};
+use crate::flow_table::served::is_regular;
 use crate::hash::{mix, sum_of_words};
-use crate::maps::ARMED_TOKENS;
+use crate::maps::{ARMED_TOKENS, PROOFS};
 use crate::packet::Packet;
 use crate::packet::connection::TRICKLED;
 use crate::source_bucket::{SECOND, SourceBucket};
@@ -41,7 +44,8 @@ pub extern "C" fn limit_new_flows(packet: *mut Packet) -> u32 {
     if !is_new_flow(packet) || is_exempt(packet, number) != 0 {
         return NO_SLOT;
     }
-    if admits_new_flow(packet, number, rank_new_flow(packet)) != 0 {
+    let rank = if is_regular(packet, rule.flags) { flow_rank::KNOWN } else { rank_new_flow(packet) };
+    if admits_new_flow(packet, number, rank) != 0 {
         return NO_SLOT;
     }
     count_live(rule.slot, Counted::Drop, packet.length);
@@ -55,7 +59,7 @@ pub extern "C" fn admits_new_flow(packet: *const Packet, number: u32, rank: u32)
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     let Some(rule) = rule(number) else { return 0 };
-    let Some(source) = source_bucket(packet, rule) else { return 0 };
+    let Some(source) = source_bucket(packet) else { return 0 };
     // A flow costs its source less as its debt grows, so the debt settles at a level that grows with the source's rate.
     let (debt, least) = (source.debt(), rule.ceiling_interval as u64);
     let source_cost = least + (rule.share_interval as u64 - least) * (SECOND - debt) / SECOND;
@@ -63,11 +67,15 @@ pub extern "C" fn admits_new_flow(packet: *const Packet, number: u32, rank: u32)
         return 0;
     }
     let cost = rule.interval as u64;
+    let buckets = match rule.flags & armed_flags::LISTED_SERVICES {
+        0 => 2 * number,
+        _ => proof::SERVICES + 2 * (service(packet) as u32 % proof::SERVICE_SLOTS),
+    };
     let is_reserved =
-        rank == flow_rank::RETRY && debt == 0 && take_flow(2 * number, STEP, RESERVED_FOR_RETRIES * cost);
+        rank == flow_rank::RETRY && debt == 0 && take_flow(buckets, STEP, RESERVED_FOR_RETRIES * cost);
     let steps = if is_reserved { flow_rank::KNOWN + 1 } else { rank };
     // Of the busy sources, the one with the lowest rate gets in first.
-    if !take_flow(2 * number + 1, steps as u64 * STEP * (SECOND - debt) / SECOND, cost) {
+    if !take_flow(buckets + 1, steps as u64 * STEP * (SECOND - debt) / SECOND, cost) {
         return 0;
     }
     source.charge(source_cost);
@@ -75,15 +83,25 @@ pub extern "C" fn admits_new_flow(packet: *const Packet, number: u32, rank: u32)
 }
 
 #[inline(always)]
-fn source_bucket(packet: &Packet, rule: &ArmedRule) -> Option<SourceBucket> {
+fn source_bucket(packet: &Packet) -> Option<SourceBucket> {
     let [high, low] = packet.source;
     let source = sum_of_words([high, if packet.is_v6() { 0 } else { low }]);
-    SourceBucket::of_client(mix(mix(source >> 32, source), rule.signature ^ rule.destination[1]))
+    SourceBucket::of_client(mix(mix(source >> 32, source), service(packet)))
 }
 
+/// Returns a hash in which the ports of one address are neighbours, so that they share no bucket.
+#[inline(always)]
+fn service(packet: &Packet) -> u64 {
+    let [high, low] = packet.destination;
+    mix(mix(high, packet.protocol.into()), low).wrapping_add(packet.destination_port.into())
+}
+
+/// `bucket` is a rule's own, or else a word of `PROOFS`.
 #[inline(always)]
 fn take_flow(bucket: u32, depth: u64, cost: u64) -> bool {
-    ARMED_TOKENS.get_ptr_mut(bucket).is_some_and(|bucket| {
+    let word =
+        if bucket < ARMED_BUCKETS { ARMED_TOKENS.get_ptr_mut(bucket) } else { PROOFS.get_ptr_mut(bucket) };
+    word.is_some_and(|bucket| {
         take::<2>(bucket, (depth + cost) * UNITS_PER_NS, cost * UNITS_PER_NS, jiffies_ns() * UNITS_PER_NS)
     })
 }

@@ -31,6 +31,12 @@ pub fn was_chosen() -> bool {
     was_below(threshold())
 }
 
+/// Whether the agent gets the packet's sample even if the packet is dropped.
+#[inline(always)]
+pub fn is_sampled_if_dropped() -> bool {
+    was_below(threshold() >> (threshold() & SamplingRate::THINNING))
+}
+
 #[inline(always)]
 fn was_below(threshold: u64) -> bool {
     STATISTICS

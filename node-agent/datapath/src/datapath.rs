@@ -122,6 +122,7 @@ pub struct Datapath {
     /// See [`Datapath::set_traffic_watched`].
     is_traffic_watched: bool,
     is_paused: bool,
+    defence_warnings: Vec<(String, crate::error::Problem)>,
     armed: std::sync::Mutex<standby::WantedRules>,
 }
 
@@ -186,6 +187,7 @@ impl Datapath {
             armed: Default::default(),
             is_traffic_watched: false,
             is_paused: false,
+            defence_warnings: Vec::new(),
         })
     }
 

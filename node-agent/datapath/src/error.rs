@@ -61,6 +61,12 @@ pub mod reason {
     pub const NO_FLOW_EVIDENCE: &str = "NoFlowEvidence";
     /// A warning: the filter's `connection` identifies flows by their remote end alone.
     pub const COARSE_FLOW_MATCHING: &str = "CoarseFlowMatching";
+    /// A warning: clients connect, but their answers to the challenges do not arrive.
+    pub const CHALLENGE_UNANSWERED: &str = "ChallengeUnanswered";
+    /// A warning: a SYN flood passes, because it shares its address with clients.
+    pub const SOURCES_TRANSLATED: &str = "SourcesTranslated";
+    /// A warning: a flood of DNS queries is not truncated, because resolvers cannot come back over TCP.
+    pub const DNS_TCP_UNREACHABLE: &str = "DnsTcpUnreachable";
     /// A warning: the filter runs on a bridge, and does not see the frames that the bridge forwards.
     pub const GUESTS_NOT_COVERED: &str = "GuestsNotCovered";
     /// The attach waits for the node's turn to reset its link.
@@ -331,6 +337,9 @@ mod tests {
             reason::MARK_NOT_POSSIBLE,
             reason::NO_FLOW_EVIDENCE,
             reason::PAUSED,
+            reason::CHALLENGE_UNANSWERED,
+            reason::SOURCES_TRANSLATED,
+            reason::DNS_TCP_UNREACHABLE,
         ] {
             assert!(page.contains(&format!("| `…{reason}: ")), "{reason} has no row there");
         }

@@ -186,9 +186,14 @@ impl FlowRecorders {
 impl Recorder {
     fn load(root: &Path, seed: u64, records_remote_ends: bool) -> Result<Recorder> {
         let (table, words) = (open_shared(root, SharedMap::Flows)?, open_shared(root, SharedMap::Defence)?);
-        let summary = open_shared(root, SharedMap::FlowSummary)?;
-        let maps =
-            [(SharedMap::Flows, &table), (SharedMap::FlowSummary, &summary), (SharedMap::Defence, &words)];
+        let (summary, proofs) =
+            (open_shared(root, SharedMap::FlowSummary)?, open_shared(root, SharedMap::Proofs)?);
+        let maps = [
+            (SharedMap::Flows, &table),
+            (SharedMap::FlowSummary, &summary),
+            (SharedMap::Defence, &words),
+            (SharedMap::Proofs, &proofs),
+        ];
         let maps = maps.map(|(map, opened)| (map.name(), opened.as_fd()));
         let node_features = u64::from(records_remote_ends) * Feature::RemoteEnds.bits();
         let load = |name| load_flow_program(name, &maps, &Config { node_features, ..node_config(seed) });

@@ -252,5 +252,7 @@ fn standby_rule(armed: &Armed, settings: &Standby) -> StandbyRule {
         source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),
         spared: armed.spared.iter().copied().collect(),
         listed: armed.banned.iter().map(|source| (*source, 0)).collect(),
+        began: Instant::now(),
+        passed_lengths: 0..0,
     }
 }

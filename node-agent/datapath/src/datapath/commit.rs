@@ -136,6 +136,7 @@ impl Datapath {
             self.evidence(plan, &self.interfaces).warn(plan, &mut policies);
         }
         self.warn_if_paused(&mut policies);
+        self.warn_of_defences(&mut policies);
         self.keep_running(members)?;
         self.update_capture_coverage();
         self.free_slots(&staged.owners, &staged.limiting)?;

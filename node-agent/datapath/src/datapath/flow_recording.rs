@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use sluice_abi::{ESTABLISHED_ENTRY, Entry, Reaction, SampledFlow, entry_flags};
+use sluice_abi::{ESTABLISHED_ENTRY, Entry, EntryAction, Reaction, SampledFlow, entry_flags};
 use sluice_plan::{FilterPart, Hook, NodePlan};
 
 use super::drift::is_there;
@@ -48,8 +48,11 @@ impl Datapath {
     }
 
     fn interfaces_matching_connections(&self) -> Vec<u32> {
+        // A challenge needs the node's SYN-ACKs, to recognise completed handshakes.
+        let needs_recorder =
+            |entry: &Entry| reads_flows(entry) || entry.action == EntryAction::Challenge as u8;
         let parts: Vec<_> =
-            self.current.iter().flat_map(|current| parts_with(&current.plan, reads_flows)).collect();
+            self.current.iter().flat_map(|current| parts_with(&current.plan, needs_recorder)).collect();
         let is_selected =
             |interface: &&LocalInterface| parts.iter().any(|part| selects(&part.interfaces, interface));
         self.interfaces.iter().filter(is_selected).map(|interface| interface.ifindex).collect()

@@ -2,17 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::PoisonError;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use sluice_abi::{ArmedRule, SharedMap, armed_action, kind, packet_signature};
+use sluice_abi::proof::Served;
+use sluice_abi::{ArmedRule, SharedMap, armed_action, armed_flags, kind, packet_signature};
 use sluice_plan::{NodePlan, StandbyDefence};
 
 use super::Datapath;
 use crate::armed::{ArmedMaps, KernelRule, halves, interface_bits, widened};
-use crate::error::{Context, Result};
+use crate::bpf::LinkMode;
+use crate::error::{Context, Problem, Result};
+use crate::load::node_config;
+use crate::outcome::PolicyOutcome;
+use crate::proofs::Proofs;
 use crate::replies::ReplyLimits;
 use crate::select::selects;
 use crate::sets;
@@ -37,7 +43,7 @@ pub struct StandbyRule {
     /// One of `sluice_abi::armed_action`, and bits of `sluice_abi::armed_flags`.
     pub action: u32,
     pub flags: u32,
-    /// The packets per second that a limit or a capacity passes.
+    /// The packets per second that a limit or a capacity passes, or that regulars may send.
     pub limit: u64,
     /// For a capacity, the rate above which one source yields to the others, and the most that it can get.
     pub source_share: u64,
@@ -46,6 +52,10 @@ pub struct StandbyRule {
     pub spared: Vec<IpAddr>,
     /// The addresses and ports of a rule with one of the flags `LISTED_*`.
     pub listed: Vec<(IpAddr, u16)>,
+    /// When the flood began. The sources that the node has served earlier are regulars.
+    pub began: Instant,
+    /// The lengths of the IP packets that pass a rule with `SPARES_REGULARS`.
+    pub passed_lengths: Range<u16>,
 }
 
 /// The defences and the rules of a traffic check, which share one table.
@@ -80,6 +90,29 @@ impl Datapath {
         ReplyLimits(self.pinned.replies.as_fd())
     }
 
+    /// Returns `None` until a program can challenge.
+    pub fn proofs(&self) -> Option<Proofs> {
+        let (trusted, words) =
+            (self.pinned.on_demand(SharedMap::Trusted)?, self.pinned.on_demand(SharedMap::Proofs)?);
+        Some(Proofs { words, trusted, multipliers: node_config(self.state.limit_seed).multipliers })
+    }
+
+    /// Sets warnings about defences, each with its policy's uid. They appear when the plan is next applied. Returns whether they changed.
+    pub fn set_defence_warnings(&mut self, warnings: Vec<(String, Problem)>) -> bool {
+        std::mem::replace(&mut self.defence_warnings, warnings) != self.defence_warnings
+    }
+
+    pub(super) fn warn_of_defences(&self, policies: &mut [PolicyOutcome]) {
+        for outcome in policies {
+            let own = self.defence_warnings.iter().filter(|(uid, _)| *uid == outcome.policy.uid);
+            outcome.notes.extend(own.map(|(_, warning)| warning.clone()));
+        }
+    }
+
+    fn has_generic_link(&self) -> bool {
+        self.links.values().any(|link| link.mode() == LinkMode::Generic)
+    }
+
     /// Whether the address is one of the node's own, and no VIP.
     pub fn is_local(&self, address: IpAddr) -> bool {
         self.node_maps.site.addresses.contains(&address)
@@ -109,6 +142,15 @@ impl Datapath {
         let interval = |per_second: u64| (1_000_000_000 / per_second.max(1)) as u32;
         let exemptions =
             standby.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
+        let (share_interval, ceiling_interval) = match rule.action {
+            armed_action::CAPACITY => {
+                (interval(rule.source_share), interval(rule.source_ceiling.max(rule.source_share)))
+            }
+            _ => (rule.passed_lengths.start.into(), rule.passed_lengths.end.into()),
+        };
+        let age = rule.began.elapsed().min(Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT));
+        let began = (since_boot().ok()?.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
+        let generic = if self.has_generic_link() { armed_flags::GENERIC } else { 0 };
         Some(KernelRule {
             rule: ArmedRule {
                 destination: halves(address),
@@ -121,11 +163,11 @@ impl Datapath {
                     .iter()
                     .try_fold(0, |bits, name| Some(bits | set_bit(name)?))?,
                 interval: interval(rule.limit),
-                share_interval: interval(rule.source_share),
-                ceiling_interval: interval(rule.source_ceiling.max(rule.source_share)),
+                share_interval,
+                ceiling_interval,
                 slot: self.state.slots.get(&counter)?,
                 action: rule.action,
-                flags: rule.flags,
+                flags: rule.flags | generic | began << armed_flags::BEGAN_SHIFT,
             },
             exemptions: exemptions.filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).collect(),
             listed: rule.listed.clone(),

@@ -14,6 +14,7 @@ use sluice_plan::protocol::{TCP, UDP};
 use crate::bpf;
 use crate::load::node_config;
 use crate::packet_socket::PacketSocket;
+use crate::proofs::{address_hash, mix};
 
 /// A new recorder needs more than a second to add the remote ends of busy flows.
 const START_DELAY: Duration = Duration::from_millis(1_500);
@@ -134,15 +135,7 @@ impl Table {
 
     /// Repeats `remote_end` of `ebpf/src/flow_table.rs`.
     fn key(&self, end: &RemoteEnd) -> FlowKey {
-        let mix = |hash: u64, word: u64| {
-            let mixed = (hash ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
-            mixed ^ mixed >> 32
-        };
-        let words = [96, 64, 32, 0].map(|shift| u64::from((end.address >> shift) as u32));
-        let products =
-            words.iter().zip(self.multipliers).map(|(word, multiplier)| word.wrapping_mul(multiplier));
-        let sum = products.fold(0, u64::wrapping_add);
-        let peer = FlowKey::from_hash(mix(sum >> 32, sum));
+        let peer = FlowKey::from_hash(address_hash(end.address, self.multipliers));
         FlowKey::from_hash(mix(peer.bits(), u64::from(end.protocol) << 56 | u64::from(end.port) << 40))
     }
 }

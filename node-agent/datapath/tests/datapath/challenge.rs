@@ -276,3 +276,13 @@ fn a_host_that_only_resets_forged_connections_is_not_trusted() {
         );
     });
 }
+
+#[test]
+fn a_retransmission_passes_from_another_address_of_a_nat() {
+    with_challenge(|run| {
+        let syn = |source| run(&V4 { source, ..V4 }.frame(&segment(40_000, SYN, 1))).0;
+        assert_eq!(syn("100.96.0.1"), XdpAction::Tx);
+        std::thread::sleep(Duration::from_secs(1));
+        assert_eq!([syn("198.18.0.1"), syn("100.97.0.2")], [XdpAction::Tx, XdpAction::Pass]);
+    });
+}

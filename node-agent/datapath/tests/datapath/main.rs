@@ -28,6 +28,7 @@ mod modes;
 mod pins;
 mod pipeline;
 mod plans;
+mod proofs;
 mod replace;
 mod root;
 mod sampling;

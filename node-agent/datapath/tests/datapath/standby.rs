@@ -15,11 +15,11 @@ use crate::plans::{compile, filter, protection, rule};
 use crate::traffic::{Wire, passes, udp_from};
 use crate::world::{self, World};
 
-const NODE: [u8; 4] = [198, 51, 100, 1];
-const STRANGER: [u8; 4] = [192, 0, 2, 1];
+pub const NODE: [u8; 4] = [198, 51, 100, 1];
+pub const STRANGER: [u8; 4] = [192, 0, 2, 1];
 
 /// Returns a node that exempts 192.0.2.16/28 and a set with 192.0.2.32/28, and a rule for UDP port 9.
-fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
+pub fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
     let mut protection = protection(&["eth0"]);
     let uid = protection.object.uid.clone();
     protection.standby = Some(Box::new(Standby {
@@ -51,11 +51,13 @@ fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
         source_ceiling: 1,
         spared: vec![Ipv4Addr::new(192, 0, 2, 2).into()],
         listed: Vec::new(),
+        began: Instant::now(),
+        passed_lengths: 0..0,
     };
     (datapath, rule)
 }
 
-fn arrives(source: [u8; 4], destination: [u8; 4], port: u16) -> bool {
+pub fn arrives(source: [u8; 4], destination: [u8; 4], port: u16) -> bool {
     passes("eth0", &udp_from(source, destination, port, b"incoming"))
 }
 
@@ -196,5 +198,32 @@ fn sockets_and_translated_flows_are_receivers() {
         }
         server.recv(&mut [0; 8]).unwrap();
         assert_eq!([7, 10, 11].map(is_translated), [true, false, false]);
+    });
+}
+
+#[test]
+fn a_ban_leaves_other_sources_to_the_other_rules() {
+    world::run(|world| {
+        let (datapath, rule) = node(world, &[]);
+        let limit = StandbyRule { action: armed_action::LIMIT, ..rule.clone() };
+        let ban =
+            StandbyRule { flags: armed_flags::LISTED_SOURCES, listed: vec![(STRANGER.into(), 0)], ..rule };
+        datapath.arm(&[ban, limit], &BTreeSet::new()).unwrap();
+        assert_eq!([1, 3, 3].map(|host| arrives([192, 0, 2, host], NODE, 9)), [false, true, false]);
+    });
+}
+
+#[test]
+fn each_service_of_a_shared_rule_has_its_own_capacity() {
+    world::run(|world| {
+        let (datapath, rule) = node(world, &[]);
+        let (action, flags) = (armed_action::CAPACITY, armed_flags::LISTED_SERVICES);
+        let listed = (100..300).map(|port| (NODE.into(), port)).collect();
+        datapath
+            .arm(&[StandbyRule { action, flags, listed, destination_port: None, ..rule }], &BTreeSet::new())
+            .unwrap();
+        for port in [100, 101, 299, 300] {
+            assert_eq!([3, 4].map(|host| arrives([192, 0, 2, host], NODE, port)), [true, port == 300]);
+        }
     });
 }

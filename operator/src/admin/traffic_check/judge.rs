@@ -175,7 +175,7 @@ impl Subject<'_> {
         failed(
             "challenge",
             message,
-            "let firewalls pass the reset that answers a challenge, or each connection waits during a SYN flood",
+            "let firewalls pass the reset that answers a challenge, or each new client waits during a SYN flood",
         )
     }
 }

@@ -3,12 +3,13 @@
 use std::mem::offset_of;
 
 use sluice_abi::{
-    Counted, DEFER, ImageHeader, Stage, VIP_FILTER_MULTIPLIER, VIP_FILTER_SHIFT, handover, sample_origin,
+    Counted, DEFER, ImageHeader, SharedMap, Stage, VIP_FILTER_MULTIPLIER, VIP_FILTER_SHIFT, handover,
+    sample_origin,
 };
 
 use super::emitter::Emitter;
 use super::registers::{CONTEXT, FRAME, LENGTH, SPARE};
-use super::shape::Shape;
+use super::shape::{Shape, Transport};
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Relation::*};
 use crate::load::entry::HANDOVER;
@@ -25,6 +26,9 @@ pub fn leave_filters(emitter: &mut Emitter, shape: Shape) {
     emitter.jump_if_test_run(exits.report);
     if emitter.stages.has_standby {
         emitter.jump_if_armed(exits.defer_passed);
+    }
+    if emitter.stages.defers_handshakes() && shape.transport == Transport::Tcp {
+        defer_handshake(emitter, shape);
     }
     if emitter.stages.balances {
         emitter.look_up(emitter.symbols.image, 0, exits.pass);
@@ -50,6 +54,21 @@ pub fn leave_filters(emitter: &mut Emitter, shape: Shape) {
         );
     }
     emitter.code.jump(exits.pass);
+}
+
+/// Defers a segment whose acknowledgment number the node expects. This is `syn_ack_index` and `expected_ack` of `sluice_abi::proof`.
+fn defer_handshake(emitter: &mut Emitter, shape: Shape) {
+    let (code, ack) = (&mut emitter.code, shape.transport() + 8);
+    let other = code.label();
+    code.load(2, 1, FRAME, ack);
+    code.store(4, STACK, emitter.stack.key, Register(1));
+    code.load_map(1, emitter.symbols.map(SharedMap::Proofs));
+    code.look_up(emitter.stack.key, other);
+    code.load(4, 1, FRAME, ack);
+    code.compute32(op::OR, 1, Constant(1));
+    code.load(4, 2, 0, 0);
+    code.jump_if(Condition(1, Equal, Register(2)), emitter.exits.defer_passed);
+    code.bind(other);
 }
 
 /// Emits the code of all exits. It falls through into the pipeline.

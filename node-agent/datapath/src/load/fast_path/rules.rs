@@ -285,7 +285,7 @@ impl<'a> RuleWriter<'a, '_> {
     fn decide(&mut self, entry: u16, counter: u32) {
         let Emitter { code, stack, stages, .. } = &mut *self.emitter;
         code.store(4, STACK, stack.counter, Constant(counter));
-        if (stages.balances || stages.has_standby) && stages.resumes {
+        if (stages.balances || stages.defers_handshakes()) && stages.resumes {
             code.store(2, STACK, stack.entry, Constant(entry.into()));
         }
     }

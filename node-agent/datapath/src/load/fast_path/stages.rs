@@ -37,6 +37,11 @@ pub struct Stages {
 }
 
 impl Stages {
+    /// Whether the ACKs that complete a handshake defer once the rules have passed them, because they earn their source trust.
+    pub fn defers_handshakes(&self) -> bool {
+        self.has_standby || self.defers_resets
+    }
+
     /// Returns `None` if the program must not have a fast path.
     pub fn of(config: &Config) -> Option<Stages> {
         let mut stages = Stages { has_counter_shards: config.has_counter_shards != 0, ..Stages::default() };

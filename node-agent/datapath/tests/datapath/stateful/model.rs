@@ -38,7 +38,7 @@ reasons!(
     Answered, Doubtful, Trusted
 );
 
-/// The owner of an attempt: an address at a UDP port, a TCP flow, or an address with a port and a SYN's sequence number.
+/// The owner of an attempt: an address at a UDP port, a TCP flow, or a network with a port and a SYN's sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Sender(IpAddr, u16, Option<u16>, Option<u32>);
 
@@ -105,7 +105,9 @@ impl Model {
         if period.is_none_or(|period| self.now >> COOKIE_PERIOD > period + 1) {
             return self.receive(Packet { kind: Kind::Reset(0), ..syn });
         }
-        self.answers.insert(syn.remote, (self.now >> SECOND, self.trust(syn.remote) == Some(true)));
+        if self.trust(syn.remote) != Some(true) {
+            self.answers.insert(syn.remote, (self.now >> SECOND, false));
+        }
         self.because(Reason::Answered, XdpAction::Drop)
     }
 
@@ -154,7 +156,10 @@ impl Model {
             {
                 self.because(Reason::OfPeer, false)
             }
-            Rule::DropUnknown => !self.passes_retry_test(packet, false),
+            Rule::DropUnknown => {
+                let is_regular = self.policy.is_mitigation && self.flows.is_of_regular(packet, second);
+                !self.passes_retry_test(packet, false) && !is_regular
+            }
         }
     }
 
@@ -260,7 +265,11 @@ impl Model {
 fn sender(packet: Packet, is_challenged: bool) -> Sender {
     match packet.kind {
         Kind::Datagram => Sender(packet.remote, packet.port, None, None),
-        Kind::Syn(sequence) if is_challenged => Sender(packet.remote, packet.port, None, Some(sequence)),
+        Kind::Syn(sequence) if is_challenged => {
+            let network =
+                IpNet::new(packet.remote, if packet.remote.is_ipv4() { 8 } else { 32 }).unwrap().network();
+            Sender(network, packet.port, None, Some(sequence))
+        }
         _ => Sender(packet.remote, packet.port, Some(packet.remote_port), None),
     }
 }

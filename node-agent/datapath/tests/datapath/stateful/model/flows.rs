@@ -57,6 +57,12 @@ impl Flows {
         true
     }
 
+    /// The node remembers a served address for 70 minutes.
+    pub fn is_of_regular(&self, packet: Packet, second: u64) -> bool {
+        packet.kind == Kind::Datagram
+            && self.peers.get(&packet.remote).is_some_and(|(entry, _)| second - entry.second < 3_911)
+    }
+
     pub fn is_of_peer(&self, packet: Packet, second: u64) -> bool {
         packet.kind == Kind::Datagram
             && self.peers.get(&packet.remote).is_some_and(|(entry, _)| entry.remaining(second) > 0)

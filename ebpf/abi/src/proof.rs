@@ -1,0 +1,128 @@
+//! The map `PROOFS`, an array of words that says whom the node has served. `docs/design/defences.md` explains its use.
+//!
+//! Several small tables share it, because a program can use only 64 maps. Each constant is the index of a table's first word.
+
+/// The node's open SYN-ACKs, by [`syn_ack_index`]. The low half of a word is an [`expected_ack`], and the high half a hash of the client.
+pub const SYN_ACKS: u32 = 0;
+/// When the node last sent from each UDP port, in nanoseconds of CLOCK_MONOTONIC. A busy flow updates it once per second.
+pub const UDP_PORTS: u32 = SYN_ACKS + (1 << 16);
+/// When a client last proved its address at TCP port 53, by the last byte of the node's address.
+pub const DNS_HANDSHAKES: u32 = UDP_PORTS + (1 << 16);
+/// Hashes of the sources that got in by a retransmission, without an answer to their challenge.
+pub const WAITED: u32 = DNS_HANDSHAKES + 256;
+pub const WAITED_SLOTS: u32 = 1 << 12;
+/// How many of them have completed a handshake since any source answered a challenge. The next word has the time of the last.
+pub const UNANSWERED: u32 = WAITED + WAITED_SLOTS;
+/// Two token buckets for each service of a rule with `LISTED_SERVICES`.
+pub const SERVICES: u32 = UNANSWERED + 8;
+pub const SERVICE_SLOTS: u32 = 1 << 15;
+/// The addresses to which the node has sent UDP, each as a [`Served`].
+pub const SERVED: u32 = SERVICES + 2 * SERVICE_SLOTS;
+pub const SERVED_WAYS: u32 = 4;
+const SERVED_BUCKETS: u32 = 1 << 17;
+/// They take 5.5 MiB.
+pub const WORDS: u32 = SERVED + SERVED_WAYS * SERVED_BUCKETS;
+
+/// `ack` is an acknowledgment number in network byte order. The generated fast path repeats this function and the next.
+#[inline(always)]
+pub const fn syn_ack_index(ack: u32) -> u32 {
+    SYN_ACKS + (ack & 0xffff)
+}
+
+/// The index has the lowest bit, so that bit can tell an entry from an empty word.
+#[inline(always)]
+pub const fn expected_ack(ack: u32) -> u32 {
+    ack | 1
+}
+
+/// A tag of an address, and the times of the first and the last datagram to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Served(pub u64);
+
+impl Served {
+    /// Times are in units of 2^28 ns of CLOCK_MONOTONIC. They wrap after 78 hours.
+    pub const TIME_SHIFT: u32 = 28;
+    const TIME: u64 = (1 << 20) - 1;
+    /// An hour and ten minutes.
+    const LIFETIME: u64 = 15_646;
+    /// The first time of an entry is never older than twice this, and the start of a flood must not be older than this.
+    pub const MAX_FLOOD: u64 = 1 << 17;
+    /// The answers to a flood replace each other, because an entry of at most this age is replaced before an older one.
+    const YOUNG: u64 = 64;
+
+    /// Returns the index of the first of the address's words. `peer` has the bits of its `FlowKey`.
+    #[inline(always)]
+    pub const fn index(peer: u64) -> u32 {
+        SERVED + (peer >> 23) as u32 % SERVED_BUCKETS * SERVED_WAYS
+    }
+
+    #[inline(always)]
+    pub const fn is_of(self, peer: u64, now: u64) -> bool {
+        self.0 >> 41 == peer << 41 >> 41 && self.idle(now) < Served::LIFETIME
+    }
+
+    /// Whether the node first sent to the address before this time.
+    #[inline(always)]
+    pub const fn is_older_than(self, time: u64) -> bool {
+        time.wrapping_sub((self.0 >> 20) + 1) & Served::TIME < Served::TIME / 2
+    }
+
+    /// Ranks the words of a bucket. A datagram to `peer` overwrites the highest.
+    #[inline(always)]
+    pub const fn fitness(self, peer: u64, now: u64) -> u64 {
+        match self.idle(now) {
+            _ if self.is_of(peer, now) => Served::LIFETIME + 2,
+            idle if idle >= Served::LIFETIME || self.0 == 0 => Served::LIFETIME + 1,
+            _ if self.age(now) <= Served::YOUNG => Served::LIFETIME,
+            idle => idle,
+        }
+    }
+
+    /// Returns the word after a datagram to `peer`.
+    #[inline(always)]
+    #[must_use]
+    pub const fn after(self, peer: u64, now: u64) -> Served {
+        let age = if self.is_of(peer, now) { self.age(now) } else { 1 };
+        let first =
+            (now + 1).wrapping_sub(if age < 2 * Served::MAX_FLOOD { age } else { 2 * Served::MAX_FLOOD });
+        Served(peer << 41 | (first & Served::TIME) << 20 | now & Served::TIME)
+    }
+
+    /// This and the age count from one unit ahead, because another CPU may have read its clock later.
+    #[inline(always)]
+    const fn idle(self, now: u64) -> u64 {
+        (now + 1).wrapping_sub(self.0) & Served::TIME
+    }
+
+    #[inline(always)]
+    const fn age(self, now: u64) -> u64 {
+        (now + 1).wrapping_sub(self.0 >> 20) & Served::TIME
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Served;
+
+    const HOUR: u64 = 3_600_000_000_000 >> Served::TIME_SHIFT;
+
+    #[test]
+    fn an_hourly_client_stays_a_regular_for_weeks() {
+        let mut entry = Served(0).after(7, 0);
+        for now in (1..1_000).map(|hour| hour * HOUR) {
+            assert!(entry.is_of(7, now) && entry.is_older_than(now - 100) && !entry.is_of(7, now + HOUR));
+            entry = entry.after(7, now);
+        }
+    }
+
+    #[test]
+    fn the_answers_to_a_flood_replace_each_other_and_are_no_regulars() {
+        let mut bucket = [1, 2, 3, 4].map(|peer| Served(0).after(peer, peer));
+        for (peer, now) in (100..200).zip(1_000..) {
+            let word = bucket.iter_mut().max_by_key(|word| word.fitness(peer, now)).unwrap();
+            *word = word.after(peer, now);
+            assert!(!word.is_older_than(1_000));
+        }
+        assert!((2..=4).all(|peer| bucket[peer as usize - 1].is_of(peer, 1_100)));
+    }
+}

@@ -1,0 +1,150 @@
+//! Turns a DNS query into a truncated answer, which asks the resolver to come back over TCP. It is never longer than the query.
+
+use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
+use aya_ebpf::bindings::xdp_md;
+use sluice_abi::{Feature, REPLIES_PER_NETWORK, kind};
+
+use super::permit::take_permit;
+use super::reply::{address_sum, finish};
+use super::segment::Segment;
+use crate::barrier::{computed, opaque};
+use crate::constants::enabled;
+use crate::frame::{Access, Frame};
+use crate::packet::connection::MAY_BE_OFFLOADED;
+use crate::packet::{Packet, protocol};
+use crate::source_bucket::SourceBucket;
+use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
+
+pub const DNS_PORT: u32 = 53;
+/// Offsets from the UDP header.
+const FLAGS: usize = 10;
+const ADDITIONAL: usize = 18;
+const QUESTION: usize = 20;
+const MAX_NAME: usize = 255;
+const MAX_LABEL: u8 = 63;
+/// The name of an IPv6 address has 34. A query with more gets the retry test.
+const MAX_LABELS: usize = 48;
+/// The length of an OPT record without options, and its first three bytes: the root name and the type.
+const OPT: usize = 11;
+const OPT_START: u64 = 41;
+/// QR, AA and TC. The C library skips a server whose empty answer has neither AA nor RA.
+const TRUNCATED: u16 = 0x8600;
+/// RD and CD.
+const COPIED: u16 = 0x0110;
+
+/// Returns the offset behind the question, or 0 unless the packet is a standard query with one question.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn question_end(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let packet = unsafe { packet.as_ref() }.filter(|_| enabled(Feature::Standby));
+    packet.and_then(|packet| parse(Frame::new(context).by(Access::Helper), packet)).unwrap_or(0)
+}
+
+#[inline(always)]
+fn parse(frame: Frame, packet: &Packet) -> Option<u32> {
+    let (udp, ip_header) = (packet.transport as usize, if packet.is_v6() { 40 } else { 20 });
+    (packet.fragment == kind::WHOLE
+        && packet.malformed == 0
+        && packet.transport == packet.network + ip_header)
+        .then_some(())?;
+    // QR and the opcode are 0. There is one question, and no answer or authority record.
+    (u64::from_be(frame.read(udp + FLAGS)?) & 0xf800_ffff_ffff_ffff == 1 << 32).then_some(())?;
+    let mut at = udp + QUESTION;
+    for _ in 0..opaque(MAX_LABELS as u64) {
+        let length = frame.read::<u8>(at).filter(|length| *length <= MAX_LABEL)?;
+        at += 1 + length as usize;
+        if length == 0 {
+            return (at <= udp + QUESTION + MAX_NAME && at + 4 <= packet.end as usize)
+                .then_some(at as u32 + 4);
+        }
+    }
+    None
+}
+
+/// Returns 1 if the budgets of the source's network and of the node allow a reply, and charges them.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn may_truncate(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let has_room = Segment::of(packet).reply_bucket().is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>);
+    (has_room && take_permit(Frame::new(context).by(Access::Helper)).is_some()) as u32
+}
+
+/// Returns the verdict.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn send_truncated(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let packet = unsafe { packet.as_ref() }.filter(|_| enabled(Feature::Standby));
+    packet
+        .and_then(|packet| rewrite(Frame::new(context).by(Access::Helper), packet))
+        .map_or(XDP_DROP, |()| XDP_TX)
+}
+
+#[inline(always)]
+fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
+    let end = write_message(frame, packet, question_end(frame.context(), packet) as usize)?;
+    let (udp, length) = (packet.transport as usize, end - packet.transport);
+    let addresses = computed(address_sum(&Segment::of(packet)) + protocol::UDP as u64);
+    let pseudo_header = |length: u32| checksum(addresses + length as u64) ^ 0xffff;
+    let old = u32::from_be(frame.read(udp + 4)?);
+    let ports = (packet.destination_port << 16 | packet.source_port) as u64;
+    frame.write(udp, (ports << 32 | (length << 16 | pseudo_header(length)) as u64).to_be())?;
+    // The checksum field now has the sum of the pseudo-header, which is what a NIC with checksum offload expects.
+    if packet.connection & MAY_BE_OFFLOADED == 0 || old & 0xffff != pseudo_header(old >> 16) {
+        let sum = checksum_of(frame.context(), packet.transport, length) as u16;
+        frame.write(udp + 6, if sum == 0 { u16::MAX } else { sum })?;
+    }
+    let (network, from, to) = (packet.network as usize, packet.destination, packet.source);
+    if packet.is_v6() {
+        let [a, b, c, d] = [from[0], from[1], to[0], to[1]].map(u64::to_be);
+        frame.write(network, [ipv6_start(0, length, protocol::UDP), a, b, c, d])?;
+    } else {
+        let addresses = [from[1], to[1]].map(|low| (low as u32).to_be());
+        frame.write(
+            network,
+            ipv4((0x4500_0014 + length).to_be(), 0x4000u32.to_be(), protocol::UDP, addresses),
+        )?;
+    }
+    finish(frame, packet.length as i32 - end as i32)
+}
+
+/// Keeps the question, and an OPT record without its options. A resolver would otherwise conclude that the server lacks EDNS.
+/// Returns the offset behind the message.
+#[inline(always)]
+fn write_message(frame: Frame, packet: &Packet, question_end: usize) -> Option<u32> {
+    let udp = packet.transport as usize;
+    frame.write(udp + FLAGS, frame.read::<u16>(udp + FLAGS)? & COPIED.to_be() | TRUNCATED.to_be())?;
+    let has_record = frame.read::<u16>(udp + ADDITIONAL)? != 0 && question_end + OPT <= packet.end as usize;
+    let start = if has_record { u64::from_be(frame.read(question_end)?) } else { 0 };
+    let has_opt = start >> 40 == OPT_START;
+    frame.write(udp + ADDITIONAL, (has_opt as u16).to_be())?;
+    if !has_opt {
+        return Some(question_end as u32);
+    }
+    // A payload size of 1,232 bytes, version 0, the query's flag DO, and no data.
+    frame.write(question_end + 3, (1_232 << 48 | (start & 0x80) << 24).to_be())?;
+    Some((question_end + OPT) as u32)
+}
+
+/// Returns the Internet checksum of a truncated answer, in network byte order.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn checksum_of(context: *mut xdp_md, start: u32, length: u32) -> u32 {
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+    let (frame, mut sum, words) = (Frame::new(context).by(Access::Helper), 0, length as u64 / 8);
+    let halves = |word: u64| (word >> 32) + (word as u32 as u64);
+    for word in 0..opaque(((QUESTION + MAX_NAME + 4 + OPT) / 8) as u64) {
+        if computed(word) >= words {
+            break;
+        }
+        sum += halves(frame.read(start as usize + 8 * word as usize).unwrap_or(0));
+    }
+    // The last eight bytes overlap with those that are already summed.
+    let last: u64 = frame.read((start + length - 8) as usize).unwrap_or(0);
+    checksum(sum + halves(last >> 8 >> (56 - 8 * (length % 8))))
+}

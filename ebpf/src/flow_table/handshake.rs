@@ -1,0 +1,52 @@
+//! Matches a client's ACK with the node's SYN-ACK. Only the owner of an address learns the number to acknowledge.
+
+use sluice_abi::FlowKey;
+use sluice_abi::proof::{expected_ack, syn_ack_index};
+
+use super::Flow;
+use crate::proofs;
+
+/// Leaves the local port out, because a CNI may translate it.
+#[inline(always)]
+fn entry(end: FlowKey, ack: u32) -> u64 {
+    end.bits() << 32 | expected_ack(ack) as u64
+}
+
+/// `sequence` is in network byte order.
+#[cfg(feature = "tc")]
+#[inline(always)]
+pub(super) fn note_syn_ack(flow: Flow, sequence: u32) {
+    let ack = u32::from_be(sequence).wrapping_add(1).to_be();
+    proofs::set(syn_ack_index(ack), entry(super::remote_end(flow.keys()[1], flow.protocol, flow.ports), ack));
+}
+
+/// Whether the packet completes a handshake. Its flow is then connected. `ack` is in network byte order.
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+pub fn completes(packet: &crate::packet::Packet, ack: u32) -> bool {
+    use sluice_abi::Feature::{FlowTable, RemoteEnds};
+    use sluice_abi::flow_state::{ACKNOWLEDGED, CONNECTED};
+
+    use crate::constants::enabled;
+
+    let found = proofs::get(syn_ack_index(ack));
+    if found as u32 != expected_ack(ack) {
+        return false;
+    }
+    let flow = Flow::incoming(packet);
+    let [own, peer] = flow.keys();
+    let end = super::remote_end(peer, flow.protocol, flow.ports);
+    if found != entry(end, ack) {
+        return false;
+    }
+    proofs::set(syn_ack_index(ack), 0);
+    let key = if enabled(RemoteEnds) { end } else { own };
+    if enabled(FlowTable)
+        && let Some((place, known)) = super::lookup::find(key.flow_bucket(), key)
+        && known.state() == ACKNOWLEDGED
+    {
+        // SAFETY: an aligned word of the map.
+        unsafe { place.write_volatile(known.with_state(CONNECTED).0) };
+    }
+    true
+}

@@ -1,0 +1,73 @@
+//! Remembers for an hour the addresses to which the node has sent UDP. `ebpf/abi/src/proof.rs` describes the table.
+
+use sluice_abi::proof::{SERVED_WAYS, Served};
+
+use crate::clock::coarse_ns;
+use crate::proofs;
+#[cfg(not(feature = "tc"))]
+use crate::{constants::may_test_connection, packet::Packet};
+
+/// Notes a datagram from a local port to the address with this key. The result is unused.
+#[cfg(feature = "tc")]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn note_served(peer: u64, port: u32) -> u32 {
+    let (time, ways) = (coarse_ns(), SERVED_WAYS as u64);
+    proofs::set(sluice_abi::proof::UDP_PORTS + port as u16 as u32, time);
+    let (now, mut best) = (time >> Served::TIME_SHIFT, 0);
+    for way in 0..SERVED_WAYS {
+        best = best.max(served_fitness(peer, way, now) * ways + way as u64);
+    }
+    let index = Served::index(peer) + (best % ways) as u32;
+    proofs::set(index, Served(proofs::get(index)).after(peer, now).0);
+    index
+}
+
+/// Inlined, its branches would multiply the verifier's work for each word of the bucket.
+#[cfg(feature = "tc")]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn served_fitness(peer: u64, way: u32, now: u64) -> u64 {
+    Served(proofs::get(Served::index(peer) + way)).fitness(peer, now)
+}
+
+/// Returns the index of the address's entry, or 0.
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+pub(super) fn find(peer: u64) -> u32 {
+    let (first, now) = (Served::index(peer), coarse_ns() >> Served::TIME_SHIFT);
+    (0..SERVED_WAYS)
+        .map(|way| first + way)
+        .find(|index| Served(proofs::get(*index)).is_of(peer, now))
+        .unwrap_or(0)
+}
+
+/// Returns the index of the entry of a datagram's source, or 0.
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn find_served(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let packet = unsafe { packet.as_ref() }.filter(|_| may_test_connection());
+    let Some(packet) = packet.filter(|packet| packet.protocol == crate::packet::protocol::UDP) else {
+        return 0;
+    };
+    find(crate::barrier::computed(super::Flow::incoming(packet).keys()[1].bits()))
+}
+
+/// Whether the node has served a datagram's source before the flood of a rule with these flags. It forgets a later source, which
+/// may be forged and would be a regular in the next flood.
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+pub fn is_regular(packet: &Packet, flags: u32) -> bool {
+    let index = find_served(packet);
+    if index == 0 {
+        return false;
+    }
+    let is_older =
+        Served(proofs::get(index)).is_older_than((flags >> sluice_abi::armed_flags::BEGAN_SHIFT).into());
+    if !is_older {
+        proofs::set(index, 0);
+    }
+    is_older
+}

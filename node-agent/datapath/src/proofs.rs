@@ -1,0 +1,69 @@
+//! Reads which clients have proved their address, and when the node's services were last active.
+
+use std::net::IpAddr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
+
+use sluice_abi::{FLOW_TIME_SHIFT, SampledFlow, TRUST_SECONDS, TRUSTED_SLOTS, proof};
+
+use crate::armed::widened;
+use crate::bpf;
+use crate::tap::drops::since_boot;
+
+/// The maps `PROOFS` and `TRUSTED`. A word that cannot be read counts as empty.
+pub struct Proofs {
+    pub(crate) words: OwnedFd,
+    pub(crate) trusted: OwnedFd,
+    pub(crate) multipliers: [u64; 4],
+}
+
+impl Proofs {
+    /// Returns how long before a sampled packet its source has earned its trust, or `None` if it has none.
+    pub fn trust_age(&self, source: IpAddr, flow: SampledFlow) -> Option<Duration> {
+        let (hash, mut entry) = (address_hash(widened(source.into()).0, self.multipliers), [0u64; 2]);
+        let index = (hash >> 32) as u32 % TRUSTED_SLOTS;
+        bpf::lookup(self.trusted.as_fd(), &index.to_ne_bytes(), bytemuck::bytes_of_mut(&mut entry)).ok()?;
+        let (identity, seconds) = (entry[0], flow.seconds_since(entry[0] >> 1));
+        ((identity >> 32) as u32 == hash as u32 && identity & 1 == 1 && seconds < TRUST_SECONDS.into())
+            .then(|| Duration::from_nanos(seconds << FLOW_TIME_SHIFT))
+    }
+
+    /// Returns the time since the node last sent from this UDP port.
+    pub fn silence_of(&self, port: u16) -> Option<Duration> {
+        self.age(proof::UDP_PORTS + u32::from(port))
+    }
+
+    /// Returns the time since a client last reached TCP port 53 of this address.
+    pub fn dns_handshake_age(&self, address: IpAddr) -> Option<Duration> {
+        self.age(proof::DNS_HANDSHAKES + u32::from(widened(address.into()).0 as u8))
+    }
+
+    /// Returns how many clients in a row have connected without answering their challenge, and the time since the last.
+    pub fn unanswered_challenges(&self) -> Option<(u64, Duration)> {
+        Some((self.word(proof::UNANSWERED)?, self.age(proof::UNANSWERED + 1)?))
+    }
+
+    fn age(&self, index: u32) -> Option<Duration> {
+        Some(since_boot().ok()?.saturating_sub(Duration::from_nanos(self.word(index)?)))
+    }
+
+    fn word(&self, index: u32) -> Option<u64> {
+        let mut word = [0; 8];
+        bpf::lookup(self.words.as_fd(), &index.to_ne_bytes(), &mut word).ok()?;
+        Some(u64::from_ne_bytes(word)).filter(|word| *word != 0)
+    }
+}
+
+/// Repeats `mix` of `ebpf/src/hash.rs`.
+pub fn mix(hash: u64, word: u64) -> u64 {
+    let mixed = (hash ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
+    mixed ^ mixed >> 32
+}
+
+/// Repeats `address_hash` of `ebpf/src/challenge/segment.rs`.
+pub fn address_hash(address: u128, multipliers: [u64; 4]) -> u64 {
+    let words = [96, 64, 32, 0].map(|shift| u64::from((address >> shift) as u32));
+    let products = words.iter().zip(multipliers).map(|(word, multiplier)| word.wrapping_mul(multiplier));
+    let sum = products.fold(0, u64::wrapping_add);
+    mix(sum >> 32, sum)
+}
