@@ -237,8 +237,9 @@ pub struct FilterWarning {
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or
-    /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence and
-    /// CoarseFlowMatching. Paused means that a protection drops nothing. More counts omitted warnings.
+    /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence,
+    /// CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable.
+    /// Paused means that a protection drops nothing. More counts omitted warnings.
     #[schemars(length(max = 63))]
     pub reason: String,
     /// The problem and its fix.

@@ -106,6 +106,9 @@ pub struct Defences {
     /// During a flood of echo requests, the node passes a fiftieth of threshold.packetsPerSecond. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub echo_limit: Option<bool>,
+    /// During a flood at UDP port 53, a new source gets a truncated answer until it has asked over TCP. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_truncation: Option<bool>,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

@@ -94,7 +94,11 @@ async fn follow(config: Config, started: Started, exit_request: CancellationToke
     ));
     parts.spawn(pause::follow(config.state.clone(), datapath.clone(), wired.traffic_lease.reapply.clone()));
     let sampler = Sampler::new(datapath.clone(), Netlink::open()?, wired.sampler);
-    parts.spawn(sampler.run(plan, wired.traffic_lease.is_watched.subscribe()));
+    parts.spawn(sampler.run(
+        plan,
+        wired.traffic_lease.is_watched.subscribe(),
+        wired.traffic_lease.reapply.clone(),
+    ));
     parts.spawn(wired.traffic_lease.run(datapath));
     parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
     let ended = tokio::select! {

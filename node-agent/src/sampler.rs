@@ -2,6 +2,7 @@
 //! The node also arms its own defences from them. While a user watches the traffic, a few of them also go to that user.
 
 mod answer_times;
+mod armed_rules;
 mod budget;
 mod collectors;
 mod exporter;
@@ -10,6 +11,7 @@ mod lease;
 mod reactions;
 mod standby;
 mod traffic;
+mod warnings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use sluice_datapath::{Datapath, FlowSamples};
 use sluice_netdev::Netlink;
 use sluice_plan::{FilterPart, NodePlan};
 use sluice_proto::v1::{FlowBatch, SampleBatch, SampleNote};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::datapath_thread::DatapathHandle;
@@ -108,7 +110,7 @@ impl Sampler {
         }
     }
 
-    /// Follows the active plan until its sender is dropped.
+    /// Follows the active plan until its sender is dropped. `reapply` makes the engine apply the plan again.
     ///
     /// # Errors
     /// The data plane's thread has ended.
@@ -116,6 +118,7 @@ impl Sampler {
         mut self,
         mut plans: watch::Receiver<Arc<NodePlan>>,
         mut is_watched: watch::Receiver<bool>,
+        reapply: mpsc::Sender<oneshot::Sender<()>>,
     ) -> anyhow::Result<()> {
         let [mut poll, mut counters, mut seeding] =
             [POLL_INTERVAL, COUNTERS_INTERVAL, SEEDING_INTERVAL].map(interval);
@@ -151,10 +154,27 @@ impl Sampler {
                     self.set_rate().await?;
                 }
                 _ = poll.tick(), if self.is_protecting || self.traffic.is_some() => self.poll().await?,
-                _ = seeding.tick() => drop(self.datapath.call(|datapath| datapath.seed_flow_table(std::time::Instant::now())).await?),
+                _ = seeding.tick() => {
+                    let plan = plans.borrow().clone();
+                    if self.maintain(plan).await? {
+                        // A full queue already has such a request.
+                        _ = reapply.try_send(oneshot::channel().0);
+                    }
+                }
                 _ = counters.tick(), if self.is_protecting && !self.collectors.is_empty() => self.export_counters().await?,
             }
         }
+    }
+
+    /// Seeds the flow table if that is due, and updates the warnings about the defences. Returns true if those have changed.
+    async fn maintain(&self, plan: Arc<NodePlan>) -> anyhow::Result<bool> {
+        let mut found = self.defences.warnings();
+        let work = move |datapath: &mut Datapath| {
+            datapath.seed_flow_table(std::time::Instant::now());
+            found.extend(warnings::of_challenges(datapath, &plan));
+            datapath.set_defence_warnings(found)
+        };
+        self.datapath.call(work).await
     }
 
     async fn poll(&mut self) -> anyhow::Result<()> {

@@ -17,10 +17,12 @@ mod node;
 mod propose;
 mod report;
 mod requests;
+mod retry_test;
 mod rule;
 mod senders;
 mod signs;
 mod trickle;
+mod truncation;
 mod waiting;
 
 pub use armed::Armed;
@@ -29,3 +31,5 @@ pub use leader_rules::LeaderRules;
 pub use node::{Node, NodeSample, Treatment};
 pub use report::Report;
 pub use rule::{Rule, Traffic, echo_limit};
+pub use signs::Warning;
+pub use truncation::Truncated;

@@ -35,6 +35,18 @@ pub struct Tuning {
     pub notable_ms: i64,
     /// The miner looks for a pattern in this much of a flood that has a node's rule.
     pub refining_seconds: f64,
+    /// The trickle of a retry test stops for this long once a server holds a slot for one of its packets.
+    pub slot_ms: i64,
+    /// The retry test spares the lengths of the usual requests while at most this share of the flood has them.
+    pub passed_by_length: f64,
+    /// A trial truncates about this many DNS queries. It arms the rule if the share `taken_up` does not come back.
+    pub trial_queries: usize,
+    /// TCP port 53 counts as blocked if nobody comes back after this many truncated queries of known clients.
+    pub canaries: usize,
+    /// A busy source carries clients for this long after each handshake.
+    pub shared_ms: i64,
+    /// The SYNs of such sources are left to the kernel up to this rate, at which its cookies still served 99 % of the clients.
+    pub cookies_per_second: f64,
 }
 
 pub const TUNING: Tuning = Tuning {
@@ -55,4 +67,10 @@ pub const TUNING: Tuning = Tuning {
     lowered_ms: 5_000,
     notable_ms: 2_000,
     refining_seconds: 3.0,
+    slot_ms: 60_000,
+    passed_by_length: 0.06,
+    trial_queries: 8,
+    canaries: 2,
+    shared_ms: 10_000,
+    cookies_per_second: 70_000.0,
 };

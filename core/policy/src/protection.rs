@@ -55,6 +55,7 @@ pub enum Defence {
     NoReceiver,
     EchoLimit,
     Capacity,
+    DnsTruncation,
 }
 
 impl From<StandbyDefence> for Defence {
@@ -67,6 +68,7 @@ impl From<StandbyDefence> for Defence {
             StandbyDefence::EchoLimit => Defence::EchoLimit,
             StandbyDefence::Capacity => Defence::Capacity,
             StandbyDefence::HeavySources => Defence::HeavySources,
+            StandbyDefence::DnsTruncation => Defence::DnsTruncation,
         }
     }
 }

@@ -1,20 +1,32 @@
 //! Answers a guard's questions about this node, on the data plane's thread.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use sluice_abi::SampledFlow;
-use sluice_datapath::{Datapath, receivers};
+use sluice_datapath::{Datapath, Proofs, receivers};
 use sluice_flood::mine::{Packet, Reaction};
-use sluice_flood::standby::Node;
+use sluice_flood::standby::{Node, NodeSample};
+
+pub const DNS_PORT: u16 = 53;
+/// Long enough for a pod, or for a server on the node's own network.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(30);
 
 pub struct Facts<'a> {
     pub datapath: &'a Datapath,
     pub has_leader: bool,
+    /// For each VIP, whether it has TCP port 53.
+    pub vips: &'a BTreeMap<IpAddr, bool>,
+    pub proofs: OnceCell<Option<Proofs>>,
 }
 
 impl Facts<'_> {
+    fn proofs(&self) -> Option<&Proofs> {
+        self.proofs.get_or_init(|| self.datapath.proofs()).as_ref()
+    }
+
     fn recorded(&self, flow: u64, age: i64) -> Option<sluice_abi::Reaction> {
         self.datapath.reaction(SampledFlow::from_word(flow)?, Duration::from_millis(age.unsigned_abs()))
     }
@@ -69,5 +81,29 @@ impl Node for Facts<'_> {
         let is_translated = receivers::is_translated(source, destination).ok()?;
         // A CNI's program translates without conntrack.
         (is_translated || !self.datapath.has_cni_program()).then_some(is_translated)
+    }
+
+    fn trust_age(&self, sample: &NodeSample) -> Option<i64> {
+        let flow = SampledFlow::from_word(sample.flow?)?;
+        Some(self.proofs()?.trust_age(sample.packet.source(), flow)?.as_millis() as i64)
+    }
+
+    fn silence_of(&self, port: u16) -> Option<i64> {
+        Some(self.proofs()?.silence_of(port)?.as_millis() as i64)
+    }
+
+    fn serves_dns_over_tcp(&self, address: IpAddr) -> bool {
+        // The node's own packets do not pass its load balancer.
+        let connects = || TcpStream::connect_timeout(&(address, DNS_PORT).into(), CONNECT_TIMEOUT).is_ok();
+        self.vips
+            .get(&address)
+            .copied()
+            .unwrap_or_else(|| self.has_dns_over_tcp_clients(address) || connects())
+    }
+
+    fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool {
+        self.proofs()
+            .and_then(|proofs| proofs.dns_handshake_age(address))
+            .is_some_and(|age| age.as_secs() < 60)
     }
 }

@@ -1,19 +1,19 @@
 //! Runs the guards of the plan's protections on the node's samples, and arms their rules in the data plane.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use sluice_abi::{armed_action, armed_flags, packet_class};
-use sluice_datapath::{Datapath, FlowSample, SampleVerdict, StandbyRule};
+use sluice_datapath::{Datapath, FlowSample, Problem, SampleVerdict};
 use sluice_flood::detect::{CapturedPacket, Rate};
 use sluice_flood::mine::Packet;
-use sluice_flood::standby::{Armed, Guard, LeaderRules, NodeSample, Rule, Traffic, Treatment, echo_limit};
-use sluice_plan::{FlowLimit, NodePlan, Standby, StandbyDefence, protocol};
+use sluice_flood::standby::{Guard, LeaderRules, NodeSample, Rule, Treatment};
+use sluice_plan::{NodePlan, Standby, StandbyDefence, protocol};
 use sluice_policy::Threshold;
-use sluice_policy::pattern::Connection;
 use sluice_proto::v1::{self, SampleNote};
 
-use super::facts::Facts;
+use super::facts::{DNS_PORT, Facts};
+use super::{armed_rules, warnings};
 
 /// Reports of one guard in one batch.
 const REPORTS_PER_BATCH: usize = 4;
@@ -25,6 +25,8 @@ pub struct Defences {
     guards: Vec<Guard>,
     /// The uids of the plan's mitigations.
     mitigations: BTreeSet<String>,
+    /// For each VIP, whether it has TCP port 53.
+    vips: BTreeMap<IpAddr, bool>,
     has_new_mitigation: bool,
     leader_rules: LeaderRules,
     /// The mitigations drop a flood, so they outlast their deadline.
@@ -42,6 +44,7 @@ impl Default for Defences {
             settings: Vec::new(),
             guards: Vec::new(),
             mitigations: BTreeSet::new(),
+            vips: BTreeMap::new(),
             has_new_mitigation: false,
             leader_rules: LeaderRules::default(),
             are_mitigations_needed: false,
@@ -60,6 +63,11 @@ impl Defences {
         if mitigations != self.mitigations {
             (self.mitigations, self.leader_rules) = (mitigations, LeaderRules::default());
         }
+        self.vips.clear();
+        for vip in plan.balancers.parts.iter().flat_map(|part| &part.vips) {
+            *self.vips.entry(vip.address).or_default() |=
+                vip.protocol == protocol::TCP && [0, DNS_PORT].contains(&vip.port);
+        }
         (self.settings, self.configured_as_paused) = (plan.standby.clone(), None);
     }
 
@@ -70,8 +78,9 @@ impl Defences {
 
     /// Takes the samples of the last `elapsed`. It runs on the data plane's thread.
     pub fn tick(&mut self, datapath: &Datapath, samples: &[FlowSample], elapsed: Duration, has_leader: bool) {
-        let (now, elapsed, node) = (self.now(), elapsed.as_millis() as i64, Facts { datapath, has_leader });
+        let (now, elapsed) = (self.now(), elapsed.as_millis() as i64);
         let mut has_changed = self.configure(datapath, now);
+        let node = Facts { datapath, has_leader, vips: &self.vips, proofs: Default::default() };
         let is_used = !self.guards.is_empty() || !self.mitigations.is_empty();
         let parsed = samples
             .iter()
@@ -119,6 +128,11 @@ impl Defences {
             .flat_map(|guard| guard.take_reports(REPORTS_PER_BATCH, now))
             .map(|report| report.encode())
             .collect()
+    }
+
+    /// Returns the guards' warnings, each with its protection's uid.
+    pub fn warnings(&self) -> Vec<(String, Problem)> {
+        self.guards.iter().flat_map(warnings::of_guard).collect()
     }
 
     fn now(&self) -> i64 {
@@ -194,10 +208,9 @@ impl Defences {
     fn arm(&mut self, datapath: &Datapath) {
         let (mut rules, mut open_ports, mut armed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for guard in &self.guards {
-            for own in guard.rules() {
-                rules.push(standby_rule(own, guard.settings()));
-                armed.insert((guard.settings().protection.clone(), own.rule));
-            }
+            rules.extend(armed_rules::of(guard, self.started));
+            let own = guard.rules().filter(|own| !own.is_trial());
+            armed.extend(own.map(|own| (guard.settings().protection.clone(), own.rule)));
             open_ports.extend(guard.open_ports());
         }
         if let Err(error) = datapath.arm(&rules, &open_ports) {
@@ -210,49 +223,5 @@ impl Defences {
             tracing::info!(%target, ?traffic, "disarmed a defence");
         }
         self.logged = armed;
-    }
-}
-
-fn standby_rule(armed: &Armed, settings: &Standby) -> StandbyRule {
-    let rule @ Rule { target, traffic } = armed.rule;
-    let (class, flags) = match traffic {
-        Traffic::Syns { .. } | Traffic::NewFlows { protocol: protocol::TCP, .. } => (packet_class::SYN, 0),
-        Traffic::SynAcks => (packet_class::SYN_ACK, 0),
-        Traffic::Segments { .. } => (packet_class::SEGMENT, 0),
-        Traffic::Fragments => (packet_class::LATER_FRAGMENT, 0),
-        Traffic::EchoRequests => (packet_class::ECHO_REQUEST, 0),
-        Traffic::Replies { .. } => (packet_class::OTHER, armed_flags::DIFFERENT_PORTS),
-        Traffic::ClosedPorts { port: None } => (packet_class::OTHER, armed_flags::CLOSED_PORTS),
-        Traffic::HeavySources { .. } => (packet_class::OTHER, armed_flags::LISTED_SOURCES),
-        Traffic::ClosedPorts { .. }
-        | Traffic::Junk { .. }
-        | Traffic::Protocol(_)
-        | Traffic::NewFlows { .. } => (packet_class::OTHER, 0),
-    };
-    let capacity = rule.limit(settings);
-    let action = match traffic.connection() {
-        _ if capacity.is_some() => armed_action::CAPACITY,
-        Some(Connection::Unknown) => armed_action::DROP_UNKNOWN,
-        Some(Connection::Unrequested) => armed_action::DROP_UNREQUESTED,
-        None if traffic == Traffic::EchoRequests => armed_action::LIMIT,
-        None => armed_action::CHALLENGE,
-    };
-    StandbyRule {
-        protection: settings.protection.clone(),
-        defence: traffic.defence(),
-        target,
-        class,
-        protocol: rule.protocol(),
-        source_port: traffic.source_port(),
-        destination_port: traffic.port(),
-        action,
-        flags,
-        limit: capacity.map_or(echo_limit(settings.packets_per_second), |limit| limit.per_second.into()),
-        source_share: capacity.map_or(0, FlowLimit::share_of_source).into(),
-        source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),
-        spared: armed.spared.iter().copied().collect(),
-        listed: armed.banned.iter().map(|source| (*source, 0)).collect(),
-        began: Instant::now(),
-        passed_lengths: 0..0,
     }
 }

@@ -78,7 +78,15 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
 }
 
 fn disabled(
-    Defences { syn_challenge, out_of_state_tcp, unrequested_udp, heavy_sources, no_receiver, echo_limit }: Defences,
+    Defences {
+        syn_challenge,
+        out_of_state_tcp,
+        unrequested_udp,
+        heavy_sources,
+        no_receiver,
+        echo_limit,
+        dns_truncation,
+    }: Defences,
 ) -> Vec<Defence> {
     let settings = [
         (syn_challenge, Defence::SynChallenge),
@@ -87,6 +95,7 @@ fn disabled(
         (heavy_sources, Defence::HeavySources),
         (no_receiver, Defence::NoReceiver),
         (echo_limit, Defence::EchoLimit),
+        (dns_truncation, Defence::DnsTruncation),
     ];
     settings.into_iter().filter(|(setting, _)| *setting == Some(false)).map(|(_, defence)| defence).collect()
 }

@@ -69,7 +69,8 @@ impl Standby {
     /// Yields the defences that the node may arm for some target. Each has a counter.
     pub fn armable(&self) -> impl Iterator<Item = StandbyDefence> {
         StandbyDefence::ALL.into_iter().filter(|defence| {
-            let is_approved = self.guard.approvals.iter().any(|approval| approval.defence == *defence);
+            let is_approved = self.guard.approvals.iter().any(|approval| approval.defence == *defence)
+                || (*defence == StandbyDefence::DnsTruncation && !self.approved.is_empty());
             self.defences.contains(defence) || ((self.is_automatic() || is_approved) && self.uses(*defence))
         })
     }
@@ -144,12 +145,13 @@ pub enum StandbyDefence {
     EchoLimit,
     Capacity,
     HeavySources,
+    DnsTruncation,
 }
 
 impl StandbyDefence {
-    pub const ALL: [StandbyDefence; 7] = {
+    pub const ALL: [StandbyDefence; 8] = {
         let [a, b, c, d, e, f] = StandbyDefence::LISTED;
-        [a, b, c, d, e, f, StandbyDefence::HeavySources]
+        [a, b, c, d, e, f, StandbyDefence::HeavySources, StandbyDefence::DnsTruncation]
     };
 
     /// The defences that [`Standby::defences`] can contain. Release 0.5.0 cannot decode the others.
@@ -172,6 +174,7 @@ impl StandbyDefence {
             StandbyDefence::EchoLimit => "echo-limit",
             StandbyDefence::Capacity => "capacity",
             StandbyDefence::HeavySources => "heavy-sources",
+            StandbyDefence::DnsTruncation => "dns-truncation",
         }
     }
 }

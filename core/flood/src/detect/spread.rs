@@ -3,14 +3,17 @@
 use crate::detect::rate::Rate;
 use crate::detect::suspect::AttackSample;
 use crate::detect::targets::Target;
-use crate::mine::ranked;
+use crate::mine::{DNS_PORT, ranked};
 use crate::tuning::TUNING;
 
 /// Returns the number by which the nodes should divide their threshold for the target. `newest` are the last samples of its anomaly.
 ///
 /// The nodes still judge their own samples, so a node that lies can only make the others more attentive.
 pub(crate) fn divisor(target: &Target, newest: &[AttackSample], floor: Rate) -> Option<u32> {
-    let passed = Vec::from_iter(newest.iter().filter(|sample| !sample.is_defended && sample.is_unwanted()));
+    // The nodes can test the sources of DNS queries, even of those that they answer.
+    let is_testable =
+        |sample: &AttackSample| sample.is_unwanted() || sample.packet.destination_port() == Some(DNS_PORT);
+    let passed = Vec::from_iter(newest.iter().filter(|sample| !sample.is_defended && is_testable(sample)));
     let (_, of_busiest) = *ranked(passed.iter().map(|sample| &sample.witness)).first()?;
     let rate = target.affected_rate().scaled(passed.len() as f64 / newest.len() as f64);
     let is_flood = rate.exceeds(floor) && rate.packets_per_second > TUNING.beyond_surge * target.surge();

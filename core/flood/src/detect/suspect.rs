@@ -15,7 +15,7 @@ use crate::detect::rate::Rate;
 use crate::detect::sample::Witness;
 use crate::detect::sources::Sources;
 use crate::detect::summary::summary;
-use crate::mine::{Analysis, Options, Packet, Pattern, Reaction};
+use crate::mine::{Analysis, DNS_PORT, Options, Packet, Pattern, Reaction};
 use crate::tuning::TUNING;
 
 /// A mitigation may take this many of a node's 32 payload entries.
@@ -205,7 +205,11 @@ impl Suspect {
 
     /// Keeps a pattern from dropping what the node's own rule would spare. Only the node knows which of its ports are open.
     fn within_defence(&self, mut pattern: Pattern) -> Option<Pattern> {
-        let matches_requests = || self.answered.iter().any(|sample| pattern.matches(&sample.packet));
+        // Resolvers do not retry. Nor may a trickle reach a server that takes up the flood's requests.
+        let is_truncated = pattern.service().1 == Some(DNS_PORT)
+            && !self.disabled_defences.contains(&Defence::DnsTruncation);
+        let matches_requests =
+            || is_truncated || self.answered.iter().any(|sample| pattern.matches(&sample.packet));
         match pattern.refines().filter(|defence| !self.disabled_defences.contains(defence)) {
             Some(Defence::UnrequestedUdp) if !matches_requests() => return Some(pattern.admitting_retries()),
             Some(Defence::UnrequestedUdp | Defence::NoReceiver) => pattern.is_for_routers = true,

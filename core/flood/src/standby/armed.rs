@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use sluice_plan::Standby;
 
 use super::node::{Node, NodeSample, Treatment};
 use super::report::Report;
+use super::retry_test::RetryTest;
 use super::rule::{Rule, Traffic};
 use super::trickle::Trickle;
+use super::truncation::{Objection, Truncated, Truncation};
 use crate::detect::{CapturedPacket, Interval, Meter, Rate, Regulars};
 use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
 use crate::tuning::TUNING;
@@ -24,6 +27,8 @@ pub(super) enum Ending {
     Expired,
     /// The node wants the packets.
     Lifted,
+    /// Resolvers cannot come back over TCP.
+    Blocked,
 }
 
 #[derive(Clone)]
@@ -38,6 +43,7 @@ pub(super) struct Proposal {
     pub banned: BTreeSet<IpAddr>,
     /// Only the node's rejections show that there is no receiver.
     pub rests_on_rejections: bool,
+    pub truncation: Option<Truncation>,
 }
 
 pub struct Armed {
@@ -45,6 +51,15 @@ pub struct Armed {
     pub spared: BTreeSet<IpAddr>,
     /// If there are any, the rule applies only to these sources.
     pub banned: BTreeSet<IpAddr>,
+    /// When the flood began. The sources that the node has served earlier are regulars.
+    pub began: i64,
+    pub regulars_per_second: u64,
+    /// IP packets of these lengths need no retry.
+    pub passed_lengths: Range<u16>,
+    /// The packets that have passed for their length, and that the node has ignored.
+    leaked: Meter,
+    retry_test: RetryTest,
+    truncation: Option<Truncation>,
     /// The data plane does not get the rule, because the mode forbids it.
     pub(super) is_proposed: bool,
     /// The leader may have lowered it.
@@ -65,8 +80,8 @@ pub struct Armed {
     admitted: Meter,
     peak: Rate,
     total: u64,
-    /// The load that it has dropped in this interval, and the packets that it has let through meanwhile.
-    load: f64,
+    /// The samples that it has dropped in this interval, and those that it has let through meanwhile.
+    tested: Vec<NodeSample>,
     trickled: Vec<NodeSample>,
     trickle: Trickle,
     regulars: Regulars,
@@ -77,7 +92,15 @@ pub struct Armed {
 
 impl Armed {
     pub(super) fn new(proposal: Proposal, threshold: Rate, is_proposed: bool, now: i64) -> Armed {
-        let Proposal { rule, samples, spared: [one_way, busy], banned, rests_on_rejections, .. } = proposal;
+        let Proposal {
+            rule,
+            samples,
+            spared: [one_way, busy],
+            banned,
+            rests_on_rejections,
+            began,
+            truncation,
+        } = proposal;
         let reactions = samples.iter().map(|sample| sample.packet.reaction()).collect();
         let length =
             samples.iter().map(|sample| sample.captured.length).sum::<u32>() / samples.len().max(1) as u32;
@@ -90,6 +113,12 @@ impl Armed {
             busy,
             forged: BTreeMap::new(),
             banned,
+            began,
+            regulars_per_second: 0,
+            passed_lengths: 0..0,
+            leaked: Meter::default(),
+            retry_test: RetryTest::default(),
+            truncation,
             is_proposed,
             threshold,
             pattern: rule.pattern(Vec::new(), &[], reactions),
@@ -106,7 +135,7 @@ impl Armed {
             admitted: Meter::default(),
             peak: Rate::of(least * TUNING.continues, length),
             total: 0,
-            load: 0.0,
+            tested: Vec::new(),
             trickled: Vec::new(),
             trickle: Trickle::default(),
             regulars: Regulars::default(),
@@ -121,8 +150,26 @@ impl Armed {
     /// Whether the data plane tests the packet, if its flow is unknown.
     pub fn matches(&self, packet: &Packet) -> bool {
         !self.is_proposed
+            && !self.is_trial()
             && self.rule.matches(packet)
             && (self.banned.is_empty() || self.banned.contains(&packet.source()))
+    }
+
+    pub fn has_trickle(&self) -> bool {
+        self.truncation.is_none() && !self.retry_test.is_closed
+    }
+
+    pub fn truncated(&self) -> Option<Truncated> {
+        Some(self.truncation.as_ref()?.truncated)
+    }
+
+    /// Whether the SYNs to the same port need a challenge too.
+    pub fn needs_challenge(&self) -> bool {
+        self.truncation.as_ref().is_some_and(|truncation| truncation.needs_challenge)
+    }
+
+    pub fn is_trial(&self) -> bool {
+        self.truncation.as_ref().is_some_and(Truncation::is_trial)
     }
 
     /// Takes a matching sample of a flow that the node does not want yet.
@@ -133,8 +180,8 @@ impl Armed {
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
                 self.dropped.add(packets, length);
                 self.regulars.add(&sample.packet, packets, false, &self.pattern);
-                (self.total, self.load) =
-                    (self.total + u64::from(sample.rate), self.load + sample.load(self.threshold));
+                self.total += u64::from(sample.rate);
+                self.tested.push(sample.clone());
             }
             Treatment::DroppedByMitigation | Treatment::Dropped => {
                 self.dropped_by_filters.add(packets, length)
@@ -149,6 +196,8 @@ impl Armed {
         let source = sample.packet.source();
         if is_served {
             self.regulars.add(&sample.packet, sample.rate.into(), true, &self.pattern);
+        } else if self.passed_lengths.contains(&sample.packet.length) {
+            self.leaked.add(sample.rate.into(), sample.captured.length);
         } else if self.busy.contains(&source) && sample.packet.reaction() != Reaction::Unknown {
             *self.forged.entry(source).or_default() += sample.load(self.threshold);
         }
@@ -163,19 +212,23 @@ impl Armed {
         now: i64,
     ) -> Option<Ending> {
         let interval = Interval::of(elapsed);
-        for meter in [&mut self.dropped, &mut self.dropped_by_filters, &mut self.admitted] {
+        for meter in [&mut self.dropped, &mut self.dropped_by_filters, &mut self.admitted, &mut self.leaked] {
             meter.tick(interval);
         }
         self.regulars.tick(interval.seconds);
         self.peak = self.peak.max(self.dropped.rate);
-        // Between two pulses only clients meet the rule. That must not make it look wrong.
-        let is_flooded = std::mem::take(&mut self.load) > TUNING.continues * interval.seconds;
-        for sample in self.trickled.drain(..).filter(|_| is_flooded) {
-            self.trickle.add(&sample, self.reactions.typical() == Reaction::Answered, now);
+        let tested = std::mem::take(&mut self.tested);
+        let load: f64 = tested.iter().map(|sample| sample.load(self.threshold)).sum();
+        let is_flooded = load > TUNING.continues * interval.seconds;
+        if let Some(ending) = self.follow_senders(&tested, is_flooded, node, now) {
+            return Some(ending);
         }
-        self.trickle.poll(node, now);
+        let tolerated = self.dropped.rate.max(self.threshold).scaled(TUNING.passed_by_length);
+        if self.leaked.rate.packets_per_second > tolerated.packets_per_second {
+            self.passed_lengths = 0..0;
+        }
         let least = self.threshold.scaled(TUNING.continues);
-        if is_flooded && self.dropped.rate.exceeds(least) {
+        if self.is_trial() || (is_flooded && self.dropped.rate.exceeds(least)) {
             self.flooded_at = now;
         }
         let is_taken_over = self.dropped_by_filters.rate.exceeds(least.max(self.dropped.rate.scaled(4.0)));
@@ -184,6 +237,34 @@ impl Armed {
         } else {
             (is_taken_over || now - self.flooded_at > hold_down).then_some(Ending::Expired)
         }
+    }
+
+    /// Follows some of the senders that met the rule in this interval. Between two pulses only clients do, so those do not count.
+    fn follow_senders(
+        &mut self,
+        tested: &[NodeSample],
+        is_flooded: bool,
+        node: &impl Node,
+        now: i64,
+    ) -> Option<Ending> {
+        let trickled = std::mem::take(&mut self.trickled);
+        if let Some(truncation) = &mut self.truncation {
+            let objection = truncation.tick(tested, self.rule.target.addr(), is_flooded, node, now)?;
+            return Some(if objection == Objection::Crowd { Ending::Lifted } else { Ending::Blocked });
+        }
+        let followed = if let Traffic::Junk { .. } = self.rule.traffic {
+            trickled.iter().for_each(|sample| self.retry_test.add(sample, is_flooded, now));
+            self.retry_test.poll(node, now);
+            // The node takes up the flow of a dropped packet only if its sender retries.
+            &tested[..tested.len().min(3)]
+        } else {
+            &trickled
+        };
+        for sample in followed.iter().filter(|_| is_flooded) {
+            self.trickle.add(sample, self.reactions.typical() == Reaction::Answered, now);
+        }
+        self.trickle.poll(node, now);
+        self.retry_test.is_taken_up().then_some(Ending::Lifted)
     }
 
     fn is_wrong(&self, is_flooded: bool) -> bool {
@@ -219,7 +300,8 @@ impl Armed {
     pub(super) fn take_report(&mut self, settings: &Standby, now: i64) -> Option<Report> {
         let is_brief =
             self.is_proposed && !self.rule.is_capacity() && self.flooded_at - self.armed_at < SECOND;
-        (!is_brief && self.reported_at.is_none_or(|at| now - at >= SECOND)).then_some(())?;
+        (!is_brief && !self.is_trial() && self.reported_at.is_none_or(|at| now - at >= SECOND))
+            .then_some(())?;
         self.reported_at = Some(now);
         self.final_reports += u32::from(self.ended.is_some());
         let ago = |at: i64| u32::try_from(now - at).unwrap_or(u32::MAX);
@@ -229,7 +311,7 @@ impl Armed {
             id: self.armed_at,
             armed_ms_ago: ago(self.armed_at),
             ended_ms_ago: self.ended.map(|(_, at)| ago(at)),
-            is_lifted: self.ended.is_some_and(|(ending, _)| ending == Ending::Lifted),
+            is_lifted: self.ended.is_some_and(|(ending, _)| ending != Ending::Expired),
             peak: self.peak,
             dropped: self.total,
             reactions: self.reactions,

@@ -14,7 +14,7 @@ use super::rule::Rule;
 use crate::detect::{Interval, Meter, Rate};
 use crate::tuning::TUNING;
 
-const MAX_CROWDS: usize = 1_024;
+pub(super) const MAX_CROWDS: usize = 1_024;
 /// Bursts of new flows are common, so their excess counts only this much.
 const WEIGHT: f64 = 0.2;
 /// The lowest proposed limit, as a share of the threshold.
@@ -52,6 +52,13 @@ struct Doubt {
 impl Crowds {
     pub fn knows(&self, rule: &Rule) -> bool {
         self.crowds.contains_key(rule)
+    }
+
+    /// Returns the new flows per second that the service's regulars may open during a flood.
+    pub fn allowance(&self, service: &Rule, settings: &Standby) -> u64 {
+        self.crowds
+            .get(service)
+            .map_or(settings.packets_per_second, |crowd| crowd.doubtful_rate(settings) as u64)
     }
 
     /// Takes a sample of a new flow.

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use super::armed::Proposal;
 use super::node::NodeSample;
 use super::rule::Rule;
+use super::waiting::Wait;
 use crate::tuning::TUNING;
 
 /// The excess must also amount to this many samples.
@@ -30,6 +31,8 @@ pub(super) struct Excess {
     /// The arrival of the first and of the last sample of the current flood.
     pub began: i64,
     exceeded_at: Option<i64>,
+    /// The arrival of the flood's first sample before which its UDP port had sent something during the flood.
+    active_at: Option<i64>,
     pub used_at: i64,
     /// No rule is proposed before this time.
     pub not_before: i64,
@@ -39,7 +42,7 @@ impl Excess {
     pub fn add(&mut self, sample: NodeSample, arrived: i64, load: f64) {
         if load > 0.0 && !self.known_senders.contains(&sample.packet.source()) {
             if self.exceeded_at.is_none_or(|at| arrived - at > FRESH) {
-                self.began = arrived;
+                (self.began, self.active_at) = (arrived, None);
             }
             (self.seconds, self.step) = (self.seconds + load, load);
             self.samples.push_back((sample, arrived));
@@ -65,7 +68,27 @@ impl Excess {
         let samples =
             samples.filter(|one| rule.is_capacity() || rule.matches(&one.packet)).cloned().collect();
         let (spared, banned) = Default::default();
-        Proposal { rule, samples, began: self.began, spared, banned, rests_on_rejections: false }
+        Proposal {
+            rule,
+            samples,
+            began: self.began,
+            spared,
+            banned,
+            rests_on_rejections: false,
+            truncation: None,
+        }
+    }
+
+    /// Notes when the port of a sample had last sent, as of the sample's arrival.
+    pub fn note_activity(&mut self, sent_at: i64, arrived: i64) {
+        self.active_at = self.active_at.or((sent_at > self.began).then_some(arrived));
+    }
+
+    /// Whether the server has ignored the flood while it was running. A stalled or restarting server sends nothing at all.
+    pub fn is_ignored_by_choice(&self) -> bool {
+        self.active_at
+            .zip(self.samples.back())
+            .is_some_and(|(active, (_, last))| last - active >= Wait::Handshake.milliseconds())
     }
 
     pub fn is_positive(&self) -> bool {

@@ -2,14 +2,18 @@
 
 mod capacity;
 mod judge;
+mod queries;
+mod receivers;
+mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_plan::Standby;
 
 use super::armed::{Armed, Ending, Proposal, SECOND};
-use super::crowds::Crowds;
+use super::crowds::{Crowds, MAX_CROWDS};
 use super::excess::Excess;
 use super::node::{Node, NodeSample};
 use super::propose::Proposer;
@@ -17,12 +21,13 @@ use super::report::Report;
 use super::requests::Requests;
 use super::rule::{Rule, Traffic};
 use super::senders::Senders;
-use super::signs::Signs;
+use super::signs::{Sign, Signs, Warning};
 use super::waiting::{Wait, Waiting};
 use crate::detect::{Rate, Settings};
+use crate::mine::DNS_PORT;
 use crate::tuning::TUNING;
 
-/// The defences of one protection, and likewise its capacities. As many ended ones wait for their reports.
+/// The defences of one protection, besides its capacities. As many ended ones wait for their reports.
 const MAX_RULES: usize = 32;
 /// An ended rule is reported this often, because nothing confirms a report.
 const FINAL_REPORTS: u32 = 30;
@@ -47,6 +52,8 @@ pub struct Guard {
     signs: Signs,
     senders: Senders,
     requests: Requests,
+    shared: BTreeMap<IpAddr, shared::Shared>,
+    silent_ports: receivers::SilentPorts,
     open_ports: BTreeSet<u16>,
     tidied_at: i64,
     has_changed: bool,
@@ -76,10 +83,10 @@ impl Guard {
         now: i64,
     ) -> bool {
         self.waiting.begin(elapsed, now);
-        samples.for_each(|sample| self.receive(sample, node, now));
-        let hold_down = i64::try_from(self.settings.hold_down_ms).unwrap_or(i64::MAX);
-        let endings = self.armed.iter_mut().map(|armed| armed.tick(node, hold_down, elapsed, now)).collect();
-        self.end(endings, now);
+        let samples = Vec::from_iter(samples);
+        self.find_shared(&samples, node, elapsed, now);
+        samples.into_iter().for_each(|sample| self.receive(sample, node, now));
+        self.follow_rules(node, elapsed, now);
         for wait in Wait::ALL {
             let mut covered = 0;
             while let Some(batch) = self.waiting.next_due(wait, now) {
@@ -124,6 +131,30 @@ impl Guard {
         reports
     }
 
+    /// Yields the reasons why recent floods had no defence.
+    pub fn warnings(&self) -> impl Iterator<Item = Warning> {
+        self.signs.warnings()
+    }
+
+    fn follow_rules(&mut self, node: &impl Node, elapsed: i64, now: i64) {
+        let hold_down = i64::try_from(self.settings.hold_down_ms).unwrap_or(i64::MAX);
+        let (mut rules, mut endings) = (std::mem::take(&mut self.armed), Vec::new());
+        for armed in &mut rules {
+            let state =
+                |armed: &Armed| (armed.has_trickle(), armed.truncated(), armed.passed_lengths.clone());
+            let (before, address) = (state(armed), armed.rule.target.addr());
+            let ending = armed.tick(node, hold_down, elapsed, now);
+            if ending == Some(Ending::Blocked) {
+                self.signs.confirm(Sign::BlocksDnsOverTcp(address), now);
+            }
+            let is_blocked = armed.truncated().is_some() && self.is_tcp_blocked(address, node, now);
+            endings.push(is_blocked.then_some(Ending::Blocked).or(ending));
+            self.has_changed |= state(armed) != before;
+        }
+        self.armed = rules;
+        self.end(endings, now);
+    }
+
     /// Returns the threshold for a target, which the leader may have lowered.
     fn threshold(&self, target: IpNet) -> Rate {
         let Standby { packets_per_second, bits_per_second, .. } = self.settings;
@@ -143,6 +174,7 @@ impl Guard {
         self.settings.uses(rule.traffic.defence())
             && (!needs_retries || self.settings.uses(Traffic::Junk { port: 0 }.defence()))
             && (targets.is_empty() || targets.iter().any(|net| net.contains(&rule.target)))
+            && (rule.traffic != Traffic::Queries || rule.is_enforced(&self.settings))
             && match rule.is_capacity() {
                 true => rule.is_enforced(&self.settings),
                 false => !rejections.iter().any(|rejection| rule.is_rejected(rejection)),
@@ -158,8 +190,8 @@ impl Guard {
             .filter(|((rule, _), excess)| rule.traffic == Traffic::Fragments && excess.is_positive());
         let fragments: Vec<Rule> = fragments.map(|((rule, _), _)| *rule).collect();
         for (&(wide, _), excess) in excesses.iter_mut().filter(|((_, own), _)| *own == wait) {
-            let armed: Vec<Rule> =
-                self.armed.iter().map(|armed| armed.rule).filter(|rule| !rule.is_capacity()).collect();
+            let defences = self.armed.iter().filter(|armed| !armed.rule.is_capacity() && !armed.is_trial());
+            let armed: Vec<Rule> = defences.map(|armed| armed.rule).collect();
             let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| **rule != wide));
             let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
             let share = if is_attacked && self.divisor(wide.target) == 1 { TUNING.under_attack } else { 1.0 };
@@ -169,13 +201,19 @@ impl Guard {
             let (targets, signs, senders) = (&self.targets, &mut self.signs, &self.senders);
             let proposal =
                 Proposer { node, targets, signs, senders, armed: &armed, now }.propose(wide, excess);
+            let is_running = excess.is_ignored_by_choice();
             excess.reset();
-            // A ban costs the clients no retry.
-            let junk = proposal.as_ref().filter(|one| matches!(one.rule.traffic, Traffic::Junk { .. }));
-            let (ban, before) = (junk.and_then(|junk| self.senders.ban(junk)), self.rules().count());
-            if ban.into_iter().chain(proposal).any(|one| self.arm(one, Rate::default(), now)) {
-                self.find_open_ports(node, now);
+            let is_junk = |one: &&Proposal| matches!(one.rule.traffic, Traffic::Junk { .. });
+            // A crowd at a stalled server must lose nothing once the server is back.
+            if proposal
+                .as_ref()
+                .filter(is_junk)
+                .is_some_and(|junk| !is_running && !self.requests.differs(junk))
+            {
+                continue;
             }
+            let before = self.rules().count();
+            proposal.into_iter().for_each(|proposal| self.arm_mildest(proposal, node, now));
             if self.rules().count() == before {
                 excess.not_before = now + RETRY_AFTER;
             }
@@ -186,6 +224,26 @@ impl Guard {
         self.excesses = excesses;
     }
 
+    /// Against junk, a truncation or a ban costs the clients less than the retry test.
+    fn arm_mildest(&mut self, mut proposal: Proposal, node: &impl Node, now: i64) {
+        let queries = Rule { traffic: Traffic::Queries, ..proposal.rule };
+        let ban = match proposal.rule.traffic {
+            Traffic::Junk { port: DNS_PORT } if self.armed.iter().any(|armed| armed.rule == queries) => {
+                return;
+            }
+            Traffic::Junk { .. } => self.senders.ban(&proposal),
+            Traffic::Queries => {
+                let Some(trial) = self.trial(&proposal, node, now) else { return };
+                proposal.truncation = Some(trial);
+                None
+            }
+            _ => None,
+        };
+        if ban.into_iter().chain([proposal]).any(|one| self.arm(one, Rate::default(), now)) {
+            self.find_open_ports(node, now);
+        }
+    }
+
     /// Arms or proposes a rule, or renews its proposal. Returns false if it does none of that.
     fn arm(&mut self, proposal: Proposal, rate: Rate, now: i64) -> bool {
         let rule = proposal.rule;
@@ -194,10 +252,17 @@ impl Guard {
             return known.is_proposed;
         }
         let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
-        let is_allowed = self.allows(&rule) && alike.count() < MAX_RULES;
+        let is_allowed =
+            self.allows(&rule) && alike.count() < if rule.is_capacity() { MAX_CROWDS } else { MAX_RULES };
         if is_allowed {
+            let lengths = self
+                .requests
+                .rare_lengths(&proposal)
+                .filter(|_| matches!(rule.traffic, Traffic::Junk { .. }));
             let mut armed =
                 Armed::new(proposal, self.threshold_of(&rule), !rule.is_enforced(&self.settings), now);
+            armed.passed_lengths = lengths.unwrap_or_default();
+            armed.regulars_per_second = self.crowds.allowance(&rule.new_flows(), &self.settings);
             armed.renew(rate, now);
             self.armed.push(armed);
             self.has_changed = true;
@@ -212,39 +277,26 @@ impl Guard {
                 self.armed.push(armed);
                 continue;
             };
+            self.has_changed = true;
+            if armed.is_trial() {
+                self.signs.confirm(Sign::NeedsNoTruncation(armed.rule.target.addr()), now);
+                continue;
+            }
             if ending == Ending::Lifted {
                 self.mistakes.insert(armed.rule, now);
             }
             armed.end(ending, now);
             self.ended.push(armed);
-            self.has_changed = true;
         }
         self.ended.drain(..self.ended.len().saturating_sub(MAX_RULES));
-    }
-
-    /// Updates the open ports while a rule needs them, and lifts the rule for a port that has got a receiver.
-    fn find_open_ports(&mut self, node: &impl Node, now: i64) {
-        let is_for_closed = |armed: &Armed| matches!(armed.rule.traffic, Traffic::ClosedPorts { .. });
-        if !self.armed.iter().any(is_for_closed) {
-            return self.open_ports.clear();
-        }
-        let sockets = node.udp_ports().unwrap_or_else(|| self.open_ports.clone());
-        let has_receiver = |Rule { target, traffic }: Rule| {
-            let is_bound = |port| sockets.contains(&port) && node.is_local(target.addr());
-            traffic.port().is_some_and(|port| is_bound(port) || self.has_receiver(target.addr(), port))
-        };
-        let endings = self
-            .armed
-            .iter()
-            .map(|armed| (is_for_closed(armed) && has_receiver(armed.rule)).then_some(Ending::Lifted));
-        self.end(endings.collect(), now);
-        self.open_ports = sockets.into_iter().chain(self.signs.open_ports()).collect();
     }
 
     fn tidy(&mut self, node: &impl Node, now: i64) {
         self.tidied_at = now;
         self.signs.expire(now);
         self.senders.expire(now);
+        self.expire_shared(now);
+        self.find_listeners(node, now);
         self.excesses.retain(|_, excess| now - excess.used_at < IDLE);
         self.mistakes.retain(|_, at| now - *at < TUNING.patience_ms);
         self.find_open_ports(node, now);

@@ -31,6 +31,14 @@ pub trait Node {
 
     /// Whether the node has given this UDP packet another destination. Returns `None` if it cannot know.
     fn is_translated(&self, packet: &Packet) -> Option<bool>;
+    /// Returns how long before the sample its source has proved its address over TCP, or `None` if the source is not trusted.
+    fn trust_age(&self, sample: &NodeSample) -> Option<i64>;
+    /// Returns the time since the node last sent from this UDP port, or `None` if it cannot know.
+    fn silence_of(&self, port: u16) -> Option<i64>;
+    /// Whether TCP port 53 of the address accepts the node's own connections. It may block for a moment.
+    fn serves_dns_over_tcp(&self, address: IpAddr) -> bool;
+    /// Whether a client has reached that port within the last minute.
+    fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool;
 }
 
 #[derive(Clone, Debug)]

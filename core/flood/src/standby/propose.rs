@@ -99,7 +99,10 @@ impl<N: Node> Proposer<'_, N> {
                 (excess.samples.iter().filter(is_answered).count() as f64)
                     < TUNING.answered * samples.len() as f64
             }
-            Traffic::EchoRequests | Traffic::HeavySources { .. } | Traffic::NewFlows { .. } => true,
+            Traffic::EchoRequests
+            | Traffic::Queries
+            | Traffic::HeavySources { .. }
+            | Traffic::NewFlows { .. } => true,
             Traffic::Replies { .. } => {
                 let small: Vec<&Packet> = packets().filter(|packet| !is_amplified(packet)).collect();
                 self.find_receivers(&small, false)?.0 * 2 < samples.len()

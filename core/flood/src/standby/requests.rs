@@ -2,9 +2,12 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
+use std::ops::Range;
 
 use super::armed::Proposal;
 use super::node::NodeSample;
+use crate::mine::{Packet, speaks_protocol};
+use crate::tuning::TUNING;
 
 const MAX_SERVICES: usize = 256;
 
@@ -29,5 +32,29 @@ impl Requests {
     pub fn before(&self, Proposal { rule, began, .. }: &Proposal) -> Vec<&NodeSample> {
         let kept = rule.traffic.port().and_then(|port| self.0.get(&(rule.target.addr(), port)));
         kept.into_iter().flatten().filter(|(_, at)| at + 100 < *began).map(|(sample, _)| sample).collect()
+    }
+
+    /// Returns the lengths of those requests, if few packets of the flood have them.
+    pub fn rare_lengths(&self, proposal: &Proposal) -> Option<Range<u16>> {
+        let (lengths, share) = self.lengths(proposal)?;
+        (share <= TUNING.passed_by_length).then_some(lengths)
+    }
+
+    /// Whether the flood clearly is no crowd of the service's clients.
+    pub fn differs(&self, proposal: &Proposal) -> bool {
+        let usual: Vec<&Packet> = self.before(proposal).into_iter().map(|one| &one.packet).collect();
+        let flood: Vec<&Packet> = proposal.samples.iter().map(|one| &one.packet).collect();
+        let has_other_lengths =
+            self.lengths(proposal).is_some_and(|(_, share)| share < 1.0 - TUNING.taken_up);
+        usual.len() >= 8
+            && (has_other_lengths || (speaks_protocol(&usual, &usual) && !speaks_protocol(&flood, &usual)))
+    }
+
+    /// Also returns the share of the flood that has these lengths.
+    fn lengths(&self, proposal: &Proposal) -> Option<(Range<u16>, f64)> {
+        let usual = self.before(proposal).into_iter().map(|one| one.packet.length);
+        let lengths = usual.clone().min()?..usual.max()?.saturating_add(1);
+        let within = proposal.samples.iter().filter(|one| lengths.contains(&one.packet.length)).count();
+        Some((lengths, within as f64 / proposal.samples.len() as f64))
     }
 }

@@ -8,7 +8,9 @@ use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
 use sluice_plan::{Approval, FlowLimit, Rejection, Standby, StandbyDefence};
 use sluice_policy::pattern::Connection;
 
-use crate::mine::{ACK, Condition, Conditions, Field, Fragment, Packet, Pattern, RST, ReactionCounts, SYN};
+use crate::mine::{
+    ACK, Condition, Conditions, DNS_PORT, Field, Fragment, Packet, Pattern, RST, ReactionCounts, SYN,
+};
 
 /// Returns the echo requests per second that pass during a flood, for a threshold in packets per second.
 pub fn echo_limit(threshold: u64) -> u64 {
@@ -46,6 +48,8 @@ pub enum Traffic {
     HeavySources {
         port: u16,
     },
+    /// UDP at a name server that also answers over TCP.
+    Queries,
     /// UDP at ports without a receiver.
     ClosedPorts {
         port: Option<u16>,
@@ -70,6 +74,7 @@ impl Traffic {
             }
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => StandbyDefence::NoReceiver,
             Traffic::HeavySources { .. } => StandbyDefence::HeavySources,
+            Traffic::Queries => StandbyDefence::DnsTruncation,
             Traffic::EchoRequests => StandbyDefence::EchoLimit,
             Traffic::NewFlows { .. } => StandbyDefence::Capacity,
         }
@@ -80,9 +85,10 @@ impl Traffic {
         match self {
             Traffic::Syns { .. } | Traffic::EchoRequests | Traffic::NewFlows { protocol: TCP, .. } => None,
             // Among many ports, the node may overlook a receiver. Its clients then get in with their retry.
-            Traffic::Segments { .. } | Traffic::Junk { .. } | Traffic::ClosedPorts { port: None } => {
-                Some(Connection::Unknown)
-            }
+            Traffic::Segments { .. }
+            | Traffic::Junk { .. }
+            | Traffic::Queries
+            | Traffic::ClosedPorts { port: None } => Some(Connection::Unknown),
             _ => Some(Connection::Unrequested),
         }
     }
@@ -93,6 +99,7 @@ impl Traffic {
             Traffic::Junk { port } | Traffic::HeavySources { port } | Traffic::NewFlows { port, .. } => {
                 Some(port)
             }
+            Traffic::Queries => Some(DNS_PORT),
             _ => None,
         }
     }
@@ -131,6 +138,7 @@ impl Traffic {
             Traffic::Replies { .. } => "unrequested-udp",
             Traffic::Fragments => "unrequested-fragments",
             Traffic::Junk { .. } => "unknown-udp",
+            Traffic::Queries => "dns-truncation",
             Traffic::HeavySources { .. } => "heavy-sources",
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => "no-receiver",
             Traffic::EchoRequests => "echo-limit",
@@ -145,6 +153,12 @@ impl Rule {
         matches!(Traffic::of(packet)?, Traffic::Syns { .. } | Traffic::ClosedPorts { .. }).then_some(())?;
         let traffic = Traffic::NewFlows { protocol: packet.protocol(), port: packet.destination_port()? };
         Some(Rule { target: packet.destination().into(), traffic })
+    }
+
+    /// Returns the rule for the new flows at the same port.
+    pub(super) fn new_flows(&self) -> Rule {
+        let port = self.traffic.port().unwrap_or_default();
+        Rule { traffic: Traffic::NewFlows { protocol: self.protocol(), port }, ..*self }
     }
 
     /// Returns the capacity of the service of a rule for new flows.
@@ -163,6 +177,10 @@ impl Rule {
         };
         match *traffic {
             Traffic::NewFlows { protocol, port } => settings.enforces_limit(target.addr(), protocol, port),
+            // A limit alone would lock out the resolvers that do not retry.
+            Traffic::Queries => {
+                settings.is_automatic() || settings.enforces_limit(target.addr(), UDP, DNS_PORT)
+            }
             _ => settings.is_automatic() || settings.guard.approvals.iter().any(is_approved),
         }
     }
@@ -190,6 +208,7 @@ impl Rule {
             Traffic::Replies { .. }
             | Traffic::Junk { .. }
             | Traffic::HeavySources { .. }
+            | Traffic::Queries
             | Traffic::ClosedPorts { .. } => Traffic::ClosedPorts { port: None },
             other => other,
         };

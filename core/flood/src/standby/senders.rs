@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use sluice_plan::protocol::UDP;
 
-use super::armed::Proposal;
+use super::armed::{Proposal, SECOND};
 use super::node::NodeSample;
 use super::rule::{Rule, Traffic};
 use crate::mine::{MAX_SPARED, Reaction, ranked};
@@ -28,6 +28,9 @@ pub(super) struct Senders(HashMap<Key, Sender>);
 struct Sender {
     first: i64,
     last: i64,
+    /// When it was seen for the second time.
+    regular_at: Option<i64>,
+    ttl: u8,
     /// Estimates of its new flows that the node has served, and of its other packets.
     served: f64,
     ignored: f64,
@@ -55,9 +58,17 @@ impl Senders {
         let Some(port) = packet.destination_port() else { return };
         let key = (packet.source(), packet.destination(), packet.protocol(), port);
         if self.0.len() < CAPACITY || self.0.contains_key(&key) {
-            let sender =
-                self.0.entry(key).or_insert(Sender { first: now, last: now, served: 0.0, ignored: 0.0 });
-            sender.last = now;
+            let sender = self.0.entry(key).or_insert(Sender {
+                first: now,
+                last: now,
+                regular_at: None,
+                ttl: packet.ttl,
+                served: 0.0,
+                ignored: 0.0,
+            });
+            sender.last = sender.last.max(now);
+            sender.regular_at =
+                sender.regular_at.or((now > sender.first && sender.ttl == packet.ttl).then_some(now));
             match (packet.protocol(), reaction) {
                 (_, Reaction::Accepted) | (UDP, Reaction::Answered) => {
                     sender.served += f64::from(sample.rate)
@@ -80,8 +91,18 @@ impl Senders {
     /// Returns the known proxies and resolvers that the rule could hold back.
     pub fn busy(&self, rule: &Rule) -> BTreeSet<IpAddr> {
         self.known(rule, |sender| {
-            matches!(rule.traffic, Traffic::Syns { .. } | Traffic::Junk { .. }) && sender.is_busy()
+            matches!(rule.traffic, Traffic::Syns { .. } | Traffic::Junk { .. } | Traffic::Queries)
+                && sender.is_busy()
         })
+    }
+
+    /// Returns the address and TTL of each client that had used the rule's service more than once when its flood began.
+    pub fn clients(&self, rule: &Rule, began: i64) -> BTreeSet<(IpAddr, u8)> {
+        let is_client = |sender: &Sender| {
+            sender.served > 0.0 && sender.regular_at.is_some_and(|at| at + SECOND / 4 < began)
+        };
+        let found = self.of(rule).filter(|(_, sender)| is_client(sender));
+        found.map(|(source, sender)| (source, sender.ttl)).collect()
     }
 
     /// Narrows a rule for a UDP port to the few sources that send most of its flood. A client is never among them, because its
@@ -92,7 +113,7 @@ impl Senders {
         let port = traffic.port()?;
         let is_client = |source: IpAddr| {
             let sender = self.0.get(&(source, target.addr(), UDP, port));
-            sender.is_some_and(|sender| sender.served > 0.0 && sender.first < *began)
+            sender.is_some_and(|sender| sender.served > 0.0 && sender.first + SECOND < *began)
         };
         let heaviest =
             ranked(samples.iter().map(|one| one.packet.source())).into_iter().take(TUNING.heavy_sources);
@@ -103,14 +124,17 @@ impl Senders {
     }
 
     fn known(&self, rule: &Rule, is_wanted: impl Fn(&Sender) -> bool) -> BTreeSet<IpAddr> {
+        let found = self.of(rule).filter(|(_, sender)| sender.is_known() && is_wanted(sender));
+        found.map(|(source, _)| source).collect()
+    }
+
+    fn of(&self, rule: &Rule) -> impl Iterator<Item = (IpAddr, &Sender)> {
         let is_affected = |&(_, destination, protocol, port): &Key| {
             rule.target.contains(&destination)
                 && protocol == rule.protocol()
                 && rule.traffic.port().is_none_or(|own| own == port)
         };
-        let found =
-            self.0.iter().filter(|(key, sender)| is_affected(key) && sender.is_known() && is_wanted(sender));
-        found.map(|(key, _)| key.0).collect()
+        self.0.iter().filter(move |(key, _)| is_affected(key)).map(|(key, sender)| (key.0, sender))
     }
 
     pub fn expire(&mut self, now: i64) {

@@ -19,8 +19,25 @@ pub(super) enum Sign {
     IsSlow(IpAddr, u16),
     /// The UDP port has a receiver, or may have one.
     Receives(IpAddr, u16),
+    /// The UDP port has certainly had a receiver. If it is closed now, its server is probably restarting.
+    Listened(IpAddr, u16),
+    /// Connections to TCP port 53 fail.
+    BlocksDnsOverTcp(IpAddr),
+    /// The node has just found that truncation does not suit the queries to this address.
+    NeedsNoTruncation(IpAddr),
+    /// A SYN flood shares this source address with clients.
+    IsTranslated(IpAddr),
+    /// A flood of queries is not truncated because of [`Sign::BlocksDnsOverTcp`].
+    CannotTruncate(IpAddr),
     /// The node rejects this protocol and port.
     Rejects(IpAddr, u8, Option<u16>),
+}
+
+/// Why a flood has no defence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Warning {
+    SourcesTranslated(IpAddr),
+    DnsTcpUnreachable(IpAddr),
 }
 
 impl Sign {
@@ -31,7 +48,10 @@ impl Sign {
     fn lifetime(self) -> i64 {
         match self {
             Sign::Sends(_) | Sign::Serves(..) | Sign::IsSlow(..) => 600_000,
+            Sign::BlocksDnsOverTcp(_) | Sign::IsTranslated(_) | Sign::CannotTruncate(_) => 600_000,
+            Sign::Listened(..) => 120_000,
             Sign::Receives(..) => 10_000,
+            Sign::NeedsNoTruncation(_) => 5_000,
             Sign::Rejects(..) => 3_000,
         }
     }
@@ -65,7 +85,17 @@ impl Signs {
     /// Yields the UDP ports that have a receiver at any address.
     pub fn open_ports(&self) -> impl Iterator<Item = u16> {
         self.0.keys().filter_map(|sign| match *sign {
-            Sign::Serves(_, port) | Sign::Receives(_, port) => self.has(*sign).then_some(port),
+            Sign::Serves(_, port) | Sign::Receives(_, port) | Sign::Listened(_, port) => {
+                self.has(*sign).then_some(port)
+            }
+            _ => None,
+        })
+    }
+
+    pub fn warnings(&self) -> impl Iterator<Item = Warning> {
+        self.0.keys().filter_map(|sign| match *sign {
+            Sign::IsTranslated(source) => Some(Warning::SourcesTranslated(source)),
+            Sign::CannotTruncate(address) => Some(Warning::DnsTcpUnreachable(address)),
             _ => None,
         })
     }

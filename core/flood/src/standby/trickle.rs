@@ -26,6 +26,7 @@ struct Probe {
     at: i64,
     /// The node answers the flood too, as it does forged SYNs.
     needs_more: bool,
+    is_syn: bool,
     reaction: Reaction,
 }
 
@@ -42,6 +43,7 @@ impl Trickle {
             flow,
             at: now,
             needs_more,
+            is_syn: sample.packet.is_syn(),
             reaction: Reaction::Unknown,
         }));
         self.probes.drain(..self.probes.len().saturating_sub(KEPT));
@@ -58,6 +60,8 @@ impl Trickle {
         for probe in self.probes.iter_mut().filter(may_change) {
             probe.reaction = match node.reaction(probe.flow, now - probe.at) {
                 Reaction::Answered if node.lacks_name(probe.flow, now - probe.at) => Reaction::Rejected,
+                // The node has forwarded the client's ACK.
+                Reaction::Unknown if probe.is_syn => Reaction::Accepted,
                 reaction => reaction,
             };
         }

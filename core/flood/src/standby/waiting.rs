@@ -34,6 +34,8 @@ pub(super) struct Waiter {
     pub sample: NodeSample,
     /// The excess to which it adds if the node ignores it. `None` if the guard only learns from it.
     pub traffic: Option<Traffic>,
+    /// For junk, when its port had last sent as the sample arrived.
+    pub sent_at: i64,
 }
 
 /// The samples of one interval.

@@ -128,3 +128,13 @@ fn a_stream_that_the_node_has_requested_is_not_doubtful() {
     world.run(&[Stream { treatment: Treatment::Wanted, ..DATAGRAMS }], 3_000);
     assert_eq!(world.guard.take_reports(4, world.now), []);
 }
+
+#[test]
+fn every_port_with_a_capacity_is_limited() {
+    let mut settings = with_capacity(20, None).guard.settings().clone();
+    settings.capacities[0].ports = 7_000..=7_099;
+    let mut world = World::with(&settings);
+    let header = |number| sluice_frames::udp_of(50_000, 7_000 + (number % 100) as u16, 100);
+    world.run(&[Stream { header, per_second: 60_000, ..PLAYERS }], 3_000);
+    assert_eq!(world.armed().len(), 100);
+}

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use sluice_flood::detect::CapturedPacket;
 use sluice_flood::mine::{Packet, Reaction};
-use sluice_flood::standby::{Guard, Node, NodeSample, Traffic, Treatment};
+use sluice_flood::standby::{Armed, Guard, Node, NodeSample, Traffic, Treatment, Truncated};
 use sluice_frames::{Ipv4, tcp, udp_of};
 use sluice_plan::{Standby, StandbyDefence};
 
@@ -29,6 +29,8 @@ pub struct Stream {
     /// The node's reaction, and the milliseconds after which it comes. A SYN is answered at once.
     pub reaction: (Reaction, i64),
     pub treatment: Treatment,
+    /// The sender of a dropped packet gets in with its next one.
+    pub retries: bool,
 }
 
 pub const SYNS: Stream = Stream {
@@ -40,6 +42,7 @@ pub const SYNS: Stream = Stream {
     per_second: 3 * THRESHOLD,
     reaction: (Reaction::Answered, 0),
     treatment: Treatment::Passed,
+    retries: false,
 };
 pub const ACKS: Stream = Stream {
     header: |number| tcp(number as u16 | 0x8000, 443, 0x10),
@@ -61,7 +64,14 @@ pub struct Facts {
     pub host_ports: BTreeSet<u16>,
     pub has_cni_program: bool,
     pub has_leader: bool,
-    /// By flow: the reaction, its delay, and whether the packet is a SYN.
+    pub serves_dns_over_tcp: bool,
+    pub has_dns_over_tcp_clients: bool,
+    /// Whether a source whose packet was dropped then connects over TCP.
+    pub sources_come_back: bool,
+    pub trusted: BTreeSet<IpAddr>,
+    /// The time since the UDP servers last sent.
+    pub silence: Option<i64>,
+    /// By flow: the reaction, its delay, and whether a first answer comes at once.
     pub reactions: Vec<(Reaction, i64, bool)>,
 }
 
@@ -102,6 +112,22 @@ impl Node for Facts {
         false
     }
 
+    fn trust_age(&self, sample: &NodeSample) -> Option<i64> {
+        self.trusted.contains(&sample.packet.source()).then_some(0)
+    }
+
+    fn silence_of(&self, _: u16) -> Option<i64> {
+        self.silence
+    }
+
+    fn serves_dns_over_tcp(&self, _: IpAddr) -> bool {
+        self.serves_dns_over_tcp
+    }
+
+    fn has_dns_over_tcp_clients(&self, _: IpAddr) -> bool {
+        self.has_dns_over_tcp_clients
+    }
+
     fn is_translated(&self, packet: &Packet) -> Option<bool> {
         (!self.has_cni_program).then(|| self.host_ports.contains(&packet.destination_port().unwrap()))
     }
@@ -122,13 +148,15 @@ pub struct World {
     pub guard: Guard,
     pub facts: Facts,
     pub now: i64,
+    /// Of every sample so far.
+    pub treatments: Vec<Treatment>,
 }
 
 impl World {
     pub fn with(settings: &Standby) -> World {
         let mut guard = Guard::default();
         guard.configure(settings, 0);
-        World { guard, facts: Facts::default(), now: 0 }
+        World { guard, facts: Facts::default(), now: 0, treatments: Vec::new() }
     }
 
     pub fn new() -> World {
@@ -136,7 +164,7 @@ impl World {
     }
 
     pub fn armed(&self) -> Vec<Traffic> {
-        self.guard.rules().map(|armed| armed.rule.traffic).collect()
+        self.guard.rules().filter(|armed| !armed.is_trial()).map(|armed| armed.rule.traffic).collect()
     }
 
     /// Runs the streams. Returns the milliseconds at which a rule was armed, from the first to the last.
@@ -144,6 +172,7 @@ impl World {
         let mut armed = None;
         for elapsed in (INTERVAL..=milliseconds).step_by(INTERVAL as usize) {
             self.now += INTERVAL;
+            self.facts.silence = self.facts.silence.map(|silence| silence + INTERVAL);
             let mut samples = Vec::new();
             for stream in streams {
                 samples.extend((0..SAMPLES).map(|position| self.sample(stream, position)));
@@ -169,16 +198,34 @@ impl World {
         let captured =
             CapturedPacket { length: frame.len() as u32, bytes: frame[..frame.len().min(128)].to_vec() };
         let packet = Packet::parse(&captured.bytes, captured.length).unwrap();
-        self.facts.reactions.push((stream.reaction.0, stream.reaction.1, packet.is_syn()));
-        let is_tested = self
-            .guard
-            .rules()
-            .any(|armed| armed.matches(&packet) && !armed.spared.contains(&packet.source()));
+        self.facts.reactions.push((
+            stream.reaction.0,
+            stream.reaction.1,
+            packet.is_syn() || stream.reaction.0 == Reaction::Accepted,
+        ));
+        let is_tested = self.guard.rules().any(|armed| {
+            armed.matches(&packet)
+                && !armed.spared.contains(&packet.source())
+                && !armed.passed_lengths.contains(&(captured.length as u16 - 14))
+        });
+        let is_slow = self.guard.rules().any(|armed| matches!(armed.rule.traffic, Traffic::Junk { .. }));
+        let is_due = if is_slow { position == 0 && self.now % 100 == 0 } else { position < 3 };
+        let is_probe = is_due && self.guard.rules().any(|armed| armed.truncated() == Some(Truncated::Few));
         let treatment = match stream.treatment {
-            Treatment::Passed if is_tested && position < 3 => Treatment::Trickled,
+            Treatment::Passed if is_probe => Treatment::DroppedByStandby,
+            Treatment::Passed if is_tested && is_due && self.guard.rules().all(Armed::has_trickle) => {
+                Treatment::Trickled
+            }
             Treatment::Passed | Treatment::Balanced if is_tested => Treatment::DroppedByStandby,
             treatment => treatment,
         };
+        self.treatments.push(treatment);
+        if treatment == Treatment::DroppedByStandby {
+            self.facts.trusted.extend(self.facts.sources_come_back.then_some(packet.source()));
+            if !stream.retries {
+                self.facts.reactions[number as usize].0 = Reaction::Unanswered;
+            }
+        }
         let flow = (stream.treatment != Treatment::Balanced).then_some(number.into());
         let rate = stream.per_second * INTERVAL as u32 / 1_000 / SAMPLES;
         NodeSample { packet, captured, rate, flow, treatment, is_at_backend: false }

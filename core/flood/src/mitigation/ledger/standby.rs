@@ -10,7 +10,7 @@ use super::{Ledger, hold_down};
 use crate::detect::{CapturedPacket, Finding, Sources};
 use crate::mine::{Packet, Pattern};
 use crate::mitigation::record::{Mitigation, MitigationPhase};
-use crate::standby::{Report, Rule};
+use crate::standby::{Report, Rule, Traffic};
 
 /// The longest gap between the reports of a connected node.
 const REPORT_GAP_MS: i64 = 3_000;
@@ -142,9 +142,13 @@ impl Ledger {
                 && record.limit.is_some() == is_capacity
         };
         let has_room = self.active(is_alike).len() < MAX_RECORDS;
+        // An approved limit for DNS queries brings the truncation with it.
+        let is_approved =
+            report.rule.traffic == Traffic::Queries && protection.mode == ProtectionMode::Approve;
         // A node may still have the plan of another mode.
-        let fits_mode =
-            report.is_doubtful() || report.is_proposed != (protection.mode == ProtectionMode::Auto);
+        let fits_mode = report.is_doubtful()
+            || is_approved
+            || report.is_proposed != (protection.mode == ProtectionMode::Auto);
         let is_described =
             self.records.iter().any(|record| is_concurrent(record) && describes(record, evidence));
         (has_room && fits_mode && is_capacity == report.limit.is_some() && !is_described).then_some(())?;
@@ -162,6 +166,7 @@ impl Ledger {
         let record = Mitigation {
             armed_by: vec![node.to_owned()],
             limit: report.limit,
+            is_approved,
             ..Mitigation::new(protection, finding, started)
         };
         self.start_record(protection, record, now);

@@ -63,12 +63,12 @@ impl Guard {
         is_udp && repeats_contents(&packets) && !usual.is_empty() && !usual.iter().any(is_usual)
     }
 
-    /// Returns the rate against which the rule's traffic is measured. Forged SYNs would use up a capacity below the threshold.
+    /// Returns the rate against which the rule's traffic is measured. Forged SYNs and queries would use up a capacity below the threshold.
     pub(super) fn threshold_of(&self, rule: &Rule) -> Rate {
         let threshold = self.threshold(rule.target);
         let per_second = match rule.traffic {
-            Traffic::Syns { port: Some(port) } => {
-                let service = Rule { traffic: Traffic::NewFlows { protocol: TCP, port }, ..*rule };
+            Traffic::Syns { port: Some(_) } | Traffic::Queries => {
+                let service = rule.new_flows();
                 let limit = service.limit(&self.settings).filter(|_| service.is_enforced(&self.settings));
                 limit.map(|limit| threshold.packets_per_second.min(limit.per_second.into()))
             }

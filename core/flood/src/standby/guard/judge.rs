@@ -1,7 +1,5 @@
 //! Sorts a guard's samples by their kind, and later by the node's reaction.
 
-use std::net::IpAddr;
-
 use sluice_plan::protocol::UDP;
 
 use super::Guard;
@@ -36,6 +34,8 @@ impl Guard {
         if let Some(armed) = self.rule_of(packet) {
             armed.add(sample);
             is_armed = true;
+        } else {
+            self.count_query(sample, node, now);
         }
         let (traffic, wait) = match (sample.treatment, kind) {
             (Treatment::Trickled, Traffic::ClosedPorts { .. }) => (None, Wait::Kernel),
@@ -56,6 +56,7 @@ impl Guard {
                 }
                 return;
             }
+            (Treatment::Dropped, _) => return self.note_failure(packet, now),
             _ => return,
         };
         let is_blind = sample.treatment == Treatment::Balanced || kind == Traffic::EchoRequests;
@@ -68,7 +69,13 @@ impl Guard {
                 _ if !is_blind && !self.settings.is_automatic() => (traffic, wait.max(Wait::Application)),
                 _ => (traffic, wait),
             };
-            self.waiting.add(wait, now, Waiter { sample: sample.clone(), traffic });
+            let silence =
+                if let Some(Traffic::Junk { port }) = traffic { node.silence_of(port) } else { None };
+            self.waiting.add(
+                wait,
+                now,
+                Waiter { sample: sample.clone(), traffic, sent_at: now - silence.unwrap_or(0) },
+            );
         }
     }
 
@@ -89,10 +96,6 @@ impl Guard {
         } else {
             (Some(Traffic::ClosedPorts { port: None }), Wait::Kernel)
         }
-    }
-
-    pub(super) fn has_receiver(&self, address: IpAddr, port: u16) -> bool {
-        self.signs.has(Sign::Serves(address, port)) || self.signs.has(Sign::Receives(address, port))
     }
 
     pub(super) fn is_never_dropped(&self, packet: &Packet, node: &impl Node) -> bool {
@@ -124,10 +127,15 @@ impl Guard {
 
     /// Takes a sample that was read at `arrived`, and has now had its wait.
     pub(super) fn judge(&mut self, waiter: Waiter, wait: Wait, arrived: i64, node: &impl Node, now: i64) {
-        let Waiter { mut sample, traffic } = waiter;
+        let Waiter { mut sample, traffic, sent_at } = waiter;
         let reaction = sample.flow.map_or(Reaction::Unknown, |flow| node.reaction(flow, now - arrived));
         sample.packet = sample.packet.with_reaction(reaction);
         self.learn(&sample.packet, reaction, now);
+        if sample.treatment == Treatment::Passed
+            && matches!(reaction, Reaction::Unanswered | Reaction::Rejected)
+        {
+            self.note_failure(&sample.packet, now);
+        }
         let is_udp = sample.packet.protocol() == UDP;
         if let Some(port) = sample.packet.destination_port().filter(|_| is_udp) {
             self.learn_port(&sample, port, traffic.is_none(), wait, node, now);
@@ -135,13 +143,14 @@ impl Guard {
                 && wait < Wait::SlowApplication
                 && self.has_receiver(sample.packet.destination(), port)
             {
-                let waiter = Waiter { sample: sample.clone(), traffic: None };
+                let waiter = Waiter { sample: sample.clone(), traffic: None, sent_at };
                 self.waiting.add(Wait::SlowApplication, arrived, waiter);
             }
         }
         let is_served = sample.treatment == Treatment::Passed
             && (reaction == Reaction::Accepted || (is_udp && reaction.is_reply()));
-        if is_served {
+        // The start of a flood of queries is no crowd.
+        if is_served && self.rule_of(&sample.packet).is_none_or(|armed| armed.truncated().is_none()) {
             self.count_served(&sample, arrived);
             let port = sample.packet.destination_port().filter(|_| is_udp);
             port.into_iter().for_each(|port| self.requests.add(&sample, port, arrived));
@@ -150,9 +159,12 @@ impl Guard {
             return armed.add_admitted(&sample, is_served);
         }
         if is_udp || traffic == Some(SYNS) {
-            self.senders.add(&sample, reaction, now);
+            self.senders.add(&sample, reaction, arrived);
         }
         if let Some(traffic) = traffic {
+            if let Some(excess) = self.excess(&sample.packet, traffic, wait, now) {
+                excess.note_activity(sent_at, arrived);
+            }
             self.count(sample, traffic, wait, arrived, now);
         }
     }
@@ -161,6 +173,11 @@ impl Guard {
         let (target, port) = (sample.packet.destination().into(), sample.packet.destination_port());
         let (threshold, of_service) =
             (self.threshold(target), self.threshold_of(&Rule { target, traffic: Traffic::Syns { port } }));
+        if let Some(shared) = self.shared.get_mut(&sample.packet.source()).filter(|_| traffic == SYNS) {
+            shared.failed +=
+                f64::from(sample.packet.reaction() == Reaction::Answered) * sample.load(threshold);
+            return;
+        }
         let Some(excess) = self.excess(&sample.packet, traffic, wait, now) else { return };
         // A load balancer that serves no share itself cannot tell forged SYNs from those that a backend's limit drops.
         let sees_handshakes = sample.treatment != Treatment::Balanced || excess.failed_share(now).is_some();
@@ -190,12 +207,18 @@ impl Guard {
         excess.add(sample, arrived, share * load);
     }
 
-    fn excess(&mut self, packet: &Packet, traffic: Traffic, wait: Wait, now: i64) -> Option<&mut Excess> {
+    pub(super) fn excess(
+        &mut self,
+        packet: &Packet,
+        traffic: Traffic,
+        wait: Wait,
+        now: i64,
+    ) -> Option<&mut Excess> {
         let nets = self.targets.nets_of(packet.destination())?;
         let service = Rule { target: nets.host, traffic: Traffic::Syns { port: packet.destination_port() } };
         let rule = match traffic {
             // Another address may receive a one-way stream at the same port.
-            Traffic::Junk { .. } => Rule { target: nets.host, traffic },
+            Traffic::Junk { .. } | Traffic::Queries => Rule { target: nets.host, traffic },
             // A low capacity must not get other services challenged.
             SYNS if self.threshold_of(&service) != self.threshold(nets.host) => service,
             _ => Rule { target: nets.whole, traffic },
@@ -239,6 +262,9 @@ impl Guard {
             }
             (true, Wait::Application) => self.signs.forget(Sign::IsSlow(address, port)),
             _ => {}
+        }
+        if reaction == Reaction::Unanswered {
+            self.note_silence(&sample.packet, port);
         }
         if sample.treatment == Treatment::Trickled && node.is_translated(&sample.packet) == Some(true) {
             self.signs.confirm(Sign::Receives(address, port), now);

@@ -1,0 +1,147 @@
+//! Tests the defences against senders that do not retry, and against servers whose answers or silence prove nothing.
+
+use sluice_flood::mine::Reaction::{Accepted, Answered, Rejected, Unanswered};
+use sluice_flood::standby::{Traffic, Treatment, Warning};
+use sluice_frames::clients::dns_query;
+use sluice_frames::{tcp, udp_carrying, udp_of};
+use sluice_plan::StandbyDefence;
+
+use super::world::*;
+
+const QUERIES: Stream = Stream {
+    header: |number| udp_carrying(number as u16 | 0x8000, 53, &dns_query(number as u16)),
+    reaction: (Answered, 0),
+    ..DATAGRAMS
+};
+
+fn name_server() -> World {
+    let mut world = World::new();
+    (world.facts.sockets, world.facts.serves_dns_over_tcp) = ([53].into(), true);
+    world
+}
+
+fn game_server() -> World {
+    let mut world = World::new();
+    world.facts.sockets.insert(7777);
+    world.run(&[PLAYERS], 4_000);
+    world
+}
+
+fn count(world: &World, treatment: Treatment) -> usize {
+    world.treatments.iter().filter(|one| **one == treatment).count()
+}
+
+#[test]
+fn forged_queries_are_truncated_within_a_second_whether_they_are_answered_or_not() {
+    for reaction in [Answered, Unanswered] {
+        let mut world = name_server();
+        let (first, last) = world.run(&[Stream { reaction: (reaction, 0), ..QUERIES }], 8_000).unwrap();
+        assert!(first <= 800 && last == 8_000, "{first} to {last}");
+        assert_eq!(world.armed(), [Traffic::Queries]);
+    }
+}
+
+#[test]
+fn a_crowd_of_resolvers_stays_on_udp() {
+    let mut world = name_server();
+    world.facts.sources_come_back = true;
+    assert_eq!(world.run(&[QUERIES], 10_000), None);
+    assert!((8..30).contains(&count(&world, Treatment::DroppedByStandby)));
+    assert!(world.guard.take_reports(4, world.now).iter().all(|report| report.is_doubtful()));
+}
+
+#[test]
+fn nothing_is_truncated_without_tcp_or_against_the_settings() {
+    let changes: [fn(&mut World, &mut sluice_plan::Standby); 3] = [
+        |world, _| world.facts.serves_dns_over_tcp = false,
+        |_, settings| settings.guard.disabled.push(StandbyDefence::DnsTruncation),
+        |_, settings| settings.needs_approval = true,
+    ];
+    for change in changes {
+        let (mut world, mut settings) = (name_server(), settings());
+        change(&mut world, &mut settings);
+        world.guard.configure(&settings, 0);
+        world.run(&[QUERIES], 3_000);
+        assert_eq!(count(&world, Treatment::DroppedByStandby), 0);
+    }
+}
+
+#[test]
+fn the_truncation_ends_with_a_warning_if_resolvers_cannot_come_back() {
+    let resolvers = Stream { sources: 100, per_second: 1_000, ..QUERIES };
+    let refused =
+        Stream { header: |_| tcp(50_000, 53, 2), per_second: 1_000, treatment: Treatment::Dropped, ..SYNS };
+    for (clients, others_connect) in
+        [(resolvers, false), (refused, false), (resolvers, true), (refused, true)]
+    {
+        let mut world = name_server();
+        world.facts.has_dns_over_tcp_clients = others_connect;
+        world.run(&[clients], 3_000);
+        world.run(&[QUERIES, clients], 3_000);
+        assert_eq!(world.armed() == [Traffic::Queries], others_connect);
+        assert_eq!(
+            world.guard.warnings().next(),
+            (!others_connect).then_some(Warning::DnsTcpUnreachable(NODE.into()))
+        );
+    }
+}
+
+#[test]
+fn a_syn_flood_that_shares_its_address_with_clients_is_left_to_the_kernel_while_that_copes() {
+    let balancer = [198, 0, 0, 0].into();
+    for (has_clients, per_second, is_challenged) in
+        [(true, 60_000, false), (true, 200_000, true), (false, 60_000, true)]
+    {
+        let mut world = World::new();
+        world.facts.trusted.extend(has_clients.then_some(balancer));
+        assert_eq!(world.run(&[Stream { sources: 1, per_second, ..SYNS }], 2_000).is_some(), is_challenged);
+        assert_eq!(
+            world.guard.warnings().next(),
+            (!is_challenged).then_some(Warning::SourcesTranslated(balancer))
+        );
+    }
+}
+
+#[test]
+fn a_crowd_at_a_stalled_or_restarting_server_gets_no_rule() {
+    for (usual, outage) in [(Answered, Unanswered), (Answered, Rejected), (Unanswered, Rejected)] {
+        let (mut world, crowd) = (World::new(), |reaction| Stream { reaction: (reaction, 0), ..DATAGRAMS });
+        world.facts.sockets.insert(7777);
+        world.run(&[Stream { per_second: 1_000, ..crowd(usual) }], 4_000);
+        world.facts.sockets.retain(|_| outage == Unanswered);
+        world.facts.silence = Some(0);
+        assert_eq!(world.run(&[crowd(outage)], 7_000), None, "{usual:?}, {outage:?}");
+        (world.facts.sockets, world.facts.silence) = ([7777].into(), None);
+        assert_eq!(world.run(&[crowd(usual)], 3_000), None, "{usual:?}, {outage:?}");
+    }
+}
+
+#[test]
+fn junk_of_other_lengths_gets_a_rule_that_spares_the_usual_ones_until_it_copies_them() {
+    let mut world = game_server();
+    world.facts.silence = Some(0);
+    world.run(&[Stream { header: |_| udp_of(50_000, 7777, 900), ..DATAGRAMS }], 1_000);
+    assert_eq!(world.guard.rules().next().unwrap().passed_lengths, 128..129);
+    world.run(&[DATAGRAMS], 700);
+    assert!(world.guard.rules().next().unwrap().passed_lengths.is_empty());
+}
+
+#[test]
+fn the_trickle_stops_when_a_server_holds_slots_for_it() {
+    let mut world = game_server();
+    world.run(&[DATAGRAMS], 3_000);
+    world.treatments.clear();
+    assert_eq!(world.run(&[Stream { reaction: (Accepted, 1_500), ..DATAGRAMS }], 30_000), Some((50, 30_000)));
+    assert_eq!(count(&world, Treatment::Trickled), 1);
+}
+
+#[test]
+fn the_retry_test_is_lifted_by_a_crowd_that_retries_or_that_is_answered_once() {
+    for (reaction, retries, within) in [(Accepted, true, 1_000), (Answered, false, 5_000)] {
+        let mut world = game_server();
+        world.run(&[DATAGRAMS], 3_000).unwrap();
+        let (_, last) =
+            world.run(&[Stream { reaction: (reaction, 0), retries, ..DATAGRAMS }], 8_000).unwrap();
+        assert!(last <= within, "{reaction:?}: {last}");
+    }
+}

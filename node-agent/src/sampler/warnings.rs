@@ -1,0 +1,49 @@
+//! Describes what keeps a node's defences from working.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sluice_datapath::{Datapath, Problem, challenging_filters, reason};
+use sluice_flood::standby::{Guard, Warning};
+use sluice_plan::NodePlan;
+
+/// Some clients are behind a firewall of their own, but rarely this many in a row.
+const UNANSWERED: u64 = 5;
+const REMEMBERED: Duration = Duration::from_secs(3_600);
+
+/// Returns the warning for each policy that challenges SYNs, if the answers do not come back.
+pub fn of_challenges(datapath: &Datapath, plan: &NodePlan) -> Vec<(String, Problem)> {
+    let found = datapath.proofs().and_then(|proofs| proofs.unanswered_challenges());
+    if !found.is_some_and(|(clients, age)| clients >= UNANSWERED && age < REMEMBERED) {
+        return Vec::new();
+    }
+    let detail = "clients connect without answering their challenge, so each new client waits a second; \
+                  `kubectl sluice check --traffic` shows whether the challenge or its reset is lost";
+    let uids = challenging_filters(plan).into_iter().map(|at| plan.filters.parts[at].policy.uid.clone());
+    uids.map(|uid| (uid, Problem::new(reason::CHALLENGE_UNANSWERED, detail.to_owned()))).collect()
+}
+
+pub fn of_guard(guard: &Guard) -> impl Iterator<Item = (String, Problem)> {
+    let mut problems = Vec::from_iter(BTreeSet::from_iter(guard.warnings()).into_iter().map(describe));
+    problems.dedup_by(|one, other| one.reason == other.reason);
+    problems.into_iter().map(|problem| (guard.settings().protection.clone(), problem))
+}
+
+fn describe(warning: Warning) -> Problem {
+    match warning {
+        Warning::SourcesTranslated(source) => Problem::new(
+            reason::SOURCES_TRANSLATED,
+            format!(
+                "a SYN flood shares the address {source} with clients, so it is left to the kernel's SYN cookies; \
+                 if that is a load balancer, make it keep the clients' addresses"
+            ),
+        ),
+        Warning::DnsTcpUnreachable(address) => Problem::new(
+            reason::DNS_TCP_UNREACHABLE,
+            format!(
+                "resolvers do not reach TCP port 53 of {address}, so a flood of queries there is not truncated; \
+                 open that port in every firewall and filter"
+            ),
+        ),
+    }
+}
