@@ -1,5 +1,6 @@
 //! `kubectl sluice mitigations`.
 
+pub mod attacks;
 mod describe;
 mod export;
 pub mod state;
@@ -30,6 +31,7 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
                 );
             }
             let mut objects = mitigations.iter().map(parse).collect::<anyhow::Result<Vec<_>>>()?;
+            let all = Vec::from_iter(objects.iter().map(status));
             objects.retain(|object| !args.active || status(object).ended_at.is_none());
             if is_structured {
                 print_structured(
@@ -38,6 +40,7 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
                 )?;
             } else {
                 print_list(&objects, args.output == Output::Wide)?;
+                attacks::print(&all, args.active)?;
             }
         }
         MitigationCommand::Describe(named) => {

@@ -95,6 +95,9 @@ pub struct XdpMitigationStatus {
     pub ended_at: Option<String>,
     /// The highest rate, estimated from samples.
     pub peak: TrafficRate,
+    /// The attack to which the flood belongs. It is absent if the traffic may be clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attack: Option<AttackStatus>,
     /// The target's rate before the flood.
     pub usual: TrafficRate,
     /// The sources of the flood.
@@ -121,6 +124,26 @@ pub struct XdpMitigationStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions_schema")]
     pub conditions: Vec<Condition>,
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct AttackStatus {
+    /// The same in all mitigations of the attack.
+    #[schemars(length(max = 63))]
+    pub id: String,
+    /// The widest target of its mitigations.
+    #[schemars(length(max = 64))]
+    pub target: String,
+    /// When its first packets arrived (RFC 3339).
+    #[schemars(length(max = 64))]
+    pub started_at: String,
+    /// When its last packets arrived (RFC 3339). It is removed if the flood returns within the hold-down time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub ended_at: Option<String>,
+    /// The highest rate of all its vectors on all nodes together.
+    pub peak: TrafficRate,
 }
 
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

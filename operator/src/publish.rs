@@ -161,7 +161,7 @@ impl Publisher {
     async fn write(&self, said: &StatusUpdate) -> anyhow::Result<Option<String>> {
         let is_ours = !said.key.kind.is_declared();
         let made = match self.cache.uid(&said.key).map(str::to_owned) {
-            None if is_ours => self.writer.create(&said.key, said.owner.as_ref()).await?,
+            None if is_ours => self.writer.create(&said.key).await?,
             known => known.unwrap_or_default(),
         };
         let is_there = self.writer.write(&said.key, &said.uid, &said.status).await?;

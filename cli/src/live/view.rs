@@ -101,7 +101,10 @@ pub struct Point {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Attack {
+    /// The mitigation that most needs attention. The phase, the message and the nodes are its own.
     pub name: String,
+    /// All mitigations of the attack.
+    pub mitigations: Vec<String>,
     pub target: String,
     pub vector: String,
     pub phase: MitigationPhase,

@@ -12,4 +12,4 @@ mod summary;
 
 pub use filter::InvalidRule;
 pub use ledger::{Changes, DecisionError, Ledger, Network, Observation};
-pub use record::{Escalation, Mitigation, MitigationPhase, Route};
+pub use record::{Attack, Escalation, Mitigation, MitigationPhase, Route};

@@ -36,8 +36,7 @@ fn the_annotation_approves_a_mitigation(server: &Server, operator: &Operator, no
     switch.flood_with(node.agent.flows.clone());
     let name = mitigation_of(server, operator, "manual");
     let mitigation = wait_until_programmed(server, &name, "AwaitingApproval");
-    let protection = server.cluster.object("xdpprotection", "manual").unwrap();
-    assert_eq!(mitigation["metadata"]["ownerReferences"][0]["uid"], protection["metadata"]["uid"]);
+    assert!(mitigation["metadata"]["ownerReferences"].is_null(), "it would be deleted with its owner");
     assert!(node.policies().contains(&name));
 
     let row = server.kubectl(&["get", "xdpmitigation", &name, "--no-headers"]);
@@ -68,16 +67,23 @@ fn a_mitigation_needs_no_api_server(server: &Server, operator: &Operator, node: 
     assert_eq!(wait_until_programmed(server, &name, "Enforced")["status"]["protection"], "automatic");
 }
 
-/// Uses each of the operator's permissions on XdpMitigations.
-pub fn a_mitigation_is_deleted_with_its_protection(server: &Server, operator: &Operator) {
+pub fn a_mitigation_outlives_its_protection(server: &Server, operator: &Operator) {
     let switch = Switch::protected(server, operator, "brief", 1, NO_NODE);
     switch.flood();
     let name = mitigation_of(server, operator, "brief");
-    // This cluster has no garbage collector, so the operator must delete the mitigation.
     server.kubectl(&["delete", "xdpprotection", "brief"]);
-    let is_gone = || Ok(server.cluster.object("xdpmitigation", &name).is_err().then_some(()));
-    eventually(PATIENCE, is_gone)
-        .unwrap_or_else(|error| panic!("{name} remains: {error:#}\n{}", operator.log()));
+    let has_ended = |object: &Value| {
+        object["status"]["attack"]["endedAt"].is_string() && object["status"]["phase"] == "Expired"
+    };
+    server.cluster.wait_for("xdpmitigation", &name, PATIENCE, has_ended).unwrap();
+}
+
+/// Creates an XdpMitigation without a record, which the next operator deletes.
+pub fn leave_stray(server: &Server) {
+    server
+        .cluster
+        .apply("{apiVersion: sluice.dev/v1alpha1, kind: XdpMitigation, metadata: {name: stray}, spec: {}}")
+        .unwrap();
 }
 
 /// Waits until a protection has an XdpMitigation with a status, and returns its name.

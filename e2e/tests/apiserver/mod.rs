@@ -87,11 +87,14 @@ fn authentication_rbac_and_gitops_work_with_the_charts_roles() {
     drop(stream);
     a_lost_node_waits_for_its_agent(&server, &operator, &agent);
     status_writes::a_node_that_never_had_its_agent_is_not_ready(&server);
-    mitigations::a_mitigation_is_deleted_with_its_protection(&server, &operator);
+    mitigations::a_mitigation_outlives_its_protection(&server, &operator);
+    drop(agent);
+    drop(operator);
+    mitigations::leave_stray(&server);
+    let operator = server.start_operator();
     status_causes_no_diff(&server);
     the_chart_is_admitted(&server);
     each_permission_is_used(&server);
-    drop(agent);
     each_permission_is_required(&server, operator);
 }
 

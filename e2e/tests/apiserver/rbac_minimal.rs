@@ -9,7 +9,7 @@ use sluice_testkit::process::eventually;
 
 use super::agent::{Agent, Stream};
 use super::certificates::list_nodes;
-use super::mitigations::{NO_NODE, mitigation_of};
+use super::mitigations::{NO_NODE, leave_stray};
 use super::rbac_audit::{WITH_APPLY, refused};
 use super::roles::{Permission, Roles};
 use super::server::{NAMESPACE, Operator, Server};
@@ -23,13 +23,16 @@ pub fn each_permission_is_required(server: &Server, operator: Operator) {
     let (read, done): (Vec<Permission>, Vec<Permission>) =
         roles.lines().into_iter().partition(is_read_at_the_start);
     assert!(
-        read.len() == 26 && done.len() == 26,
+        read.len() == 27 && done.len() == 25,
         "the permissions changed: update these counts and `exercise`"
     );
     each_is_required_at_runtime(&mut roles, &done, server, &operator);
     drop(operator);
     for line in read {
         roles.without(&line);
+        if line.verb == "delete" {
+            leave_stray(server);
+        }
         let operator = server.start_operator();
         wait_until_reported(&line, || operator.log());
         wait_until_refused(server, &line);
@@ -62,6 +65,7 @@ fn each_is_required_at_runtime(
 fn is_read_at_the_start(line: &Permission) -> bool {
     (["list", "watch"].contains(&line.verb.as_str()) && line.resource != "configmaps")
         || line.resource == "felixconfigurations"
+        || line.to_string() == "delete sluice.dev/xdpmitigations"
 }
 
 /// Waits for the API server's error message, which names the missing permission.
@@ -129,11 +133,6 @@ impl World<'_> {
             "create sluice.dev/xdpmitigations" => return self.flood(line, "unmade", 11),
             "patch sluice.dev/xdpmitigations" => return self.flood(line, "unapplied", 12),
             "patch sluice.dev/xdpmitigations/status" => return self.flood(line, "unwritten", 13),
-            "delete sluice.dev/xdpmitigations" => {
-                // The operator creates it now that it has that permission again.
-                mitigation_of(server, self.operator, "unmade");
-                server.kubectl(&["delete", "xdpprotection", "unmade"]);
-            }
             "create sluice.dev/xdpnodes" => drop(join(server, self.agent, "unmade")),
             "patch sluice.dev/xdpnodes" => drop(join(server, self.agent, "unapplied")),
             "patch sluice.dev/xdpnodes/status" => drop(join(server, self.agent, "unwritten")),

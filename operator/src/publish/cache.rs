@@ -42,8 +42,6 @@ pub struct StatusUpdate {
     pub key: ObjectKey,
     /// Empty for an object that the operator creates.
     pub uid: String,
-    /// The object that owns it, and the uid of that object.
-    pub owner: Option<(ObjectKey, String)>,
     pub status: Value,
     /// From what is written.
     pub diff: StatusDiff,
@@ -92,11 +90,8 @@ impl StatusCache {
         now: jiff::Timestamp,
     ) -> StatusUpdate {
         let uid = if key.kind.is_declared() { &input.uid } else { "" };
-        let owner = input.mitigation().map(|record| {
-            (ObjectKey::new(Kind::XdpProtection, "", &record.protection), record.protection_uid.clone())
-        });
         let status = object_status(input, state, self.previous(key, uid), now);
-        StatusUpdate { owner, ..self.update(key.clone(), uid.to_owned(), status) }
+        self.update(key.clone(), uid.to_owned(), status)
     }
 
     pub fn of_node(
@@ -126,7 +121,7 @@ impl StatusCache {
             Some(written) if written.status == text => StatusDiff::None,
             Some(written) => StatusDiff::between(&written.status(), &status),
         };
-        StatusUpdate { key, uid, owner: None, status, diff }
+        StatusUpdate { key, uid, status, diff }
     }
 
     /// Conditions as last written.

@@ -39,13 +39,9 @@ impl StatusSink {
     }
 
     /// Creates an object of a kind that the operator writes. Returns its uid, which is empty for a file.
-    pub async fn create(
-        &self,
-        key: &ObjectKey,
-        owner: Option<&(ObjectKey, String)>,
-    ) -> anyhow::Result<String> {
+    pub async fn create(&self, key: &ObjectKey) -> anyhow::Result<String> {
         match self {
-            StatusSink::Kubernetes(writer) => Ok(writer.create(key, owner).await?),
+            StatusSink::Kubernetes(writer) => Ok(writer.create(key).await?),
             _ => Ok(String::new()),
         }
     }

@@ -271,7 +271,11 @@ impl Mitigations {
 fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     let (dropped, packets_per_second) =
         counts.map(|counts| (counts.dropped_packets, counts.dropped_per_second)).unwrap_or_default();
-    Observation { rate: sampled.max(Rate { packets_per_second, ..Rate::default() }), dropped }
+    let lacks_samples = packets_per_second > 2.0 * sampled.packets_per_second;
+    Observation {
+        rate: if lacks_samples { Rate { packets_per_second, ..sampled } } else { sampled },
+        dropped,
+    }
 }
 
 /// A node that is pending or unreachable has not recovered. After a leader change, all nodes are so for a moment.

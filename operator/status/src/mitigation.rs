@@ -2,8 +2,8 @@
 
 use sluice_admit::export_mined_match;
 use sluice_crds::{
-    Capacity, DroppedSummary, FieldShare, FloodSources, MitigationPhase as ApiPhase, MitigationRule,
-    NodeReactions, SourceShare, TrafficRate, UpstreamStatus, XdpMitigationStatus,
+    AttackStatus, Capacity, DroppedSummary, FieldShare, FloodSources, MitigationPhase as ApiPhase,
+    MitigationRule, NodeReactions, SourceShare, TrafficRate, UpstreamStatus, XdpMitigationStatus,
 };
 use sluice_flood::detect::{Group, Rate, Sources};
 use sluice_flood::mine::{Evidence, FieldEvidence, ReactionCounts};
@@ -38,6 +38,13 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         started_at: rfc3339(record.started),
         ended_at: record.ended.map(rfc3339),
         peak: rounded(record.peak),
+        attack: record.certain_attack().map(|attack| AttackStatus {
+            id: attack.id.clone(),
+            target: attack.target.to_string(),
+            started_at: rfc3339(attack.began),
+            ended_at: attack.is_over.then(|| rfc3339(attack.last_seen)),
+            peak: rounded(attack.peak),
+        }),
         usual: rounded(record.usual),
         sources: (!record.sources.is_empty()).then(|| sources(&record.sources)),
         rules: rules(record),

@@ -175,10 +175,14 @@ groups:
 - name: sluice-protection
   rules:
   - alert: SluiceFloodMitigated
-    expr: sum by (protection) (sluice_mitigations{phase="Enforced"}) > 0
+    expr: >-
+      max by (protection, target) (sluice_attack_peak_packets_per_second{phase="Enforced"})
+      or on (protection) sum by (protection) (sluice_mitigations{phase="Enforced"}) > 0
     labels: {severity: info}
     annotations:
-      summary: XdpProtection {{ $labels.protection }} enforces {{ $value }} mitigations
+      summary: >-
+        XdpProtection {{ $labels.protection }} drops an attack{{ if $labels.target }} on {{ $labels.target }},
+        with a peak of {{ $value | humanize }} packets/s{{ end }}
       runbook_url: docs/operations/alerts.md#sluicefloodmitigated
       description: >-
         Nodes drop a flood, and each mitigation ends by itself after its flood does. Run "kubectl sluice mitigations" to list them. If
@@ -193,20 +197,28 @@ groups:
         An address with a blackhole route is unreachable. Run "kubectl sluice mitigations" to list the announcements, and reject one
         to withdraw it.
   - alert: SluiceMitigationAwaitingApproval
-    expr: sum by (protection) (sluice_mitigations{phase="AwaitingApproval"}) > 0
+    expr: >-
+      max by (protection, target) (sluice_attack_peak_packets_per_second{phase="AwaitingApproval"})
+      or on (protection) sum by (protection) (sluice_mitigations{phase="AwaitingApproval"}) > 0
     labels: {severity: critical}
     annotations:
-      summary: '{{ $value }} mitigations of XdpProtection {{ $labels.protection }} await approval'
+      summary: >-
+        XdpProtection {{ $labels.protection }} awaits approval to drop an attack{{ if $labels.target }} on {{ $labels.target }},
+        with a peak of {{ $value | humanize }} packets/s{{ end }}
       runbook_url: docs/operations/alerts.md#sluicemitigationawaitingapproval
       description: >-
         The flood passes until you approve. Run "kubectl sluice mitigations" to find the mitigation and review its rules, then annotate
         its XdpMitigation with sluice.dev/approval=approved or sluice.dev/approval=rejected.
   - alert: SluiceFloodUnmitigated
-    expr: sum by (protection) (sluice_mitigations{phase="Unmitigated"}) > 0
+    expr: >-
+      max by (protection, target) (sluice_attack_peak_packets_per_second{phase="Unmitigated"})
+      or on (protection) sum by (protection) (sluice_mitigations{phase="Unmitigated"}) > 0
     for: 1m
     labels: {severity: warning}
     annotations:
-      summary: XdpProtection {{ $labels.protection }} has no safe rule for {{ $value }} floods
+      summary: >-
+        XdpProtection {{ $labels.protection }} has no safe rule for an attack{{ if $labels.target }} on {{ $labels.target }},
+        with a peak of {{ $value | humanize }} packets/s{{ end }}
       runbook_url: docs/operations/alerts.md#sluicefloodunmitigated
       description: >-
         The traffic passes. It may look like ordinary clients, or the protection may have reached spec.maxMitigations. Run

@@ -1,12 +1,14 @@
 //! Lists attacks from the operator's mitigations.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use sluice_crds::{Kind, XdpMitigation};
+use sluice_crds::{AttackStatus, Kind, MitigationPhase, XdpMitigation};
 use sluice_proto::v1::Mitigation;
 
 use super::rates::Counters;
 use crate::live::view::{Attack, Cause, Notice, Part};
+use crate::mitigations::attacks::vectors;
 use crate::mitigations::state::Dropping;
 
 const MAX_ENDED: usize = 5;
@@ -14,8 +16,13 @@ const MAX_ENDED: usize = 5;
 /// Also returns a notice if this CLI cannot read a mitigation, so that an attack is never hidden silently.
 pub fn list(mitigations: &[Mitigation], counters: &Counters) -> (Vec<Attack>, Option<Notice>) {
     let objects = mitigations.iter().filter_map(|mitigation| serde_json::from_str(&mitigation.object).ok());
-    let attacks: Vec<_> = objects.map(|object| attack(object, counters)).collect();
-    let unreadable = mitigations.len() - attacks.len();
+    let mut groups = BTreeMap::<_, Vec<XdpMitigation>>::new();
+    objects.for_each(|object: XdpMitigation| {
+        let id = whole(&object).map(|whole| whole.id);
+        groups.entry(id.ok_or(groups.len())).or_default().push(object);
+    });
+    let unreadable = mitigations.len() - groups.values().map(Vec::len).sum::<usize>();
+    let attacks: Vec<_> = groups.into_values().filter_map(|group| merged(group, counters)).collect();
     let notice = (unreadable > 0).then(|| Notice {
         part: Part::Attacks,
         cause: Cause::Failed,
@@ -29,6 +36,33 @@ pub fn list(mitigations: &[Mitigation], counters: &Counters) -> (Vec<Attack>, Op
     (active, notice)
 }
 
+fn whole(object: &XdpMitigation) -> Option<AttackStatus> {
+    object.status.as_ref()?.attack.clone()
+}
+
+/// Shows the mitigations of one attack as one. While any is active, the ended ones add only their names.
+fn merged(group: Vec<XdpMitigation>, counters: &Counters) -> Option<Attack> {
+    let whole = whole(group.first()?);
+    let mut parts = Vec::from_iter(group.into_iter().map(|object| attack(object, counters)));
+    let Some(whole) = whole else { return parts.pop() };
+    let mitigations = parts.iter().map(|part| part.name.clone()).collect();
+    let is_active = parts.iter().any(|part| part.ended_ms.is_none());
+    parts.retain(|part| !is_active || part.ended_ms.is_none());
+    let urgency = |part: &&Attack| (part.phase == MitigationPhase::AwaitingApproval, part.dropping as u8);
+    let lead = parts.iter().max_by_key(urgency)?.clone();
+    Some(Attack {
+        mitigations,
+        target: whole.target,
+        vector: vectors(parts.iter().map(|part| &*part.vector)),
+        started_ms: unix_ms(&whole.started_at),
+        ended_ms: whole.ended_at.as_deref().and_then(unix_ms).or(lead.ended_ms).filter(|_| !is_active),
+        peak: whole.peak,
+        matched_pps: parts.iter().filter_map(|part| part.matched_pps).reduce(|a, b| a + b),
+        patterns: parts.into_iter().flat_map(|part| part.patterns).collect(),
+        ..lead
+    })
+}
+
 fn attack(object: XdpMitigation, counters: &Counters) -> Attack {
     let (name, status) = (object.metadata.name.unwrap_or_default(), object.status.unwrap_or_default());
     let matched = counters.iter().filter(|(key, _)| {
@@ -38,6 +72,7 @@ fn attack(object: XdpMitigation, counters: &Counters) -> Attack {
     });
     let matched_pps = matched.filter_map(|(_, counter)| counter.pps).reduce(|a, b| a + b);
     Attack {
+        mitigations: vec![name.clone()],
         name,
         dropping: Dropping::of(&status),
         target: status.target,

@@ -12,7 +12,7 @@ use crate::detect::capacity::Capacity;
 use crate::detect::known::{FloodReport, FloodWatch, RuleKind};
 use crate::detect::rate::{Interval, Rate};
 use crate::detect::recent::{Recent, RecentSample};
-use crate::detect::sample::{Fate, Sample, Sender, Witness};
+use crate::detect::sample::{Fate, SAMPLE_DELAY_MS, Sample, Sender, Witness};
 use crate::detect::senders::{Senders, WARM_UP_MS};
 use crate::detect::settings::{Nets, Settings};
 use crate::detect::suspect::{AttackSample, Suspect};
@@ -267,6 +267,7 @@ impl Detector {
             is_lasting && !may_be_clients(&attack.iter().map(|sample| &sample.packet).collect::<Vec<_>>());
         (has_enough || is_lasting && attack.len() >= MIN_SAMPLES_TO_REPORT).then(|| Suspect {
             target: net,
+            lasted_ms: now - start + SAMPLE_DELAY_MS,
             rate: target.affected_rate(),
             usual: target.usual_total(),
             usual_unwanted: target.usual(),

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use crate::detect::flow_spec::FlowSpecVerdict;
 use crate::detect::rate::{Interval, Meter, Rate};
 use crate::detect::regulars::Regulars;
-use crate::detect::sample::{Fate, Sample, Witness};
+use crate::detect::sample::{Fate, SAMPLE_DELAY_MS, Sample, Witness};
 use crate::mine::{MAX_EXCEPTIONS, Name, Packet, Pattern, Reaction};
 use crate::tuning::TUNING;
 
@@ -61,6 +61,8 @@ pub struct FloodReport {
     pub rate: Rate,
     /// The part that reaches the nodes. A switch may also sample what a router drops.
     pub at_nodes: Rate,
+    /// The time since its last packets, if there have been any.
+    pub quiet_ms: Option<i64>,
     /// Another witness than the sole one sees it.
     pub is_confirmed: bool,
     /// The failsafe passes a notable part of it.
@@ -98,6 +100,7 @@ pub(crate) struct FloodWatch {
     /// The last interval had too few matching packets for a flood.
     is_quiet: bool,
     flooded_seconds: f64,
+    quiet_ms: Option<i64>,
     is_defence: bool,
     regulars: Regulars,
     existing_names: BTreeSet<Name>,
@@ -167,6 +170,9 @@ impl FloodWatch {
         ]
         .into_iter()
         .for_each(|meter| meter.tick(interval));
+        let is_flooded = !self.is_quiet && self.all.rate.exceeds(floor.scaled(TUNING.continues));
+        let longer = self.quiet_ms.map(|quiet| quiet + (interval.seconds * 1e3) as i64);
+        self.quiet_ms = is_flooded.then_some(SAMPLE_DELAY_MS).or(longer);
         // The reactions pause while an agent waits for slow answers.
         if std::mem::take(&mut self.has_new_reactions) {
             self.ignored_samples.tick(interval);
@@ -180,7 +186,13 @@ impl FloodWatch {
             // A pattern makes a narrower FlowSpec rule, so the miner goes first.
             let flow_spec = if self.awaits_miner(kind) { Vec::new() } else { self.flow_spec.clone() };
             let (rate, at_nodes) = (self.all.rate, self.of_nodes.rate);
-            return FloodReport { rate, at_nodes, flow_spec, ..FloodReport::default() };
+            return FloodReport {
+                rate,
+                at_nodes,
+                flow_spec,
+                quiet_ms: self.quiet_ms,
+                ..FloodReport::default()
+            };
         }
         // A defence has dropped one packet of each client before it let the next one in.
         let rate = self.all.rate.plus(self.of_clients.rate.scaled(-2.0)).max(Rate::default());
@@ -203,6 +215,7 @@ impl FloodWatch {
             is_overridden: self.of_failsafe.rate.packets_per_second
                 > rate.packets_per_second * FAILSAFE_SHARE,
             mistake,
+            quiet_ms: self.quiet_ms,
             existing_names: self.existing_names.clone(),
             flow_spec: self.flow_spec.clone(),
             regulars: self.regulars.found(self.all.rate.packets_per_second),

@@ -7,6 +7,9 @@ use sluice_sflow::{Output, discard_reason};
 use crate::detect::rate::SMOOTHING_SECONDS;
 use crate::mine::Reaction;
 
+/// An agent holds a sample for about this long, to learn the node's reaction.
+pub(crate) const SAMPLE_DELAY_MS: i64 = 300;
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample<'a> {
     /// The start of an Ethernet frame.

@@ -47,6 +47,7 @@ impl AttackSample {
 /// A target with unusually much traffic that it does not want, and the samples that are needed to describe it.
 pub struct Suspect {
     pub(crate) target: IpNet,
+    pub(crate) lasted_ms: i64,
     pub(crate) rate: Rate,
     /// The usual rate of all traffic, and of its unwanted part.
     pub(crate) usual: Rate,
@@ -77,6 +78,8 @@ pub struct Finding {
     pub patterns: Vec<Pattern>,
     /// Why a part of the flood has no pattern.
     pub remainder: Option<String>,
+    /// The time since it began.
+    pub lasted_ms: i64,
     pub rate: Rate,
     pub usual: Rate,
     pub evidence: Vec<CapturedPacket>,
@@ -134,6 +137,7 @@ impl Suspect {
             target,
             patterns,
             remainder,
+            lasted_ms: self.lasted_ms,
             rate,
             usual: self.usual,
             evidence,

@@ -1,5 +1,6 @@
 //! Starts, renews and ends mitigations.
 
+mod attacks;
 mod escalate;
 mod escalations;
 mod standby;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 use sluice_policy::{Protection, ProtectionMode};
 
-use crate::detect::{Finding, FloodReport, Mistake, Rate, RuleKind};
+use crate::detect::{Finding, FloodReport, Mistake, Peak, Rate, RuleKind};
 use crate::mine::Pattern;
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 use crate::tuning::TUNING;
@@ -24,7 +25,7 @@ const IDLE_MS: i64 = 2_000;
 const MIN_UNMITIGATED_MS: i64 = 3_000;
 /// Unmitigated floods that one protection reports at a time.
 const MAX_UNMITIGATED: usize = 16;
-/// Ended mitigations are kept for a week, and at most this many.
+/// Ended mitigations are kept for a week, and at most this many. They outlive their protection.
 const HISTORY: usize = 100;
 const HISTORY_MS: i64 = 7 * 24 * 3600 * 1000;
 
@@ -38,6 +39,7 @@ pub struct Ledger {
     readings: BTreeMap<String, Reading>,
     /// The rules that nodes have recently reported.
     armed: standby::ArmedRules,
+    peaks: attacks::Peaks,
     /// The time of the last [`Ledger::advance`].
     now: i64,
     changes: Changes,
@@ -96,7 +98,13 @@ impl Ledger {
     }
 
     pub fn take_changes(&mut self) -> Changes {
-        std::mem::take(&mut self.changes)
+        let mut changes = std::mem::take(&mut self.changes);
+        for announced in &mut changes.transitions {
+            if let Some(record) = self.records.iter().find(|record| record.name == announced.name) {
+                Arc::make_mut(announced).attack.clone_from(&record.attack);
+            }
+        }
+        changes
     }
 
     /// Starts a mitigation, unless an active one already describes the finding.
@@ -129,6 +137,7 @@ impl Ledger {
                     self.edit(at).is_doubtful = false;
                 }
                 self.read(at, finding.rate, now);
+                self.see(at, now);
                 return self.update(at, Observation { rate: finding.rate, dropped: 0 }, true, now);
             }
             if unmitigated.len() >= MAX_UNMITIGATED {
@@ -162,6 +171,7 @@ impl Ledger {
             }
         }
         let phase = phase_of(&record, protection.mode);
+        self.peaks.of_records.insert(record.name.clone(), Peak::estimated(record.peak));
         self.records.push(Arc::new(record));
         self.renew(protection, now);
         self.set_phase(self.records.len() - 1, phase);
@@ -180,6 +190,9 @@ impl Ledger {
     /// Applies what the samples say about a mitigation's rules: it lifts wrong ones, spares real senders and names, and extends confirmed rules to
     /// all nodes.
     pub fn review(&mut self, name: &str, report: &FloodReport, now: i64) {
+        for (at, quiet_ms) in self.active(|record| record.name == name).into_iter().zip(report.quiet_ms) {
+            self.see(at, now - quiet_ms);
+        }
         for at in self.active(|record| record.name == name && record.phase != MitigationPhase::Rejected) {
             if !self.records[at].patterns.is_empty() {
                 self.read(at, report.at_nodes, now).flow_spec.clone_from(&report.flow_spec);
@@ -315,12 +328,11 @@ impl Ledger {
                 self.set_phase(at, phase);
             }
         }
+        self.group_attacks(now);
         let mut excess =
             self.records.iter().filter(|record| !record.is_active()).count().saturating_sub(HISTORY);
         self.records.retain(|record| {
-            let is_forgotten = record.ended.is_some_and(|ended| {
-                excess > 0 || now - ended > HISTORY_MS || find(&record.protection_uid).is_none()
-            });
+            let is_forgotten = record.ended.is_some_and(|ended| excess > 0 || now - ended > HISTORY_MS);
             if is_forgotten {
                 excess = excess.saturating_sub(1);
                 self.changes.names.insert(record.name.clone());
@@ -346,8 +358,11 @@ impl Ledger {
 
     /// The figures are committed with the next renewal.
     fn update(&mut self, at: usize, seen: Observation, continues: bool, now: i64) {
+        if continues {
+            self.measure(at, |peak| peak.add(seen.rate));
+        }
         let record = Arc::make_mut(&mut self.records[at]);
-        (record.peak, record.dropped) = (record.peak.max(seen.rate), record.dropped.max(seen.dropped));
+        record.dropped = record.dropped.max(seen.dropped);
         if continues {
             self.last_seen.insert(record.name.clone(), now);
         }
@@ -379,6 +394,7 @@ impl Ledger {
     fn end(&mut self, at: usize, now: i64) {
         self.edit(at).ended = Some(now);
         self.last_seen.remove(&self.records[at].name);
+        self.peaks.of_records.remove(&self.records[at].name);
         self.readings.remove(&self.records[at].name);
         let is_rejected = self.records[at].phase == MitigationPhase::Rejected;
         self.set_phase(at, if is_rejected { MitigationPhase::Rejected } else { MitigationPhase::Expired });

@@ -77,6 +77,24 @@ pub struct Mitigation {
     /// The limit for new flows that the nodes have armed or propose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<FlowLimit>,
+    /// `None` in the records of releases before 0.6.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attack: Option<Attack>,
+}
+
+/// The floods at one target that overlap in time. Each of their records has a copy.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Attack {
+    /// The name of its first record.
+    pub id: String,
+    pub target: IpNet,
+    /// The times of its first and its last packets.
+    pub began: i64,
+    pub last_seen: i64,
+    pub is_over: bool,
+    /// Of all its vectors on all nodes together.
+    pub peak: Rate,
 }
 
 /// Records, metrics and the admin API contain the names of the variants.
@@ -136,7 +154,9 @@ impl Mitigation {
         let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
         let (name, uid) =
             name_and_uid(protection, patterns.first().map_or("flood", Pattern::vector), &identity);
+        let (id, began) = (name.clone(), now - finding.lasted_ms);
         Mitigation {
+            attack: Some(Attack { id, target, began, last_seen: now, is_over: false, peak: rate }),
             name,
             uid,
             protection: protection.object.name.clone(),
@@ -186,6 +206,7 @@ impl Mitigation {
             name,
             uid,
             escalation,
+            attack: self.attack.clone(),
             deadline: now + hold_ms,
             ..Mitigation::new(protection, finding, now)
         }
@@ -193,6 +214,11 @@ impl Mitigation {
 
     pub fn is_active(&self) -> bool {
         self.ended.is_none()
+    }
+
+    /// Returns its attack, unless the traffic may be clients or has turned out to be.
+    pub fn certain_attack(&self) -> Option<&Attack> {
+        self.attack.as_ref().filter(|_| !self.is_in_doubt() && !self.is_lifted)
     }
 
     /// Whether it records a rule that nodes have armed by themselves.

@@ -13,7 +13,7 @@ use super::retry_test::RetryTest;
 use super::rule::{Rule, Traffic};
 use super::trickle::Trickle;
 use super::truncation::{Objection, Truncated, Truncation};
-use crate::detect::{CapturedPacket, Interval, Meter, Rate, Regulars};
+use crate::detect::{CapturedPacket, Interval, Meter, Peak, Rate, Regulars};
 use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
 use crate::tuning::TUNING;
 
@@ -38,6 +38,7 @@ pub(super) struct Proposal {
     pub samples: Vec<NodeSample>,
     /// When the flood began.
     pub began: i64,
+    pub rate: Rate,
     /// The one-way senders and the busy clients to spare.
     pub spared: [BTreeSet<IpAddr>; 2],
     pub banned: BTreeSet<IpAddr>,
@@ -78,7 +79,9 @@ pub struct Armed {
     dropped: Meter,
     dropped_by_filters: Meter,
     admitted: Meter,
-    peak: Rate,
+    peak: Peak,
+    /// The flood's packets and bits for the next reading of the peak, and the time that they cover.
+    window: (Rate, i64),
     total: u64,
     /// The samples that it has dropped in this interval, and those that it has let through meanwhile.
     tested: Vec<NodeSample>,
@@ -99,14 +102,10 @@ impl Armed {
             banned,
             rests_on_rejections,
             began,
+            rate,
             truncation,
         } = proposal;
         let reactions = samples.iter().map(|sample| sample.packet.reaction()).collect();
-        let length =
-            samples.iter().map(|sample| sample.captured.length).sum::<u32>() / samples.len().max(1) as u32;
-        // The flood has at least the rate at which its packets reach the threshold.
-        let least =
-            threshold.packets_per_second.min(threshold.bits_per_second / 8.0 / f64::from(length.max(1)));
         Armed {
             rule,
             spared: one_way.into_iter().chain(busy.clone()).take(MAX_SPARED).collect(),
@@ -133,7 +132,8 @@ impl Armed {
             dropped: Meter::default(),
             dropped_by_filters: Meter::default(),
             admitted: Meter::default(),
-            peak: Rate::of(least * TUNING.continues, length),
+            peak: Peak::estimated(rate),
+            window: Default::default(),
             total: 0,
             tested: Vec::new(),
             trickled: Vec::new(),
@@ -144,7 +144,8 @@ impl Armed {
 
     /// Notes that its flood has exceeded the threshold again.
     pub(super) fn renew(&mut self, rate: Rate, now: i64) {
-        (self.flooded_at, self.peak) = (now, self.peak.max(rate));
+        self.flooded_at = now;
+        self.peak.add(rate);
     }
 
     /// Whether the data plane tests the packet, if its flow is unknown.
@@ -175,6 +176,9 @@ impl Armed {
     /// Takes a matching sample of a flow that the node does not want yet.
     pub(super) fn add(&mut self, sample: &NodeSample) {
         let (packets, length) = (f64::from(sample.rate), sample.captured.length);
+        if self.rule.is_capacity() || !matches!(sample.treatment, Treatment::Passed | Treatment::Balanced) {
+            self.window.0 = self.window.0.plus(Rate::of(packets, length));
+        }
         match sample.treatment {
             Treatment::OverCapacity if !self.rule.is_capacity() => {}
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
@@ -216,7 +220,11 @@ impl Armed {
             meter.tick(interval);
         }
         self.regulars.tick(interval.seconds);
-        self.peak = self.peak.max(self.dropped.rate);
+        self.window.1 += elapsed;
+        if self.window.1 >= SECOND / 4 && !self.is_proposed {
+            let (volume, covered) = std::mem::take(&mut self.window);
+            self.peak.add(volume.scaled(1e3 / covered as f64));
+        }
         let tested = std::mem::take(&mut self.tested);
         let load: f64 = tested.iter().map(|sample| sample.load(self.threshold)).sum();
         let is_flooded = load > TUNING.continues * interval.seconds;
@@ -312,7 +320,8 @@ impl Armed {
             armed_ms_ago: ago(self.armed_at),
             ended_ms_ago: self.ended.map(|(_, at)| ago(at)),
             is_lifted: self.ended.is_some_and(|(ending, _)| ending != Ending::Expired),
-            peak: self.peak,
+            peak: self.peak.rate(),
+            flood_ms_ago: Some([self.began, self.flooded_at].map(ago)),
             dropped: self.total,
             reactions: self.reactions,
             limit: self.rule.limit(settings),

@@ -80,8 +80,8 @@ impl Crowds {
         }
     }
 
-    /// Ends an interval. Returns the services that exceed their capacity or are doubtful, each with its rate.
-    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<(Proposal, Rate)> {
+    /// Ends an interval. Returns the services that exceed their capacity or are doubtful.
+    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<Proposal> {
         self.age += elapsed;
         let (interval, mut exceeded) = (Interval::of(elapsed), Vec::new());
         self.crowds.retain(|rule, crowd| {
@@ -91,7 +91,7 @@ impl Crowds {
                 let (rate, usual) = (crowd.meter.rate, crowd.usual);
                 let new = || Doubt { proposed: Armed::new(proposal.clone(), rate, true, now), usual };
                 crowd.doubt.get_or_insert_with(new).proposed.renew(rate, now);
-                exceeded.push((proposal, rate));
+                exceeded.push(proposal);
             }
             crowd.doubt.take_if(|doubt| is_enforced || now - doubt.proposed.flooded_at > DOUBT);
             // The traffic that a starting agent finds may have been there all along.

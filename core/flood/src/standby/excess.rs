@@ -9,6 +9,7 @@ use super::armed::Proposal;
 use super::node::NodeSample;
 use super::rule::Rule;
 use super::waiting::Wait;
+use crate::detect::Rate;
 use crate::tuning::TUNING;
 
 /// The excess must also amount to this many samples.
@@ -31,6 +32,8 @@ pub(super) struct Excess {
     /// The arrival of the first and of the last sample of the current flood.
     pub began: i64,
     exceeded_at: Option<i64>,
+    /// Its packets and bits so far.
+    volume: Rate,
     /// The arrival of the flood's first sample before which its UDP port had sent something during the flood.
     active_at: Option<i64>,
     pub used_at: i64,
@@ -41,9 +44,11 @@ pub(super) struct Excess {
 impl Excess {
     pub fn add(&mut self, sample: NodeSample, arrived: i64, load: f64) {
         if load > 0.0 && !self.known_senders.contains(&sample.packet.source()) {
-            if self.exceeded_at.is_none_or(|at| arrived - at > FRESH) {
+            if arrived != self.began && self.exceeded_at.is_none_or(|at| arrived - at > FRESH) {
+                self.volume = Rate::default();
                 (self.began, self.active_at) = (arrived, None);
             }
+            self.volume = self.volume.plus(Rate::of(sample.rate.into(), sample.captured.length));
             (self.seconds, self.step) = (self.seconds + load, load);
             self.samples.push_back((sample, arrived));
             self.samples.drain(..self.samples.len().saturating_sub(KEPT_SAMPLES));
@@ -67,11 +72,14 @@ impl Excess {
         let samples = self.samples.iter().map(|(sample, _)| sample);
         let samples =
             samples.filter(|one| rule.is_capacity() || rule.matches(&one.packet)).cloned().collect();
+        // The first samples stand for one interval of the agent.
+        let lasted = 50 + self.samples.back().map_or(0, |(_, last)| last - self.began).max(0);
         let (spared, banned) = Default::default();
         Proposal {
             rule,
             samples,
             began: self.began,
+            rate: self.volume.scaled(1e3 / lasted as f64),
             spared,
             banned,
             rests_on_rejections: false,

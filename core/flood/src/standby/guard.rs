@@ -239,16 +239,16 @@ impl Guard {
             }
             _ => None,
         };
-        if ban.into_iter().chain([proposal]).any(|one| self.arm(one, Rate::default(), now)) {
+        if ban.into_iter().chain([proposal]).any(|one| self.arm(one, now)) {
             self.find_open_ports(node, now);
         }
     }
 
     /// Arms or proposes a rule, or renews its proposal. Returns false if it does none of that.
-    fn arm(&mut self, proposal: Proposal, rate: Rate, now: i64) -> bool {
+    fn arm(&mut self, proposal: Proposal, now: i64) -> bool {
         let rule = proposal.rule;
         if let Some(known) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
-            known.renew(rate, now);
+            known.renew(proposal.rate, now);
             return known.is_proposed;
         }
         let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
@@ -263,7 +263,6 @@ impl Guard {
                 Armed::new(proposal, self.threshold_of(&rule), !rule.is_enforced(&self.settings), now);
             armed.passed_lengths = lengths.unwrap_or_default();
             armed.regulars_per_second = self.crowds.allowance(&rule.new_flows(), &self.settings);
-            armed.renew(rate, now);
             self.armed.push(armed);
             self.has_changed = true;
         }

@@ -34,6 +34,8 @@ pub struct Report {
     pub usual: Option<Rate>,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,
+    /// When the flood began, and when it was last seen. Release 0.5.0 does not report that.
+    pub flood_ms_ago: Option<[u32; 2]>,
     /// The node would arm the rule in the mode Auto.
     #[serde(default)]
     pub is_proposed: bool,

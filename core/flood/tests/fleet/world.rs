@@ -86,6 +86,8 @@ impl Fleet {
             }
             if self.facts.has_leader {
                 self.lead();
+            } else {
+                self.in_flight.clear();
             }
         }
     }

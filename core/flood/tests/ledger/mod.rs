@@ -35,6 +35,7 @@ fn finding(flood: Flood) -> Finding {
         target: target.into(),
         patterns,
         remainder: None,
+        lasted_ms: 0,
         rate: FLOODING,
         usual: Rate::default(),
         evidence,

@@ -26,7 +26,11 @@ fn a_flood_that_no_node_drops_is_not_shown_as_dropped() {
         let rule = format!("{{name: r, action: Drop, match: {{destinationPorts: ['{}']}}}}", 100 + number);
         object("XdpFilter", &format!("f{number}"), &format!("rules: [{rule}]"))
     };
-    let protection = object("XdpProtection", "guard", "threshold: {packetsPerSecond: 1000}");
+    let protection = object(
+        "XdpProtection",
+        "guard",
+        "threshold: {packetsPerSecond: 1000}, defences: {unrequestedUdp: false}",
+    );
     let objects: String = (0..FILLERS).map(filler).chain([protection]).collect();
     scene.fleet.write_policy("full.yaml", &objects).unwrap();
     scene.fleet.wait_ready("f0", 1, "", PATIENCE).unwrap();

@@ -1,5 +1,6 @@
 //! Metrics of sampling, mitigations and webhooks.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -51,7 +52,25 @@ pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fm
     )?;
     let webhooks = [("sent", &totals.webhooks_sent), ("failed", &totals.webhooks_failed)];
     counters(encoder, "webhook_messages", "Webhook messages by result", "result", &webhooks)?;
-    encode_protections(fleet_status, encoder)
+    encode_protections(fleet_status, encoder)?;
+    encode_attacks(fleet_status, encoder)
+}
+
+fn encode_attacks(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    let records = fleet_status.objects.values().filter_map(|(input, _)| input.mitigation());
+    let mut peaks = BTreeMap::new();
+    for record in records.filter(|record| record.is_active()) {
+        peaks.extend(record.certain_attack().map(|attack| {
+            ((&*record.protection, attack.target.to_string(), record.phase.to_string()), attack.peak)
+        }));
+    }
+    let help = "The peak of each attack, once for each phase of its active mitigations";
+    let mut family =
+        encoder.encode_descriptor("attack_peak_packets_per_second", help, None, MetricType::Gauge)?;
+    peaks.iter().try_for_each(|((protection, target, phase), peak)| {
+        let labels = [("protection", *protection), ("target", target), ("phase", phase)];
+        ConstGauge::new(peak.packets_per_second as i64).encode(family.encode_family(&labels)?)
+    })
 }
 
 fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {

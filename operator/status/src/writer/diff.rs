@@ -38,6 +38,9 @@ fn without_counters(mut status: Value) -> Value {
     for counter in ["dropped", "peak", "oversizePackets", "softnet", "lastFetch"] {
         fields.remove(counter);
     }
+    if let Some(attack) = fields.get_mut("attack").and_then(Value::as_object_mut) {
+        attack.retain(|name, _| name != "peak" && name != "startedAt");
+    }
     let lists = [("nics", is_counter_of_nic as fn(&str) -> bool), ("feeds", |name| name == "lastFetch")];
     for (list, is_counter) in lists {
         let items = fields.get_mut(list).and_then(Value::as_array_mut);

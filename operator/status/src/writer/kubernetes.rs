@@ -158,17 +158,9 @@ impl KubernetesWriter {
         is_there(timeout(CALL, api.patch_status(&key.name, &parameters, &patch)).await?.map(drop))
     }
 
-    /// Creates an object of a kind that the operator writes, and returns its uid. `owner` is a cluster-scoped object and its uid.
-    pub async fn create(
-        &self,
-        key: &ObjectKey,
-        owner: Option<&(ObjectKey, String)>,
-    ) -> Result<String, WriteError> {
-        let mut metadata = json!({"name": key.name});
-        if let Some((owner, uid)) = owner {
-            metadata["ownerReferences"] =
-                json!([{"apiVersion": API_VERSION, "kind": owner.kind, "name": owner.name, "uid": uid}]);
-        }
+    /// Creates an object of a kind that the operator writes, and returns its uid.
+    pub async fn create(&self, key: &ObjectKey) -> Result<String, WriteError> {
+        let metadata = json!({"name": key.name});
         let body = json!({"apiVersion": API_VERSION, "kind": key.kind, "metadata": metadata, "spec": {}});
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         let made = timeout(CALL, self.api(key).patch(&key.name, &parameters, &Patch::Apply(&body))).await??;

@@ -119,8 +119,12 @@ impl Ledger {
 
     /// Returns the flood's current bits per second.
     pub(super) fn bits(&self, flood: &Mitigation, now: i64) -> f64 {
+        self.rate(flood, now).bits_per_second
+    }
+
+    pub(super) fn rate(&self, flood: &Mitigation, now: i64) -> Rate {
         let reading = self.readings.get(&flood.name).filter(|reading| now - reading.at < FRESH_MS);
-        reading.map_or(0.0, |reading| reading.rate.bits_per_second)
+        reading.map(|reading| reading.rate).unwrap_or_default()
     }
 
     /// Sums the floods within the record's target that satisfy `counts` and were not rejected.

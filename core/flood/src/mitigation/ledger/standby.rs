@@ -7,7 +7,7 @@ use sluice_plan::FlowLimit;
 use sluice_policy::{Protection, ProtectionMode};
 
 use super::{Ledger, hold_down};
-use crate::detect::{CapturedPacket, Finding, Sources};
+use crate::detect::{CapturedPacket, Finding, Rate, Sources};
 use crate::mine::{Packet, Pattern};
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 use crate::standby::{Report, Rule, Traffic};
@@ -36,6 +36,8 @@ struct ArmedRule {
     record: String,
     dropped: u64,
     limit: Option<FlowLimit>,
+    /// The peak of a flood that was over before its first report, so that the leader has no samples of it.
+    unseen_peak: Rate,
     has_ended: bool,
     reported_at: i64,
 }
@@ -43,6 +45,16 @@ struct ArmedRule {
 impl ArmedRules {
     pub fn forget_silent(&mut self, now: i64) {
         self.0.retain(|_, armed| now - armed.reported_at < SILENT_MS);
+    }
+
+    /// Adds up the nodes. One node may have armed the rule several times in a row.
+    fn unseen_peak(&self, record: &str) -> Rate {
+        let mut peaks = BTreeMap::<&str, Rate>::new();
+        for ((node, ..), armed) in self.0.iter().filter(|(_, armed)| armed.record == record) {
+            let peak = peaks.entry(node).or_default();
+            *peak = peak.max(armed.unseen_peak);
+        }
+        peaks.into_values().fold(Rate::default(), Rate::plus)
     }
 
     fn of(&self, record: &str) -> impl Iterator<Item = &ArmedRule> {
@@ -68,7 +80,12 @@ impl Ledger {
         };
         let (name, has_ended) = (self.records[at].name.clone(), report.ended_ms_ago.is_some());
         let (dropped, limit) = (report.dropped, report.limit);
-        let armed = ArmedRule { record: name.clone(), dropped, limit, has_ended, reported_at: now };
+        let [began, last_seen] =
+            report.flood_ms_ago.unwrap_or([report.armed_ms_ago, report.ended_ms_ago.unwrap_or(0)]);
+        let first = || report.peak.scaled(f64::from(i64::from(last_seen) > REPORT_GAP_MS));
+        let unseen_peak = self.armed.0.get(&key).map_or_else(first, |armed| armed.unseen_peak);
+        let armed =
+            ArmedRule { record: name.clone(), dropped, limit, unseen_peak, has_ended, reported_at: now };
         let reported_before = self.armed.0.insert(key, armed).map(|before| before.reported_at);
         if reported_before.is_some_and(|before| before / FIGURES_MS != now / FIGURES_MS) {
             let record = self.edit(at);
@@ -83,8 +100,13 @@ impl Ledger {
         if record.armed_by.len() < MAX_NAMED && !record.armed_by.iter().any(|named| named == node) {
             self.edit(at).armed_by.push(node.to_owned());
         }
+        [began, last_seen].into_iter().for_each(|ago| self.see(at, now - i64::from(ago)));
+        // The first report of a rule has only an estimate.
+        if has_ended || dropped_before.is_some() || unseen_peak != Rate::default() {
+            let unseen = if dropped_before.is_none() { self.armed.unseen_peak(&name) } else { unseen_peak };
+            self.measure(at, |peak| peak.raise(report.peak.max(unseen)));
+        }
         let record = Arc::make_mut(&mut self.records[at]);
-        record.peak = record.peak.max(report.peak);
         record.dropped = match dropped_before {
             Some(before) => record.dropped.saturating_add(report.dropped.saturating_sub(before)),
             // An earlier leader may have counted a part of it.

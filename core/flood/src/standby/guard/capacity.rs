@@ -16,7 +16,7 @@ impl Guard {
         let Some(rule) = Rule::for_new_flows(packet) else { return };
         let has_capacity = rule.limit(&self.settings).is_some();
         if let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
-            if sample.treatment == Treatment::OverCapacity {
+            if matches!(sample.treatment, Treatment::OverCapacity | Treatment::Passed) {
                 armed.add(sample);
             }
             return;
@@ -45,11 +45,11 @@ impl Guard {
     }
 
     pub(super) fn arm_capacities(&mut self, elapsed: i64, now: i64) {
-        for (proposal, rate) in self.crowds.tick(&self.settings, elapsed, now) {
+        for proposal in self.crowds.tick(&self.settings, elapsed, now) {
             if let Some(ban) = self.senders.ban(&proposal).filter(|ban| self.repeats_a_new_request(ban)) {
-                self.arm(ban, rate, now);
+                self.arm(ban, now);
             }
-            self.arm(proposal, rate, now);
+            self.arm(proposal, now);
         }
     }
 
