@@ -2,7 +2,7 @@
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
 .PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
-.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-cni test-chaos test-release
+.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-release
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
@@ -99,6 +99,10 @@ test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 
 
 test-upgrade: build-tests ## upgrade from the programs of the previous release and roll back, under traffic (needs the git history)
 	$(WITH_FORMER) $(NEXTEST) --workspace --profile upgrade $(TESTS)
+
+test-apps: build-tests ## real servers and clients during floods, with the mode Observe as the control (TESTS=filter)
+	./setup.sh apps
+	$(NEXTEST) --workspace --profile apps $(TESTS)
 
 test-cni: build-tests ## filters, Services and protection on real Cilium and on a network like Flannel's (TESTS=filter)
 	./setup.sh cni

@@ -22,6 +22,7 @@ from pathlib import Path
 # The arguments of make for each suite. The seed depends on the commit, so that a second attempt meets the same history.
 SUITES = {
     "chaos": "test-chaos SEEDS={seed} SHRINK=0",
+    "apps": "test-apps",
     "upgrade": "test-upgrade",
     "kernel-6.1": "test-kernels KERNELS=6.1",
     "kernel-6.12": "test-kernels KERNELS=6.12",

@@ -1,6 +1,7 @@
 //! The crate's integration tests, linked as one binary. Each file or directory in `tests/` is a module.
 
 mod apiserver;
+mod apps;
 mod bad_input;
 mod balancer;
 mod chart;

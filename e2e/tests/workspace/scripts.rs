@@ -74,7 +74,7 @@ fn the_copy_stays_locked_while_the_command_of_a_killed_script_runs() {
 }
 
 const MAKEFILE: &str = "
-test-chaos test-kernels test-cni test-dist: ; echo $@$(KERNELS) >>../ran
+test-chaos test-apps test-kernels test-cni test-dist: ; echo $@$(KERNELS) >>../ran
 test-upgrade: ; $(NEXTEST) a_upgrade
 test-full: ; NEXTEST_TEST_THREADS=1 $(NEXTEST) $(TESTS)
 ";
@@ -96,7 +96,7 @@ fn a_release_run_resumes_and_repeats_nothing_that_has_passed_on_the_commit() {
         println!("{result:?}");
         (result.is_ok(), project.sh("xargs <../ran").unwrap().trim().to_owned())
     };
-    let all = "test-chaos a test-kernels6.1 test-kernels6.12 test-cni test-dist b c";
+    let all = "test-chaos test-apps a test-kernels6.1 test-kernels6.12 test-cni test-dist b c";
     let interrupt = "echo 'kill -s INT -- -$(cat ../group); sleep 60' >../last";
     assert_eq!(release(interrupt, ""), (false, all.into()));
     assert_eq!(release("echo false >../last; export TESTS=b_other", ""), (false, "c".into()));
@@ -108,7 +108,7 @@ fn a_release_run_resumes_and_repeats_nothing_that_has_passed_on_the_commit() {
     let status = project.sh(r#""$ROOT/e2e/scripts/test-release.py" --status"#).unwrap();
     assert_eq!(
         ["this commit", "the earlier commit"].map(|text| status.matches(text).count()),
-        [1, 6],
+        [1, 7],
         "{status}"
     );
     // Only the suite `upgrade` has the previous release's programs, so a pass in `full` does not count for it.

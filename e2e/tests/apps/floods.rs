@@ -1,0 +1,78 @@
+//! Builds the frames of the floods. Their sources do not repeat, and their checksums are valid, so that real servers read them.
+
+use std::net::IpAddr;
+
+use etherparse::{IpHeaders, PacketBuilder, PacketBuilderStep};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use sluice_frames::clients::dns_query_for;
+
+pub const NETWORKS: [&str; 2] = ["198.18.0.0/15", "2001:db8:8000::/33"];
+
+fn header(number: u64, server: IpAddr) -> PacketBuilderStep<IpHeaders> {
+    // The high half of the number is the node's.
+    let host = (number + (number >> 32 << 16)).wrapping_mul(40_503) as u32 % (1 << 17);
+    let (link, ttl) = (PacketBuilder::ethernet2([0; 6], [0; 6]), 44 + (number % 17) as u8);
+    match server {
+        IpAddr::V4(server) => link.ipv4((0xc612_0000 + host).to_be_bytes(), server.octets(), ttl),
+        IpAddr::V6(server) => link.ipv6(
+            (0x2001_0db8_8000 << 80 | u128::from(host) << 78 | 1).to_be_bytes(),
+            server.octets(),
+            ttl,
+        ),
+    }
+}
+
+fn port(number: u64) -> u16 {
+    (number * 7) as u16 | 0x8000
+}
+
+pub fn datagram(number: u64, server: IpAddr, to: u16, payload: &[u8]) -> Vec<u8> {
+    let mut frame = Vec::new();
+    header(number, server).udp(port(number), to).write(&mut frame, payload).unwrap();
+    frame
+}
+
+/// Port 0 stands for random ports.
+pub fn junk<const PORT: u16>(number: u64, server: IpAddr) -> Vec<u8> {
+    let mut random = StdRng::seed_from_u64(number);
+    let mut payload = vec![0; random.random_range(20..1_300)];
+    random.fill(&mut payload[..20]);
+    datagram(number, server, if PORT == 0 { random.random() } else { PORT }, &payload)
+}
+
+pub fn queries(number: u64, server: IpAddr) -> Vec<u8> {
+    datagram(number, server, 53, &dns_query_for(number as u16, "www.shop", 1))
+}
+
+pub fn time_requests(number: u64, server: IpAddr) -> Vec<u8> {
+    datagram(number, server, 123, &[&[0x23, 0, 6, 0x20][..], &[0; 36], &(!number).to_be_bytes()].concat())
+}
+
+/// ENet's CONNECT command, with the library's default settings.
+pub fn game_requests(number: u64, server: IpAddr) -> Vec<u8> {
+    let words = [0x8fff_0001, 0x82ff_0001, 0xffff, 1_400, 65_536, 2, 0, 0, 5_000, 2, 2, number as u32, 0];
+    datagram(number, server, 7777, words.map(u32::to_be_bytes).as_flattened())
+}
+
+fn syn(header: PacketBuilderStep<IpHeaders>, number: u64) -> Vec<u8> {
+    let (mut frame, sequence) = (Vec::new(), (number as u32).wrapping_mul(2_654_435_761));
+    let linux = [2, 4, 5, 0xb4, 4, 2, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 1, 3, 3, 7];
+    header
+        .tcp(port(number), 80, sequence, 64_240)
+        .syn()
+        .options_raw(&linux)
+        .unwrap()
+        .write(&mut frame, &[])
+        .unwrap();
+    frame
+}
+
+pub fn syns(number: u64, server: IpAddr) -> Vec<u8> {
+    syn(header(number, server), number)
+}
+
+/// They all come from 198.18.0.0.
+pub fn translated_syns(number: u64, server: IpAddr) -> Vec<u8> {
+    syn(header(0, server), number)
+}

@@ -1,0 +1,152 @@
+#!/usr/bin/env bash
+# Runs a server, or a client that succeeds if it is served. Usage: programs.sh FUNCTION [ARGUMENT...]
+#
+# The test sets SERVER, and for a client its address SOURCE and a free NUMBER. It runs this script in a new directory, and in network
+# and PID namespaces that end all of its processes.
+set -euo pipefail
+apps=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/tools/apps
+libraries=$apps/usr/lib/$(uname -m)-linux-gnu
+PATH=$apps/usr/sbin:$apps/usr/bin:$PATH
+port=$((5300 + ${NUMBER:-0}))
+case $SERVER in *:*) family=6 type=AAAA ;; *) family=4 type=A ;; esac
+
+wait_for_port() { until ss -Hlnu sport = "$1" | grep -q .; do sleep 0.1; done; }
+
+# The server is the resolvers' root, so they ask nobody else.
+write_zone() {
+  printf '%s\n' '. 3600 NS ns.' "ns. 3600 $type $SERVER" | tee hints >zone
+  printf '%s\n' '. 3600 SOA ns. admin. 1 3600 600 86400 60' '*.shop. 3600 A 192.0.2.80' >>zone
+}
+
+run_named() {
+  echo "controls {}; options { directory \"$PWD\"; pid-file none; session-keyfile none; dnssec-validation no; $1 }; $2" >named.conf
+  exec named -g "-$family" -n1 -c "$PWD/named.conf"
+}
+
+serve_bind() { write_zone; run_named 'recursion no; notify no;' 'zone "." { type primary; file "zone"; };'; }
+
+serve_nsd() {
+  write_zone
+  cat >nsd.conf <<END
+server: ip-address: $SERVER username: "" database: "" pidfile: "" xfrdfile: "" rrl-ratelimit: 0 rrl-size: 1000
+  zonesdir: $PWD xfrdir: $PWD zonelistfile: $PWD/list
+remote-control: control-enable: no
+zone: name: "." zonefile: zone
+END
+  exec nsd -d -c nsd.conf
+}
+
+# The C library's defaults: two attempts of five seconds.
+look_up() { dig -r +short +tries=2 +timeout=5 "$@" www.shop | grep -x 192.0.2.80; }
+ask_resolver() { wait_for_port "$port"; sleep 1; look_up -p "$port" @127.0.0.1; }
+
+ask_dig() { look_up -b "$SOURCE" "@$SERVER"; }
+ask_dig_without_edns() { look_up -b "$SOURCE" +noedns "@$SERVER"; }
+
+ask_glibc() {
+  echo "nameserver $SERVER" >resolv.conf
+  unshare --mount sh -c 'mount --bind resolv.conf /etc/resolv.conf && getent -s dns ahostsv4 www.shop.'
+}
+
+ask_bind() {
+  write_zone
+  run_named "listen-on port $port { 127.0.0.1; }; max-cache-size 8m; empty-zones-enable no; query-source address $SOURCE;" \
+    'zone "." { type hint; file "hints"; };' &
+  ask_resolver
+}
+
+ask_unbound() {
+  write_zone
+  cat >unbound.conf <<END
+server: interface: 127.0.0.1@$port username: "" chroot: "" pidfile: "" directory: $PWD use-syslog: no
+  module-config: iterator root-hints: hints outgoing-interface: ${1:-$SOURCE}
+END
+  unbound -d -c unbound.conf &
+  ask_resolver
+}
+
+# The NAT gives each query another address.
+ask_unbound_farm() { ask_unbound 0.0.0.0; }
+
+ask_powerdns() {
+  write_zone
+  pdns_recursor --config-dir=. --socket-dir=. --local-address=127.0.0.1 --local-port="$port" --threads=1 --hint-file=hints \
+    --dnssec=off --dont-query= --security-poll-suffix= --disable-syslog --query-local-address="$SOURCE" &
+  ask_resolver
+}
+
+# Both -x and the missing capability keep it from setting the clock.
+run_chrony() { exec setpriv --bounding-set=-sys_time chronyd -x -d -u root "$@" 'cmdport 0' 'bindcmdaddress /' "pidfile $PWD/pid"; }
+serve_chrony() { run_chrony 'local stratum 8' allow; }
+# Its next poll would come after 64 s.
+ask_chrony() { run_chrony -Q -t 5 "server $SERVER maxsamples 1" "bindacqaddress $SOURCE"; }
+
+serve_rsyslog() {
+  printf '%s\n' 'global(net.enableDNS="off")' 'module(load="imudp")' 'input(type="imudp" port="514")' "*.* $PWD/../messages" >conf
+  exec rsyslogd -n -iNONE -M "$libraries/rsyslog" -f "$PWD/conf"
+}
+
+ask_logger() {
+  logger --udp --server "$SERVER" --port 514 "from $PWD."
+  timeout 3 sh -c "until grep -qsF 'from $PWD.' ../messages; do sleep 0.2; done"
+}
+
+serve_nginx() {
+  echo "daemon off; master_process off; pid $PWD/pid; events {} http { access_log off; server { listen 80; return 200 ok; }
+    $(printf "%s_temp_path $PWD; " client_body proxy fastcgi uwsgi scgi) }" >nginx.conf
+  exec nginx -e stderr -c "$PWD/nginx.conf"
+}
+
+ask_curl_behind_nat() { curl -qsSf --noproxy '*' --max-time 3 "$@" "http://$SERVER/"; }
+ask_curl() { ask_curl_behind_nat --interface "$SOURCE" "$@"; }
+# Only its first connection may wait for a retransmission.
+ask_health_checker() { ask_curl; for _ in 1 2 3; do ask_curl --connect-timeout 0.9; done; }
+ask_impatient_curl() { ask_curl --connect-timeout 0.9; }
+
+serve_ngtcp2() {
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop -keyout key -out certificate
+  exec gtlsserver -q --max-gso-dgrams=1 --mime-types-file=/dev/null -d . "$SERVER" 443 key certificate
+}
+
+ask_ngtcp2() { gtlsclient --no-quic-dump --exit-on-all-streams-close "$SERVER" 443 https://shop/certificate 2>&1 | grep ':status: 200'; }
+
+private_key() { echo "$1" | openssl sha256 -binary | base64; }
+
+start_wireguard() {
+  # This mount is private, and takes the control socket.
+  mount -t tmpfs tmpfs /run
+  wireguard-go "wg$1"
+  wg set "wg$1" private-key <(private_key "$1")
+  ip link set "wg$1" up
+}
+
+serve_wireguard() {
+  start_wireguard 0
+  ip route add local 10.90.0.0/24 dev lo
+  ip route add 10.91.0.0/24 dev wg0
+  for peer in $(seq 12); do wg set wg0 peer "$(private_key "$peer" | wg pubkey)" allowed-ips "10.91.0.$peer"; done
+  wg set wg0 listen-port 51820
+  sleep 600
+}
+
+ask_wireguard() {
+  start_wireguard "$NUMBER"
+  wg set "wg$NUMBER" peer "$(private_key 0 | wg pubkey)" endpoint "$SERVER:51820" allowed-ips 10.90.0.0/24
+  ip address add "10.91.0.$NUMBER" peer "10.90.0.$NUMBER" dev "wg$NUMBER"
+  ping -c 1 -w 8 "10.90.0.$NUMBER"
+}
+
+serve_game() { exec python3 "${0%/*}/game.py" "$libraries/libenet.so.7" "$SERVER" "$@"; }
+ask_game() { serve_game "$SOURCE"; }
+
+# Sends the signal $2 to the server $1 once the file `outage` exists. The server is back five seconds later.
+serve_with_outage() {
+  "serve_$1" &
+  until [ -e ../outage ]; do sleep 0.1; done
+  kill "-$2" $!
+  sleep 5
+  kill -CONT $! || "serve_$1"
+  wait
+}
+
+"$@"
