@@ -39,6 +39,7 @@ static VARIABLE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r#""node":"node-[abc]""#, "OWNER"),
         ("connected +[^ ]+", "connected KERNEL"),
         ("(Started|Prefixes|Usual|Peak): .*", "$1"),
+        ("[0-9-]{10}T[0-9:.]+Z +[a-z0-9]+", "STARTED LASTED"),
         ("Of those, .*", "REACTIONS"),
         ("[0-9]+ or more .*", "LENGTH"),
         (">= [0-9]+", "LENGTH"),

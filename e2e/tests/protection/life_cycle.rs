@@ -105,12 +105,13 @@ fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
     assert!(!cli(&site, "status").unwrap().contains(&name));
     let error = cli(&site, &format!("mitigations approve {name}")).unwrap_err().to_string();
     assert!(error.contains("has the phase Expired"), "{error}");
-    let events = [(); 3].map(|()| messages.recv_timeout(PATIENCE).unwrap());
+    // On a slow machine, the node proposes its defence before the operator has the pattern.
+    let mut all = std::iter::repeat_with(|| messages.recv_timeout(PATIENCE).unwrap());
+    let events = [(); 3].map(|()| all.find(|event| event["name"] == name).unwrap());
     assert_eq!(
         events.each_ref().map(|event| event["event"].as_str().unwrap()),
         ["started", "changed", "ended"]
     );
-    assert_eq!(events[2]["name"], name);
     let sources = &events[0]["status"]["sources"];
     assert!(sources["prefixes"][0]["prefix"].is_string() && sources["forged"].is_null(), "{sources}");
     assert!(site.fleet.metric("sluice_webhook_messages_total{result=\"failed\"}").unwrap() >= 3);
@@ -155,10 +156,10 @@ fn a_rejected_mitigation_leaves_the_nodes_until_the_rejection_is_undone() {
     let Some((site, _directory)) = site("pj", 1, &[("protection.yaml", &protection(&[]))]) else { return };
     let mut flooding = Flooding::of(&site.fleet, Flood::Ssdp, SERVER).unwrap();
     assert_mitigated(&site, &mut flooding, "SSDP");
-    let (name, _) = site.wait_for(|_| true).unwrap();
+    let (name, _) = site.wait_for(|status| status.nodes.is_some()).unwrap();
     cli(&site, &format!("mitigations reject {name}")).unwrap();
     eventually(PATIENCE, || Ok((flooding.share_dropped_during(3 * SECOND) == 0.0).then_some(()))).unwrap();
-    assert_eq!(site.mitigations().unwrap().len(), 1);
+    assert_eq!(site.mitigations().unwrap().iter().filter(|(_, status)| status.ended_at.is_none()).count(), 1);
     cli(&site, &format!("mitigations approve {name}")).unwrap();
     eventually(PATIENCE, || Ok((flooding.share_dropped_during(SECOND) >= 0.95).then_some(()))).unwrap();
 }

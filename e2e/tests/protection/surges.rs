@@ -91,6 +91,6 @@ fn a_rule_is_lifted_when_its_service_comes_back() {
     let (_, lifted) = site.wait_for(|status| status.lifted).unwrap();
     site.wait_until_all_ended().unwrap();
     assert!(returned.elapsed() < 5 * SECOND, "{:?}", returned.elapsed());
-    assert!(lifted.message.unwrap().starts_with("lifted, because the node answers"));
+    assert!(lifted.message.unwrap().starts_with("lifted, because the node receives"));
     assert_eq!(flooding.share_dropped_during(3 * SECOND), 0.0, "{:#?}", site.mitigations());
 }

@@ -435,3 +435,32 @@ fn the_standby_section_has_these_bytes() {
     assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
+
+#[test]
+fn guard_settings_have_a_fixed_encoding_that_release_0_5_0_does_not_get() {
+    use sluice_plan::{Approval, GuardSettings, Standby, StandbyDefence};
+    let target = "203.0.113.0/24".parse().unwrap();
+    let approval = Approval {
+        target,
+        defence: StandbyDefence::HeavySources,
+        vector: "v".into(),
+        destination_port: Some(9),
+    };
+    let guard = GuardSettings {
+        disabled: vec![StandbyDefence::DnsTruncation],
+        lowered: vec![(target, 8)],
+        approvals: vec![approval],
+    };
+    let [with, without] = [guard, GuardSettings::default()].map(|guard| NodePlan {
+        schema: Schema::V4,
+        standby: vec![Standby { guard, ..Standby::default() }],
+        ..plan()
+    });
+    let contents = [1, 0, 1, 7, 1, 0, 203, 0, 113, 0, 24, 8, 1, 0, 203, 0, 113, 0, 24, 6, 1, b'v', 1, 9];
+    assert!(with.encode().ends_with(&[&b"standby-guard"[..], &[1, 24], &contents].concat()));
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+    assert_eq!(
+        with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),
+        without.encode()
+    );
+}
