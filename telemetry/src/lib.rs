@@ -22,6 +22,8 @@ mod metrics_format;
 #[cfg(feature = "daemon")]
 mod process_metrics;
 #[cfg(feature = "daemon")]
+mod repeats;
+#[cfg(feature = "daemon")]
 mod service;
 #[cfg(feature = "daemon")]
 mod telemetry;

@@ -8,6 +8,7 @@ use tracing_subscriber::reload::Handle;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
 use crate::args::Format;
+use crate::repeats::WithoutRepeats;
 
 /// Returns the layer that writes the log, and the handle that changes its level.
 pub fn layer(
@@ -25,7 +26,10 @@ pub fn layer(
     };
     let colours = is_text && std::io::stderr().is_terminal();
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(colours);
-    let lines =
-        if is_text { lines.with_filter(filter).boxed() } else { lines.json().with_filter(filter).boxed() };
+    let lines = if is_text {
+        lines.map_event_format(WithoutRepeats::new).with_filter(filter).boxed()
+    } else {
+        lines.json().map_event_format(WithoutRepeats::new).with_filter(filter).boxed()
+    };
     (lines, handle)
 }
