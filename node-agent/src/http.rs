@@ -1,6 +1,7 @@
 //! Serves `/healthz`, `/readyz` and `/metrics` over plain HTTP.
 
 mod metrics;
+mod verdict_totals;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::metrics::MetricsSnapshot;
+use crate::http::verdict_totals::Totals;
 use crate::sampler::SamplerStats;
 
 /// The agent as seen from outside.
@@ -46,10 +48,11 @@ pub struct HttpState {
 /// operator is connected or not, so that a rollout of agents does not wait for one that is away, and does not go on past
 /// agents that cannot put their plans in force.
 pub async fn serve(listener: TcpListener, view: HttpState, stop: CancellationToken) -> std::io::Result<()> {
+    let totals = verdict_totals::follow(view.telemetry.clone());
     let router = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics_text))
+        .route("/metrics", get(metrics_text).with_state((view.clone(), totals)))
         .with_state(view);
     axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
 }
@@ -87,7 +90,10 @@ fn ready(held: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result
     })
 }
 
-async fn metrics_text(State(view): State<HttpState>, headers: HeaderMap) -> impl IntoResponse {
+async fn metrics_text(
+    State((view, totals)): State<(HttpState, watch::Receiver<Totals>)>,
+    headers: HeaderMap,
+) -> impl IntoResponse {
     let rejected = view.verdicts.borrow().resources.iter().any(|plan| plan.stage() == VerdictStage::Rejected);
     let moment = MetricsSnapshot {
         telemetry: view.telemetry.borrow().clone(),
@@ -97,6 +103,7 @@ async fn metrics_text(State(view): State<HttpState>, headers: HeaderMap) -> impl
         received: view.received.load(Ordering::Relaxed),
         sent: view.sent.load(Ordering::Relaxed),
         rejected,
+        totals: totals.borrow().clone(),
         sampler: *view.sampler.borrow(),
         announced: view.announced.borrow().clone(),
         routed: view.routed.borrow().clone(),

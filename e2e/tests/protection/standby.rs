@@ -14,6 +14,7 @@ use sluice_testkit::process::{eventually, program};
 use tempfile::TempDir;
 
 use super::{SECOND, assert_mitigated, cli, site, wait_until};
+use crate::cli::metrics;
 
 fn without_operator(prefix: &str, hold_down: &str) -> Option<(Site, TempDir)> {
     let (mut site, directory) =
@@ -123,4 +124,19 @@ fn a_pause_stops_all_dropping_in_the_fleet_or_on_a_node_that_is_cut_off() {
     assert_eq!(flooding.share_dropped_during(2 * SECOND), 0.0);
     agent("resume");
     wait_until(&mut flooding, |dropped| dropped >= 0.95);
+}
+
+#[test]
+fn a_flood_between_two_scrapes_raises_a_series_that_both_have() {
+    let Some((site, _directory)) = without_operator("pq", "1s") else { return };
+    let dropped = |metric: &str| {
+        let scrape = metrics::series(&metrics::scrape(&site.fleet.edges[0].netns, 9500).unwrap());
+        let drops = scrape.get(metric)?.iter().filter(|(labels, _)| labels["verdict"] == "drop");
+        drops.map(|(_, value)| *value).reduce(|sum, value| sum + value)
+    };
+    let total = || dropped("sluice_agent_verdict_packets_total");
+    assert_eq!(total(), Some(0.0));
+    wait_until(&mut Flooding::of(&site.fleet, Flood::Ntp, SERVER).unwrap(), |dropped| dropped >= 0.95);
+    let is_complete = || total() > Some(100.0) && total() == dropped("sluice_agent_rule_packets_total");
+    eventually(PATIENCE / 4, || Ok(is_complete().then_some(()))).unwrap();
 }

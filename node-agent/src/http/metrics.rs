@@ -14,6 +14,7 @@ use sluice_plan::{NodePlan, PolicyRef};
 use sluice_proto::v1::CounterSample;
 use sluice_telemetry::{MetricsFormat, process_registry};
 
+use super::verdict_totals::Totals;
 use crate::report::drift;
 use crate::sampler::SamplerStats;
 
@@ -51,6 +52,7 @@ pub struct MetricsSnapshot {
     pub sent: u64,
     /// The operator's last plan is not in force.
     pub rejected: bool,
+    pub totals: Totals,
     pub sampler: SamplerStats,
     pub announced: BTreeSet<IpAddr>,
     pub routed: BTreeSet<IpAddr>,
@@ -109,6 +111,7 @@ impl Collector for MetricsSnapshot {
             counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
         }
         self.encode_rules(&mut encoder)?;
+        self.encode_totals(&mut encoder)?;
         self.encode_stats(&mut encoder)?;
         self.encode_sampler(&mut encoder)?;
         self.encode_drift(&mut encoder)?;
@@ -130,6 +133,13 @@ impl MetricsSnapshot {
             "Bytes of the packets that a rule matched",
             sums.into_iter().map(|(labels, sum)| (labels, sum.1)),
         )
+    }
+
+    fn encode_totals(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let packets = self.totals.iter().map(|(verdict, total)| (Pair("verdict", verdict), total.0));
+        counters(encoder, "verdict_packets", "Packets that all policies dropped or redirected", packets)?;
+        let bytes = self.totals.iter().map(|(verdict, total)| (Pair("verdict", verdict), total.1));
+        counters(encoder, "verdict_bytes", "Bytes that all policies dropped or redirected", bytes)
     }
 
     fn sums(&self) -> BTreeMap<RuleLabels, (u64, u64)> {
@@ -321,6 +331,7 @@ mod tests {
             received: 7,
             sent: 8,
             rejected: false,
+            totals: Totals::new(),
             sampler: SamplerStats::default(),
             announced: BTreeSet::new(),
             routed: BTreeSet::new(),
