@@ -99,8 +99,9 @@ impl<'a> InputBuilder<'a> {
             }
             Kind::XdpAddressPool => {
                 self.add_validity(&mut input, entry);
-                input.detail =
-                    Detail::AddressPool(pool_info(&entry.uid, &self.fleet_plan.snapshot).unwrap_or_default());
+                input.detail = Detail::AddressPool(
+                    pool_info(&entry.uid, &self.fleet_plan.snapshot, self.index).unwrap_or_default(),
+                );
                 Vec::new()
             }
             Kind::XdpMitigation | Kind::XdpNode => return None,

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_crds::{PoolUsage, reason};
-use sluice_index::{Problem, Snapshot};
+use sluice_index::{Index, Problem, Snapshot};
 use sluice_policy::AddressPool;
 use sluice_status::PoolInfo;
 
 const MAX_COUNTED: u128 = 1_000_000_000;
 
 /// Returns `None` if no generation of the pool was valid.
-pub fn pool_info(uid: &str, snapshot: &Snapshot) -> Option<PoolInfo> {
+pub fn pool_info(uid: &str, snapshot: &Snapshot, index: &Index) -> Option<PoolInfo> {
     let pool = snapshot.pools.iter().find(|pool| pool.object.uid == uid && !pool.is_retired)?;
     Some(PoolInfo {
         ipv4: usage(pool, true, snapshot),
         ipv6: usage(pool, false, snapshot),
-        problem: problem(pool, snapshot),
+        problem: problem(pool, snapshot).or_else(|| without_nodes(pool, index)),
     })
 }
 
@@ -61,6 +61,14 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
     let message = "spec.namespaceSelectors: the operator cannot read namespaces: apply this release's RBAC rules, or write \
                    spec.namespaces";
     pool.selected_namespaces.is_none().then(|| (reason::PENDING, message.to_owned()))
+}
+
+fn without_nodes(pool: &AddressPool, index: &Index) -> Option<(&'static str, String)> {
+    // The selector applies only to Services, so it has no effect in directory mode.
+    let (selector, nodes) = (pool.nodes.as_ref()?, index.desired().nodes.as_ref()?);
+    let message = "spec.nodeSelector: no node is selected, so the pool's Services do not answer: check it against the nodes' labels";
+    (!nodes.values().any(|node| selector.matches(&node.labels)))
+        .then(|| (reason::NO_NODES, message.to_owned()))
 }
 
 /// Names the addresses that their pool no longer grants and that are still in use.
