@@ -12,6 +12,7 @@ mod detach;
 mod drops;
 mod evaluate;
 mod explain;
+mod health;
 mod import;
 mod join;
 mod lint;

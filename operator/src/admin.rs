@@ -10,6 +10,7 @@ pub mod force_new_cluster;
 mod leader_proxy;
 mod mitigations;
 mod node_stats;
+mod problems;
 mod responses;
 mod revoke;
 mod traffic_check;
@@ -146,11 +147,13 @@ impl Admin for AdminService {
             policies,
             problems,
             notes,
+            health: if name.is_empty() { problems::of_fleet(&fleet_status, &visibility) } else { Vec::new() },
         }))
     }
 
     async fn list_nodes(&self, request: Request<ListRequest>) -> Result<Response<ListNodesResponse>, Status> {
-        self.authorizer.recognise(&self.caller(&request)).await?.require("list", Kind::XdpNode).await?;
+        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        principal.require("list", Kind::XdpNode).await?;
         let fleet_status = self.fleet_status.borrow().clone();
         let name = &request.get_ref().name;
         let chosen = fleet_status.nodes.iter().filter(|(node, _)| name.is_empty() || *node == name);
@@ -165,10 +168,19 @@ impl Admin for AdminService {
             class: fleet_status.node_class.get(name).cloned().unwrap_or_default(),
             last_seen: node.last_seen,
             program: node.program,
+            ..NodeStatus::default()
         });
         let others = fleet_status.without_agent.iter().filter(|node| name.is_empty() || *node == name);
         let others = others.map(|name| NodeStatus { name: name.clone(), ..NodeStatus::default() });
-        Ok(Response::new(ListNodesResponse { nodes: nodes.chain(others).collect() }))
+        let mut nodes: Vec<NodeStatus> = nodes.chain(others).collect();
+        if let Some(node) = nodes.first_mut().filter(|_| !name.is_empty()) {
+            let visibility = match Visibility::of(&principal, &fleet_status).await {
+                Err(status) if status.code() == tonic::Code::PermissionDenied => None,
+                result => Some(result?),
+            };
+            problems::add_to_node(node, &fleet_status, visibility.as_ref());
+        }
+        Ok(Response::new(ListNodesResponse { nodes }))
     }
 
     async fn list_counters(

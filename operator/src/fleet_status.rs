@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use sluice_crds::Kind;
 use sluice_index::rollout::NodeObservation;
-use sluice_index::{Index, ObjectKey, Problem};
+use sluice_index::{Desired, Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
 use sluice_policy::{AddressPool, Balancer, Protection};
 use sluice_status::{
@@ -91,6 +91,7 @@ pub struct FleetStatus {
     pub is_paused: bool,
     pub protection_counters: Arc<ProtectionCounters>,
     pub addresses: Arc<AddressFacts>,
+    pub source: Arc<Desired>,
 }
 
 impl FleetStatus {
@@ -200,6 +201,7 @@ pub fn build(
         is_paused: protection.is_paused,
         protection_counters: protection.counters.clone(),
         addresses: Arc::default(),
+        source: Arc::default(),
     }
 }
 

@@ -105,6 +105,8 @@ pub struct Reconciler {
     /// No plan is made before for nodes that join.
     join_not_before: Instant,
     fleet_status: watch::Sender<Arc<FleetStatus>>,
+    /// The latest state of the source, even if it is unfit for planning.
+    source: Arc<Desired>,
     /// The source was read.
     synced: bool,
     /// And planned for: before, selectors may be held against labels that nobody said yet.
@@ -177,6 +179,7 @@ impl Reconciler {
             drain_deadline: None,
             join_not_before: Instant::now(),
             fleet_status,
+            source: Arc::default(),
             synced: false,
             has_planned: false,
             known_nodes,
@@ -279,6 +282,7 @@ impl Reconciler {
         fed: &watch::Receiver<Arc<FeedStates>>,
     ) -> bool {
         let desired = desired.borrow_and_update().clone();
+        self.source = desired.clone();
         // Half a list of objects is no list: what was agreed before stays.
         if !desired.synced || self.index.is_stale(&desired) {
             return false;
@@ -419,6 +423,7 @@ impl Reconciler {
         let seen = self.expected.rollouts.observations(&self.registry, now);
         let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
         shown.addresses = self.addresses.clone();
+        shown.source = self.source.clone();
         shown.settled &= self.known_nodes.is_listed();
         // Until the first plan, the snapshot lacks the nodes' labels.
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);

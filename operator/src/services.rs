@@ -29,8 +29,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
+pub use capacity::PROTECTED;
 use cluster::{Assigned, Cluster};
 use proxy_delay::ProxyDelay;
+pub use status::READY;
 use writer::Writer;
 
 /// The pause after each pass, which combines a burst of changes into one pass.

@@ -1,14 +1,15 @@
-//! Checks an installed Sluice: its agents' pods, and the diagnosis of each node that `kubectl sluice nodes NODE` shows.
+//! Checks an installed Sluice: its pods, its list of problems, and the diagnosis of each node that `kubectl sluice nodes NODE` shows.
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::ResourceExt;
-use sluice_proto::v1::{ListRequest, NodeStatus};
+use sluice_proto::v1::{ListPoliciesResponse, ListRequest, NodeStatus};
 
 use super::facts::Facts;
 use super::first_attach;
 use super::outcome::{Judged, Outcome, Verdict, passed, problem, some_of};
 use crate::args::Connection;
 use crate::connect::{answer, connect};
+use crate::health;
 use crate::nodes::findings::{Severity, diagnose};
 
 pub async fn check(connection: &Connection, facts: &Facts) -> Vec<Outcome> {
@@ -16,17 +17,39 @@ pub async fn check(connection: &Connection, facts: &Facts) -> Vec<Outcome> {
     if !matches!(facts.operator, Ok(Some(_))) {
         return vec![pods, Outcome::of("first-attach", first_attach::before_installation(facts))];
     }
-    let nodes = async {
-        anyhow::Ok(answer(connect(connection).await?.list_nodes(ListRequest::default()).await)?.nodes)
+    let text = |error: anyhow::Error| format!("{error:#}");
+    let (nodes, policies) = match connect(connection).await.map_err(text) {
+        Ok(mut operator) => (
+            answer(operator.list_nodes(ListRequest::default()).await).map_err(text),
+            answer(operator.list_policies(ListRequest::default()).await).map_err(text),
+        ),
+        Err(error) => (Err(error.clone()), Err(error)),
     };
-    let nodes = nodes.await.map_err(|error| format!("{error:#}"));
     let expected =
-        nodes.as_ref().map_err(String::clone).and_then(|nodes| passed(first_attach::expectation(nodes)));
-    vec![
-        pods,
-        Outcome::of("nodes", nodes.and_then(|nodes| diagnosis(&nodes))),
-        Outcome::of("first-attach", expected),
-    ]
+        nodes.as_ref().map_err(String::clone).and_then(|found| passed(first_attach::expectation(&found.nodes)));
+    let nodes = Outcome::of("nodes", nodes.and_then(|found| diagnosis(&found.nodes)));
+    vec![pods, nodes, Outcome::of("first-attach", expected), Outcome::of("health", policies.and_then(|found| problems(&found)))]
+}
+
+fn problems(found: &ListPoliciesResponse) -> Judged {
+    let Some(worst) = found.health.first() else {
+        let is_unlisted = !found.problems.is_empty()
+            || found
+                .policies
+                .iter()
+                .any(|one| (one.ready == "False" && one.rollout.is_none()) || !one.warnings.is_empty());
+        return match is_unlisted {
+            true => {
+                Err("the operator is too old to list its problems: see `kubectl sluice status`".to_owned())
+            }
+            false => passed("the operator reports no problem"),
+        };
+    };
+    let named = std::iter::once(worst).chain(health::causes(&found.health[1..]));
+    let names: Vec<String> = named.map(|one| format!("{} ({})", health::subject(one), one.reason)).collect();
+    let has_failed = matches!(worst.state.as_str(), "failed" | "rejected" | "invalid");
+    let fix = format!("{}; `kubectl sluice status` shows all problems", health::line(worst));
+    problem(if has_failed { Verdict::Failed } else { Verdict::Warning }, some_of(&names), fix)
 }
 
 /// Returns how many agent pods are ready, and how many should be.
@@ -81,4 +104,30 @@ fn diagnosis(nodes: &[NodeStatus]) -> Judged {
         finding.message, finding.fix
     );
     problem(Verdict::Warning, some_of(&names), fix)
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_proto::v1::HealthProblem;
+
+    use super::*;
+
+    #[test]
+    fn the_worst_problem_decides_the_result() {
+        let judge = |states: &[&str]| {
+            let problem = |state: &&str| {
+                let [kind, namespace, name, reason, message, state] =
+                    ["Service", "web", "shop", "NoNodes", "", state].map(str::to_owned);
+                HealthProblem { kind, namespace, name, reason, message, state }
+            };
+            problems(&ListPoliciesResponse {
+                health: states.iter().map(problem).collect(),
+                ..Default::default()
+            })
+            .unwrap()
+        };
+        assert_eq!([judge(&[]).0, judge(&["warning"]).0], [Verdict::Passed, Verdict::Warning]);
+        let (verdict, message, _) = judge(&["failed", "secondary"]);
+        assert_eq!((verdict, message.as_str()), (Verdict::Failed, "Service/web/shop (NoNodes)"));
+    }
 }

@@ -149,6 +149,7 @@ impl Model {
             all_traffic: self.traffic_samples.top(|node| self.rates.is_backend(node)),
             policies: policies::list(&self.policies.policies),
             problems: self.policies.problems.clone(),
+            other_problems: policies::other_problems(&self.policies.health),
             balancers: policies::balancers(&self.policies.policies, &totals),
             nodes: nodes::list(&self.nodes.nodes, &self.rates, self.operator.answered_ms),
         })

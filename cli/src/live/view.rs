@@ -30,6 +30,8 @@ pub struct View {
     pub policies: Vec<Policy>,
     /// Files or objects that are not active as written.
     pub problems: Vec<String>,
+    /// The other problems of policies, Services, nodes and the API server, the worst first.
+    pub other_problems: Vec<String>,
     pub balancers: Vec<Balancer>,
     /// Nodes with a problem come first, then those that drop most.
     pub nodes: Vec<Node>,

@@ -4,6 +4,7 @@ use sluice_crds::printable;
 use sluice_proto::v1::{Nic, NicDetails, NicVirtualFunction, NodeStatus};
 
 use super::findings::{Finding, Severity};
+use crate::health;
 use crate::output::{Tone, style};
 
 /// Returns the lines to print. Control characters in the node's text are escaped.
@@ -22,7 +23,13 @@ pub fn lines(node: &NodeStatus, findings: &[Finding]) -> Vec<String> {
         lines.extend([String::new(), hint]);
     }
     lines.push(String::new());
-    if findings.is_empty() {
+    lines.extend(node.problems.iter().map(|problem| format!("problem: {}", health::line(problem))));
+    if node.other_problems > 0 {
+        lines.push(format!(
+            "Problems elsewhere: {}. `kubectl sluice status` lists them.",
+            node.other_problems
+        ));
+    } else if findings.is_empty() && node.problems.is_empty() {
         lines.push("No problems found.".into());
     }
     let escaped = lines.iter().map(|line| printable(line).into_owned());

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use sluice_proto::v1::{Capabilities, NicDetails, NicRing, NicSriov, NicVirtualFunction, NodeStatus};
 
 use super::findings::Finding;
+use crate::health;
 
 /// Describes a node in the list of all nodes.
 pub fn summary(node: &NodeStatus) -> Value {
@@ -44,6 +45,7 @@ pub fn diagnosis(node: &NodeStatus, findings: &[Finding]) -> Value {
         value["nics"][position]["details"] = json!(nic.details.as_ref().map(details));
     }
     value["findings"] = json!(findings);
+    value["health"] = node.problems.iter().map(health::structured).collect();
     value
 }
 

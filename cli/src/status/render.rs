@@ -6,6 +6,7 @@ use sluice_crds::Kind;
 use sluice_proto::v1::{FailingNode, ListPoliciesResponse, PolicyStatus, SetStatus};
 
 use super::bgp;
+use crate::health;
 use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
 
 pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
@@ -59,6 +60,12 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
         }
         for warning in &policy.warnings {
             print_line(format_args!("\n{}: warning: {warning}", name(policy)))?;
+        }
+    }
+    for problem in health::causes(&found.health).filter(|problem| !health::is_of_source(problem)) {
+        // The problems of policies were printed above, with more detail.
+        if found.policies.iter().all(|policy| policy.kind != problem.kind) {
+            print_line(format_args!("\n{}", health::line(problem)))?;
         }
     }
     for problem in &found.problems {
@@ -227,7 +234,11 @@ fn name(policy: &PolicyStatus) -> String {
 pub fn structured(found: &ListPoliciesResponse) -> Value {
     let policies: Vec<Value> = found.policies.iter().map(structured_policy).collect();
     let epoch = found.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
-    json!({"epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes})
+    let health: Vec<Value> = found.health.iter().map(health::structured).collect();
+    json!({
+        "epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes,
+        "health": health,
+    })
 }
 
 fn structured_policy(policy: &PolicyStatus) -> Value {

@@ -63,6 +63,8 @@ pub struct Desired {
     /// Counts the source's recoveries from outages. After one, the API server may have been restored from an older backup,
     /// including the statuses.
     pub outages: u64,
+    /// The error, while the API server does not list the policies or the nodes.
+    pub api_error: Option<String>,
 }
 
 impl Desired {
@@ -83,7 +85,8 @@ impl Desired {
     /// retains the objects that it has.
     #[must_use]
     pub fn without_objects(&self) -> Desired {
-        let Desired { synced, fleet, ports_without_kubernetes, nodes, cni, listed, .. } = self.clone();
+        let Desired { synced, fleet, ports_without_kubernetes, nodes, cni, listed, api_error, .. } =
+            self.clone();
         Desired {
             synced,
             fleet,
@@ -91,6 +94,7 @@ impl Desired {
             nodes,
             cni,
             listed,
+            api_error,
             partial: true,
             endpoints_unread: true,
             ..Desired::default()

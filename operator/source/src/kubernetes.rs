@@ -155,8 +155,17 @@ async fn publish(
         }
         stores.nodes.wait_until_ready().await
     };
-    if ready.await.is_err() {
-        return;
+    let report_errors = async {
+        while changes.recv().await.is_some() {
+            let api_error = stores.api_error();
+            if sender.borrow().api_error != api_error {
+                sender.send_replace(Arc::new(Desired { api_error, ..Desired::default() }));
+            }
+        }
+    };
+    tokio::select! {
+        ready = ready => if ready.is_err() { return },
+        () = report_errors => return,
     }
     stores.wait_for_extras().await;
     let mut reader = Reader { stores, config_maps, given, seen: Seen::default() };
@@ -207,6 +216,10 @@ impl StaticConfig {
 }
 
 impl Stores {
+    fn api_error(&self) -> Option<String> {
+        self.listed.iter().find_map(|kind| kind.failure.borrow().clone())
+    }
+
     async fn wait_for_extras(&self) {
         let mut cni = self.cni.clone();
         let (services, endpoints, _) = tokio::join!(
@@ -235,6 +248,7 @@ impl Stores {
         for store in &self.objects {
             store.read(seen, &mut next, &mut desired);
         }
+        desired.api_error = self.api_error();
         self.approvals.read(&mut desired);
         desired.cni = self.cni.borrow().clone().unwrap_or_default();
         desired.nodes =

@@ -1,5 +1,6 @@
 //! Renders the operator's Prometheus metrics from the fleet status at each scrape.
 
+mod health;
 mod pools;
 mod protection;
 
@@ -99,6 +100,7 @@ impl Collector for Snapshot {
         )?;
         encode_objects(fleet_status, &mut encoder)?;
         encode_rollouts(fleet_status, &mut encoder)?;
+        health::encode(fleet_status, &mut encoder)?;
         pools::encode(fleet_status, &mut encoder)?;
         protection::encode(fleet_status, &mut encoder)?;
         encode_rules(fleet_status, &mut encoder)
@@ -141,8 +143,8 @@ fn encode_objects(
         for (label, count) in counts {
             let labels = ObjectLabels {
                 kind: key.kind.to_string(),
-                namespace: key.namespace.clone(),
-                policy: key.name.clone(),
+                namespace: health::label_value(&key.namespace),
+                policy: health::label_value(&key.name),
                 state: label,
             };
             ConstGauge::new(i64::from(count)).encode(family.encode_family(&labels)?)?;

@@ -19,7 +19,7 @@ use crate::nodes::node::{JOINING_MS, NodeState, RATE_MS, SetOnNode};
 use crate::nodes::registry::NodeRegistry;
 
 /// The message for a node that should run an agent.
-const NO_AGENT_MESSAGE: &str = "no agent has ever connected from this node, so nothing is enforced on it; if it \
+pub const NO_AGENT_MESSAGE: &str = "no agent has ever connected from this node, so nothing is enforced on it; if it \
      should not run an agent, exclude it with the Helm value agent.nodeSelector";
 /// The maximum number of failing nodes that a status lists.
 const MAX_NAMED_NODES: usize = 10;
@@ -98,10 +98,7 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
     if input.expired_at().is_some() {
         state.count_expired(&input.uid, registry, now);
     }
-    if let Some(conflict) = &input.cni_conflict {
-        let note = NodeNote { node: conflict.cni.to_owned(), detail: conflict.message(), others: 0 };
-        state.notes.insert(CNI_CONFLICT.to_owned(), note);
-    }
+    state.note_cni_conflict(input);
     let mut joining = 0;
     for expected in &*input.nodes {
         let Some(node) = registry.nodes().get(&*expected.node) else { continue };
@@ -137,6 +134,18 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
     state
 }
 
+/// Returns the progress and the warnings of an object as if it selected only this node.
+pub fn count_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64) -> NodeCounts {
+    let mut state = NodeCounts::default();
+    state.note_cni_conflict(input);
+    let found = node_progress(input, expected, node, now);
+    if matches!(found, NodeProgress::Programmed) {
+        state.note(expected, node.policies.get(&input.uid));
+    }
+    state.add(&expected.node, found);
+    state
+}
+
 impl Expected {
     pub(crate) fn withheld(&self) -> Option<NodeProgress> {
         let (reason, message) = self.withheld.as_deref().cloned()?;
@@ -145,6 +154,13 @@ impl Expected {
 }
 
 impl NodeCounts {
+    fn note_cni_conflict(&mut self, input: &StatusInput) {
+        if let Some(conflict) = &input.cni_conflict {
+            let note = NodeNote { node: conflict.cni.to_owned(), detail: conflict.message(), others: 0 };
+            self.notes.insert(CNI_CONFLICT.to_owned(), note);
+        }
+    }
+
     /// Adds the node's own warnings about the policy, and one for each plan section that it lacks.
     fn note(&mut self, expected: &Expected, verdict: Option<&PolicyVerdict>) {
         let omitted: Vec<Note> = expected.omitted.iter().map(omission_note).collect();

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use sluice_crds::Kind;
-use sluice_proto::v1::PolicyStatus;
+use sluice_proto::v1::{HealthProblem, PolicyStatus};
 
 use super::rates::{CounterKey, Counters, add, qualified_name};
+use crate::health;
 use crate::live::view::{Backend, Balancer, Policy, Rollout, Rule, RuleSample};
 
 const MAX_RULES: usize = 100;
@@ -16,6 +17,12 @@ pub fn list(policies: &[PolicyStatus]) -> Vec<Policy> {
     let mut policies: Vec<_> = declared.map(policy).collect();
     policies.sort_by_key(|policy| (policy.ready, policy.rollout.is_none()));
     policies
+}
+
+/// Omits pending changes, which the policies' rows show and which every edit causes.
+pub fn other_problems(problems: &[HealthProblem]) -> Vec<String> {
+    let shown = health::causes(problems).filter(|one| one.state != "pending" && !health::is_of_source(one));
+    shown.map(health::line).collect()
 }
 
 fn policy(status: &PolicyStatus) -> Policy {

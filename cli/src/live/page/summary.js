@@ -3,6 +3,7 @@
 import { clock, duration, el, originText, percent, pill, short, sum } from "./dom.js";
 
 const PART_NAMES = { policies: "Policies", nodes: "Nodes", counters: "Counters", attacks: "Attacks", sources: "Sources" };
+const MAX_PROBLEMS = 3;
 const CAUSES = { failed: "out of date", late: "incomplete" };
 // The phase Enforced only means that nodes should load the rules.
 const ENFORCED = {
@@ -42,7 +43,14 @@ export function banners(view) {
   const notices = view.notices.filter((notice) => notice.cause !== "disabled").map(({ part, cause, message }) =>
     banner("warn", `${PART_NAMES[part]} are ${CAUSES[cause] ?? "not shown"}:`, message));
   const outage = `The operator is unreachable. This data is from ${clock(answeredMs)}. Nodes keep their last policies.`;
-  return [error != null && banner("bad", outage, el("div", error)), notices, view.problems.map((problem) => banner("warn", "Not applied:", problem))];
+  const omitted = view.otherProblems.length - MAX_PROBLEMS;
+  return [
+    error != null && banner("bad", outage, el("div", error)),
+    notices,
+    view.problems.map((problem) => banner("warn", "Not applied:", problem)),
+    view.otherProblems.slice(0, MAX_PROBLEMS).map((problem) => banner("warn", "Problem:", problem)),
+    omitted > 0 && banner("warn", `${omitted} more:`, "kubectl sluice status lists all problems."),
+  ];
 }
 
 function tile(name, value, note, tone = "plain") {

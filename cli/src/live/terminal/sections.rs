@@ -171,7 +171,8 @@ pub fn policies(view: &View, detail: Detail) -> Vec<Line> {
         });
     let mut lines =
         table(&[Text("POLICY"), Text("KIND"), Text("NODES"), Text("STATE"), Text("DETAIL")], rows, detail);
-    lines.extend(view.problems.iter().map(|problem| Line::from(Span::toned(problem, Tone::Bad))));
+    let problems = view.problems.iter().chain(&view.other_problems);
+    lines.extend(problems.map(|problem| Line::from(Span::toned(problem, Tone::Bad))));
     lines
 }
 

@@ -44,6 +44,8 @@ pub struct Listed {
     pub asked: AtomicU64,
     /// How many lists and watches had failed.
     pub errors: AtomicU64,
+    /// The first error of a list since the last one that succeeded.
+    pub failure: watch::Sender<Option<String>>,
 }
 
 /// The same as [`reflect`], listed anew whenever that is `asked` for.
@@ -139,6 +141,7 @@ fn reflect_from<
         match event {
             Event::Init => begun = *request.borrow(),
             Event::InitDone => {
+                note.failure.send_replace(None);
                 note.asked.store(begun, Ordering::Release);
                 note.errors.store(counted.load(Ordering::Relaxed), Ordering::Release);
             }
@@ -147,7 +150,17 @@ fn reflect_from<
         true
     };
     let stream = events(watch, asked).modify(drop_field_sets);
-    let stream = stream.inspect_err(move |_| _ = errors.fetch_add(1, Ordering::Relaxed));
+    let (failure, failed) = (listed.failure.clone(), changed.clone());
+    let stream = stream.inspect_err(move |error| {
+        errors.fetch_add(1, Ordering::Relaxed);
+        // A healthy server also ends watches with errors. The list that follows shows whether it is lost.
+        if let watcher::Error::InitialListFailed(cause) = error
+            && failure.borrow().is_none()
+        {
+            failure.send_replace(Some(cause.to_string()));
+            _ = failed.try_send(());
+        }
+    });
     tokio::spawn(drive(stream.reflect(writer), take, changed));
     (store, listed)
 }

@@ -1,0 +1,86 @@
+//! Lists the fleet's problems for the metrics, the alerts, the CLI and the live page.
+//!
+//! The list is derived from the conditions and warnings of the statuses, so it cannot disagree with them.
+
+mod objects;
+mod problem;
+mod services;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use sluice_crds::{Kind, reason};
+use sluice_index::ObjectKey;
+use sluice_status::{NO_AGENT_MESSAGE, count_node, node_status};
+
+use crate::fleet_status::{FleetStatus, lost};
+pub use problem::{Health, Problem, State, Subject};
+
+/// `now` is the time on the monotonic clock, in milliseconds.
+pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
+    let mut health = Health::default();
+    add_api_server(&mut health, status);
+    // A node that is ahead has its own entry.
+    let of_nodes = BTreeSet::from_iter(status.ahead.iter().map(lost));
+    for problem in status.problems.iter().filter(|problem| !of_nodes.contains(problem)) {
+        health.add(
+            &Subject::Source(problem.place.clone()),
+            State::Invalid,
+            reason::INVALID,
+            &problem.message,
+        );
+    }
+    for name in status.nodes.keys().chain(&status.without_agent) {
+        add_node(&mut health, status, name, now);
+    }
+    for (key, (input, counts)) in &status.objects {
+        objects::add(&mut health, key, input, counts);
+    }
+    services::add(&mut health, &status.source);
+    if !status.all_known {
+        // Until the nodes and their labels are known, every selector can seem to match nothing.
+        let unmatched = health.problems.iter_mut().filter(|problem| problem.reason == reason::NO_NODES);
+        unmatched.for_each(|problem| problem.state = State::Secondary);
+    }
+    health.problems.sort_by_key(|problem| problem.state);
+    health
+}
+
+/// Returns the problems of one node, and those that its policies have there.
+pub fn of_node(status: &FleetStatus, name: &str, now: i64) -> Vec<Problem> {
+    let mut health = Health::default();
+    add_api_server(&mut health, status);
+    add_node(&mut health, status, name, now);
+    if let Some(node) = status.nodes.get(name).filter(|node| node.connected) {
+        for (key, (input, _)) in &status.objects {
+            if let Some(expected) = input.nodes.iter().find(|expected| *expected.node == *name) {
+                objects::add(&mut health, key, input, &count_node(input, expected, node, now));
+            }
+        }
+    }
+    health.problems.sort_by_key(|problem| problem.state);
+    health.problems
+}
+
+fn add_api_server(health: &mut Health, status: &FleetStatus) {
+    if let Some(error) = &status.source.api_error {
+        let message = format!(
+            "the operator cannot read the API server, so it misses edits and changes of pods: {error}"
+        );
+        health.add(&Subject::ApiServer, State::Failed, reason::UNREACHABLE, &message);
+    }
+}
+
+fn add_node(health: &mut Health, status: &FleetStatus, name: &str, now: i64) {
+    let subject = Subject::Object(ObjectKey::new(Kind::XdpNode, "", name));
+    let Some(node) = status.nodes.get(name) else {
+        health.readiness.push((subject.clone(), false, reason::NO_AGENT.to_owned()));
+        return health.add(&subject, State::Failed, reason::NO_AGENT, NO_AGENT_MESSAGE);
+    };
+    for ready in node_status(node, &[], jiff::Timestamp::UNIX_EPOCH, now).conditions {
+        if !health.record(&subject, &ready) {
+            health.add(&subject, State::Failed, &ready.reason, &ready.message);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Finds the problems of one object in its Ready condition and its warnings.
+
+use sluice_crds::{BackendHealth, Condition, condition_type, reason};
+use sluice_index::ObjectKey;
+use sluice_lint::Reason;
+use sluice_status::{Detail, NodeCounts, StatusInput, object_conditions};
+
+use super::problem::{Health, State, Subject};
+
+pub fn add(health: &mut Health, key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) {
+    if input.is_record_only() {
+        return;
+    }
+    let subject = Subject::Object(key.clone());
+    if let Some(ready) = ready(input, counts)
+        && !health.record(&subject, &ready)
+        && let Some((state, cause)) = cause(ready, input, counts)
+    {
+        health.add(&subject, state, &cause.reason, &cause.message);
+    }
+    warnings(input, counts, |why, message| health.add(&subject, State::Warning, why, message));
+}
+
+fn ready(input: &StatusInput, counts: &NodeCounts) -> Option<Condition> {
+    let conditions = object_conditions(input, counts, jiff::Timestamp::UNIX_EPOCH);
+    conditions.into_iter().find(|condition| condition.type_ == condition_type::READY)
+}
+
+/// Explains a false Ready condition. Returns `None` for a rollout that holds as planned.
+fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Option<(State, Condition)> {
+    let state = match condition.reason.as_str() {
+        reason::MASS_DELETION => State::Secondary,
+        _ if input.rejection.is_some() => State::Invalid,
+        reason::SESSION_DOWN | reason::BLACKHOLED => State::Failed,
+        _ if counts.rejected > 0 => return Some(rejection(condition, counts)),
+        reason::UNREACHABLE if counts.unreachable > 0 && counts.unreachable < counts.desired => {
+            // A node that is down must not hide a fault on the other nodes.
+            let others =
+                NodeCounts { desired: counts.desired - counts.unreachable, unreachable: 0, ..counts.clone() };
+            match ready(input, &others).filter(|ready| ready.status != "True") {
+                Some(hidden) => return cause(hidden, input, &others),
+                None => State::Secondary,
+            }
+        }
+        // No node is left to serve the VIP.
+        reason::UNREACHABLE if input.balancer().is_some() => State::Failed,
+        reason::UNREACHABLE => State::Secondary,
+        reason::ROLLING_OUT if input.rollout().is_some_and(|one| one.summary.until.is_some()) => return None,
+        reason::PENDING | reason::ROLLING_OUT | reason::PAUSED | reason::HALTED | reason::ROLLED_BACK => {
+            State::Pending
+        }
+        _ => State::Failed,
+    };
+    Some((state, condition))
+}
+
+/// Replaces the condition's reason with that of the first node that has rejected the object.
+fn rejection(condition: Condition, counts: &NodeCounts) -> (State, Condition) {
+    let mut reasons = counts.failing.iter().map(|(_, why, _)| why.as_str());
+    let of_nodes = [reason::UNREACHABLE, reason::NO_AGENT, reason::EPOCH_AHEAD];
+    match reasons.clone().find(|why| !of_nodes.contains(why)) {
+        Some(why) => (State::Rejected, Condition { reason: why.to_owned(), ..condition }),
+        None if reasons.any(|why| why == reason::EPOCH_AHEAD) => (State::Secondary, condition),
+        None => (State::Rejected, condition),
+    }
+}
+
+/// Calls `warn` with the reason and the message of each warning.
+fn warnings(input: &StatusInput, counts: &NodeCounts, mut warn: impl FnMut(&str, &str)) {
+    counts.notes.iter().for_each(|(why, note)| warn(why, &note.to_string()));
+    for warning in input.warnings() {
+        let rule = warning.rule.as_ref().map(|rule| format!("rule {rule}: ")).unwrap_or_default();
+        warn(warning.reason.as_str(), &format!("{rule}{}", warning.message));
+    }
+    match &input.detail {
+        Detail::Set(set) => {
+            if let Some(error) = set.error().filter(|_| input.rejection.is_none()) {
+                warn(reason::LAST_GOOD, &format!("using the last valid version of {error}"));
+            }
+            set.warnings.iter().for_each(|message| warn(Reason::ListPartlyRead.as_str(), message));
+        }
+        Detail::Protection(info) => info.warning().iter().for_each(|one| warn(&one.reason, &one.message)),
+        Detail::Balancer(info) => {
+            let mut unhealthy = info.backends.iter().filter(|one| one.health == BackendHealth::Unhealthy);
+            if let Some(first) = unhealthy.next() {
+                let (count, all) = (1 + unhealthy.count(), info.backends.len());
+                let message =
+                    format!("{count} of {all} backends are unhealthy; {}: {}", first.address, first.message);
+                warn(reason::CHECKS_FAILING, &message);
+            }
+        }
+        Detail::Filter(_) | Detail::Mitigation(_) | Detail::BgpPeer(_) | Detail::AddressPool(_) => {}
+    }
+}

@@ -1,0 +1,39 @@
+//! Finds the problems of Services in their conditions.
+
+use std::collections::BTreeMap;
+
+use sluice_crds::reason;
+use sluice_index::{Desired, ServiceKey};
+
+use super::problem::{Health, State, Subject};
+use crate::services::{PROTECTED, READY};
+
+/// Call it after the objects were added. A problem that a Service shares with its load balancer counts for only one of them.
+pub fn add(health: &mut Health, source: &Desired) {
+    let mut unready = BTreeMap::new();
+    for (key, service) in source.service_objects.iter().flatten() {
+        let subject = Subject::Service(key.clone());
+        for condition in service.status.iter().flat_map(|status| &status.conditions).flatten() {
+            let (why, message) = (condition.reason.as_str(), &condition.message);
+            if condition.type_ == READY && !health.record(&subject, condition) {
+                let state = match why {
+                    reason::PENDING => State::Pending,
+                    // The load balancer's problem has the nodes' reason.
+                    reason::REJECTED => State::Secondary,
+                    _ => State::Failed,
+                };
+                health.add(&subject, state, why, message);
+                unready.extend((state != State::Secondary).then_some((key, why)));
+            } else if condition.type_ == PROTECTED && condition.status != "True" && why != reason::PENDING {
+                health.add(&subject, State::Warning, why, message);
+            }
+        }
+    }
+    for problem in &mut health.problems {
+        let Subject::Object(key) = &problem.subject else { continue };
+        let service = source.objects.get(key).and_then(|object| ServiceKey::named_by(object.balancer()?));
+        if service.is_some_and(|service| unready.get(&service) == Some(&problem.reason.as_str())) {
+            problem.state = State::Secondary;
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The metrics of readiness and problems.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::clock::monotonic_ms;
+use crate::fleet_status::FleetStatus;
+use crate::health::{self, Subject};
+
+type Labels = Vec<(&'static str, String)>;
+
+pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    let health = health::of_fleet(fleet_status, monotonic_ms());
+    let ready =
+        health.readiness.iter().map(|(subject, is_ready, why)| (labels(subject, why), i64::from(*is_ready)));
+    gauges(encoder, "ready", "1 if the object, node or Service is Ready", ready.collect())?;
+    let problems = health.problems.iter().map(|problem| {
+        let mut labels = labels(&problem.subject, &problem.reason);
+        labels.push(("state", problem.state.name().to_owned()));
+        (labels, 1)
+    });
+    gauges(encoder, "problem", "1 for each current problem", problems.collect())
+}
+
+fn labels(subject: &Subject, reason: &str) -> Labels {
+    let [kind, namespace, name] = subject.parts();
+    let labels = [("kind", kind), ("namespace", namespace), ("name", name), ("reason", reason)];
+    labels.map(|(label, value)| (label, label_value(value))).into()
+}
+
+/// Replaces the characters that would break the whole scrape. Files and invalid objects can have any name.
+pub fn label_value(text: &str) -> String {
+    text.replace(|char: char| char.is_control() || matches!(char, '"' | '\\'), "_")
+}
+
+fn gauges(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    series: BTreeMap<Labels, i64>,
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    series
+        .iter()
+        .try_for_each(|(labels, value)| ConstGauge::new(*value).encode(family.encode_family(labels)?))
+}
