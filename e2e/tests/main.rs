@@ -1,5 +1,6 @@
 //! The crate's integration tests, linked as one binary. Each file or directory in `tests/` is a module.
 
+mod alerts;
 mod apiserver;
 mod bad_input;
 mod balancer;

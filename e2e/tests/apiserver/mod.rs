@@ -15,6 +15,7 @@ mod fault_proxy;
 mod gitops;
 mod import;
 mod mitigations;
+mod monitoring;
 mod outages;
 mod pools;
 mod rbac_audit;

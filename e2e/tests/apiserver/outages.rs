@@ -269,7 +269,7 @@ impl Site {
 }
 
 /// Starts the operator in the hub, where it reaches the API server through the proxy.
-fn start_operator(server: &Server, fleet: &Fleet) -> Process {
+pub fn start_operator(server: &Server, fleet: &Fleet) -> Process {
     let directory = &fleet.options.directory;
     let kubeconfig = directory.join("behind-the-wire.kubeconfig");
     if !kubeconfig.exists() {
@@ -324,7 +324,7 @@ fn filter(name: &str, version: u16) -> String {
     )
 }
 
-const POD: &str = "
+pub const POD: &str = "
 apiVersion: v1
 kind: Node
 metadata: {name: edge-1}

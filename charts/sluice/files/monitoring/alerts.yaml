@@ -29,61 +29,104 @@ groups:
       summary: Operator replica {{ $labels.pod }} is {{ $value }} log entries behind
       runbook_url: docs/operations/alerts.md#sluicereplicabehind
       description: Agents connected to this replica receive updates late. Check the replica's log and the latency of its disk.
-  - alert: SluiceNodesNotReached
-    expr: sum(sluice_nodes) - sum(sluice_agents_connected) > 0
-    for: 5m
-    labels: {severity: warning}
+  - alert: SluiceApiServerLost
+    expr: max(sluice_problem{kind="ApiServer"})
+    for: 2m
+    labels: {severity: critical}
     annotations:
-      summary: '{{ $value }} nodes have no connected agent'
-      runbook_url: docs/operations/alerts.md#sluicenodesnotreached
+      summary: 'The Sluice operator cannot read the API server'
+      runbook_url: docs/operations/alerts.md#sluiceapiserverlost
       description: >-
-        These nodes keep enforcing their last policies but receive no updates. Run "kubectl sluice nodes" to find them, then check the
-        nodes and their agent pods.
-  - alert: SluiceNodesWithoutAgent
-    expr: sum(sluice_nodes_without_agent) > 0
-    for: 10m
-    labels: {severity: warning}
-    annotations:
-      summary: '{{ $value }} nodes have never run an agent'
-      runbook_url: docs/operations/alerts.md#sluicenodeswithoutagent
-      description: >-
-        No policy is enforced on these nodes. Run "kubectl sluice nodes" to find them, then check their agent pods. If they should not
-        run an agent, exclude them with the Helm value agent.nodeSelector. If agent.tolerations or agent.affinity excludes them, silence
-        this alert.
-  - alert: SluicePolicyRejected
-    expr: sum by (kind, namespace, policy) (sluice_policy_nodes{state="rejected"}) > 0
+        Nodes keep their policies, but edits are not applied and Services do not follow their pods. The leader's log has the error.
+  - alert: SluiceStoreLost
+    expr: count(sluice_problem{kind="XdpNode", reason="EpochAhead"})
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: '{{ $value }} nodes rejected {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }}'
-      runbook_url: docs/operations/alerts.md#sluicepolicyrejected
-      description: These nodes keep the previous version of the policy, if there is one. Run "kubectl sluice status" to see the reason.
-  - alert: SluicePolicyNotInForce
-    expr: >-
-      sum by (kind, namespace, policy) (sluice_policy_nodes{state="desired"})
-      - sum by (kind, namespace, policy) (sluice_policy_nodes{state="programmed"}) > 0
-      unless on (kind, namespace, policy) sluice_policy_holding == 1
-    for: 10m
-    labels: {severity: warning}
-    annotations:
-      summary: '{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.policy }} is not programmed on {{ $value }} nodes'
-      runbook_url: docs/operations/alerts.md#sluicepolicynotinforce
+      summary: 'The Sluice operator has lost its data, and {{ $value }} nodes reject its updates'
+      runbook_url: docs/operations/alerts.md#sluicestorelost
       description: >-
-        The nodes are unreachable, they rejected the policy, or its rollout has stopped. Run "kubectl sluice status" to see the cause.
-  - alert: SluiceObjectNotInForce
-    expr: sum(sluice_source_problems) > 0
+        The nodes keep their last policies. Restore the volume, or run "kubectl sluice status" and then "kubectl sluice recover".
+  - alert: SluiceNodesNotReached
+    expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="Unreachable"}), "node", "$1", "name", "(.*)")
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: '{{ $value }} objects or files could not be applied'
+      summary: 'Node {{ $labels.node }} has no connected agent'
+      runbook_url: docs/operations/alerts.md#sluicenodesnotreached
+      description: >-
+        If the node is running, it keeps enforcing its last policies but receives no updates. Check the node and its agent pod.
+  - alert: SluiceNodesWithoutAgent
+    expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="NoAgent"}), "node", "$1", "name", "(.*)")
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: 'Node {{ $labels.node }} has never run an agent'
+      runbook_url: docs/operations/alerts.md#sluicenodeswithoutagent
+      description: >-
+        No policy is enforced on this node. Check its agent pod. If it should not run an agent, exclude it with the Helm value
+        agent.nodeSelector. If agent.tolerations or agent.affinity excludes it, silence this alert.
+  - alert: SluiceServiceNotReady
+    expr: max by (kind, namespace, name, reason) (sluice_problem{kind=~"Service|XdpLoadBalancer", state="failed"})
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: '{{ $labels.kind }} {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.name }} is not Ready ({{ $labels.reason }})'
+      runbook_url: docs/operations/alerts.md#sluiceservicenotready
+      description: >-
+        Clients may be unable to connect. Run "kubectl sluice status" to see the details.
+  - alert: SluiceObjectNotReady
+    expr: >-
+      max by (kind, namespace, name, reason) (
+      sluice_problem{kind!~"Service|XdpLoadBalancer|XdpNode|ApiServer", state="failed", reason!="SessionDown"})
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.kind }} {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.name }} is not Ready ({{ $labels.reason }})'
+      runbook_url: docs/operations/alerts.md#sluiceobjectnotready
+      description: >-
+        The object is valid but does not work. With the reason NoNodes, its nodeSelector matches no node, so it has no effect. Run
+        "kubectl sluice status" to see the details.
+  - alert: SluicePolicyRejected
+    expr: label_replace(max by (kind, namespace, name, reason) (sluice_problem{state="rejected"}), "policy", "$1", "name", "(.*)")
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: 'Nodes rejected {{ $labels.kind }} {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.name }} ({{ $labels.reason }})'
+      runbook_url: docs/operations/alerts.md#sluicepolicyrejected
+      description: >-
+        These nodes keep the previous version of the policy, if there is one. Run "kubectl sluice status" to see the details.
+  - alert: SluicePolicyNotInForce
+    expr: label_replace(max by (kind, namespace, name, reason) (sluice_problem{state="pending"}), "policy", "$1", "name", "(.*)")
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.kind }} {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.name }} has not reached all nodes ({{ $labels.reason }})'
+      runbook_url: docs/operations/alerts.md#sluicepolicynotinforce
+      description: >-
+        Some nodes have not confirmed the policy, or its rollout has stopped. Run "kubectl sluice status" to see the details.
+  - alert: SluiceObjectNotInForce
+    expr: max by (kind, namespace, name, reason) (sluice_problem{state="invalid"})
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.kind }} {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.name }} could not be applied ({{ $labels.reason }})'
       runbook_url: docs/operations/alerts.md#sluiceobjectnotinforce
       description: >-
-        The last valid version of each stays active, if there is one. Run "kubectl sluice status" to see the errors, then correct the
-        objects.
+        Its last valid version stays active, if there is one. Run "kubectl sluice status" to see the details.
+  - alert: SluiceListOutdated
+    expr: max by (kind, namespace, name, reason) (sluice_problem{kind="XdpAddressSet", reason="LastGood"})
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: 'XdpAddressSet {{ $labels.name }} cannot read one of its lists'
+      runbook_url: docs/operations/alerts.md#sluicelistoutdated
+      description: >-
+        Nodes keep the last valid version of the list. Run "kubectl sluice status" to see the details.
 - name: sluice-agent
   rules:
   - alert: SluiceAgentWithoutOperator
-    expr: sluice_agent_operator_connected == 0
+    expr: sluice_agent_operator_connected == 0 unless on () sluice_problem{kind="XdpNode", reason="EpochAhead"}
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -139,7 +182,10 @@ groups:
         All backends of a port are unhealthy or were removed. Run "kubectl get xdploadbalancers --all-namespaces" to find the load
         balancer, then check its backends.
   - alert: SluiceBackendsUnhealthy
-    expr: sluice_agent_backends_healthy < sluice_agent_backends_checked / 2
+    # A node that is down fails the checks of all other nodes, and has its own alert.
+    expr: >-
+      sluice_agent_backends_healthy < sluice_agent_backends_checked / 2
+      unless on () sluice_problem{kind="XdpNode", reason="Unreachable"}
     for: 5m
     labels: {severity: warning}
     annotations:
