@@ -150,7 +150,12 @@ fn panels() -> Vec<Value> {
 }
 
 /// Metrics that have no series until a policy exists, a packet matches or something fails.
-const OFTEN_ABSENT: [&str; 7] = [
+const OFTEN_ABSENT: [&str; 12] = [
+    "sluice_problem",
+    "sluice_ready",
+    "sluice_pool_",
+    "sluice_agent_vip_",
+    "sluice_agent_bgp_",
     "sluice_mitigations",
     "sluice_protection_",
     "sluice_policy_",
