@@ -10,6 +10,7 @@ mod cluster;
 mod decide;
 mod floods;
 mod ledger;
+mod preferred;
 mod proxy_delay;
 mod request;
 mod status;

@@ -24,6 +24,7 @@ fn each_outage_fires_an_alert_that_names_its_cause() {
     let proxy = FaultProxy::start(&fleet.hub, server.cluster.state().join("api.sock"));
     start(&server, &mut fleet);
     dead_services(&server, &fleet);
+    a_restore_from_a_backup(&server, &fleet);
     mistyped_selectors(&server, &fleet);
     a_healthy_rollout(&server, &fleet);
     a_lost_api_server(&server, &mut fleet, &proxy);
@@ -108,6 +109,27 @@ fn dead_services(server: &Server, fleet: &Fleet) {
     server.kubectl(&["delete", "service", "late", "taken"]);
     services::set_endpoints(server, "shop", &["edge-1"]);
     address("del");
+}
+
+/// The Services return first, and in an order that exchanges their addresses.
+fn a_restore_from_a_backup(server: &Server, fleet: &Fleet) {
+    expose(server, "api");
+    services::expect_generated(server, "api", ".spec.addresses[0]", SECOND);
+    let mut backup: Value = serde_json::from_str(&server.kubectl(&["get", "xlb", "-o=json"])).unwrap();
+    for copy in backup["items"].as_array_mut().unwrap() {
+        copy["metadata"].as_object_mut().unwrap().retain(|field, _| field == "name" || field == "labels");
+        copy.as_object_mut().unwrap().remove("status");
+    }
+    server.kubectl(&["delete", "service", "shop", "api"]);
+    Cli(fleet).until("status -o json", |status| !status.to_string().contains("XdpLoadBalancer"));
+    assert_eq!(["api", "shop"].map(|name| services::serve(server, name)), [FIRST, SECOND]);
+    server.cluster.apply(&backup.to_string()).unwrap();
+    services::apply(server, "api", json!({"ports": [{"port": 443}]}));
+    services::expect_generated(server, "api", ".spec.ports[*].port", "443");
+    services::expect(server, "shop", Some(FIRST), "Programmed");
+    services::expect(server, "api", Some(SECOND), "Programmed");
+    alerts::expect(fleet, &[]);
+    server.kubectl(&["delete", "service", "api"]);
 }
 
 fn mistyped_selectors(server: &Server, fleet: &Fleet) {

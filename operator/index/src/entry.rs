@@ -10,7 +10,7 @@ use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef, Protectio
 use crate::desired::{Object, ObjectKey};
 use crate::rollout::ANNOTATION;
 use crate::rollout_state::RolloutState;
-use crate::service::generated_for;
+use crate::service::{generated_for, restored_for};
 
 /// A validated object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +109,8 @@ impl IndexEntry {
         };
         let rollout_command =
             metadata(object).annotations.as_ref().and_then(|all| all.get(ANNOTATION)).cloned();
-        let generated = object.balancer().and_then(generated_for).is_some();
+        let generated =
+            object.balancer().is_some_and(|one| generated_for(one).is_some() || restored_for(one).is_some());
         let mut entry =
             IndexEntry { uid, generation, spec, rollout_command, generated, deleted: false, ..previous };
         match admitted(object, &entry.uid, generation) {
@@ -232,6 +233,12 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
             sluice_admit::admit_filter(&filter).map(Policy::Filter).map_err(lines)
         }
         Object::Balancer(balancer) => {
+            if let Some(service) = restored_for(balancer) {
+                return Err(vec![format!(
+                    "this restored copy only reserves its addresses for Service {service}, which does not have them yet: restore \
+                     the Service and its pool, free the addresses, or delete this object"
+                )]);
+            }
             let mut balancer = balancer.clone();
             balancer.metadata.uid = Some(uid.to_owned());
             balancer.metadata.generation = Some(generation);

@@ -9,7 +9,9 @@ use k8s_openapi::api::core::v1::Service;
 use sluice_policy::Backend;
 
 use crate::desired::{Desired, NodeObject};
-use crate::service::{Endpoints, ServiceFacts, ServiceKey, generated_for, ingress_addresses, service_ports};
+use crate::service::{
+    Endpoints, ServiceFacts, ServiceKey, generated_for, ingress_addresses, restored_for, service_ports,
+};
 use crate::service_backends::{nodes_with_endpoints, wanted_nodes};
 
 /// Everything about a Service that affects a plan.
@@ -37,8 +39,10 @@ pub(crate) fn resolve_services(desired: &Desired) -> ResolvedServices {
         return ResolvedServices::new();
     };
     let balancers = desired.objects.values().filter_map(|object| object.balancer());
-    let written: BTreeSet<ServiceKey> =
-        balancers.filter(|one| generated_for(one).is_none()).filter_map(ServiceKey::named_by).collect();
+    let written: BTreeSet<ServiceKey> = balancers
+        .filter(|one| generated_for(one).is_none() && restored_for(one).is_none())
+        .filter_map(ServiceKey::named_by)
+        .collect();
     let resolve = |(key, endpoints): (&ServiceKey, &Endpoints)| {
         let resolve =
             |service: &Arc<Service>| ResolvedService::new(service, endpoints, nodes, written.contains(key));

@@ -50,11 +50,17 @@ pub struct EndpointCounts {
     pub terminating: u32,
 }
 
+/// The label of a generated balancer that names its Service.
+pub const SERVICE_LABEL: &str = "sluice.dev/service";
+/// The lengths of the two parts of a generated name.
+const NAME_CHARS: usize = 54;
+const HASH_CHARS: usize = 8;
+
 /// Returns the name of the balancer that the operator generates for a Service. Users cannot take the name in advance, because it
 /// depends on the Service's uid.
 pub fn generated_name(service: &str, uid: &str) -> String {
-    let prefix: String = service.chars().take(54).collect();
-    format!("{prefix}-{}", &Hash::of(uid.as_bytes()).to_hex()[..8])
+    let prefix: String = service.chars().take(NAME_CHARS).collect();
+    format!("{prefix}-{}", &Hash::of(uid.as_bytes()).to_hex()[..HASH_CHARS])
 }
 
 /// Returns the Service for which the operator generated this balancer, or `None` for a user's balancer.
@@ -63,6 +69,21 @@ pub fn generated_for(balancer: &XdpLoadBalancer) -> Option<&OwnerReference> {
         (owner.api_version.as_str(), owner.kind.as_str()) == ("v1", "Service")
             && balancer.metadata.name == Some(generated_name(&owner.name, &owner.uid))
     })
+}
+
+/// Returns the Service of a generated balancer that has lost its owner reference, as in a restore from a backup. Nodes never run
+/// such a copy. It only records the addresses that the Service had.
+pub fn restored_for(balancer: &XdpLoadBalancer) -> Option<ServiceKey> {
+    let (service, metadata) = (ServiceKey::named_by(balancer)?, &balancer.metadata);
+    let (prefix, hash) = metadata.name.as_ref()?.rsplit_once('-')?;
+    let is_copy = metadata.owner_references.as_ref().is_none_or(Vec::is_empty)
+        && *metadata.labels.as_ref()?.get(SERVICE_LABEL)? == service.name
+        && prefix.chars().eq(service.name.chars().take(NAME_CHARS))
+        && hash.len() == HASH_CHARS
+        && hash.chars().all(|digit| digit.is_ascii_hexdigit())
+        // Only users write health checks.
+        && balancer.spec.health_check.is_none();
+    is_copy.then_some(service)
 }
 
 /// Returns the addresses in `status.loadBalancer.ingress` that kube-proxy handles.

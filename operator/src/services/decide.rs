@@ -8,13 +8,16 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use sluice_admit::{ClaimError, admit_balancer};
 use sluice_crds::XdpLoadBalancer;
-use sluice_index::{ServiceKey, check_service_ports, generated_for, ingress_addresses, service_ports};
+use sluice_index::{
+    ServiceKey, check_service_ports, generated_for, ingress_addresses, restored_for, service_ports,
+};
 use sluice_policy::Balancer;
 
 use super::allocate::Allocation;
 use super::capacity::{self, Protected};
 use super::cluster::{Assigned, Cluster, addresses_of};
 use super::ledger::{Ledger, Moves};
+use super::preferred;
 use super::request::{Request, check_family, generate, invalid, is_managed};
 use super::status::{Problem, Status, StatusUpdate, has_condition, is_ready, readiness};
 
@@ -48,6 +51,8 @@ struct Managed<'a> {
     key: ServiceKey,
     service: &'a Service,
     generated: Option<&'a XdpLoadBalancer>,
+    /// Generated balancers from a backup.
+    restored: Vec<&'a XdpLoadBalancer>,
     /// The users' balancers that name the Service.
     written: Vec<&'a XdpLoadBalancer>,
 }
@@ -58,7 +63,9 @@ pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a
     let managed = managed(cluster);
     let requests = managed.iter().filter(|one| one.written.is_empty());
     let mut moves: Moves = requests
-        .filter_map(|one| Some((one.key.clone(), Request::of(one.service).ok()?.addresses)))
+        .filter_map(|one| {
+            Some((one.key.clone(), preferred::wanted(one.service, preferred::restored(&one.restored))?))
+        })
         .collect();
     moves.retain(|_, addresses| !addresses.is_empty());
     loop {
@@ -96,7 +103,7 @@ fn attempt<'a>(
         managed.iter().partition(|one| moves.contains_key(&one.key) && one.generated.is_none());
     for one in requesting.into_iter().chain(automatic) {
         let result = if one.written.is_empty() {
-            one.allocate(cluster, &mut ledger)
+            one.allocate(cluster, &mut ledger, moves)
         } else {
             one.adopt(cluster, &mut ledger)
         };
@@ -124,16 +131,20 @@ fn attempt<'a>(
     let others = cluster.services.values().filter(|service| !is_managed(service, cluster.settings));
     services.extend(others.filter(|service| has_condition(service)).map(|service| release(service, cluster)));
     let generated = cluster.balancers.iter().copied().filter(|balancer| generated_for(balancer).is_some());
-    let obsolete = generated.filter(|old| !kept.contains(&(old.namespace(), old.name_any()))).collect();
+    let obsolete = generated.filter(|old| !kept.contains(&(old.namespace(), old.name_any())));
+    let obsolete = obsolete.chain(managed.iter().flat_map(Managed::spent_copies).copied()).collect();
     (Decisions { services, obsolete }, failed)
 }
 
 /// Returns the Services that Sluice serves, the oldest first.
 fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
     let (mut generated, mut written) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut restored = BTreeMap::<_, Vec<_>>::new();
     for &balancer in &cluster.balancers {
         if let Some(owner) = generated_for(balancer) {
             generated.insert((balancer.namespace(), Some(owner.uid.clone())), balancer);
+        } else if let Some(key) = restored_for(balancer) {
+            restored.entry(key).or_default().push(balancer);
         } else if let Some(key) = ServiceKey::named_by(balancer) {
             written.entry(key).or_default().push(balancer);
         }
@@ -144,6 +155,7 @@ fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
             key: key.clone(),
             service,
             generated: generated.remove(&(service.namespace(), service.uid())),
+            restored: restored.remove(key).unwrap_or_default(),
             written: written.remove(key).unwrap_or_default(),
         })
         .collect();
@@ -160,9 +172,24 @@ fn release<'a>(service: &'a Service, cluster: &Cluster) -> Decision<'a> {
 }
 
 impl<'a> Managed<'a> {
+    fn spent_copies(&self) -> &[&'a XdpLoadBalancer] {
+        let is_done = self.restored.is_empty()
+            || !self.written.is_empty()
+            || preferred::is_restore_done(self.service, &self.restored);
+        if is_done { &self.restored } else { &[] }
+    }
+
     /// Chooses the Service's addresses and generates its balancer.
-    fn allocate(&self, cluster: &Cluster, ledger: &mut Ledger) -> Result<Decision<'a>, Problem> {
-        let request = Request::of(self.service)?;
+    fn allocate(
+        &self,
+        cluster: &Cluster,
+        ledger: &mut Ledger,
+        moves: &Moves,
+    ) -> Result<Decision<'a>, Problem> {
+        let mut request = Request::of(self.service)?;
+        if let Some(wanted) = moves.get(&self.key) {
+            request.addresses.clone_from(wanted);
+        }
         let (key, service, foreign) = (&self.key, self.service, self.foreign_addresses(ledger));
         let addresses =
             Allocation { cluster, ledger, key, service, request: &request, foreign }.addresses()?;

@@ -8,7 +8,7 @@ use sluice_crds::{
     Backends, Forwarding, ForwardingMode, Hashing, MAX_PORTS, ServiceBackends, ServicePort, ServiceProtocol,
     XdpLoadBalancer, XdpLoadBalancerSpec, reason,
 };
-use sluice_index::generated_name;
+use sluice_index::{SERVICE_LABEL, generated_name};
 
 use super::status::Problem;
 use crate::args::{ServiceArgs, forwarding_mode};
@@ -19,8 +19,6 @@ pub const ADDRESSES_ANNOTATION: &str = "sluice.dev/addresses";
 const POOL_ANNOTATION: &str = "sluice.dev/pool";
 /// Services of one namespace with the same value get the same address.
 const SHARING_ANNOTATION: &str = "sluice.dev/sharing-key";
-/// The label of a generated balancer that names its Service.
-const SERVICE_LABEL: &str = "sluice.dev/service";
 /// Overrides the default forwarding mode.
 const FORWARDING_ANNOTATION: &str = "sluice.dev/forwarding";
 /// The predecessor of `spec.loadBalancerSourceRanges`. The API server still accepts it, but kube-proxy does not read it.

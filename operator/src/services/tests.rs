@@ -1,5 +1,6 @@
 mod fixture;
 mod pools;
+mod preferred;
 
 use serde_json::json;
 use sluice_index::generated_for;

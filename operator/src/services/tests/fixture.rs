@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 use sluice_admit::{Taken, admit_balancer};
 use sluice_crds::XdpLoadBalancer;
-use sluice_index::{ServiceKey, ingress_addresses};
+use sluice_index::{ServiceKey, ingress_addresses, restored_for};
 use sluice_policy::{AddressPool, Balancer, Protection};
 
 use crate::args::ServiceArgs;
@@ -96,9 +96,10 @@ impl World {
         self.balancers.push(serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap());
     }
 
-    /// Has the nodes run every balancer.
+    /// Has the nodes run every balancer except restored copies.
     pub fn enforce(&mut self) {
-        self.enforced = self.balancers.iter().map(|one| Arc::new(admit_balancer(one).unwrap())).collect();
+        let running = self.balancers.iter().filter(|one| restored_for(one).is_none());
+        self.enforced = running.map(|one| Arc::new(admit_balancer(one).unwrap())).collect();
     }
 
     /// Runs one pass and returns its number of writes.
