@@ -8,6 +8,7 @@ mod backoff;
 mod capacity;
 mod cluster;
 mod decide;
+mod external_ips;
 mod floods;
 mod ledger;
 mod preferred;

@@ -16,6 +16,7 @@ use sluice_policy::Balancer;
 use super::allocate::Allocation;
 use super::capacity::{self, Protected};
 use super::cluster::{Assigned, Cluster, addresses_of};
+use super::external_ips;
 use super::ledger::{Ledger, Moves};
 use super::preferred;
 use super::request::{Request, check_family, generate, invalid, is_managed};
@@ -62,11 +63,7 @@ struct Managed<'a> {
 pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a> {
     let managed = managed(cluster);
     let requests = managed.iter().filter(|one| one.written.is_empty());
-    let mut moves: Moves = requests
-        .filter_map(|one| {
-            Some((one.key.clone(), preferred::wanted(one.service, preferred::restored(&one.restored))?))
-        })
-        .collect();
+    let mut moves: Moves = requests.filter_map(|one| Some((one.key.clone(), one.wanted(cluster)?))).collect();
     moves.retain(|_, addresses| !addresses.is_empty());
     loop {
         let (decisions, failed) = attempt(cluster, &managed, assigned, &moves);
@@ -119,6 +116,7 @@ fn attempt<'a>(
         };
         kept.extend(one.generated.filter(|_| keeps_generated).map(|old| (old.namespace(), old.name_any())));
         let mut decision = result.unwrap_or_else(|problem| one.keep(problem, &ledger));
+        external_ips::report(one.service, cluster, &mut decision.status);
         decision.protected = capacity::protected(
             one.service,
             &decision.reserved,
@@ -172,6 +170,11 @@ fn release<'a>(service: &'a Service, cluster: &Cluster) -> Decision<'a> {
 }
 
 impl<'a> Managed<'a> {
+    fn wanted(&self, cluster: &Cluster) -> Option<Vec<IpAddr>> {
+        let preferred = [preferred::restored(&self.restored), external_ips::preferred(self.service, cluster)];
+        preferred::wanted(self.service, preferred.concat())
+    }
+
     fn spent_copies(&self) -> &[&'a XdpLoadBalancer] {
         let is_done = self.restored.is_empty()
             || !self.written.is_empty()

@@ -69,3 +69,25 @@ fn a_users_balancer_with_the_label_is_no_restored_copy() {
         assert_eq!(restored_for(&own), None, "{name}");
     }
 }
+
+#[test]
+fn a_pool_address_in_external_ips_is_served_or_reported() {
+    for (listed, is_new, expected) in [
+        (&["192.0.2.9", "203.0.113.5"][..], true, "[203.0.113.5] Pending"),
+        (&["192.0.2.9", "203.0.113.6"], true, "[203.0.113.2] Pending"),
+        (&["203.0.113.5"], false, "[203.0.113.2] NotAnnounced: spec.externalIPs: 203.0.113.5"),
+        (&["203.0.113.1"], true, "[203.0.113.2] NotAnnounced: spec.externalIPs: 203.0.113.1"),
+        (&["203.0.113.5", "203.0.113.4"], true, "[203.0.113.5] NotAnnounced: spec.externalIPs: 203.0.113.4"),
+    ] {
+        let mut world = World::with_pool(&[POOL]);
+        world.taken.insert([203, 0, 113, 5].into(), "Service web/gateway (spec.externalIPs)".into());
+        world.taken.insert([203, 0, 113, 6].into(), "node edge-1".into());
+        for name in ["mail/other"].into_iter().chain((!is_new).then_some("gateway")) {
+            world.apply(name, json!({}));
+            world.settle(name);
+        }
+        world.apply("gateway", json!({"externalIPs": listed}));
+        world.expect("gateway", expected);
+        world.expect("mail/other", "[203.0.113.1] Pending");
+    }
+}
