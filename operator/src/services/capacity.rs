@@ -7,8 +7,10 @@ use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use serde_json::json;
 use sluice_crds::{Capacity, MAX_NEW_FLOWS, reason};
+use sluice_index::ServiceKey;
 use sluice_policy::{Protection, ProtectionMode};
 
+use super::cluster::Cluster;
 use super::request::invalid;
 use super::status::{Problem, StatusUpdate, changed_condition, condition, event};
 
@@ -45,12 +47,12 @@ pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
     }
 }
 
-/// `protections` are those that may drop packets now. `is_generated` is false if users write the Service's balancers.
+/// `is_generated` is false if users write the Service's balancers.
 pub fn protected(
     service: &Service,
     addresses: &[IpAddr],
     is_generated: bool,
-    protections: &[&Protection],
+    cluster: &Cluster,
 ) -> Protected {
     let capacity = match stated(service).transpose()? {
         Ok(capacity) if is_generated => capacity,
@@ -67,12 +69,18 @@ pub fn protected(
             }));
         }
     };
-    let is_covered = |address: &&IpAddr| {
-        let covers = |one: &&Protection| {
-            one.targets.is_empty() || one.targets.iter().any(|net| net.contains(*address))
-        };
-        protections.iter().any(|one| one.mode == ProtectionMode::Auto && covers(one))
-    };
+    let covering = |address: IpAddr| cluster.protections.iter().filter(move |one| covers(one, address));
+    let is_covered = |address: &IpAddr| covering(*address).next().is_some();
+    for (name, node) in cluster.backend_nodes(&ServiceKey::of(service)) {
+        let is_open =
+            |vip: &&IpAddr| is_covered(vip) && !covering(**vip).any(|one| one.nodes.matches(&node.labels));
+        if let Some(address) = addresses.iter().find(is_open) {
+            let message = format!(
+                "no XdpProtection that covers {address} selects node {name}, which serves it: ask an administrator"
+            );
+            return Some(Err(Problem::new(reason::NO_PROTECTION, message)));
+        }
+    }
     Some(match addresses.iter().find(|address| !is_covered(address)) {
         Some(address) => Err(Problem::new(
             reason::NO_PROTECTION,
@@ -88,6 +96,11 @@ pub fn protected(
             capacity.new_flows_per_second
         )),
     })
+}
+
+fn covers(protection: &Protection, address: IpAddr) -> bool {
+    protection.mode == ProtectionMode::Auto
+        && (protection.targets.is_empty() || protection.targets.iter().any(|net| net.contains(&address)))
 }
 
 /// Returns `None` if the Service already has this condition.

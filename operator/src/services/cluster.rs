@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use sluice_admit::{Taken, interface_selector, label_selector, pools_of};
 use sluice_crds::XdpLoadBalancer;
-use sluice_index::{Desired, ServiceKey};
+use sluice_index::{Desired, NodeObject, ServiceKey};
 use sluice_plan::Fleet;
 use sluice_policy::{AddressPool, Balancer, Protection};
 
@@ -30,6 +30,7 @@ pub struct Cluster<'a> {
     pub taken: Taken,
     /// Empty while automatic dropping is paused.
     pub protections: Vec<&'a Protection>,
+    pub nodes: Option<&'a BTreeMap<String, NodeObject>>,
 }
 
 impl<'a> Cluster<'a> {
@@ -50,9 +51,21 @@ impl<'a> Cluster<'a> {
             balancers: desired.objects.values().filter_map(|object| object.balancer()).collect(),
             enforced: &status.balancers,
             pools: &status.pools,
+            nodes: desired.nodes.as_ref(),
             taken: taken(fleet, desired, status),
             protections: status.protections.values().filter(|_| !status.is_paused).collect(),
         })
+    }
+
+    /// Returns the nodes that are backends of a Service, with their names.
+    pub fn backend_nodes(&self, service: &ServiceKey) -> Vec<(&String, &NodeObject)> {
+        let own = self.enforced.iter().filter(|one| {
+            one.object.namespace == service.namespace && one.options.service.as_ref() == Some(&service.name)
+        });
+        let backends: Vec<IpAddr> =
+            own.flat_map(|one| &one.backends).map(|backend| backend.address).collect();
+        let nodes = self.nodes.into_iter().flatten();
+        nodes.filter(|(_, node)| node.internal_address.is_some_and(|own| backends.contains(&own))).collect()
     }
 
     /// Sets the nodes and interfaces of a generated balancer. The pool of its first address has precedence.

@@ -117,12 +117,8 @@ fn attempt<'a>(
         kept.extend(one.generated.filter(|_| keeps_generated).map(|old| (old.namespace(), old.name_any())));
         let mut decision = result.unwrap_or_else(|problem| one.keep(problem, &ledger));
         external_ips::report(one.service, cluster, &mut decision.status);
-        decision.protected = capacity::protected(
-            one.service,
-            &decision.reserved,
-            one.written.is_empty(),
-            &cluster.protections,
-        );
+        decision.protected =
+            capacity::protected(one.service, &decision.reserved, one.written.is_empty(), cluster);
         ledger.hold(&one.key, &decision.reserved);
         services.push(decision);
     }

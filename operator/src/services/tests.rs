@@ -247,3 +247,25 @@ fn a_bad_capacity_gets_a_condition_and_the_last_good_one_stays() {
     let (status, found) = state(&mut world, "", "");
     assert!(!status.contains("annotation") && found.is_none(), "{status}");
 }
+
+#[test]
+fn a_service_is_protected_only_if_a_protection_selects_its_backends() {
+    let mut world = World::with_pool(&[POOL]);
+    let spec =
+        json!({"interfaces": {"defaultRoute": true}, "nodeSelector": {"matchLabels": {"role": "edge"}}});
+    let protection = sluice_crds::XdpProtection::new("edge", serde_json::from_value(spec).unwrap());
+    world.protections.push(sluice_admit::admit_protection(&protection).unwrap());
+    world.apply("shop", json!({"annotations": {"sluice.dev/new-flows-per-second": "500"}}));
+    world.settle("shop");
+    world.enforce();
+    let address = [192, 0, 2, 1].into();
+    std::sync::Arc::make_mut(&mut world.enforced[0])
+        .backends
+        .push(sluice_policy::Backend { address, weight: 1 });
+    for (role, expected) in [("worker", "selects node a, which serves it"), ("edge", "protected nodes limit")]
+    {
+        let node = world.nodes.entry("a".to_owned()).or_default();
+        (node.internal_address, node.labels) = (Some(address), [("role".to_owned(), role.to_owned())].into());
+        assert!(world.settle("shop").contains(expected), "{role}");
+    }
+}

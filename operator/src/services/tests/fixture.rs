@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 use sluice_admit::{Taken, admit_balancer};
 use sluice_crds::XdpLoadBalancer;
-use sluice_index::{ServiceKey, ingress_addresses, restored_for};
+use sluice_index::{NodeObject, ServiceKey, ingress_addresses, restored_for};
 use sluice_policy::{AddressPool, Balancer, Protection};
 
 use crate::args::ServiceArgs;
@@ -25,6 +25,7 @@ pub struct World {
     pub pools: Vec<AddressPool>,
     pub taken: Taken,
     pub protections: Vec<Protection>,
+    pub nodes: BTreeMap<String, NodeObject>,
     pub assigned: Assigned,
     /// The reason of every Event so far.
     pub events: Vec<String>,
@@ -111,6 +112,7 @@ impl World {
             balancers: balancers.iter().collect(),
             enforced: &self.enforced,
             pools: &self.pools,
+            nodes: Some(&self.nodes),
             taken: self.taken.clone(),
             protections: self.protections.iter().collect(),
         };
