@@ -109,6 +109,15 @@ impl FleetStatus {
         self.ahead.values().map(|epoch| epoch.incarnation).filter(|number| *number < 1 << 32).max()
     }
 
+    /// Returns the uid and generation of each filter and protection that some node enforces, or that no node is meant to enforce.
+    pub fn working(&self) -> BTreeSet<(String, i64)> {
+        let working = self.objects.iter().filter(|(key, (input, counts))| {
+            let is_idle = counts.desired == 0 && input.rejection.is_none() && input.rollout().is_none();
+            matches!(key.kind, Kind::XdpFilter | Kind::XdpProtection) && (counts.programmed > 0 || is_idle)
+        });
+        working.map(|(_, (input, _))| (input.uid.clone(), input.generation)).collect()
+    }
+
     /// Under what the object counts, in its own order.
     pub fn counter_names(&self, key: &ObjectKey) -> &[CounterName] {
         self.counter_names.get(key).map_or(&[], Vec::as_slice)
@@ -211,7 +220,13 @@ fn problems(index: &Index) -> impl Iterator<Item = Problem> {
         place: format!("the deletion of {gone} objects that disappeared at once"),
         message: "waits for `kubectl sluice confirm-deletion`".to_owned(),
     });
-    index.problems().iter().cloned().chain(blocked)
+    let replaced = index.stand_ins().iter().map(|(old, new)| Problem {
+        place: format!("the deletion of {old}"),
+        message: format!(
+            "waits until its replacement {new} works: correct that, or run `kubectl sluice confirm-deletion`"
+        ),
+    });
+    index.problems().iter().cloned().chain(blocked).chain(replaced)
 }
 
 pub fn lost((node, epoch): (&String, &Epoch)) -> Problem {

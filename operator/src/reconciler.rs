@@ -430,11 +430,13 @@ impl Reconciler {
         shown.changes = self.changes.settled(&shown.objects);
         // Confirmations and deadlines change the backends too.
         let have_backends_changed = self.has_planned && shown.backends != self.backends;
+        let working = shown.working();
         self.fleet_status.send_replace(Arc::new(shown));
         let mut moved = false;
         if self.has_planned {
             moved = self.index.observe_rollouts(&seen, now)
                 | self.handovers.advance(&self.registry, &self.fleet_plan, now);
+            moved |= deletions::complete_renames(&mut self.index, working);
             cut_off(&seen).into_iter().for_each(|(node, by)| self.registry.cut_off(node, by));
         }
         let wave = self.index.next_wave(now);

@@ -15,13 +15,16 @@ pub async fn confirm_deletion(connection: &Connection) -> anyhow::Result<ExitCod
     // A user may have permission to confirm deletions but not to list policies.
     let seen = operator.list_policies(ListRequest::default()).await.ok();
     answer(operator.confirm_deletion(ListRequest::default()).await)?;
-    print_line(summary(seen.as_ref().map(|seen| &seen.get_ref().policies[..])))?;
+    let mut problems = seen.iter().flat_map(|seen| &seen.get_ref().problems);
+    let is_awaited = problems.any(|problem| problem.ends_with("`kubectl sluice confirm-deletion`"));
+    print_line(summary(seen.as_ref().map(|seen| &seen.get_ref().policies[..]), is_awaited))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Describes the effect of the confirmation. `seen` has the policies from before it, if they could be listed.
-fn summary(seen: Option<&[PolicyStatus]>) -> String {
-    let held = seen.is_none_or(|seen| seen.iter().any(|policy| policy.reason == MASS_DELETION));
+/// Describes the effect of the confirmation. `seen` has the policies from before it, if they could be listed. `is_awaited` means that
+/// the operator has asked for it.
+fn summary(seen: Option<&[PolicyStatus]>, is_awaited: bool) -> String {
+    let held = is_awaited || seen.is_none_or(|seen| seen.iter().any(|policy| policy.reason == MASS_DELETION));
     let is_leaving = |policy: &&PolicyStatus| policy.rollout.as_ref().is_some_and(|rollout| rollout.deleted);
     let leaving = seen.into_iter().flatten().filter(is_leaving);
     let leaving: Vec<&str> = leaving.map(|policy| policy.name.as_str()).collect();
@@ -47,6 +50,8 @@ mod tests {
 
     #[test]
     fn the_summary_covers_mass_and_staged_deletions() {
+        assert!(summary(Some(&[]), true).starts_with("confirmed"));
+        let summary = |seen: Option<&[PolicyStatus]>| summary(seen, false);
         let policy = |name: &str, reason: &str, deleted| PolicyStatus {
             name: name.to_owned(),
             reason: reason.to_owned(),

@@ -8,6 +8,7 @@
 mod disk;
 mod files;
 mod host;
+mod renames;
 mod volume;
 
 use std::time::Duration;

@@ -5,6 +5,7 @@ mod protections;
 mod renames;
 mod rollouts;
 mod snapshot;
+mod stand_ins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,6 +27,7 @@ use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
 use crate::upstream::UpstreamRequest;
 use deletions::{Burst, Restoration};
+use stand_ins::StandIns;
 
 #[derive(Debug, Default)]
 pub struct Index {
@@ -50,6 +52,7 @@ pub struct Index {
     handovers: BTreeMap<String, BTreeSet<String>>,
     burst: Burst,
     restoration: Restoration,
+    stand_ins: StandIns,
 }
 
 impl Index {
@@ -125,11 +128,7 @@ impl Index {
             }
         }
         let services = std::mem::replace(&mut self.services, resolve_services(&desired));
-        if desired.shows_deletions() {
-            let desired = self.with_renamed_balancers(&desired, &self.services);
-            self.follow_renames(&desired);
-            self.remove_absent(&desired);
-        }
+        self.apply_deletions(&desired);
         let sets_changed = self.sets.update(&self.state.entries, &desired.lists);
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = fleet.clone();
@@ -174,6 +173,15 @@ impl Index {
             || self.desired.problems != desired.problems;
         self.desired = desired;
         changed
+    }
+
+    fn apply_deletions(&mut self, desired: &Desired) {
+        if desired.shows_deletions() {
+            let mut desired = self.with_renamed_balancers(desired, &self.services);
+            self.keep_stand_ins(&mut desired);
+            self.follow_renames(&desired);
+            self.remove_absent(&desired);
+        }
     }
 
     /// Stores the results of the feeds. Returns true if any set changed.

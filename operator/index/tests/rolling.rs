@@ -398,3 +398,33 @@ fn the_summary_of_a_staged_deletion_describes_a_removal() {
     let halted = message(NodePhase::Rejected("TooLarge: no".to_owned()));
     assert!(halted.ends_with("kubectl sluice confirm-deletion") && !halted.contains("promote"), "{halted}");
 }
+
+#[test]
+fn a_renamed_filter_stays_until_its_mistyped_replacement_works() {
+    let mut old = filter(1, 1);
+    (old["metadata"]["name"], old["metadata"]["uid"]) = (json!("old"), json!("uid-of-old"));
+    old["spec"]["rollout"].take();
+    for (field, typo) in
+        [("/spec/interfaces/names/0", "eht0"), ("/spec/rules/0/match/destinationPorts/0", "9-1")]
+    {
+        for creates_first in [false, true] {
+            let (mut world, mut new) = (World::new(), filter(1, 1));
+            *new.pointer_mut(field).expect("a field") = json!(typo);
+            world.save([old.clone()]);
+            if creates_first {
+                world.save([old.clone(), new.clone()]);
+            }
+            // The second round has another leader.
+            for _ in 0..2 {
+                world.save([new.clone()]);
+                for class in world.index.snapshot().classes.values() {
+                    assert!(class.filters.iter().any(|filter| filter.object.uid == "uid-of-old"), "{typo}");
+                }
+            }
+            world.save([filter(1, 2)]);
+            assert_eq!(world.counts().values().sum::<usize>(), 7, "{typo}");
+            world.spread();
+            assert_eq!(world.counts(), [(2, 7)].into());
+        }
+    }
+}

@@ -79,9 +79,10 @@ impl Index {
         self.state.held_deletions.contains(key) && self.desired.synced && !self.desired.names(key)
     }
 
-    /// Confirms a mass deletion, and immediately completes all deletions that are rolling out. Returns true if anything changed.
+    /// Confirms a mass deletion, and immediately completes all deletions that are rolling out or wait for a replacement.
+    /// Returns true if anything changed.
     pub fn confirm_mass_deletion(&mut self) -> bool {
-        let confirmed = self.release_held();
+        let confirmed = self.release_stand_ins() | self.release_held();
         let before = self.state.entries.len();
         self.state.retain(|_, entry| !entry.deleted || !entry.leaves_in_waves());
         confirmed || self.state.entries.len() < before
@@ -174,7 +175,8 @@ impl Index {
 
     /// A deleted filter with a rollout remains until the last wave.
     fn remove_unheld(&mut self, desired: &Desired) {
-        let held = self.state.held_deletions.clone();
+        let mut held = self.state.held_deletions.clone();
+        held.extend(self.stand_ins().keys().cloned());
         self.state.retain(|key, entry| {
             entry.deleted = !desired.names(key) && !held.contains(key);
             !entry.deleted || key.kind.is_referenced_by_filters() || entry.leaves_in_waves()

@@ -63,7 +63,7 @@ fn arriving(entry: &IndexEntry) -> Option<&Filter> {
 /// Returns the number of equal rules, and then that of weaker similarities. Returns `None` if `new` does not continue `old`.
 ///
 /// A shared default drop is a weaker similarity. So is a shared rule name, if the deletion would take its time anyway.
-fn resemblance(new: &Filter, old: &Filter) -> Option<(usize, usize)> {
+pub(super) fn resemblance(new: &Filter, old: &Filter) -> Option<(usize, usize)> {
     let shared = |is_same: fn(&Rule, &Rule) -> bool| {
         let is_kept = |one: &&Rule| {
             new.spec_rules().iter().any(|other| one.action == other.action && is_same(one, other))

@@ -1,0 +1,90 @@
+//! Keeps a deleted filter or protection until its replacement works, so that a rename with a typo opens no node.
+//!
+//! Nothing extra is stored. A new leader finds the same pairs among the stored entries.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Index;
+use super::renames::resemblance;
+use crate::desired::{Desired, Object, ObjectKey};
+use crate::entry::{IndexEntry, Policy};
+
+#[derive(Debug, Default)]
+pub(super) struct StandIns {
+    /// The replacement of each deleted object that stays.
+    waiting: BTreeMap<ObjectKey, ObjectKey>,
+    /// The uid and generation of the objects that need no stand-in.
+    working: BTreeSet<(String, i64)>,
+}
+
+impl Index {
+    /// Returns the deleted objects that stay active, each with the replacement that it waits for.
+    pub fn stand_ins(&self) -> &BTreeMap<ObjectKey, ObjectKey> {
+        &self.stand_ins.waiting
+    }
+
+    /// Records the uid and generation of each filter and protection that works. Returns true if that completes a deletion.
+    pub fn set_working(&mut self, working: BTreeSet<(String, i64)>) -> bool {
+        let before = self.stand_ins.waiting.len();
+        if std::mem::replace(&mut self.stand_ins.working, working) != self.stand_ins.working && before > 0 {
+            self.apply_deletions(&self.desired.clone());
+        }
+        self.stand_ins.waiting.len() < before
+    }
+
+    /// Completes the deletions without waiting. Returns true if there were any.
+    pub(super) fn release_stand_ins(&mut self) -> bool {
+        let all = self.state.entries.values().map(version).collect();
+        let working = std::mem::take(&mut self.stand_ins.working);
+        let has_released = self.set_working(all);
+        self.stand_ins.working = working;
+        has_released
+    }
+
+    /// Hides the deletions that must wait.
+    pub(super) fn keep_stand_ins(&mut self, desired: &mut Cow<Desired>) {
+        let entries = &self.state.entries;
+        let absent = entries.iter().filter(|(key, entry)| {
+            !entry.deleted
+                && !entry.generated
+                && !desired.names(key)
+                && !self.state.held_deletions.contains(key)
+        });
+        let waiting = absent.filter_map(|(key, old)| {
+            let (heir, _) = entries.iter().find(|(other, new)| {
+                new.first_seen > old.first_seen
+                    && desired.objects.get(other).is_some_and(|object| is_risky_rename(old, new, object))
+                    && !self.stand_ins.working.contains(&version(new))
+            })?;
+            Some((key.clone(), heir.clone()))
+        });
+        self.stand_ins.waiting = waiting.collect();
+        for key in self.stand_ins.waiting.keys() {
+            desired.to_mut().unread.insert(key.clone());
+        }
+    }
+}
+
+fn version(entry: &IndexEntry) -> (String, i64) {
+    (entry.uid.clone(), entry.generation)
+}
+
+/// Whether `new` continues `old`, and is invalid or has other interfaces. Any other rename takes one step, and needs no room for both.
+fn is_risky_rename(old: &IndexEntry, new: &IndexEntry, object: &Object) -> bool {
+    match (&old.last_valid, &new.last_valid, object) {
+        (Some(Policy::Filter(old)), Some(Policy::Filter(new)), _) => {
+            old.interfaces != new.interfaces && resemblance(new, old).is_some()
+        }
+        (Some(Policy::Filter(old)), None, Object::Filter(new)) => old
+            .spec_rules()
+            .iter()
+            .map(|rule| rule.name.as_str())
+            .eq(new.spec.rules.iter().map(|rule| rule.name.as_str())),
+        (Some(Policy::Protection(old)), Some(Policy::Protection(new)), _) => {
+            old.interfaces != new.interfaces && (&old.nodes, &old.targets) == (&new.nodes, &new.targets)
+        }
+        (Some(Policy::Protection(_)), None, Object::Protection(_)) => true,
+        _ => false,
+    }
+}
