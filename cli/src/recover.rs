@@ -1,22 +1,28 @@
 //! `kubectl sluice recover`.
 
+use std::io::{IsTerminal, stdin};
 use std::num::NonZeroU64;
 use std::process::ExitCode;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
+use sluice_crds::printable;
 use sluice_plan::Epoch;
-use sluice_proto::v1::{RecoverRequest, RecoverResponse};
+use sluice_proto::v1::{ListRequest, RecoverRequest, RecoverResponse};
 use tonic::Code;
 
 use crate::args::{Connection, Recover};
-use crate::connect::{answer, connect, connect_to_each};
+use crate::connect::{Operator, answer, connect, connect_to_each};
 use crate::output::print_line;
 
 pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<ExitCode> {
     let seen_incarnation = args.seen_incarnation.map_or(0, NonZeroU64::get);
     let request = RecoverRequest { seen_incarnation, lost: args.lost.clone() };
     let recovered = if args.lost.is_empty() {
-        answer(connect(connection).await?.recover(request).await)?
+        let mut operator = connect(connection).await?;
+        if print_effects(&mut operator).await? && !args.yes && stdin().is_terminal() {
+            confirm().await?;
+        }
+        answer(operator.recover(request).await)?
     } else {
         recover_surviving_replica(connection, &request).await?
     };
@@ -31,6 +37,29 @@ pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<Exit
         ))?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns whether it has printed anything.
+async fn print_effects(operator: &mut Operator) -> anyhow::Result<bool> {
+    let effects = match operator.list_policies(ListRequest::default()).await {
+        Err(status) if status.code() == Code::PermissionDenied => {
+            vec!["may remove policies that you have no permission to list".to_owned()]
+        }
+        listed => answer(listed)?.recovery,
+    };
+    effects.iter().try_for_each(|effect| print_line(format_args!("recovery {}", printable(effect))))?;
+    Ok(!effects.is_empty())
+}
+
+async fn confirm() -> anyhow::Result<()> {
+    eprint!("Recover now? [y/N] ");
+    let reply =
+        tokio::task::spawn_blocking(|| stdin().lines().next()).await?.transpose()?.unwrap_or_default();
+    ensure!(
+        matches!(reply.trim().to_lowercase().as_str(), "y" | "yes"),
+        "cancelled: the nodes keep their plans"
+    );
+    Ok(())
 }
 
 /// Sends the request to the first replica that still has its store. A replica without a store waits to join a cluster,

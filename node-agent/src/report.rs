@@ -5,3 +5,4 @@ pub mod counters;
 pub mod drift;
 pub mod drop_samples;
 pub mod layer2;
+pub mod plan_summary;

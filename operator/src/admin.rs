@@ -11,6 +11,7 @@ mod leader_proxy;
 mod mitigations;
 mod node_stats;
 mod problems;
+mod recovery;
 mod responses;
 mod revoke;
 mod traffic_check;
@@ -142,11 +143,13 @@ impl Admin for AdminService {
             .collect();
         let notes =
             fleet_status.notes.iter().filter(|_| visibility.allows_all(Kind::XdpFilter)).cloned().collect();
+        let sees_all = visibility.allows_all(Kind::XdpFilter) && visibility.allows_all(Kind::XdpLoadBalancer);
         Ok(Response::new(ListPoliciesResponse {
             epoch: Some(fleet_status.epoch.into()),
             policies,
             problems,
             notes,
+            recovery: if sees_all { recovery::effects(&fleet_status) } else { Vec::new() },
             health: if name.is_empty() { problems::of_fleet(&fleet_status, &visibility) } else { Vec::new() },
         }))
     }
@@ -377,6 +380,10 @@ impl Admin for AdminService {
                 "nothing to recover: no node enforces a valid epoch that is ahead of this operator",
             )
         })?;
+        // The pause is committed first, so that no node gets a plan without it.
+        if recovery::was_paused(&self.fleet_status.borrow()) == Some(true) {
+            mitigations::pause(&self.decide, true, ANSWER).await?;
+        }
         let applied = self.raft.raise(seen).await.map_err(|error| Status::unavailable(error.to_string()))?;
         tracing::warn!(epoch = %applied.epoch, "recovered: new epochs are higher than those of the lost store");
         Ok(Response::new(RecoverResponse { epoch: Some(applied.epoch.into()) }))

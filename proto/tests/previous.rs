@@ -87,6 +87,7 @@ fn hello() -> Hello {
         signer: vec![],
         dialled: 18,
         set_changes: false,
+        enforced: None,
     }
 }
 

@@ -35,7 +35,8 @@ const RECOVER_HELP: &str = "Examples:
   kubectl sluice recover --lost op-2:9443,op-3:9443       (restore quorum from the last of three replicas)
 
 After the operator loses its data, nodes keep their last plan and reject updates. `kubectl sluice status` lists them. \
-This command makes them accept updates again. If you can restore the lost volume, do that instead.";
+This command makes them accept updates again. It first prints the policies that they will lose. \
+If you can restore the lost volume, do that instead.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = RECOVER_HELP)]
@@ -47,6 +48,9 @@ pub struct Recover {
     /// returns causes a split brain
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "seen_incarnation")]
     pub lost: Vec<String>,
+    /// Do not ask for confirmation on a terminal
+    #[arg(short, long)]
+    pub yes: bool,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -71,6 +71,9 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
     for problem in &found.problems {
         print_line(format_args!("\nnot applied: {problem}"))?;
     }
+    for effect in &found.recovery {
+        print_line(format_args!("\nrecovery {}", sluice_crds::printable(effect)))?;
+    }
     for note in &found.notes {
         print_line(format_args!("\nnote: {note}"))?;
     }
@@ -237,7 +240,7 @@ pub fn structured(found: &ListPoliciesResponse) -> Value {
     let health: Vec<Value> = found.health.iter().map(health::structured).collect();
     json!({
         "epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes,
-        "health": health,
+        "health": health, "recovery": found.recovery,
     })
 }
 

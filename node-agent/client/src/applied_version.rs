@@ -22,6 +22,7 @@ pub struct AppliedVersion {
     pub signer: Vec<u8>,
     /// The node needs heartbeats soon, to confirm its plan or to get its turn to reset a link.
     pub awaits_confirmation: bool,
+    pub summary: Option<sluice_proto::v1::PlanSummary>,
 }
 
 impl AppliedVersion {

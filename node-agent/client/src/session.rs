@@ -355,6 +355,7 @@ fn hello(config: &Config, channels: &ClientChannels) -> v1::Hello {
         have: HashMap::new(),
         dialled: since_boot(),
         set_changes: true,
+        enforced: applied.summary.clone(),
     }
 }
 

@@ -136,6 +136,7 @@ impl AppliedState {
             schema,
             signer,
             awaits_confirmation: false,
+            summary: Some(crate::report::plan_summary::of(&self.plan)),
         }
     }
 

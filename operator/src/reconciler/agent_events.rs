@@ -147,6 +147,7 @@ impl Reconciler {
                      copy; restore it, or run `kubectl sluice recover`"
                 );
                 self.registry.ahead(&name, lost((&name, &epoch)).message, now);
+                self.registry.set_lost_plan(&name, hello.enforced.clone());
                 let is_news = self.ahead.insert(name.clone(), epoch).is_none();
                 // A replica of the version before does not say what the node is.
                 let known = hello.node.is_empty() && self.index.state().nodes.contains_key(&name);

@@ -33,6 +33,7 @@ fn held(epoch: Epoch) -> AppliedVersion {
         schema: Schema::NEWEST,
         signer: Vec::new(),
         awaits_confirmation: false,
+        summary: None,
     }
 }
 

@@ -415,6 +415,7 @@ fn held(epoch: Epoch) -> AppliedVersion {
         schema: Schema::NEWEST,
         signer: b"a certificate".into(),
         awaits_confirmation: false,
+        summary: None,
     }
 }
 

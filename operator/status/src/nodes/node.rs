@@ -32,6 +32,8 @@ pub struct NodeState {
     pub cut_off_by: Option<BTreeSet<String>>,
     /// The reason why the node is not served, if its epoch is ahead of this store.
     pub ahead: Option<String>,
+    /// The plan that the node had when it was last ahead. `None` if its agent is too old to report that.
+    pub lost_plan: Option<Arc<v1::PlanSummary>>,
     /// The boot id in the agent's last `Hello`.
     pub boot_id: String,
     /// The time at which the node joined, in milliseconds, or 0 for an existing member.

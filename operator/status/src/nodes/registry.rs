@@ -79,6 +79,12 @@ impl NodeRegistry {
         }
     }
 
+    pub fn set_lost_plan(&mut self, name: &str, plan: Option<v1::PlanSummary>) {
+        if let Some(node) = self.node(name) {
+            node.lost_plan = plan.map(Arc::new);
+        }
+    }
+
     fn node(&mut self, name: &str) -> Option<&mut NodeState> {
         self.nodes.get_mut(name).map(Arc::make_mut)
     }

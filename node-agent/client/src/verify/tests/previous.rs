@@ -40,6 +40,7 @@ fn before() -> AppliedVersion {
         schema: Schema::V2,
         signer: Vec::new(),
         awaits_confirmation: false,
+        summary: None,
     }
 }
 
