@@ -124,8 +124,9 @@ fn selected_operator(connection: &Connection) -> OperatorLocation {
 /// Flags take precedence, then KUBECONFIG, then the local data directory that an operator wrote last. An address never means a
 /// cluster's operator.
 fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> OperatorLocation {
-    let Connection { data, operator, pki, kubeconfig: file, context, namespace: _ } = connection;
-    if file.is_some() || context.is_some() {
+    let Connection { data, operator, pki, kubeconfig: file, context, as_user, as_group: _, namespace: _ } =
+        connection;
+    if file.is_some() || context.is_some() || as_user.is_some() {
         return OperatorLocation::Cluster;
     }
     if let Some(pki) = pki {

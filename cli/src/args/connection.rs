@@ -24,6 +24,12 @@ pub struct Connection {
     /// Name of the kubeconfig context to use [default: the current context]
     #[arg(long, global = true)]
     pub context: Option<String>,
+    /// User or service account to impersonate in a cluster
+    #[arg(long = "as", global = true, value_name = "USER")]
+    pub as_user: Option<String>,
+    /// Group to impersonate, together with --as; can be repeated
+    #[arg(long, global = true, value_name = "GROUP", requires = "as_user")]
+    pub as_group: Vec<String>,
     /// Namespace that Sluice is installed in
     #[arg(short, long, visible_alias = "sluice-namespace", env = "SLUICE_NAMESPACE", global = true,
           default_value = DEFAULT_NAMESPACE)]

@@ -6,10 +6,10 @@ mod tls_config;
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, ListParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 use tower::service_fn;
@@ -42,13 +42,39 @@ async fn api_server(connection: &Connection) -> anyhow::Result<ApiServer> {
         )
     };
     match kubeconfig {
-        Ok(kubeconfig) => {
+        Ok(mut kubeconfig) => {
+            ensure!(
+                connection.as_user.is_none() || has_user(&kubeconfig, connection),
+                "--as needs a kubeconfig context that has a user"
+            );
+            for user in &mut kubeconfig.auth_infos {
+                impersonate(user.auth_info.get_or_insert_default(), connection);
+            }
             let options =
                 KubeConfigOptions { context: connection.context.clone(), ..KubeConfigOptions::default() };
             ApiServer::of_kubeconfig(kubeconfig, &options, |name| std::env::var(name).ok()).await
         }
         Err(error) if connection.kubeconfig.is_some() => Err(missing(error)),
-        Err(error) => ApiServer::new(Config::incluster().map_err(|_| missing(error))?, None),
+        Err(error) => {
+            let mut config = Config::incluster().map_err(|_| missing(error))?;
+            impersonate(&mut config.auth_info, connection);
+            ApiServer::new(config, None)
+        }
+    }
+}
+
+fn has_user(kubeconfig: &Kubeconfig, connection: &Connection) -> bool {
+    let name = connection.context.as_ref().or(kubeconfig.current_context.as_ref());
+    let context = kubeconfig.contexts.iter().find(|context| Some(&context.name) == name);
+    let user = context.and_then(|named| named.context.as_ref()?.user.as_ref());
+    kubeconfig.auth_infos.iter().any(|named| Some(&named.name) == user)
+}
+
+/// `--as` replaces any impersonation in the kubeconfig.
+fn impersonate(auth: &mut AuthInfo, connection: &Connection) {
+    if let Some(user) = &connection.as_user {
+        (auth.impersonate, auth.impersonate_groups) = (Some(user.clone()), Some(connection.as_group.clone()));
+        (auth.impersonate_uid, auth.impersonate_user_extra) = (None, None);
     }
 }
 

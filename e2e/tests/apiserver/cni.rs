@@ -17,9 +17,10 @@ const POLLS: Duration = Duration::from_secs(35);
 const FILTER: &str = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: edge}, spec: {interfaces: {names: [eth0]}}}";
 
 /// Returns the exit code and each check's result.
-fn check(kubeconfig: &Path) -> (Option<i32>, BTreeMap<String, String>) {
+fn check(kubeconfig: &Path, flags: &[&str]) -> (Option<i32>, BTreeMap<String, String>) {
     let mut command = Command::new(program("kubectl-sluice").unwrap());
-    let output = command.args(["check", "-o", "json", "--kubeconfig"]).arg(kubeconfig).output().unwrap();
+    let output =
+        command.args(["check", "-o", "json", "--kubeconfig"]).arg(kubeconfig).args(flags).output().unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let results = report["checks"]
@@ -46,7 +47,7 @@ fn install_calico(server: &Server) {
 #[test]
 fn a_conflicting_setting_is_reported_with_a_fix_that_works() {
     let server = Server::start("slic");
-    let results = || check(&server.cluster.kubeconfig);
+    let results = || check(&server.cluster.kubeconfig, &[]);
     assert_eq!([&results().1["calico-xdp"], &results().1["cilium-xdp"]], ["Passed"; 2]);
     install_calico(&server);
     assert_eq!((results().0, &*results().1["calico-xdp"]), (Some(1), "Warning"));
@@ -79,7 +80,11 @@ fn a_conflicting_setting_is_reported_with_a_fix_that_works() {
 
     let stranger =
         server.cluster.kubeconfig_of("other", &server.token("other", &[]), server.directory.path()).unwrap();
-    let (code, mut results) = check(&stranger);
+    let (code, mut results) = check(&stranger, &[]);
+    assert_eq!(
+        check(&server.cluster.kubeconfig, &["--as=guest", "--as-group=guests"]),
+        (code, results.clone())
+    );
     assert_eq!((code, results.remove("kubernetes").as_deref()), (Some(0), Some("Passed")));
     assert!(results.len() > 10 && results.values().all(|result| result == "Unknown"), "{results:?}");
 }
