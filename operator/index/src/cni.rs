@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sluice_crds::Kind;
 use sluice_policy::{AttachMode, Filter, Hook, Interfaces};
 
 /// The reason of a conflict in a policy's status.
@@ -89,8 +90,7 @@ impl CiliumXdp {
                 self.setting
             ),
             fix: format!(
-                "set Cilium's Helm value {} and restart its agents, name interfaces outside its value `devices`, or give a \
-                 filter attach.hook TcIngress",
+                "set Cilium's Helm value {} and restart its agents, or name interfaces outside its value `devices`",
                 self.fix
             ),
             reserves_hook: self.is_required,
@@ -100,9 +100,14 @@ impl CiliumXdp {
 
 impl CniSettings {
     /// Returns the conflict of a policy that attaches an XDP program to these interfaces.
-    pub fn conflict(&self, selected: &Interfaces) -> Option<CniConflict> {
+    pub fn conflict(&self, kind: &str, selected: &Interfaces) -> Option<CniConflict> {
         let cilium = self.cilium.as_ref().filter(|cilium| cilium.may_use(selected));
-        cilium.map(CiliumXdp::conflict).or_else(|| self.calico_removes_xdp.then(calico_conflict))
+        let mut conflict = cilium.map(CiliumXdp::conflict);
+        // No other kind has a choice of hooks.
+        if let Some(conflict) = conflict.as_mut().filter(|_| kind == Kind::XdpFilter.name()) {
+            conflict.fix.push_str(", or set attach.hook TcIngress");
+        }
+        conflict.or_else(|| self.calico_removes_xdp.then(calico_conflict))
     }
 }
 
@@ -129,7 +134,13 @@ mod tests {
             let config = config.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
             let settings = CniSettings { cilium: CiliumXdp::of(&config), calico_removes_xdp: false };
             let selected = Interfaces { names: vec!["eth1".into()], ..Interfaces::default() };
-            settings.conflict(&selected).map(|conflict| conflict.reserves_hook)
+            for kind in ["XdpFilter", "XdpLoadBalancer", "XdpProtection"] {
+                assert_eq!(
+                    settings.conflict(kind, &selected)?.fix.contains("TcIngress"),
+                    kind == "XdpFilter"
+                );
+            }
+            settings.conflict("XdpFilter", &selected).map(|conflict| conflict.reserves_hook)
         };
         let native = ("bpf-lb-acceleration", "native");
         assert_eq!(reserves(&[("bpf-lb-acceleration", "disabled"), ("enable-xdp-prefilter", "false")]), None);

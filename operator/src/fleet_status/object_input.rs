@@ -152,8 +152,10 @@ impl<'a> InputBuilder<'a> {
             .filters
             .get(uid)
             .filter(|filter| sluice_index::uses_xdp(filter))
-            .map(|filter| &filter.interfaces);
-        self.fleet_plan.snapshot.cni.conflict(filter.or_else(|| Some(&self.balancers.get(uid)?.interfaces))?)
+            .map(|filter| (&filter.object, &filter.interfaces));
+        let (object, interfaces) =
+            filter.or_else(|| self.balancers.get(uid).map(|one| (&one.object, &one.interfaces)))?;
+        self.fleet_plan.snapshot.cni.conflict(&object.kind, interfaces)
     }
 
     fn add_protection(&self, input: &mut StatusInput, entry: &IndexEntry) {

@@ -15,8 +15,11 @@ impl Planner<'_> {
             return Cow::Borrowed(class);
         }
         let mut may_attach = |object: &ObjectRef, interfaces: &Interfaces| {
-            let Some(conflict) =
-                self.snapshot.cni.conflict(interfaces).filter(|conflict| conflict.reserves_hook)
+            let Some(conflict) = self
+                .snapshot
+                .cni
+                .conflict(&object.kind, interfaces)
+                .filter(|conflict| conflict.reserves_hook)
             else {
                 return true;
             };
