@@ -1,6 +1,7 @@
 //! `kubectl sluice lint`: warns about valid policies that are probably mistakes.
 
 mod claims;
+mod ineffective;
 mod limits;
 
 use std::net::IpAddr;
@@ -65,7 +66,7 @@ pub fn warnings(
         warnings.into_iter().map(|warning| (filter.object.name.clone(), warning))
     });
     let others = [policies.warnings.clone(), limits::warnings(policies), claims::warnings(policies)];
-    of_filters.chain(others.into_iter().flatten()).collect()
+    of_filters.chain(others.into_iter().flatten()).chain(ineffective::warnings(policies)).collect()
 }
 
 fn print(report: &Report, output: Output) -> std::io::Result<()> {
@@ -139,5 +140,26 @@ mod tests {
                     backends: {static: [{address: 192.0.2.11}]}";
         assert_eq!(lint(&[("XdpLoadBalancer", spec)]), "");
         assert_eq!(lint(&[("XdpLoadBalancer", spec); 2]), "AddressRejected");
+    }
+
+    #[test]
+    fn overlapping_pools_and_ineffective_capacities_get_warnings() {
+        let pools =
+            |other| lint(&[("XdpAddressPool", "addresses: [203.0.113.0/28]"), ("XdpAddressPool", other)]);
+        assert_eq!(
+            ["addresses: [203.0.113.8/29]", "addresses: [203.0.113.16/29]"].map(pools),
+            ["AddressRejected", ""]
+        );
+        for (service, expected) in [
+            ("port: 80", ""),
+            ("port: 22", "ShadowedByFailsafe"),
+            ("port: 80, cidrs: [192.0.2.0/24]", "NeverMatches"),
+        ] {
+            let spec = format!(
+                "interfaces: {{names: [eth0]}}, targets: {{cidrs: [203.0.113.0/24]}}, \
+                 services: [{{protocol: TCP, {service}, capacity: {{newFlowsPerSecond: 100}}}}]"
+            );
+            assert_eq!(lint(&[("XdpProtection", &spec)]), expected);
+        }
     }
 }

@@ -1,0 +1,61 @@
+//! Warns about pool addresses and capacities that would not work as written.
+
+use ipnet::IpNet;
+use sluice_lint::{Reason, Warning};
+use sluice_plan::{Capacity, FailsafeEntry};
+use sluice_policy::AddressPool;
+
+use crate::policies::Policies;
+
+pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
+    let mut found = Vec::new();
+    let mut earlier: Vec<AddressPool> = policies.fleet.address_pools.iter().map(AddressPool::from).collect();
+    for pool in &policies.pools {
+        found.extend(
+            earlier.iter().filter_map(|other| Some((pool.object.name.clone(), overlap(pool, other)?))),
+        );
+        earlier.push(pool.clone());
+    }
+    let failsafe = policies.fleet.unrestricted_failsafe();
+    for protection in &policies.protections {
+        let open = protection.capacities.iter().filter_map(|one| at_failsafe_port(one, &failsafe.ports));
+        let outside =
+            protection.capacities.iter().filter_map(|one| outside_targets(one, &protection.targets));
+        found.extend(open.chain(outside).map(|warning| (protection.object.name.clone(), warning)));
+    }
+    // A service has one capacity for each of its prefixes.
+    found.dedup();
+    found
+}
+
+fn overlap(pool: &AddressPool, other: &AddressPool) -> Option<Warning> {
+    let index = pool.ranges.iter().position(|own| other.ranges.iter().any(|range| range.overlaps(own)))?;
+    let message = format!(
+        "spec.addresses[{index}]: overlaps the pool {}: remove these addresses from one",
+        other.object.name
+    );
+    Some(Warning { rule: None, reason: Reason::AddressRejected, message })
+}
+
+fn at_failsafe_port(capacity: &Capacity, ports: &[FailsafeEntry]) -> Option<Warning> {
+    let mut open = ports.iter().filter(|entry| entry.sources.is_empty());
+    let port = open
+        .find(|entry| entry.protocol == capacity.protocol && capacity.ports.contains(&entry.port))?
+        .name();
+    let message = format!(
+        "spec.services: the failsafe passes {port} to the nodes' own addresses, so the capacity does not apply there: set \
+         restrictFailsafePorts in the fleet configuration"
+    );
+    Some(Warning { rule: None, reason: Reason::ShadowedByFailsafe, message })
+}
+
+fn outside_targets(Capacity { target, .. }: &Capacity, targets: &[IpNet]) -> Option<Warning> {
+    // A service without addresses has the default prefix of each family.
+    let is_covered = targets.is_empty()
+        || target.prefix_len() == 0
+        || targets.iter().any(|net| net.contains(target) || target.contains(net));
+    let message = format!(
+        "spec.services: {target} is outside spec.targets, so its capacity does not apply: add it there"
+    );
+    (!is_covered).then_some(Warning { rule: None, reason: Reason::NeverMatches, message })
+}
