@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Everything that building and testing Sluice needs on a Debian 12 machine with rustup.
 #
-#   ./setup.sh [build|cluster|test|verify|generate|kernels|bench|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni]…
+#   ./setup.sh [build|cluster|test|verify|generate|kernels|bench|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni|ingress]…
 #
 #   The default is test and verify.
 #
@@ -26,6 +26,7 @@
 #     workflows actionlint
 #     conformance test, and the programs that Kubernetes' e2e tests run in their pods
 #     cni      test, and Cilium with the compiler that it needs
+#     ingress  Traefik from conda-forge and the CRDs of the Gateway API, for the demo cluster
 #
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
 # What is expensive to make is kept outside the tree, in ${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}.
@@ -33,6 +34,7 @@ set -euo pipefail
 ROOT=$(dirname "$(readlink -f "$0")")
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 RUST_MIN=1.95 GO_MIN=1.26.6 BPF_LINKER=0.13.0 CARGO_DENY=0.19.0 NEXTEST=0.9.132 MDBOOK=0.5.2 LYCHEE=0.23.0
+TRAEFIK=3.7.1 GATEWAY_API=1.5.1
 PYTHON_TOOLS=(ruff==0.16.9 mypy==2.3.0 PyYAML==6.0.3 types-PyYAML==6.0.12.20261223)
 LLVM=(llvm-22-dev libpolly-22-dev libzstd-dev zlib1g-dev)
 # Debian's second Rust brings the sources of core, which rustup's stable cannot be relied on to have.
@@ -341,6 +343,23 @@ go_tool() {
   echo "$2" >"$folder/version"
 }
 
+setup_ingress() {
+  local crds=$CACHE/tools/gateway-api
+  # Traefik's Go module has replace directives, so `go install` cannot build it.
+  if command -v micromamba >/dev/null; then
+    go_tool traefik $TRAEFIK ""
+  else
+    command -v traefik >/dev/null || fail "put micromamba or Traefik $TRAEFIK on the PATH"
+  fi
+  [ "$(cat "$crds/version" 2>/dev/null)" != $GATEWAY_API ] || return 0
+  step "Gateway API $GATEWAY_API"
+  go_toolchain
+  quietly go -C "$CACHE" mod download sigs.k8s.io/gateway-api@v$GATEWAY_API
+  rm -rf "$crds"
+  install -D -m 644 -t "$crds" "$(go env GOMODCACHE)/sigs.k8s.io/gateway-api@v$GATEWAY_API"/config/crd/standard/*.yaml
+  echo $GATEWAY_API >"$crds/version"
+}
+
 setup_release() {
   setup_dist
   go_tool syft 1.44.0 github.com/anchore/syft/cmd/syft
@@ -379,8 +398,8 @@ main() {
   for part in "${parts[@]}"; do
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
-      cluster | push | release | arm64 | clients | wine | workflows | conformance | cni) ;;
-      *) sed -n '2,31s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      cluster | push | release | arm64 | clients | wine | workflows | conformance | cni | ingress) ;;
+      *) sed -n '2,32s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"

@@ -31,6 +31,7 @@ add_commands() {
   # A proxy of the machine is out of the client's reach.
   add_command client env no_proxy='*' NO_PROXY='*' nsenter "--net=/run/netns/$CLUSTER.client"
   add_command router nsenter "--net=/run/netns/$CONTROL_PLANE"
+  add_command install-traefik env "CLUSTER=$CLUSTER" "$SRC/demo/traefik.sh"
   add_command flood "$STATE/bin/client" "$programs/demo" flood --cluster "$CLUSTER"
 }
 

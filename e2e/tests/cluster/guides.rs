@@ -14,7 +14,7 @@ use super::PATIENCE;
 use crate::doc_steps::{Step, steps};
 
 /// In the order in which a reader would follow them. Each page deletes what it creates.
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 9] = [
     "getting-started.md",
     "guides/ddos-protection.md",
     "guides/services.md",
@@ -23,6 +23,7 @@ const PAGES: [&str; 8] = [
     "guides/load-balancer.md",
     "guides/upstream.md",
     "guides/metallb.md",
+    "guides/ingress.md",
 ];
 
 const MITIGATION: &str = "edge-[a-z-]+-[0-9a-f]{6}";
@@ -121,7 +122,8 @@ fn the_guides_show_the_real_output_of_the_demo_cluster() {
         let servers = run(&cluster, repository(), &format!("{kubectl} config view -o jsonpath={{..server}}"));
         assert!(loopback.is_match(&servers), "{servers}");
     }
-    for page in PAGES {
+    let only = std::env::var("SLUICE_SCENARIO").ok();
+    for page in only.as_deref().map_or(PAGES.to_vec(), |page| vec![page]) {
         assert_ne!(follow(&cluster, page), 0, "{page} has no commands");
     }
 
