@@ -5,6 +5,7 @@
 //! machine.
 
 mod boot;
+mod firewall;
 mod open_ports;
 
 use std::fs::File;

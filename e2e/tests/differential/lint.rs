@@ -134,6 +134,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::AddressRejected
             | Reason::ListPartlyRead
             | Reason::DnsWithoutPort
+            | Reason::SetNotLoaded
             | Reason::SetGone => {}
         }
     }

@@ -25,6 +25,7 @@ use crate::resolved_service::{ResolvedServices, resolve_services};
 use crate::service::ServiceFacts;
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
+use crate::unloaded_sets;
 use crate::upstream::UpstreamRequest;
 use deletions::{Burst, Restoration};
 use stand_ins::StandIns;
@@ -62,7 +63,8 @@ impl Index {
 
     /// Restores the committed contents of the address sets.
     #[must_use]
-    pub fn with_contents(self, contents: BTreeMap<String, AddressSet>) -> Index {
+    pub fn with_contents(self, mut contents: BTreeMap<String, AddressSet>) -> Index {
+        contents.retain(|name, addresses| !(addresses.is_empty() && self.state.unloaded_sets.contains(name)));
         Index { sets: Sets::restore(contents), ..self }
     }
 
@@ -130,6 +132,7 @@ impl Index {
         let services = std::mem::replace(&mut self.services, resolve_services(&desired));
         self.apply_deletions(&desired);
         let sets_changed = self.sets.update(&self.state.entries, &desired.lists);
+        unloaded_sets::update(&mut self.state, &self.sets);
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = fleet.clone();
             if desired.endpoints_unread {
@@ -251,7 +254,9 @@ impl Index {
 
     fn resolve(&mut self) -> bool {
         let lists = &self.desired.lists;
-        self.sets.update(&self.state.entries, lists)
+        let changed = self.sets.update(&self.state.entries, lists);
+        unloaded_sets::update(&mut self.state, &self.sets);
+        changed
     }
 
     /// Records a node from its agent's `Hello` or updated facts. Returns true if the record changed.

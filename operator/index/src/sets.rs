@@ -11,6 +11,7 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, Policy};
 use crate::timetables::Timetables;
+use crate::unloaded_sets::may_start;
 
 /// The latest result of each feed.
 pub type Feeds = BTreeMap<Feed, ListState>;
@@ -126,6 +127,7 @@ pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
 pub(crate) fn usable<'a>(
     entry: &'a IndexEntry,
     known: &BTreeMap<&str, bool>,
+    unloaded: &BTreeSet<String>,
 ) -> (Option<&'a Filter>, Option<SetReferenceError>) {
     let Some(Policy::Filter(newest)) = entry.last_valid.as_ref().filter(|_| !entry.deleted) else {
         return (None, None);
@@ -137,6 +139,7 @@ pub(crate) fn usable<'a>(
     }
     match check_sets(newest, known) {
         None => (Some(newest), None),
+        Some(_) if may_start(entry, newest, known, unloaded) => (Some(newest), None),
         refused => (in_force, refused),
     }
 }

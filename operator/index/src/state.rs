@@ -47,6 +47,9 @@ pub struct IndexState {
     /// The earlier versions of filters that some nodes keep because they cannot load the newest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) kept_filters: Vec<Filter>,
+    /// The sets that have never loaded, and that the plans contain as empty sets.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unloaded_sets: BTreeSet<String>,
     /// The number of objects in an unconfirmed mass deletion. They stay active until a user confirms it.
     pub mass_deletion: Option<usize>,
     /// Those objects. Release 0.4.0 and earlier store only their number, and hold every absent object.

@@ -44,6 +44,8 @@ pub enum Reason {
     AddressRejected,
     /// A part of an address list has no effect.
     ListPartlyRead,
+    /// An address set of the rule has never loaded, so it matches no address.
+    SetNotLoaded,
 }
 
 impl Reason {
@@ -66,6 +68,7 @@ impl Reason {
             Reason::ExceedsLimit => "ExceedsLimit",
             Reason::AddressRejected => "AddressRejected",
             Reason::ListPartlyRead => "ListPartlyRead",
+            Reason::SetNotLoaded => "SetNotLoaded",
         }
     }
 }

@@ -238,6 +238,7 @@ impl<'a> InputBuilder<'a> {
         if let Some(Policy::Set(definition)) = &entry.last_valid {
             let (resolution, contents) =
                 (self.index.sets().get(name), self.fleet_plan.snapshot.sets.get(name));
+            let contents = contents.filter(|_| !self.index.state().unloaded_sets.contains(name));
             input.hash = contents.map(|contents| contents.hash());
             info.size = contents.map(|contents| SetSize {
                 entries: contents.entries,

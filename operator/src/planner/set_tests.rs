@@ -112,6 +112,36 @@ fn a_filter_without_an_earlier_version_waits_for_its_set() {
     assert!(fleet_plan.snapshot.filters.is_empty());
 }
 
+fn allow_list(sets: &[&str], port: u16) -> (ObjectKey, Arc<Object>) {
+    let rule = json!({"name": "home", "action": "Pass", "match": {"sources": {"sets": sets}, "destinationPorts": [port]}});
+    let spec = json!({"interfaces": {"names": ["eth0"]}, "defaultAction": "Drop", "rules": [rule]});
+    let found = sluice_crds::XdpFilter::new("allow", serde_json::from_value(spec).expect("a spec"));
+    (ObjectKey::new(Kind::XdpFilter, "", "allow"), Arc::new(Object::Filter(found)))
+}
+
+#[test]
+fn a_new_allow_list_runs_before_its_set_has_loaded() {
+    let unread = |name| set(name, json!({"files": ["a.txt"]}));
+    let generation = |fleet_plan: &FleetPlan| fleet_plan.snapshot.filters[0].object.generation;
+    let mut index = index();
+    let first = save(&mut index, [allow_list(&["geo"], 993), unread("geo")]);
+    assert_eq!(in_plan(&first, "geo"), (vec!["geo".to_owned()], Vec::new()));
+    assert_eq!(generation(&save(&mut index, [allow_list(&["geo"], 995), unread("geo")])), 2);
+    let waiting = save(&mut index, [allow_list(&["geo", "more"], 995), unread("geo"), unread("more")]);
+    assert_eq!((generation(&waiting), refused(&waiting).len()), (2, 1), "an edit waits for a new set");
+
+    // A restart must not take the committed empty set for real contents, or `abroad` would hold every address.
+    let (stored, _) = sluice_index::IndexState::decode(&index.state().encode());
+    let mut index = Index::restore(stored).with_contents([("geo".to_owned(), Default::default())].into());
+    let abroad = set("abroad", json!({"entries": [{"cidr": "0.0.0.0/0"}], "except": ["geo"]}));
+    let restarted = save(&mut index, [allow_list(&["geo"], 995), unread("geo"), abroad]);
+    assert_eq!(Vec::from_iter(restarted.snapshot.sets.keys()), ["geo"]);
+
+    let loaded = save(&mut index, [allow_list(&["geo"], 995), set("geo", of(&["192.0.2.0/24"]))]);
+    assert_eq!(in_plan(&loaded, "geo").1, ["192.0.2.0/24"]);
+    assert!(index.state().unloaded_sets.is_empty());
+}
+
 #[test]
 fn a_set_in_use_does_not_vanish_with_its_object() {
     let mut index = index();

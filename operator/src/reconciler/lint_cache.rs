@@ -72,7 +72,9 @@ impl LintCache {
         for filter in filters {
             let gone = index.deleted_sets(filter).into_iter().map(set_gone);
             let empty = index.source_spec(filter).map(sluice_lint::empty_field_warnings).unwrap_or_default();
-            all.entry(filter.object.uid.clone()).or_default().extend(gone.chain(empty));
+            all.entry(filter.object.uid.clone())
+                .or_default()
+                .extend(gone.chain(empty).chain(unloaded_sets(index, filter)));
         }
         all
     }
@@ -123,6 +125,15 @@ impl LintCache {
 
 fn is_aimed(filter: &Filter) -> bool {
     filter.rules.iter().any(|rule| rule.action != Action::Pass && rule.matches.destinations.is_some())
+}
+
+fn unloaded_sets(index: &Index, filter: &Filter) -> impl Iterator<Item = Warning> {
+    filter.rules.iter().filter_map(|rule| {
+        let set = rule.matches.sets().find(|name| index.state().unloaded_sets.contains(*name))?;
+        let message =
+            format!("uses the set {set}, which has no contents yet and matches no address: see its status");
+        Some(Warning { rule: Some(rule.name.clone()), reason: Reason::SetNotLoaded, message })
+    })
 }
 
 fn set_gone((rule, set): (&str, &str)) -> Warning {

@@ -60,7 +60,10 @@ impl Index {
                 ..protection.sampling_filter()
             })
         });
-        let mitigations = self.mitigations.iter().cloned().map(|filter| {
+        // An empty stand-in for a `neverDrop` set would spare nobody.
+        let has_sets =
+            |filter: &&Arc<Filter>| filter.sets().all(|name| !self.state.unloaded_sets.contains(name));
+        let mitigations = self.mitigations.iter().filter(has_sets).cloned().map(|filter| {
             match self.confined_mitigations.get(&filter.object.uid) {
                 Some(node) => Versions::OnNode(filter, node),
                 None => Versions::One(filter),

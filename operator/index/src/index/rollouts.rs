@@ -17,7 +17,8 @@ impl Index {
     pub fn begin_rollouts(&mut self, now: i64) {
         let nodes: Vec<_> = self.nodes().collect();
         let known = self.sets.known(&self.state.entries);
-        let rollout_state = |entry: &IndexEntry| match sets::usable(entry, &known) {
+        let rollout_state = |entry: &IndexEntry| match sets::usable(entry, &known, &self.state.unloaded_sets)
+        {
             (None, _) if !entry.deleted => entry.rollout.clone(),
             // A rolled-back version must not be retried just because its sets disappear and return.
             (_, Some(_)) if entry.is_rolled_back() => entry.rollout.clone(),

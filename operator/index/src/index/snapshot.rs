@@ -54,7 +54,7 @@ impl Index {
         }
         let known = self.sets.known(&self.state.entries);
         let versions = |entry| {
-            let (usable, why) = sets::usable(entry, &known);
+            let (usable, why) = sets::usable(entry, &known, &self.state.unloaded_sets);
             if let Some(why) = why {
                 rejected.insert(entry.uid.clone(), Rejection::Set(why));
             }
@@ -72,12 +72,13 @@ impl Index {
         let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, peers, &self.held_backends, nodes, self.sets.now);
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
+        let unloaded = self.state.unloaded_sets.iter().map(|name| (name.clone(), Arc::default()));
         let written = self.state.entries.values().filter(|entry| !entry.generated);
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
             fleet: self.state.fleet.clone(),
             cni: self.desired.cni.clone(),
-            sets: sets.chain(self.cluster_set(nodes)).collect(),
+            sets: unloaded.chain(sets).chain(self.cluster_set(nodes)).collect(),
             timetables: self.sets.timetables.encoded(),
             rejected,
             arrivals: written.map(|entry| (entry.uid.clone(), entry.first_seen)).collect(),

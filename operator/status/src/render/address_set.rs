@@ -56,7 +56,7 @@ impl Conditions<'_> {
             let has_contents = info.size.is_some();
             let held = match has_contents {
                 true => "its last contents stay active".to_owned(),
-                false => "it has no contents, and filters cannot use it yet".to_owned(),
+                false => "it has no contents yet".to_owned(),
             };
             let message = format!("{message}; {held}");
             self.set(condition_type::ACCEPTED, false, why, message.clone());
@@ -144,6 +144,6 @@ mod tests {
         input.detail = Detail::Set(SetInfo::default());
         let conditions =
             Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, info_of(&input), &state);
-        assert!(conditions[0].message.ends_with("filters cannot use it yet"), "{}", conditions[0].message);
+        assert!(conditions[0].message.ends_with("it has no contents yet"), "{}", conditions[0].message);
     }
 }

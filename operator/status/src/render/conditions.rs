@@ -115,6 +115,8 @@ impl<'a> Conditions<'a> {
         self.set(condition_type::READY, ready, why, message.clone());
         if [reason::PENDING, reason::ROLLING_OUT].contains(&why) {
             self.set(condition_type::RECONCILING, true, why, message);
+        } else if why == reason::UNKNOWN_SET {
+            self.set_rejected(why, message);
         } else if [reason::REJECTED, reason::ROLLED_BACK, reason::PAUSED, reason::HALTED].contains(&why) {
             self.set(condition_type::STALLED, true, why, message);
         }
@@ -204,6 +206,9 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     }
     if state.rejected > 0 {
         return (false, reason::REJECTED, format!("{programmed}, {} rejected it{worst}", state.rejected));
+    }
+    if let Some(warning) = input.warnings().iter().find(|warning| warning.reason == Reason::SetNotLoaded) {
+        return (false, reason::UNKNOWN_SET, format!("{programmed}; a rule {}", warning.message));
     }
     let unreachable = input.rollout().map_or(Share::Percent(1), |rolling| rolling.max_unreachable);
     // The other nodes serve a Service. The checks below say if they cannot.

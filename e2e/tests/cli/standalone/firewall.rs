@@ -1,0 +1,105 @@
+//! Tests one machine as a host firewall, with real connections from several addresses.
+
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+
+use super::Machine;
+
+const PORTS: [u16; 4] = [22, 443, 993, 5432];
+const SERVER: [&str; 2] = ["10.81.0.2", "2001:db8:1::2"];
+const STRANGER: &str = "198.19.0.7";
+const DUTCH: &str = "198.18.1.7";
+const NETWORKS: &str = "198.18.0.0,198.18.2.255,NL\n198.19.0.0,198.19.0.255,GB\n";
+const GEO: &str = "files: [networks.csv], countries: [NL]";
+
+/// A dual-stack machine that listens on `PORTS`. Its default routes lead to the clients.
+struct Server {
+    machine: Machine,
+    listeners: [TcpListener; 4],
+}
+
+impl Server {
+    fn new() -> Server {
+        let machine = Machine::new();
+        machine.wire.ip(&["addr", "add", "2001:db8:1::1/64", "dev", "eth0", "nodad"]).unwrap();
+        let listen = || PORTS.map(|port| TcpListener::bind(("::", port)).unwrap());
+        let listeners = machine.machine.spawn(listen).join().unwrap();
+        listeners.iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
+        let server = Server { machine, listeners };
+        server.ip("addr add 2001:db8:1::2/64 dev eth0 nodad; route add default via 10.81.0.1");
+        server.ip("route add default via 2001:db8:1::1");
+        server
+    }
+
+    fn ip(&self, commands: &str) {
+        for command in commands.split("; ") {
+            self.machine.machine.ip(&Vec::from_iter(command.split(' '))).unwrap();
+        }
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.machine.policies().join(name), text).unwrap();
+    }
+
+    fn apply(&self, kind: &str, name: &str, spec: &str) {
+        let head = format!("apiVersion: sluice.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}}}");
+        self.write(&format!("{name}.yaml"), &format!("{{{head}, spec: {{{spec}}}}}"));
+    }
+
+    /// Applies an allow-list with port 443 and these further rules.
+    fn allow(&self, rules: &str) {
+        let web = "{name: web, action: Pass, match: {destinationPorts: [443]}}";
+        let settings = "interfaces: {names: [eth0]}, defaultAction: Drop, allowEstablished: true";
+        self.apply("XdpFilter", "allow", &format!("{settings}, rules: [{web}, {rules}]"));
+    }
+
+    fn open_ports(&self, client: &str) -> Vec<u16> {
+        self.machine.wire.ip(&["addr", "replace", client, "dev", "lo"]).unwrap();
+        // A full accept queue would look like a closed port.
+        for listener in &self.listeners {
+            while listener.accept().is_ok() {}
+        }
+        let client: IpAddr = client.parse().unwrap();
+        let connect = move |port| {
+            let server = SocketAddr::new(SERVER[usize::from(client.is_ipv6())].parse().unwrap(), port);
+            let socket = Socket::new(Domain::for_address(server), Type::STREAM, None).unwrap();
+            socket.bind(&SocketAddr::new(client, 0).into()).ok()?;
+            socket.connect_timeout(&server.into(), Duration::from_millis(300)).ok().map(|()| port)
+        };
+        let attempts = PORTS.map(|port| self.machine.wire.spawn(move || connect(port)));
+        attempts.into_iter().filter_map(|attempt| attempt.join().unwrap()).collect()
+    }
+
+    fn wait_for_ports(&self, client: &str, ports: &[u16]) {
+        self.machine.until(&format!("{client} reaches {ports:?}"), |_| self.open_ports(client) == ports);
+    }
+
+    /// Returns the command's output once it contains `part`.
+    fn wait_for_output(&self, command: &str, part: &str) -> String {
+        let mut output = String::new();
+        let found = super::eventually(super::PATIENCE, || {
+            output = self.machine.run(command).out;
+            Ok(output.contains(part).then_some(()))
+        });
+        assert!(found.is_ok(), "{part:?} is not in {output}\n{}", self.machine.log());
+        output
+    }
+}
+
+#[test]
+fn an_allow_list_closes_ports_before_its_set_has_loaded() {
+    let mut server = Server::new();
+    server.allow("{name: home, action: Pass, match: {sources: {sets: [geo]}, destinationPorts: [993]}}");
+    server.apply("XdpAddressSet", "geo", GEO);
+    server.wait_for_ports(DUTCH, &PORTS);
+    server.machine.start();
+    server.wait_for_ports(DUTCH, &[22, 443]);
+    assert!(server.wait_for_output("status", "UnknownSet").contains("SetNotLoaded: home uses the set geo"));
+
+    server.write("networks.csv", NETWORKS);
+    server.wait_for_ports(DUTCH, &[22, 443, 993]);
+    server.wait_for_ports(STRANGER, &[22, 443]);
+    assert!(!server.machine.run("status").succeeds().contains("SetNotLoaded"));
+}

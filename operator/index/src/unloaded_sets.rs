@@ -1,0 +1,65 @@
+//! Lets a new filter close ports before its address sets have loaded. Such sets match no address until they load.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sluice_policy::{Action, Filter, Rule};
+
+use crate::entry::{IndexEntry, Policy};
+use crate::sets::{Sets, in_use};
+use crate::state::IndexState;
+
+/// Records the sets that nodes must treat as empty.
+pub(crate) fn update(state: &mut IndexState, sets: &Sets) {
+    let known = sets.known(&state.entries);
+    let mut names = std::mem::take(&mut state.unloaded_sets);
+    for entry in state.entries.values().filter(|entry| !entry.deleted && entry.active_filter().is_none()) {
+        if let Some(Policy::Filter(filter)) = &entry.last_valid
+            && filter.sets().any(|name| known.get(name.as_str()) == Some(&false))
+            && drops_without_contents(filter, &known)
+        {
+            names.extend(named(filter).cloned());
+        }
+    }
+    if !names.is_empty() {
+        let used = in_use(&state.entries);
+        names.retain(|name| used.contains(name) && sets.contents().all(|(loaded, _)| loaded != name));
+    }
+    state.unloaded_sets = names;
+}
+
+/// Whether `filter` may become active although some of its sets lack contents. An edit that adds such a set waits for it,
+/// because the active version protects the node meanwhile.
+pub(crate) fn may_start(
+    entry: &IndexEntry,
+    filter: &Filter,
+    known: &BTreeMap<&str, bool>,
+    unloaded: &BTreeSet<String>,
+) -> bool {
+    let is_inherited =
+        |name: &String| entry.active_filter().is_none_or(|active| named(active).any(|old| old == name));
+    let is_usable = |name: &String| {
+        known.get(name.as_str()) == Some(&true) || unloaded.contains(name) && is_inherited(name)
+    };
+    drops_without_contents(filter, known) && named(filter).all(is_usable)
+}
+
+/// Whether all sets of the filter exist, and it drops packets even if those without contents are empty.
+fn drops_without_contents(filter: &Filter, known: &BTreeMap<&str, bool>) -> bool {
+    let is_loaded = |name: &String| known.get(name.as_str()) == Some(&true);
+    let drops = |rule: &Rule| {
+        let mut sides = [&rule.matches.sources, &rule.matches.destinations].into_iter().flatten();
+        matches!(rule.action, Action::Drop | Action::RateLimit(_))
+            && sides.all(|side| {
+                side.sets.is_empty()
+                    || !side.v4.is_empty()
+                    || !side.v6.is_empty()
+                    || side.sets.iter().any(is_loaded)
+            })
+    };
+    named(filter).all(|name| known.contains_key(name.as_str()))
+        && (filter.default_action == Action::Drop || filter.rules.iter().any(drops))
+}
+
+fn named(filter: &Filter) -> impl Iterator<Item = &String> {
+    filter.spec_rules().iter().flat_map(|rule| rule.matches.sets())
+}
