@@ -90,19 +90,23 @@ pub struct XdpAddressSetSpec {
     pub except: Vec<PrefixOrSet>,
     /// Countries to select, such as NL. If set, every file, ConfigMap and feed of this set must be a database: an MMDB file, a table
     /// of networks with their countries or AS numbers, or an RIR delegation file.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = "MAX_SET_COUNTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
-    pub countries: Vec<CountryCode>,
+    pub countries: Option<Vec<CountryCode>>,
     /// Autonomous systems to select from the databases, such as 64500 or AS64500, in addition to the countries.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = "MAX_SET_ASNS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
-    pub asns: Vec<AsNumber>,
+    pub asns: Option<Vec<AsNumber>>,
     /// The lists are databases that only name the countries and autonomous systems of sources, in mitigations and in the CLI. They
     /// add no addresses to the set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lookup_only: bool,
+    /// Confirms that the set takes every row of a table that has several countries or autonomous systems. Without it, such a table
+    /// causes a warning unless the set selects from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_rows: bool,
     /// The columns or JSON keys that hold the addresses, in every file, ConfigMap and feed of this set. A column is a name from
     /// the header, or a number from 1. Default: the only column with addresses, or the usual JSON keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -117,7 +121,9 @@ impl XdpAddressSetSpec {
     }
 
     pub fn reads_databases(&self) -> bool {
-        self.lookup_only || !self.countries.is_empty() || !self.asns.is_empty()
+        self.lookup_only
+            || self.countries.as_ref().is_some_and(|codes| !codes.is_empty())
+            || self.asns.as_ref().is_some_and(|numbers| !numbers.is_empty())
     }
 }
 

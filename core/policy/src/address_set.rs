@@ -29,6 +29,20 @@ pub struct SetDefinition {
     /// The lists are databases, and add no addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lookup_only: bool,
+    /// Affects only warnings, and is not stored, so that earlier releases can read the set.
+    #[serde(skip)]
+    pub unselected: Unselected,
+}
+
+/// How a set that selects neither countries nor AS numbers was written. It takes every row in each case.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Unselected {
+    #[default]
+    Omitted,
+    /// `countries` or `asns` is an empty list.
+    Empty,
+    /// `allRows` is set.
+    Intended,
 }
 
 impl SetDefinition {

@@ -62,3 +62,38 @@ fn warnings_name_their_rules_and_set_the_exit_code() {
     lint(&bench, "kind: XdpFilter\nspec: [", &[]).fails(1, &["lint.yaml"]);
     lint(&bench, SHADOWED, &["-o", "xml"]).fails(2, &["possible values"]);
 }
+
+#[test]
+fn a_set_that_takes_every_row_of_a_database_gets_a_warning() {
+    let bench = Bench::new();
+    let table = "start_ip,end_ip,country\n192.0.2.4,192.0.2.9,NL\n198.18.0.0,198.18.0.255,GB\n";
+    let row =
+        |number: u32| format!("2001:db8:{:x}::/48,{}\n", 2 * number, if number < 8000 { "BE" } else { "NL" });
+    let sorted: String = (0..10_000).map(row).collect();
+    let json =
+        r#"{"network": "192.0.2.0/24", "country": "NL"} {"network": "198.18.0.0/24", "country": "GB"}"#;
+    for (list, fields, is_warned) in [
+        (table, "countries: []", true),
+        (table, "asns: []", true),
+        (table, "countries: null", true),
+        (table, "", true),
+        (&sorted, "", true),
+        (json, "", true),
+        (json, "columns: [network]", true),
+        ("192.0.2.0/24,64500,Example\n198.18.0.0/24,64501,Other", "", true),
+        ("network,asn\n192.0.2.0/24,64500\n198.18.0.0/24,64501\n", "", true),
+        ("192.0.2.0/24,NL\n", "countries: []", true),
+        ("192.0.2.0/24,NL\n", "", false),
+        (table, "countries: [NL], asns: []", false),
+        (table, "allRows: true", false),
+        ("ip,country\n192.0.2.7,NL\n198.18.0.7,GB\n", "", false),
+        ("192.0.2.0/24\t7\n198.18.0.0/24\t9\n", "", false),
+    ] {
+        bench.file("networks.csv", list);
+        let head = "apiVersion: sluice.dev/v1alpha1, kind: XdpAddressSet, metadata: {name: geo}";
+        let said =
+            lint(&bench, &format!("{{{head}, spec: {{files: [networks.csv], {fields}}}}}"), &["-o", "json"]);
+        let found = (said.code, said.out.contains("takes every row"));
+        assert_eq!(found, (i32::from(is_warned), is_warned), "{list:.80} with {fields}: {said:?}");
+    }
+}

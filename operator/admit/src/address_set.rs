@@ -10,7 +10,7 @@ use sluice_crds::{
     MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
     MAX_SET_FILES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
 };
-use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry};
+use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry, Unselected};
 
 use crate::addresses::prefix;
 use crate::duration::duration;
@@ -42,6 +42,7 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         countries,
         asns,
         lookup_only,
+        all_rows,
         columns,
     } = &found.spec;
     validator.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
@@ -52,7 +53,10 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     unique(files.iter().map(ListFile::as_str), "spec.files", &mut validator);
     unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
     unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
-    let (countries, asns) = (country_codes(countries, &mut validator), as_numbers(asns, &mut validator));
+    let countries = country_codes(countries.as_deref().unwrap_or_default(), &mut validator);
+    let asns = as_numbers(asns.as_deref().unwrap_or_default(), &mut validator);
+    let message = "is set together with countries, asns or lookupOnly: remove one of them";
+    validator.require(!(*all_rows && found.spec.reads_databases()), "spec.allRows", message);
     let lookup_only = *lookup_only;
     let message =
         "is set together with countries or asns: remove it, because every database is used for lookups";
@@ -96,8 +100,19 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         countries,
         asns,
         lookup_only,
+        unselected: unselected(&found.spec),
     };
     validator.finish(definition)
+}
+
+fn unselected(spec: &XdpAddressSetSpec) -> Unselected {
+    if spec.all_rows {
+        Unselected::Intended
+    } else if !spec.reads_databases() && (spec.countries.is_some() || spec.asns.is_some()) {
+        Unselected::Empty
+    } else {
+        Unselected::Omitted
+    }
 }
 
 /// Separates prefixes from set names. A name needs a letter, so that a mistyped address is not taken for one.

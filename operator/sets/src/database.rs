@@ -34,6 +34,10 @@ pub struct Database {
 pub struct SelectionTooLarge;
 
 impl Database {
+    pub(crate) fn has_as_names(&self) -> bool {
+        self.origins.iter().any(|(origin, _)| origin.as_name.is_some())
+    }
+
     pub fn is_empty(&self) -> bool {
         self.origins.is_empty()
     }

@@ -18,6 +18,7 @@ mod origin;
 mod origin_table;
 mod role;
 mod table;
+mod unselected;
 
 use sluice_crds::MAX_FEED_BYTES;
 use sluice_policy::{Feed, ListFormat};
@@ -28,6 +29,7 @@ use crate::text::{to_utf8, with_line_feeds};
 use crate::unpack::unpack;
 pub use error::ListError;
 use lines::Line;
+pub(crate) use unselected::EVERY_ROW;
 
 /// The signatures of gzip inside gzip, zip, xz, zstd, bzip2 and 7z.
 const PACKED: [&[u8]; 6] =
@@ -123,12 +125,19 @@ fn read_any_form(
     }
     let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();
     let (is_ipset, is_delegation) = (ipset::is_command(&first), delegation::is_line(&first));
-    if first.starts_with(['{', '[']) {
-        json::read(text, columns, max_invalid_lines)
+    let is_json = first.starts_with(['{', '[']);
+    let warn_of_database = |mut list: AddressList| {
+        if unselected::is_database(text, is_json, columns, &list.addresses) {
+            list.warnings.push(EVERY_ROW.to_owned());
+        }
+        list
+    };
+    if is_json {
+        json::read(text, columns, max_invalid_lines).map(warn_of_database)
     } else if !is_ipset && !is_delegation && is_database {
         origin_table::read(text, columns, max_invalid_lines)
     } else if !is_ipset && !is_delegation {
-        table::read(text, columns, max_invalid_lines)
+        table::read(text, columns, max_invalid_lines).map(warn_of_database)
     } else if !columns.is_empty() {
         Err(ListError::NoColumns)
     } else if is_ipset {

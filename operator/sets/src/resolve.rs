@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use sluice_address_set::{AddressSet, MAX_PREFIXES};
 use sluice_crds::nearest;
-use sluice_policy::{ListRef, SetDefinition};
+use sluice_policy::{ListRef, SetDefinition, Unselected};
 
 use crate::address_list::{AddressList, ListState};
 use crate::contents::{Contents, Parts};
 use crate::database::SelectionTooLarge;
-use crate::list::ListError;
+use crate::list::{EVERY_ROW, ListError};
 use crate::selection::{Selection, describe_absent};
 
 /// What became of a set.
@@ -166,8 +166,17 @@ impl Work<'_> {
                 parts.selection.absent_from(&list)
             };
             absent.retain(|code| lacks.contains(code));
-            made.warnings.extend(list.warnings.iter().map(|warning| format!("{wanted}: {warning}")));
+            let warnings = list
+                .warnings
+                .iter()
+                .filter(|warning| *warning != EVERY_ROW || definition.unselected == Unselected::Omitted);
+            made.warnings.extend(warnings.map(|warning| format!("{wanted}: {warning}")));
             parts.lists.push(list);
+        }
+        if definition.unselected == Unselected::Empty && !definition.lists.is_empty() {
+            let warning = "spec.countries or spec.asns is empty, so the set takes every row of its lists: add a value, or \
+                           set spec.allRows if you mean all";
+            made.warnings.push(warning.to_owned());
         }
         if !absent.is_empty() {
             let fix = match definition.lists.is_empty() {

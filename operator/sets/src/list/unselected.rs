@@ -1,0 +1,65 @@
+//! Recognises a country or AS database that is read as a plain list. All of its rows together are most of the Internet.
+
+use std::collections::BTreeSet;
+
+use sluice_address_set::AddressSet;
+
+use super::origin_table;
+
+pub const EVERY_ROW: &str = "has networks of several countries or autonomous systems, and the set takes every row: choose \
+    some with spec.countries or spec.asns, or set spec.allRows if you mean all";
+
+/// A long text is judged by this many pieces, because it may be sorted by country.
+const PIECES: usize = 16;
+const PIECE_BYTES: usize = 4096;
+
+/// `addresses` are those of all rows. A list of mostly single addresses is a block list, whose countries are only remarks.
+pub fn is_database(text: &[u8], is_json: bool, columns: &[String], addresses: &AddressSet) -> bool {
+    let hosts = addresses.iter().filter(|net| net.prefix_len() == net.max_prefix_len()).count();
+    if 2 * hosts > addresses.len() {
+        return false;
+    }
+    if is_json { json_has_origins(text) } else { table_has_origins(text, columns) }
+}
+
+fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let is_short = text.len() <= PIECES * PIECE_BYTES;
+    let (size, step) =
+        if is_short { (PIECES * PIECE_BYTES, 1) } else { (PIECE_BYTES, text.len() / PIECE_BYTES / PIECES) };
+    text.chunks(size).step_by(step)
+}
+
+fn table_has_origins(text: &[u8], columns: &[String]) -> bool {
+    let mut sample = Vec::new();
+    for (index, piece) in pieces(text).enumerate() {
+        let lines = piece.split_inclusive(|byte| *byte == b'\n').skip(usize::from(index > 0));
+        sample.extend(lines.filter(|line| line.ends_with(b"\n") || piece.len() == text.len()).flatten());
+    }
+    let Ok(list) = origin_table::read(&sample, columns, u32::MAX) else { return false };
+    // A bare number beside a network is more often a count than an AS.
+    let mentions_systems = || {
+        let sample = String::from_utf8_lossy(&sample).to_lowercase();
+        sample
+            .split(|char: char| !char.is_ascii_alphabetic())
+            .any(|word| ["as", "asn", "autonomous"].contains(&word))
+    };
+    list.databases.iter().any(|database| {
+        database.countries.len() > 1
+            || database.asns.len() > 1 && (database.has_as_names() || mentions_systems())
+    })
+}
+
+/// Looks for one key of a country or an AS with two different values.
+fn json_has_origins(text: &[u8]) -> bool {
+    let mut pairs = BTreeSet::new();
+    for piece in pieces(text) {
+        let piece = String::from_utf8_lossy(piece).to_lowercase();
+        let mut words: Vec<&str> = piece.split(['"', ':', ',', '}']).map(str::trim).collect();
+        // The last word may be cut short.
+        words.pop();
+        words.retain(|word| !word.is_empty());
+        let found = words.windows(2).filter(|pair| pair[0].starts_with("country") || pair[0] == "asn");
+        pairs.extend(found.map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
+    }
+    pairs.iter().zip(pairs.iter().skip(1)).any(|(one, next)| one.0 == next.0)
+}
