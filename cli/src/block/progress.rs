@@ -81,16 +81,16 @@ pub async fn wait(
     };
     let slowest = policies
         .iter()
-        .min_by_key(|policy| (policy.programmed, policy.set.is_some()))
+        .min_by_key(|policy| (enforcing(policy), policy.set.is_some()))
         .context("no status")?;
-    if slowest.programmed == 0 {
+    if enforcing(slowest) == 0 {
         bail!("the change is saved, but no node enforces it: {}/{NAME}: {}", slowest.kind, slowest.message);
     }
-    if slowest.programmed < slowest.desired {
+    if enforcing(slowest) < slowest.desired {
         eprintln!("warning: {}/{NAME}: {}", slowest.kind, sluice_crds::printable(&slowest.message));
     }
     let reports = look_up(operator, addresses).await.context("the change is saved, but not confirmed")?;
-    Ok(Enforcement { programmed: slowest.programmed, desired: slowest.desired, reports })
+    Ok(Enforcement { programmed: enforcing(slowest), desired: slowest.desired, reports })
 }
 
 /// Returns the statuses of the set and the filter once the operator has committed the change. Removes the committed addresses from
@@ -110,6 +110,11 @@ async fn committed(
     }
     let policies = answer(operator.list_policies(ListRequest { name: NAME.to_owned() }).await)?.policies;
     Ok(Some(policies).filter(|policies| policies.len() >= 2))
+}
+
+/// A node counts even if one of its interfaces takes no filter. The caller names such interfaces.
+fn enforcing(policy: &PolicyStatus) -> u32 {
+    policy.programmed + policy.partly_programmed
 }
 
 fn has_settled(policy: &PolicyStatus) -> bool {

@@ -69,7 +69,10 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
 fn all_nodes_confirm(policies: &[PolicyStatus], nodes: &[NodeStatus]) -> bool {
     let can_block = |policy: &&PolicyStatus| policy.kind == Kind::XdpFilter.name() || policy.set.is_some();
     // A node without facts has never had an agent.
-    policies.iter().filter(can_block).all(|policy| policy.programmed >= policy.desired)
+    policies
+        .iter()
+        .filter(can_block)
+        .all(|policy| policy.programmed + policy.partly_programmed >= policy.desired)
         && nodes.iter().all(|node| node.connected || node.facts.is_none())
 }
 

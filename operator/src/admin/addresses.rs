@@ -55,7 +55,11 @@ fn with_nodes(status: &FleetStatus, visibility: &Visibility, rule: AddressRule) 
     let key = ObjectKey::new(rule.kind.parse().ok()?, "", &rule.policy);
     let (_, nodes) =
         status.objects.get(&key).filter(|(_, nodes)| nodes.desired > 0 && visibility.allows(&key))?;
-    Some(AddressRule { programmed: nodes.programmed, desired: nodes.desired, ..rule })
+    Some(AddressRule {
+        programmed: nodes.programmed + nodes.partly_programmed,
+        desired: nodes.desired,
+        ..rule
+    })
 }
 
 /// Describes one of the fleet's own addresses within `prefix`.

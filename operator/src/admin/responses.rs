@@ -110,6 +110,7 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
         desired: state.desired,
         programmed: state.programmed,
         rejected: state.rejected,
+        partly_programmed: state.partly_programmed,
         unreachable: state.unreachable,
         dropped_packets: state.dropped_packets,
         dropped_per_second: state.dropped_per_second,

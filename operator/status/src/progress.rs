@@ -29,6 +29,8 @@ pub struct NodeCounts {
     pub desired: u32,
     pub programmed: u32,
     pub rejected: u32,
+    /// The nodes among `rejected` that enforce this generation on some of its interfaces.
+    pub partly_programmed: u32,
     pub unreachable: u32,
     /// The reachable nodes that still enforce an expired filter. The next field counts unreachable ones by their last report.
     pub expired_but_active: u32,
@@ -201,6 +203,7 @@ impl NodeCounts {
         self.interfaces_desired += known.selected_interfaces.max(ready);
         if known.generation == input.generation && !node.is_unreachable(now) {
             self.interfaces_ready += ready;
+            self.partly_programmed += u32::from(ready > 0 && known.stage() == VerdictStage::Rejected);
         }
     }
 

@@ -103,3 +103,19 @@ fn an_allow_list_closes_ports_before_its_set_has_loaded() {
     server.wait_for_ports(STRANGER, &[22, 443]);
     assert!(!server.machine.run("status").succeeds().contains("SetNotLoaded"));
 }
+
+#[test]
+fn a_block_works_beside_a_vpn_and_names_its_interface() {
+    let mut server = Server::new();
+    server.ip("tuntap add tun0 mode tun; link set tun0 up; route add 0.0.0.0/1 dev tun0");
+    server.machine.start();
+    server.wait_for_output("nodes", "tun0");
+    let said = server.machine.run(&format!("block {STRANGER}"));
+    assert!(said.err.contains("does not cover the outward interfaces tun0"), "{said:?}");
+    assert!(said.succeeds().contains("is blocked on 1 of 1 nodes"));
+    server.wait_for_ports(STRANGER, &[22]);
+    let why = server.machine.run(&format!("why {STRANGER} -o json")).json();
+    assert_eq!([&why["verdict"], &why["uncoveredInterfaces"][0]], ["Blocked", "tun0"]);
+    server.machine.run(&format!("unblock {STRANGER}")).succeeds();
+    server.wait_for_ports(STRANGER, &PORTS);
+}

@@ -36,5 +36,5 @@ fn is_open(nic: &Nic, verdict: &PolicyVerdict) -> bool {
     let is_filtered =
         |name: &str| verdict.interfaces.iter().any(|one| one.name == name && !one.mode.is_empty());
     let has_filtered_parent = nic.details.as_ref().is_some_and(|details| is_filtered(&details.vlan_parent));
-    nic.up && is_outward && !is_filtered(&nic.name) && !has_filtered_parent
+    (nic.up || nic.default_route) && is_outward && !is_filtered(&nic.name) && !has_filtered_parent
 }
