@@ -28,6 +28,7 @@ pub use capture::*;
 pub use check::Check;
 pub use connection::Connection;
 pub use drops::{Drops, DropsOutput};
+pub use duration::MAX as MAX_DURATION;
 pub use import::{Import, ImportMetallb, ImportOutput};
 pub use live::{Top, Ui};
 pub use log_level::{LogLevel, Target};

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use sluice_crds::printable;
 use sluice_proto::v1::AddressReport;
 
-use crate::args::{Block, BlockChange, Blocked, Connection, Output};
+use crate::args::{Block, BlockChange, Blocked, Connection, MAX_DURATION, Output};
 use crate::connect::{Operator, connect};
 use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
 use crate::why::address::Verdict;
@@ -51,10 +51,15 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         };
         own::refuse_own(addresses, &reports, matches!(store, Store::Directory(_)))?;
     }
+    if args.time > Some(MAX_DURATION) {
+        eprintln!(
+            "warning: --for exceeds the limit, so the block lasts 3650d: omit --for to block without expiry"
+        );
+    }
     // Rounding up to a whole second never shortens the block.
     let expires = args
         .time
-        .map(|time| Timestamp::from_second((Timestamp::now() + time).as_second() + 1))
+        .map(|time| Timestamp::from_second((Timestamp::now() + time.min(MAX_DURATION)).as_second() + 1))
         .transpose()?;
     let outcome = list::block(&store, addresses, expires, args.reason.as_deref()).await?;
     let replaced = outcome.replaced(Timestamp::now());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use ipnet::IpNet;
 
-use super::duration::{duration, positive_duration};
+use super::duration::{block_duration, duration};
 use super::output::Output;
 
 /// The limit of an entry's comment in the API.
@@ -31,8 +31,8 @@ pub struct Block {
     pub addresses: Vec<IpNet>,
     #[command(flatten)]
     pub change: BlockChange,
-    /// Unblock after this time, such as 10m, 1h or 7d [default: never]
-    #[arg(long = "for", value_name = "TIME", value_parser = positive_duration)]
+    /// Unblock after this time, such as 10m, 1h or 7d, and at most after 3650d [default: never]
+    #[arg(long = "for", value_name = "TIME", value_parser = block_duration)]
     pub time: Option<Duration>,
     /// A note on the block. An address can have one block for each reason; without a reason, all its blocks are replaced
     #[arg(long, value_parser = reason)]

@@ -5,10 +5,23 @@ use std::time::Duration;
 use jiff::{Span, SpanRelativeTo};
 
 /// Ten years. A longer time could overflow a clock.
-const MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+pub const MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
 
 /// Accepts Go's syntax, as in `1h30m`, and days and weeks.
 pub fn duration(text: &str) -> Result<Duration, String> {
+    Some(unlimited(text)?)
+        .filter(|time| *time <= MAX)
+        .ok_or_else(|| format!("`{text}` is too long: write at most 3650d"))
+}
+
+/// Accepts a time of any length, also in years. The caller shortens it to [`MAX`], because an error would leave the address unblocked.
+pub fn block_duration(text: &str) -> Result<Duration, String> {
+    let years = text.strip_suffix('y').and_then(|number| number.parse::<u64>().ok());
+    let in_days = years.map(|years| format!("{}d", years.saturating_mul(365)));
+    positive(text, unlimited(in_days.as_deref().unwrap_or(text))?)
+}
+
+fn unlimited(text: &str) -> Result<Duration, String> {
     let signed = text
         .parse::<jiff::SignedDuration>()
         .ok()
@@ -19,19 +32,17 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let is_number_with_unit = text
         .strip_suffix(['s', 'm', 'h', 'd', 'w'])
         .is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()));
-    match parsed {
-        Some(duration) if duration <= MAX => Ok(duration),
-        None if !is_number_with_unit => {
-            Err(format!("`{text}` is not a duration: write 60s, 2m, 1h30m or 7d"))
-        }
-        _ => Err(format!("`{text}` is too long: write at most 3650d")),
-    }
+    parsed
+        .or(is_number_with_unit.then_some(Duration::MAX))
+        .ok_or_else(|| format!("`{text}` is not a duration: write 60s, 2m, 1h30m or 7d"))
 }
 
 pub fn positive_duration(text: &str) -> Result<Duration, String> {
-    Some(duration(text)?)
-        .filter(|time| !time.is_zero())
-        .ok_or_else(|| format!("`{text}` is too short: write 1s or more"))
+    positive(text, duration(text)?)
+}
+
+fn positive(text: &str, time: Duration) -> Result<Duration, String> {
+    if time.is_zero() { Err(format!("`{text}` is too short: write 1s or more")) } else { Ok(time) }
 }
 
 /// Accepts a duration from one minute to one day. A bare number counts minutes.

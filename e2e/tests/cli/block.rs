@@ -162,3 +162,14 @@ fn outdated_and_missing_counts_are_not_shown_as_current() {
     );
     assert!(scene.run("get counters").err.contains("edge-1: its agent is not connected"));
 }
+
+#[test]
+fn a_block_longer_than_the_limit_lasts_as_long_as_the_limit() {
+    let scene = Scene::start("slby");
+    for time in ["3124202400s", "99y", "99999999999999999999h"] {
+        let said = scene.run(&format!("block {CLIENT} --for {time}"));
+        assert!(said.code == 0 && said.err.contains("lasts 3650d"), "{said:?}");
+        let left = scene.blocked()[0]["secondsLeft"].as_i64().unwrap();
+        assert!(left.abs_diff(3650 * 24 * 3600) < 100 && !scene.connects(WEB), "{time}: {left}");
+    }
+}
