@@ -23,7 +23,7 @@ mod why;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock, prefix as parse_block_address};
+pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
 pub use capture::*;
 pub use check::Check;
 pub use connection::Connection;

@@ -37,7 +37,7 @@ use store::Store;
 pub use unblock::unblock;
 
 pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<ExitCode> {
-    let named = input::addresses(&args.addresses, &args.change.files)?;
+    let named = input::addresses(&args.addresses, &args.change.files, &args.change.columns, args.force)?;
     let (change, addresses) = (&args.change, &named[..]);
     let store = Store::open(connection, &change.place).await?;
     let mut operator = connect(connection).await;

@@ -65,7 +65,14 @@ pub fn plain_list(bytes: &[u8]) -> bool {
     for column in ["ip", "2"] {
         _ = sluice_sets::read_columns(bytes, &[column.to_owned()]);
     }
-    sluice_sets::read_list(bytes, ListFormat::Plain).is_ok()
+    let list = sluice_sets::read_list(bytes, ListFormat::Plain);
+    if let (Ok(list), Ok(unmerged)) = (&list, sluice_sets::read_unmerged(bytes, &[], 1 << 20)) {
+        assert!(
+            !list.databases.is_empty()
+                || list.addresses == sluice_address_set::AddressSet::collect(unmerged.prefixes)
+        );
+    }
+    list.is_ok()
 }
 
 /// Reads an MMDB file or a table with countries, and selects from it.

@@ -37,7 +37,7 @@ pub struct Block {
     /// A note on the block. An address can have one block for each reason; without a reason, all its blocks are replaced
     #[arg(long, value_parser = reason)]
     pub reason: Option<String>,
-    /// Block even the cluster's own addresses, or a whole network while the operator cannot check it
+    /// Block even the cluster's own addresses, a list that looks too wide, or a whole network while the operator cannot check it
     #[arg(long)]
     pub force: bool,
 }
@@ -73,9 +73,12 @@ pub struct Blocked {
 
 #[derive(Clone, Debug, Args)]
 pub struct BlockChange {
-    /// Read addresses from this file, one per line, or from standard input for -
+    /// Read addresses from this list, in any format of an address set, or from standard input for -
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub files: Vec<PathBuf>,
+    /// The columns or JSON keys of the lists that hold the addresses, by name or by number from 1
+    #[arg(long, value_name = "COLUMN", value_delimiter = ',', requires = "files")]
+    pub columns: Vec<String>,
     /// Wait this long for the nodes; 0s returns as soon as the change is saved
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     pub timeout: Duration,

@@ -2,25 +2,39 @@
 
 use std::collections::HashSet;
 use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use ipnet::IpNet;
-use sluice_crds::printable;
-use sluice_source::directory::read_limited;
+use sluice_sets::{UnmergedList, read_unmerged};
 
 use super::parts::MAX_BLOCKS;
-use crate::args::parse_block_address;
+
+/// Leaves room for a full block list with several columns.
+const MAX_BYTES: u64 = 32 << 20;
 
 /// Returns each address once, in the order of its first appearance.
 ///
 /// # Errors
 /// A file is unreadable or has an invalid line, or the files leave the command with no address or too many.
-pub fn addresses(named: &[IpNet], files: &[PathBuf]) -> anyhow::Result<Vec<IpNet>> {
+pub fn addresses(
+    named: &[IpNet],
+    files: &[PathBuf],
+    columns: &[String],
+    allows_wide: bool,
+) -> anyhow::Result<Vec<IpNet>> {
     let mut all = named.to_vec();
     for path in files {
         let name = if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
-        all.extend(read(path).with_context(|| format!("cannot read the addresses of {name}"))?);
+        let list = read(path, columns).with_context(|| format!("cannot read the addresses of {name}"))?;
+        if let Some(doubt) = &list.too_wide {
+            ensure!(allows_wide, "{name}: {doubt}; nothing was blocked: add --force if you mean it");
+        }
+        for warning in list.warnings.iter().chain(&list.too_wide) {
+            eprintln!("warning: {name}: {}", with_flags(warning));
+        }
+        all.extend(list.prefixes);
     }
     let mut seen = HashSet::new();
     all.retain(|prefix| seen.insert(*prefix));
@@ -40,22 +54,22 @@ fn is_stdin(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
-fn read(path: &Path) -> anyhow::Result<Vec<IpNet>> {
-    let text = if is_stdin(path) { read_limited(std::io::stdin()) } else { read_limited(File::open(path)?) };
-    parse(&text.map_err(|error| anyhow!("{error}"))?)
+fn read(path: &Path, columns: &[String]) -> anyhow::Result<UnmergedList> {
+    let input: Box<dyn Read> =
+        if is_stdin(path) { Box::new(std::io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut bytes = Vec::new();
+    input.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    ensure!(
+        bytes.len() as u64 <= MAX_BYTES,
+        "the input has more than the {} MiB allowed: split it",
+        MAX_BYTES >> 20
+    );
+    read_unmerged(&bytes, columns, MAX_BYTES).map_err(|error| anyhow!(with_flags(&error)))
 }
 
-/// A comment starts with `#` or `;`.
-fn parse(text: &str) -> anyhow::Result<Vec<IpNet>> {
-    let mut found = Vec::new();
-    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let address = line.split(['#', ';']).next().unwrap_or_default().trim();
-        if !address.is_empty() {
-            let prefix = parse_block_address(address);
-            found.push(prefix.map_err(|error| anyhow!("line {}: {}", index + 1, printable(&error)))?);
-        }
-    }
-    Ok(found)
+/// The reader's advice names the field of an address set.
+fn with_flags(message: &str) -> String {
+    message.replace("spec.columns", "--columns")
 }
 
 #[cfg(test)]
@@ -66,7 +80,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("list.txt");
         std::fs::write(&path, text).unwrap();
-        let found = addresses(named, &[path]).map_err(|error| format!("{error:#}"))?;
+        let found = addresses(named, &[path], &[], false).map_err(|error| format!("{error:#}"))?;
         Ok(found.iter().map(IpNet::to_string).collect())
     }
 
@@ -78,12 +92,33 @@ mod tests {
     }
 
     #[test]
+    fn the_forms_of_address_sets_are_read_without_merging() {
+        for (text, expected) in [
+            ("create bad hash:net family inet\nadd bad 198.18.0.0/24\n", "198.18.0.0/24"),
+            ("198.18.0.0-198.18.0.255\n", "198.18.0.0/24"),
+            ("198.18.0.0;198.18.0.255\n", "198.18.0.0/24"),
+            ("198.18.0.0/24\t7\n", "198.18.0.0/24"),
+            ("network,reason\n198.18.0.0/24,scans\n", "198.18.0.0/24"),
+            (r#"[["198.18.0.0", "198.18.0.255"]]"#, "198.18.0.0/24"),
+            ("198.19.0.1 # first\r198.18.0.0/24\r", "198.19.0.1/32 198.18.0.0/24"),
+            ("192.0.2.7\n192.0.2.8 192.0.2.9\n", "192.0.2.7/32 192.0.2.8/31"),
+            ("192.0.2.8\n192.0.2.9\n192.0.2.0/24", "192.0.2.8/32 192.0.2.9/32 192.0.2.0/24"),
+        ] {
+            assert_eq!(with_file(&[], text).unwrap().join(" "), expected, "{text:?}");
+        }
+    }
+
+    #[test]
     fn an_invalid_empty_or_overlong_list_is_refused() {
         let long: String = (0..=MAX_BLOCKS)
             .map(|host| format!("2001:db8::{:x}:{:x}\n", host >> 16, host & 0xffff))
             .collect();
         for (text, words) in [
-            ("192.0.2.7\n192.0.2.8 192.0.2.9\n", "list.txt: line 2: "),
+            ("192.0.2.7\n192.0.2.8 192.0.2.90\n", "list.txt: line 2: "),
+            ("198.18.0.0;24\n", "line 1: "),
+            ("host,attacker\n203.0.113.1,192.0.2.7\n", "--columns"),
+            ("198.51.100.7/2\n", "--force"),
+            ("192.0.2.0/24,NL\n198.18.0.0/24,GB\n", "--force"),
             ("# none\n", "has no address"),
             (long.as_str(), "has 100001 addresses"),
         ] {

@@ -20,7 +20,7 @@ use crate::why::address::Verdict;
 
 pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<ExitCode> {
     let (change, reason, now) = (&args.change, args.reason.as_deref(), Timestamp::now());
-    let named = input::addresses(&args.addresses, &change.files)?;
+    let named = input::addresses(&args.addresses, &change.files, &change.columns, true)?;
     let store = Store::open(connection, &change.place).await?;
     let edit = |bans: &[Option<Ban>]| {
         if args.all {

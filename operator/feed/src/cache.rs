@@ -80,7 +80,7 @@ impl FromIterator<(String, FeedState)> for FeedCache {
 pub fn read_kept(kept: CachedFeed, addresses: AddressSet) -> FeedState {
     let CachedFeed { entries, normalised, skipped, warnings, absent, fetched, validators, set: _ } = kept;
     let list =
-        AddressList { addresses, entries, normalised, skipped, warnings, absent, databases: Vec::new() };
+        AddressList { addresses, entries, normalised, skipped, warnings, absent, ..AddressList::default() };
     FeedState {
         state: ListState { good: Some(Arc::new(list)), fault: None, fetched },
         validators,

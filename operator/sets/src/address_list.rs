@@ -11,6 +11,8 @@ use crate::selection::Selection;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressList {
     pub addresses: AddressSet,
+    /// The prefixes as they were listed. Only [`crate::read_unmerged`] collects them.
+    pub unmerged: Vec<ipnet::IpNet>,
     /// The number of addresses, prefixes and ranges that were listed.
     pub entries: u64,
     /// The number of prefixes that had host bits set, which were cleared.
@@ -44,7 +46,7 @@ impl AddressList {
             skipped: lists.clone().map(|list| list.skipped).sum(),
             warnings: lists.clone().flat_map(|list| list.warnings.clone()).collect(),
             databases: lists.flat_map(|list| list.databases.clone()).collect(),
-            absent: Vec::new(),
+            ..AddressList::default()
         }
     }
 

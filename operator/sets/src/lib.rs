@@ -19,7 +19,10 @@ pub use address_list::{AddressList, ListState};
 pub use contents::Contents;
 pub use database::{Database, MAX_DATABASE_ORIGINS, MAX_DATABASE_RANGES, SelectionTooLarge, origin_of};
 pub use guard::check_reading;
-pub use list::{ListError, read_columns, read_complete_list, read_database, read_download, read_list};
+pub use list::{
+    ListError, UnmergedList, read_columns, read_complete_list, read_database, read_download, read_list,
+    read_unmerged,
+};
 pub use resolve::{Resolution, Unresolved, resolve};
 pub use selection::Selection;
 pub use text::{is_blank, to_utf8};

@@ -18,6 +18,7 @@ mod origin;
 mod origin_table;
 mod role;
 mod table;
+mod unmerged;
 mod unselected;
 
 use sluice_crds::MAX_FEED_BYTES;
@@ -27,8 +28,10 @@ use crate::address_list::AddressList;
 use crate::selection::Selection;
 use crate::text::{to_utf8, with_line_feeds};
 use crate::unpack::unpack;
+use collector::Collector;
 pub use error::ListError;
 use lines::Line;
+pub use unmerged::{UnmergedList, read_unmerged};
 pub(crate) use unselected::EVERY_ROW;
 
 /// The signatures of gzip inside gzip, zip, xz, zstd, bzip2 and 7z.
@@ -43,6 +46,7 @@ struct Options<'a> {
     max_invalid_lines: u32,
     /// A table is read with its countries and AS numbers. Otherwise they are remarks, as in many block lists.
     is_database: bool,
+    keeps_unmerged: bool,
 }
 
 /// Reads a list that may have been cut short.
@@ -80,7 +84,7 @@ pub fn read_complete_list(bytes: &[u8], columns: &[String]) -> Result<AddressLis
 /// # Errors
 /// Those of [`read_columns`], or the list has neither countries nor AS numbers.
 pub fn read_database(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
-    let options = Options { columns, max_invalid_lines: 0, is_database: true };
+    let options = Options { columns, is_database: true, ..Options::default() };
     read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, options)
 }
 
@@ -93,7 +97,12 @@ pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
     // A download from Spamhaus must have its closing line, whichever format the feed declares.
     let format = if json::is_spamhaus(bytes) { ListFormat::SpamhausJson } else { feed.format };
     let (selection, max_invalid_lines) = (Selection::from(feed), feed.max_invalid_lines.unwrap_or(0));
-    let options = Options { columns: &feed.columns, max_invalid_lines, is_database: !selection.is_empty() };
+    let options = Options {
+        columns: &feed.columns,
+        max_invalid_lines,
+        is_database: !selection.is_empty(),
+        keeps_unmerged: false,
+    };
     let list = read(bytes, format, options).map_err(|error| error.to_string())?;
     selection.check(&list).map_err(|error| error.to_string())?;
     list.select(&selection).map_err(|error| error.to_string())
@@ -115,7 +124,7 @@ fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<AddressLis
 
 fn read_any_form(
     text: &[u8],
-    Options { columns, max_invalid_lines, is_database }: Options,
+    Options { columns, max_invalid_lines, is_database, keeps_unmerged }: Options,
 ) -> Result<AddressList, ListError> {
     if PACKED.iter().any(|signature| text.starts_with(signature)) {
         return Err(ListError::Compressed);
@@ -125,6 +134,7 @@ fn read_any_form(
     }
     let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();
     let (is_ipset, is_delegation) = (ipset::is_command(&first), delegation::is_line(&first));
+    let collector = Collector::skipping(max_invalid_lines).keeping_unmerged(keeps_unmerged);
     let is_json = first.starts_with(['{', '[']);
     let warn_of_database = |mut list: AddressList| {
         if unselected::is_database(text, is_json, columns, &list.addresses) {
@@ -133,15 +143,15 @@ fn read_any_form(
         list
     };
     if is_json {
-        json::read(text, columns, max_invalid_lines).map(warn_of_database)
+        json::read(text, columns, collector).map(warn_of_database)
     } else if !is_ipset && !is_delegation && is_database {
         origin_table::read(text, columns, max_invalid_lines)
     } else if !is_ipset && !is_delegation {
-        table::read(text, columns, max_invalid_lines).map(warn_of_database)
+        table::read(text, columns, collector).map(warn_of_database)
     } else if !columns.is_empty() {
         Err(ListError::NoColumns)
     } else if is_ipset {
-        ipset::read(text, max_invalid_lines)
+        ipset::read(text, collector)
     } else {
         delegation::read(text)
     }

@@ -6,10 +6,14 @@ use sluice_address_set::{AddressSet, MAX_PREFIXES};
 use super::ends::{Ends, Field};
 use super::entry::Entry;
 use super::error::ListError;
+use super::unmerged::Unmerged;
 use crate::address_list::AddressList;
 
 /// Limits memory use: one short line with an IPv6 range can stand for 254 prefixes.
 const MAX_PREFIXES_OF_RANGES: usize = 2 * MAX_PREFIXES;
+
+/// Ends the warning about a prefix that is probably much wider than intended.
+pub const CHECK_LENGTH: &str = "check the prefix length";
 
 #[derive(Default)]
 pub struct Collector {
@@ -24,6 +28,7 @@ pub struct Collector {
     mapped: Occurrences,
     too_wide: Occurrences,
     ends: Ends,
+    unmerged: Option<Unmerged>,
 }
 
 /// Counts one kind of doubtful input, and describes its first occurrence.
@@ -49,6 +54,11 @@ impl Occurrences {
 impl Collector {
     pub fn skipping(max_invalid_lines: u32) -> Collector {
         Collector { max_invalid_lines, ..Collector::default() }
+    }
+
+    /// Chooses whether the list gets [`AddressList::unmerged`].
+    pub fn keeping_unmerged(self, keeps: bool) -> Collector {
+        Collector { unmerged: keeps.then(Unmerged::default), ..self }
     }
 
     /// Returns the number of entries so far, including the skipped ones.
@@ -84,6 +94,7 @@ impl Collector {
     /// Adds the whole of an entry that has been counted already.
     fn widen(&mut self, whole: Entry) {
         let entries = self.entries;
+        self.unmerged.iter_mut().for_each(|unmerged| unmerged.remove_ends(whole));
         self.add(whole);
         self.entries = entries;
     }
@@ -95,7 +106,7 @@ impl Collector {
             // Such a length has probably lost a digit, as /2 for /24 or /12 for /128.
             let shortest = if net.addr().is_ipv4() { 8 } else { 16 };
             if net.prefix_len() < shortest {
-                self.too_wide.add(|| format!("{net} covers all of {}: check the prefix length", net.trunc()));
+                self.too_wide.add(|| format!("{net} covers all of {}: {CHECK_LENGTH}", net.trunc()));
             }
         }
         self.push(net);
@@ -120,6 +131,7 @@ impl Collector {
     /// A dual-stack server logs IPv4 clients as `::ffff:192.0.2.7`, so such an address counts as IPv4. Mapped prefixes stay IPv6:
     /// lists of IPv6 bogons contain them, and `::ffff:0:0/96` must not block all of IPv4.
     fn push(&mut self, net: IpNet) {
+        self.unmerged.iter_mut().for_each(|unmerged| unmerged.push(net));
         match net {
             IpNet::V4(net) => self.v4.push(net),
             IpNet::V6(net) => match (net.addr().to_ipv4_mapped(), net.prefix_len()) {
@@ -145,6 +157,7 @@ impl Collector {
         Ok(AddressList {
             addresses: AddressSet::of_families(self.v4, self.v6),
             entries: self.entries,
+            unmerged: self.unmerged.map(Unmerged::finish).unwrap_or_default(),
             normalised: self.normalised,
             skipped: self.skipped.count,
             warnings: [self.skipped, self.unread, self.mapped, self.too_wide]

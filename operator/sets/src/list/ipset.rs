@@ -13,8 +13,7 @@ pub fn is_command(line: &str) -> bool {
         && line.contains(' ')
 }
 
-pub fn read(text: &[u8], max_invalid_lines: u32) -> Result<AddressList, ListError> {
-    let mut collector = Collector::skipping(max_invalid_lines);
+pub fn read(text: &[u8], mut collector: Collector) -> Result<AddressList, ListError> {
     // An ipset holds one family, so a list may consist of one set for IPv4 and one for IPv6.
     let mut set_names: [Option<String>; 2] = [None, None];
     // The members of a set with a netmask are networks, written without their length.

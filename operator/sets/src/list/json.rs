@@ -9,6 +9,7 @@ mod visitor;
 use serde::de::DeserializeSeed;
 use serde_json::error::Category;
 
+use super::collector::Collector;
 use super::error::ListError;
 use super::lines;
 use crate::address_list::AddressList;
@@ -16,13 +17,13 @@ use records::Records;
 use visitor::Entries;
 
 /// `keys` are the keys that the user has chosen, if any.
-pub fn read(text: &[u8], keys: &[String], max_invalid_lines: u32) -> Result<AddressList, ListError> {
-    parse(text, Records::new(keys, max_invalid_lines))?.finish()
+pub fn read(text: &[u8], keys: &[String], collector: Collector) -> Result<AddressList, ListError> {
+    parse(text, Records::new(keys, collector))?.finish()
 }
 
 /// Also requires the closing line with which Spamhaus ends its lists.
 pub fn read_spamhaus(text: &[u8], max_invalid_lines: u32) -> Result<AddressList, ListError> {
-    let records = parse(text, Records::new(&[], max_invalid_lines))?;
+    let records = parse(text, Records::new(&[], Collector::skipping(max_invalid_lines)))?;
     if !records.is_closed() {
         return Err(ListError::NoClosingLine);
     }

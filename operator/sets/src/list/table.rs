@@ -17,8 +17,8 @@ pub const MAX_PREAMBLE: usize = 6;
 pub const OPEN_QUOTE: &str = "has an open quote: close it";
 
 /// `names` are the columns that the user has chosen, if any.
-pub fn read(text: &[u8], names: &[String], max_invalid_lines: u32) -> Result<AddressList, ListError> {
-    let mut table = Table { collector: Collector::skipping(max_invalid_lines), names, ..Table::default() };
+pub fn read(text: &[u8], names: &[String], collector: Collector) -> Result<AddressList, ListError> {
+    let mut table = Table { collector, names, ..Table::default() };
     for (number, bytes) in lines::numbered(text) {
         let is_among_entries =
             table.column == Some(0) && table.preamble.is_empty() && table.unfinished.is_none();

@@ -37,10 +37,10 @@ pub struct Records {
 }
 
 impl Records {
-    pub fn new(keys: &[String], max_invalid_lines: u32) -> Records {
+    pub fn new(keys: &[String], collector: Collector) -> Records {
         let missing: BTreeMap<_, _> = keys.iter().map(|key| (normalize(key), key.clone())).collect();
         let chosen = missing.keys().cloned().collect();
-        Records { collector: Collector::skipping(max_invalid_lines), chosen, missing, ..Records::default() }
+        Records { collector, chosen, missing, ..Records::default() }
     }
 
     pub fn is_closed(&self) -> bool {
