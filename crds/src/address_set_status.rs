@@ -49,7 +49,7 @@ pub struct XdpAddressSetStatus {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct FeedStatus {
-    /// The feed's URL in spec.
+    /// The feed's URL in spec, without the values of its query. URLs that are then equal end with # and the feed's index.
     #[schemars(length(max = 1024))]
     pub url: String,
     /// Entries in the last valid download.

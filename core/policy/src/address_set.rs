@@ -6,6 +6,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::redact::redact_url;
 use crate::selection::ObjectRef;
 
 /// The union of the entries, lists and other sets, minus the exceptions.
@@ -178,7 +179,7 @@ impl fmt::Display for ListRef {
                 write!(f, "ConfigMap {namespace}/{name} key {key}")
             }
             ListRef::File(path) => f.write_str(path),
-            ListRef::Feed(feed) => f.write_str(&feed.url),
+            ListRef::Feed(feed) => f.write_str(&redact_url(&feed.url)),
             ListRef::Columns { list, .. } | ListRef::Database(list) => list.fmt(f),
         }
     }

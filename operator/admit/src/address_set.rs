@@ -10,7 +10,9 @@ use sluice_crds::{
     MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
     MAX_SET_FILES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
 };
-use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry, Unselected};
+use sluice_policy::{
+    Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry, Unselected, redact_url,
+};
 
 use crate::addresses::prefix;
 use crate::duration::duration;
@@ -134,7 +136,7 @@ fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut 
         if !seen.insert(text) {
             validator.reject(
                 format!("{path}[{index}]"),
-                format!("\"{text}\" is a duplicate: remove one of the two"),
+                format!("\"{}\" is a duplicate: remove one of the two", redact_url(text)),
             );
         }
     }
@@ -226,6 +228,7 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
 fn check_url(found: &FeedUrl, path: &str, validator: &mut Validator) {
     let text = found.as_str();
     let message = || {
+        let text = redact_url(text);
         format!("\"{text}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt")
     };
     let Ok(url) = url::Url::parse(text) else { return validator.reject(path, message()) };

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use sluice_policy::redact_url;
 use url::Url;
 
 pub const MAX_REDIRECTS: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    #[error("\"{0}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt")]
+    #[error("\"{}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt", redact_url(.0))]
     Url(String),
     #[error("{host} cannot be resolved: {source}")]
     Resolve { host: String, source: std::io::Error },
@@ -42,7 +43,7 @@ pub enum FetchError {
     Redirects,
     #[error("the server sent a redirect with a missing or invalid Location header")]
     NoLocation,
-    #[error("the server redirects from https to {0}, which is insecure")]
+    #[error("the server redirects from https to {}, which is insecure", redact_url(.0.as_str()))]
     Downgrade(Url),
     #[error("has more than {limit} bytes: raise maxBytes if that is right")]
     TooLarge { limit: u64 },

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sluice_policy::Feed;
+use sluice_policy::{Feed, redact_url};
 use sluice_sets::{AddressList, ListState, Selection, check_reading, read_download};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -127,7 +127,11 @@ impl Follower {
             return;
         }
         if let Some(fault) = &known.state.fault {
-            tracing::warn!(url = feed.url, fault, "feed update failed; keeping its last valid version");
+            tracing::warn!(
+                url = redact_url(&feed.url),
+                fault,
+                "feed update failed; keeping its last valid version"
+            );
         }
         sender.send_modify(|all| {
             Arc::make_mut(all).insert(feed, known);

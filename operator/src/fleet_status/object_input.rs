@@ -272,7 +272,7 @@ fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
     let entries = state.good.as_ref().map(|good| good.entries);
     let skipped_lines = state.good.map(|good| good.skipped).filter(|lines| *lines > 0);
     Some(FeedInfo {
-        url: feed.url.clone(),
+        url: list.to_string(),
         entries,
         skipped_lines,
         fetched: state.fetched,

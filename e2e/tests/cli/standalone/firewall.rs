@@ -119,3 +119,20 @@ fn a_block_works_beside_a_vpn_and_names_its_interface() {
     server.machine.run(&format!("unblock {STRANGER}")).succeeds();
     server.wait_for_ports(STRANGER, &PORTS);
 }
+
+#[test]
+fn a_key_in_a_feeds_url_appears_in_no_status_or_log() {
+    let mut server = Server::new();
+    let feed = |edition| format!("{{url: 'http://127.0.0.1:8000/geo?edition={edition}&token=EXAMPLEKEY'}}");
+    server.write("fleet.yaml", "feedTargets: [{prefix: 127.0.0.1, ports: [8000]}]");
+    server.apply("XdpAddressSet", "geo", &format!("feeds: [{}, {}]", feed(1), feed(2)));
+    server.apply("XdpAddressSet", "twice", &format!("feeds: [{0}, {0}]", feed(1)));
+    server.apply("XdpAddressSet", "typo", "feeds: [{url: 'htp://me:EXAMPLEKEY@127.0.0.1/?EXAMPLEKEY'}]");
+    server.machine.start();
+    let status = server.wait_for_output("status", "cannot connect");
+    let files = || server.machine.shell("find /var/lib -name 'xdpaddressset-*.yaml' -exec cat {} +");
+    server.machine.until("distinct URLs in the status", |_| files().contains("token=***#1"));
+    for text in [status, files(), server.machine.log()] {
+        assert!(text.contains("token=***") && !text.contains("EXAMPLEKEY"), "{text}");
+    }
+}

@@ -25,8 +25,23 @@ pub fn set_status(
         nodes: Some(node_summary(state)),
         last_fetch: info.last_fetch().and_then(timestamp),
         error: refused.or_else(|| info.error()).map(short),
-        feeds: info.feeds.iter().cloned().map(feed_status).collect(),
+        feeds: feed_statuses(&info.feeds),
     }
+}
+
+/// The API server requires distinct URLs, but redacted ones can be equal. Those get their position as a suffix.
+fn feed_statuses(feeds: &[FeedInfo]) -> Vec<FeedStatus> {
+    // Redaction can lengthen a URL beyond the API's limit.
+    let shorten = |feed: &FeedInfo| feed.url.chars().take(1000).collect::<String>();
+    let status = |(index, feed): (usize, &FeedInfo)| {
+        let url = shorten(feed);
+        let is_repeated = feeds.iter().filter(|other| shorten(other) == url).count() > 1;
+        feed_status(FeedInfo {
+            url: if is_repeated { format!("{url}#{index}") } else { url },
+            ..feed.clone()
+        })
+    };
+    feeds.iter().enumerate().map(status).collect()
 }
 
 fn feed_status(feed: FeedInfo) -> FeedStatus {
