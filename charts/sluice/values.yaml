@@ -71,6 +71,8 @@ fleet:
   # - {prefix: 10.1.0.0/16, ports: [443]}      (without ports: all ports)
   # - {host: lists.example.com}                (a host name that a proxy resolves)
   feedTargets: []
+  # Secrets of feeds. Set the variable from a Secret in operator.extraEnv.
+  # feedCredentials: [{url: "https://download.maxmind.com/", username: "123456", secretFromEnv: MAXMIND_KEY}]
   # Prefixes that a filter's allowCluster passes in addition to the nodes, their spec.podCIDRs and the API server.
   # List the pod network here if the CNI assigns addresses from pools of its own, as Calico and Cilium do by default.
   # clusterNetworks: [10.244.0.0/16]

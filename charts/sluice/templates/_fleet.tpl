@@ -26,6 +26,9 @@ The rules follow operator/admit/src/fleet.rs and must never be stricter. With --
       {{- fail (printf "fleet.feedTargets[%d].host: %q is not a host name: write a lower-case name such as feeds.example, or use prefix" $i .host) }}
     {{- end }}
   {{- end }}
+  {{- range $i, $credential := .feedCredentials }}
+    {{- include "sluice.fleet.url" (dict "field" (printf "fleet.feedCredentials[%d].url" $i) "text" .url) }}
+  {{- end }}
   {{- range $field, $prefixes := dict "clusterNetworks" .clusterNetworks "sflow.senders" (.sflow).senders }}
     {{- range $i, $text := $prefixes }}
       {{- include "sluice.fleet.prefix" (dict "field" (printf "fleet.%s[%d]" $field $i) "text" $text "lenient" true "syntaxOnly" true) }}

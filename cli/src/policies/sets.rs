@@ -74,7 +74,7 @@ impl SetFiles {
     }
 
     fn fetch(&self, fleet: &Fleet) -> anyhow::Result<BTreeMap<Feed, ListState>> {
-        let targets = Targets { allowed: fleet.feed_targets.clone(), ..Targets::default() };
+        let targets = Targets::new(fleet, Default::default());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let fetcher = Fetcher::default();
         let lists = self.definitions.values().flat_map(|definition| &definition.lists);

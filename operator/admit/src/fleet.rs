@@ -1,7 +1,7 @@
 //! The fleet configuration: a mistake here would shut nodes off or leave balancers without addresses.
 
 use sluice_crds::Kind;
-use sluice_plan::{AddressPool, Failsafe, FailsafeEntry, FeedTarget, Fleet};
+use sluice_plan::{AddressPool, Failsafe, FailsafeEntry, FeedCredential, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
 use crate::addresses::prefix;
@@ -31,6 +31,9 @@ pub fn admit_fleet(mut found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     }
     for (index, target) in found.feed_targets.iter().enumerate() {
         check_feed_target(target, &format!("feedTargets[{index}]"), &mut validator);
+    }
+    for (index, credential) in found.feed_credentials.iter().enumerate() {
+        check_feed_credential(credential, &format!("feedCredentials[{index}]"), &mut validator);
     }
     for (index, object) in found.deletion_guard.confirmed.iter().enumerate() {
         let parts: Vec<_> = object.split('/').collect();
@@ -90,6 +93,34 @@ fn check_feed_target(found: &FeedTarget, path: &str, validator: &mut Validator) 
         !ports.contains(&0),
         &format!("{path}.ports"),
         "0 is not a valid port: write 1 to 65535",
+    );
+}
+
+/// The messages quote no value, because a user may have written the secret itself.
+fn check_feed_credential(found: &FeedCredential, path: &str, validator: &mut Validator) {
+    let FeedCredential { url, secret_from_env, secret_from_file, username, header, placeholder } = found;
+    let is_http = url::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+    let message =
+        "is not an HTTP or HTTPS URL without a user or a query: write one such as https://feeds.example/";
+    validator.require(is_http && !url.contains(['@', '?', '#']), &format!("{path}.url"), message);
+    let message = "write exactly one of secretFromEnv and secretFromFile";
+    validator.require(secret_from_env.is_some() != secret_from_file.is_some(), path, message);
+    let forms = [username, header, placeholder].into_iter().flatten().count();
+    validator.require(forms <= 1, path, "write at most one of username, header and placeholder");
+    let is_word = |text: &String| {
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    for (field, value) in
+        [("secretFromEnv", secret_from_env), ("header", header), ("placeholder", placeholder)]
+    {
+        let message = "is not a name: write letters, digits, - and _";
+        validator.require(value.as_ref().is_none_or(is_word), &format!("{path}.{field}"), message);
+    }
+    let has_colon = username.as_ref().is_some_and(|name| name.contains(':'));
+    validator.require(
+        !has_colon,
+        &format!("{path}.username"),
+        "has a colon: write the name without the password",
     );
 }
 

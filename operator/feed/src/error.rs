@@ -45,6 +45,12 @@ pub enum FetchError {
     NoLocation,
     #[error("the server redirects from https to {}, which is insecure", redact_url(.0.as_str()))]
     Downgrade(Url),
+    #[error("{0}: provide the secret, or correct feedCredentials in the fleet configuration")]
+    Credential(String),
+    #[error(
+        "the server redirects to a URL of another server that contains the secret: use the final URL as the feed"
+    )]
+    SecretInRedirect,
     #[error("has more than {limit} bytes: raise maxBytes if that is right")]
     TooLarge { limit: u64 },
     #[error("timed out after {0:?}: raise timeout if the server is slow")]

@@ -21,6 +21,7 @@ use url::{Position, Url};
 
 use crate::body;
 use crate::connect::{Connection, connect, tls};
+use crate::credentials::Credential;
 use crate::error::{FetchError, MAX_REDIRECTS};
 use crate::proxy::{Proxies, Proxy};
 use crate::retry::retry_after;
@@ -62,13 +63,14 @@ impl Fetcher {
 
     /// # Errors
     /// Whatever keeps the feed from being had whole, within its bounds, from where it may be had.
-    pub async fn fetch(
+    pub(crate) async fn fetch(
         &self,
         feed: &Feed,
         known: &Validators,
         targets: &Targets,
+        credential: Option<&Credential>,
     ) -> Result<Fetched, FetchError> {
-        let whole = timeout(feed.timeout, self.follow(feed, known, targets)).await;
+        let whole = timeout(feed.timeout, self.follow(feed, known, targets, credential)).await;
         whole.unwrap_or(Err(FetchError::Timeout(feed.timeout)))
     }
 
@@ -78,13 +80,22 @@ impl Fetcher {
         feed: &Feed,
         known: &Validators,
         targets: &Targets,
+        credential: Option<&Credential>,
     ) -> Result<Fetched, FetchError> {
         let mut url = Url::parse(&feed.url).map_err(|_| FetchError::Url(feed.url.clone()))?;
+        let mut header = credential.and_then(|credential| credential.header.clone());
+        if let Some(credential) = credential {
+            credential.fill(&mut url);
+        }
         for _ in 0..=MAX_REDIRECTS {
             if !matches!(url.scheme(), "http" | "https") {
                 return Err(FetchError::Url(url.to_string()));
             }
-            let response = self.send(&url, known, targets, |request| request).await?;
+            let authorize = |mut request: Request<_>| {
+                request.headers_mut().extend(header.clone());
+                request
+            };
+            let response = self.send(&url, known, targets, authorize).await?;
             match response.status() {
                 StatusCode::OK => {
                     let validators = validators(response.headers());
@@ -98,7 +109,12 @@ impl Fetcher {
                 }
                 StatusCode::NOT_MODIFIED if *known != Validators::default() => return Ok(Fetched::Unchanged),
                 status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
-                    url = next(&url, &response)?
+                    url = next(&url, &response)?;
+                    if let Some(credential) = credential.filter(|credential| !credential.covers(&url)) {
+                        // It stays off, so that another server cannot choose an authenticated request.
+                        header = None;
+                        credential.remove_from(&mut url)?;
+                    }
                 }
                 status => {
                     return Err(match retry_after(response.headers(), SystemTime::now()) {

@@ -8,6 +8,7 @@
 mod body;
 mod cache;
 mod connect;
+mod credentials;
 mod error;
 mod fetch;
 mod poller;

@@ -10,6 +10,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::cache::FeedCache;
+use crate::credentials::{Credential, scrub};
 use crate::error::FetchError;
 use crate::fetch::{Fetched, Fetcher, Validators};
 use crate::retry::pause;
@@ -43,7 +44,11 @@ pub async fn fetch_once(
     let lacks_database =
         !Selection::from(feed).is_empty() && last.is_some_and(|list| list.databases.is_empty());
     let validators = if lacks_database { Validators::default() } else { known.validators.clone() };
-    let fetched = fetcher.fetch(feed, &validators, targets).await;
+    let (fetched, credential) = match Credential::load(&targets.credentials, &feed.url).await {
+        Ok(credential) => (fetcher.fetch(feed, &validators, targets, credential.as_ref()).await, credential),
+        Err(error) => (Err(error), None),
+    };
+    let scrub = |message: &String| scrub(message, &feed.url, credential.as_ref());
     let retry_after = match fetched {
         Err(FetchError::RetryAfter { delay, .. }) => Some(delay),
         _ => None,
@@ -63,10 +68,13 @@ pub async fn fetch_once(
             after.state.fetched = Some(now);
             if let Some((list, validators)) = new {
                 after.validators = validators;
-                take(&mut after.state, list);
+                take(
+                    &mut after.state,
+                    AddressList { warnings: list.warnings.iter().map(scrub).collect(), ..list },
+                );
             }
         }
-        Err(fault) => after.state.fault = Some(fault),
+        Err(fault) => after.state.fault = Some(scrub(&fault)),
     }
     after
 }
@@ -211,7 +219,10 @@ impl Each {
 /// Waits until the fleet configuration allows something else; false if nobody will say. Addresses of the fleet itself come and
 /// go all the time, and are hardly ever why a feed cannot be had.
 async fn allows_other(targets: &mut watch::Receiver<Targets>, before: &Targets) -> bool {
-    targets.wait_for(|now| now.allowed != before.allowed).await.is_ok()
+    targets
+        .wait_for(|now| now.allowed != before.allowed || now.credentials != before.credentials)
+        .await
+        .is_ok()
 }
 
 #[cfg(test)]

@@ -4,18 +4,23 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
-use sluice_plan::FeedTarget;
+use sluice_plan::{FeedCredential, FeedTarget, Fleet};
 
 /// What may be connected to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Targets {
     /// Of the fleet configuration.
     pub allowed: Vec<FeedTarget>,
+    pub credentials: Vec<FeedCredential>,
     /// Addresses of the fleet itself: nodes, Services, pods, the API server.
     pub own: BTreeSet<IpAddr>,
 }
 
 impl Targets {
+    pub fn new(fleet: &Fleet, own: BTreeSet<IpAddr>) -> Targets {
+        Targets { allowed: fleet.feed_targets.clone(), credentials: fleet.feed_credentials.clone(), own }
+    }
+
     /// Whether the fleet configuration allows this host name, whatever it resolves to.
     pub fn trusts(&self, name: &str, port: u16) -> bool {
         let is_named =
@@ -170,7 +175,7 @@ mod tests {
             ports: ports.to_vec(),
             host: None,
         };
-        let mut targets = Targets { allowed: vec![target("10.1.0.0/16", &[443])], own };
+        let mut targets = Targets { allowed: vec![target("10.1.0.0/16", &[443])], own, ..Targets::default() };
         assert_eq!(check(&targets, "1.1.1.1"), Err("an address of the fleet itself"));
         assert_eq!(check(&targets, "10.1.2.3"), Ok(()));
         assert!(check(&targets, "10.2.0.1").is_err());

@@ -42,8 +42,7 @@ impl FeedManager {
     /// Follows what the sets draw from now.
     pub fn want(&mut self, index: &Index) {
         self.synced = true;
-        let targets =
-            Targets { allowed: index.state().fleet.feed_targets.clone(), own: index.own_addresses() };
+        let targets = Targets::new(&index.state().fleet, index.own_addresses());
         set(&self.targets, targets);
         set(&self.wanted, index.feeds());
     }

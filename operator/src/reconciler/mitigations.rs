@@ -218,8 +218,7 @@ impl Mitigations {
                 continue;
             }
             tracing::warn!(mitigation = record.name, phase = %record.phase, "{}", record.summary());
-            let targets =
-                Arc::new(Targets { allowed: fleet.feed_targets.clone(), own: index.own_addresses() });
+            let targets = Arc::new(Targets::new(fleet, index.own_addresses()));
             self.webhooks.announce(&fleet.notifications.webhooks, &record, &targets);
         }
         self.ledger.records().iter().for_each(|record| _ = names.remove(&record.name));

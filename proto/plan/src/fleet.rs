@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{Exception, Notifications, SamplingBudget, Sflow, fleet_text};
+use crate::{Exception, FeedCredential, Notifications, SamplingBudget, Sflow, fleet_text};
 
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +16,8 @@ pub struct Fleet {
     pub address_pools: Vec<AddressPool>,
     /// Where feeds of address sets may be fetched from although it is inside: elsewhere only public addresses are.
     pub feed_targets: Vec<FeedTarget>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub feed_credentials: Vec<FeedCredential>,
     /// Prefixes that `allowCluster` passes in addition to those that the operator finds. An empty list is not stored, because
     /// release 0.2.0 rejects unknown fields.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]

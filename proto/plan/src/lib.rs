@@ -10,6 +10,7 @@ mod bgp;
 mod encoding;
 mod epoch;
 mod exception;
+mod feed_credential;
 mod filters;
 mod fleet;
 mod fleet_text;
@@ -34,6 +35,7 @@ pub use bgp::{Announcement, BgpOptions, BgpPart, BgpSettings, Discard};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;
+pub use feed_credential::FeedCredential;
 pub use filters::{
     AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND, PolicyRef,
 };

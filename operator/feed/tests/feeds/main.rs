@@ -1,5 +1,6 @@
 //! Feeds from a real server on loopback: what is taken, and what leaves the last good reading as it is.
 
+mod credentials;
 mod proxy;
 mod server;
 
