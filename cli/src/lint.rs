@@ -3,13 +3,14 @@
 mod claims;
 mod ineffective;
 mod limits;
+mod machines;
 
 use std::net::IpAddr;
 use std::process::ExitCode;
 
 use serde::Serialize;
 use sluice_crds::printable;
-use sluice_lint::{Cluster, Warning, cluster_warning};
+use sluice_lint::{Cluster, Reason, Warning, cluster_warning};
 
 use crate::args::{Lint, Output};
 use crate::output::{Head, print_line, print_structured, print_table, table, wide_table};
@@ -34,11 +35,17 @@ struct Line {
 
 pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
-    let lines = warnings(&policies, &args.node_address, !args.policies.no_kubernetes).into_iter();
+    let found = warnings(&policies, &args.node_address, !args.policies.no_kubernetes).into_iter();
+    // Without the nodes' addresses, it is unknown whether they have the other family.
+    let (doubts, lines): (Vec<_>, Vec<_>) =
+        found.partition(|(_, warning)| warning.reason == Reason::FamilyOpen && args.node_address.is_empty());
     let line =
         |(policy, Warning { rule, reason, message })| Line { policy, rule, reason: reason.as_str(), message };
-    let notes = sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet);
-    let report = Report { warnings: lines.map(line).collect(), notes };
+    let mut notes = sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet);
+    notes.extend(
+        doubts.iter().map(|(policy, warning)| printable(&format!("{policy}: {warning}")).into_owned()),
+    );
+    let report = Report { warnings: lines.into_iter().map(line).collect(), notes };
     match args.output {
         Output::Json | Output::Yaml => print_structured(&report, args.output)?,
         Output::Table | Output::Wide => {
@@ -65,7 +72,12 @@ pub fn warnings(
         }
         warnings.into_iter().map(|warning| (filter.object.name.clone(), warning))
     });
-    let others = [policies.warnings.clone(), limits::warnings(policies), claims::warnings(policies)];
+    let others = [
+        machines::warnings(policies, node_addresses),
+        policies.warnings.clone(),
+        limits::warnings(policies),
+        claims::warnings(policies),
+    ];
     of_filters.chain(others.into_iter().flatten()).chain(ineffective::warnings(policies)).collect()
 }
 
@@ -132,6 +144,24 @@ mod tests {
         assert_eq!(lint(&full), "");
         full.push(("XdpProtection", "interfaces: {names: [eth0]}"));
         assert_eq!(lint(&full), "ExceedsLimit");
+    }
+
+    #[test]
+    fn filters_are_judged_together_if_they_share_a_node_and_an_interface() {
+        let web = "nodeSelector: {matchLabels: {role: web}}, interfaces: {names: [eth0]}, \
+                   rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
+        for (selection, expected) in [
+            ("interfaces: {names: [eth0, eth1]}", "ShadowedByFilter"),
+            ("interfaces: {patterns: ['eth*']}", "ShadowedByFilter"),
+            ("interfaces: {defaultRoute: true}", "ShadowedByFilter"),
+            ("interfaces: {names: [eth1]}", ""),
+            ("interfaces: {names: [eth0]}, nodeSelector: {matchLabels: {role: mail}}", ""),
+        ] {
+            let ban = format!(
+                "{selection}, rules: [{{name: ban, action: Drop, match: {{sources: {{cidrs: [192.0.2.7]}}}}}}]"
+            );
+            assert_eq!(lint(&[("XdpFilter", web), ("XdpFilter", &ban)]), expected, "{selection}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use sluice_address_set::AddressSet;
 use sluice_compile::restrict_ports;
 use sluice_crds::printable;
 use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
+use sluice_lint::machine::Regions;
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
 use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, Protection};
@@ -31,6 +32,7 @@ pub struct Policies {
     pub balancers: Vec<Balancer>,
     /// Contents of the address sets, by name.
     pub sets: BTreeMap<String, AddressSet>,
+    pub regions: Regions,
     /// These are validated, and decide no packet until a flood is detected.
     pub protections: Vec<Protection>,
     pub pools: Vec<AddressPool>,
@@ -99,6 +101,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
         policies.fleet.failsafe.ports = policies.fleet.ports_without_kubernetes(None);
     }
     policies.sets = sets.contents(args.fetch, &policies.fleet, &mut problems, &mut policies.warnings)?;
+    policies.regions = Regions::of(&sets.definitions, |name| policies.sets.get(name));
     if policies.fleet.restrict_failsafe_ports || policies.filters.iter().any(Filter::allows_cluster) {
         policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
     }

@@ -12,7 +12,7 @@ use sluice_sets::{ListState, resolve};
 /// Sets of one or more files.
 #[derive(Default)]
 pub struct SetFiles {
-    definitions: BTreeMap<String, SetDefinition>,
+    pub definitions: BTreeMap<String, SetDefinition>,
     /// Keyed by set too, because several folders may have a file with the same name.
     lists: BTreeMap<(String, ListRef), ListState>,
 }

@@ -135,6 +135,9 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::ListPartlyRead
             | Reason::DnsWithoutPort
             | Reason::SetNotLoaded
+            | Reason::ShadowedByFilter
+            | Reason::InterfaceOpen
+            | Reason::FamilyOpen
             | Reason::SetGone => {}
         }
     }

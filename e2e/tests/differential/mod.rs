@@ -5,6 +5,7 @@
 mod fast_path;
 mod lint;
 mod mutations;
+mod open_ports;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -2,7 +2,7 @@
 
 use sluice_policy::{Action, Filter, IcmpFamily, Mode, Rule};
 
-use crate::match_space::{CASES, Case, MatchSpace, everything, of_rule};
+use crate::match_space::{CASES, Case, MatchSpace, everything, meet, of_rule};
 use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
 use crate::warning::{Reason, Warning};
 
@@ -103,10 +103,4 @@ fn needed(passed: &[MatchSpace]) -> Vec<TrafficClass> {
         classes.push(TrafficClass::new("ICMPv6 packet too big (type 2: path MTU discovery)", matches));
     }
     classes
-}
-
-fn meet(one: &MatchSpace, other: &MatchSpace) -> bool {
-    one.iter()
-        .zip(other)
-        .any(|(one, other)| one.as_ref().zip(other.as_ref()).is_some_and(|(one, other)| one.meets(other)))
 }

@@ -11,6 +11,7 @@ mod context;
 mod dns_ports;
 mod empty_fields;
 mod failsafe;
+pub mod machine;
 mod match_space;
 mod names;
 mod open_ports;

@@ -120,6 +120,13 @@ pub(crate) fn and(one: &MatchSpace, other: &MatchSpace) -> MatchSpace {
     })
 }
 
+/// Whether some packet may be in both.
+pub(crate) fn meet(one: &MatchSpace, other: &MatchSpace) -> bool {
+    one.iter()
+        .zip(other)
+        .any(|(one, other)| one.as_ref().zip(other.as_ref()).is_some_and(|(one, other)| one.meets(other)))
+}
+
 pub(crate) fn is_nothing(reach: &MatchSpace) -> bool {
     reach.iter().all(Option::is_none)
 }
@@ -302,11 +309,11 @@ fn addresses(set: &PrefixSet, case: Case, sets_hold: SetsHold) -> Option<Ranges>
     Some(if is_open { all } else { prefixes }.without(&except))
 }
 
-fn range_v4(net: &Ipv4Net) -> (u128, u128) {
+pub(crate) fn range_v4(net: &Ipv4Net) -> (u128, u128) {
     (u32::from(net.network()).into(), u32::from(net.broadcast()).into())
 }
 
-fn range_v6(net: &Ipv6Net) -> (u128, u128) {
+pub(crate) fn range_v6(net: &Ipv6Net) -> (u128, u128) {
     (net.network().into(), net.broadcast().into())
 }
 

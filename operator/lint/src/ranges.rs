@@ -1,7 +1,7 @@
 //! Sets of numbers as ranges.
 
 /// Ascending, neither overlapping nor touching; both ends included.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Ranges(Vec<(u128, u128)>);
 
 impl Ranges {
@@ -43,7 +43,15 @@ impl Ranges {
     }
 
     pub fn meets(&self, other: &Ranges) -> bool {
-        !self.and(other).is_empty()
+        other.0.iter().any(|&(first, last)| self.has_any(first, last))
+    }
+
+    pub fn has_any(&self, first: u128, last: u128) -> bool {
+        self.0.get(self.0.partition_point(|range| range.1 < first)).is_some_and(|range| range.0 <= last)
+    }
+
+    pub fn spans(&self) -> &[(u128, u128)] {
+        &self.0
     }
 
     pub fn and(&self, other: &Ranges) -> Ranges {

@@ -46,6 +46,12 @@ pub enum Reason {
     ListPartlyRead,
     /// An address set of the rule has never loaded, so it matches no address.
     SetNotLoaded,
+    /// An earlier filter on the same interface gives packets of the rule the opposite verdict.
+    ShadowedByFilter,
+    /// A node has an allow-list, but not on all of its outward interfaces.
+    InterfaceOpen,
+    /// The rule drops a country or all addresses in one IP family, and the other family stays open.
+    FamilyOpen,
 }
 
 impl Reason {
@@ -69,6 +75,9 @@ impl Reason {
             Reason::AddressRejected => "AddressRejected",
             Reason::ListPartlyRead => "ListPartlyRead",
             Reason::SetNotLoaded => "SetNotLoaded",
+            Reason::ShadowedByFilter => "ShadowedByFilter",
+            Reason::InterfaceOpen => "InterfaceOpen",
+            Reason::FamilyOpen => "FamilyOpen",
         }
     }
 }

@@ -1,0 +1,96 @@
+//! Judges all filters of a machine together. `lint`, the status, `why` and `nodes` share this evaluation.
+
+mod chain;
+mod families;
+mod ports;
+mod shadowing;
+mod sources;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use sluice_policy::{Action, AttachMode, Filter, Hook};
+
+use crate::warning::{Reason, Warning};
+use chain::Chain;
+pub use families::{Family, Regions};
+pub use ports::{Opening, PortContext};
+
+#[derive(Clone, Debug, Default)]
+pub struct Machine<'a> {
+    /// Appears in messages.
+    pub name: &'a str,
+    /// In any order.
+    pub filters: Vec<&'a Filter>,
+    pub interfaces: Vec<Interface>,
+    /// Its own addresses, as far as they are known.
+    pub addresses: Vec<IpAddr>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Interface {
+    pub name: String,
+    /// Other machines reach the machine through it.
+    pub is_outward: bool,
+    /// The positions in [`Machine::filters`] of the filters that see its packets.
+    pub filters: Vec<usize>,
+}
+
+/// Returns the key that sorts filters in the order in which they run.
+pub fn run_order(filter: &Filter) -> impl Ord + use<'_> {
+    let hook = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress].iter().position(|hook| *hook == filter.hook);
+    (hook, filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
+}
+
+impl<'a> Machine<'a> {
+    pub fn outward(&self) -> impl Iterator<Item = &Interface> {
+        self.interfaces.iter().filter(|interface| interface.is_outward)
+    }
+
+    /// Returns the families of its addresses, or both if none is known.
+    pub fn families(&self) -> Vec<Family> {
+        let has = |family: &Family| self.addresses.iter().any(|address| Family::of(*address) == *family);
+        Family::ALL.into_iter().filter(|family| self.addresses.is_empty() || has(family)).collect()
+    }
+
+    /// Returns the warnings that no filter shows by itself. A rule can get the same reason for several interfaces.
+    pub fn warnings(&self, regions: &Regions) -> Vec<(&'a Filter, Warning)> {
+        let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+        for interface in self.interfaces.iter().filter(|interface| seen.insert(&interface.filters)) {
+            let chain = Chain::of(self, interface);
+            warnings.extend(shadowing::warnings(&chain));
+            for family in self.families() {
+                warnings.extend(families::warnings(&chain, family, regions));
+            }
+        }
+        warnings.extend(self.open_interfaces());
+        warnings
+    }
+
+    /// Returns the ports at which new connections pass the interface. `None` if it has too many rules for a summary.
+    pub fn open_ports(&self, interface: &Interface, context: &PortContext) -> Option<Vec<Opening>> {
+        ports::openings(self, &Chain::of(self, interface), context)
+    }
+
+    fn open_interfaces(&self) -> Option<(&'a Filter, Warning)> {
+        let (mut allow_list, mut open) = (None, Vec::new());
+        for interface in self.outward() {
+            let chain = Chain::of(self, interface);
+            let mut defaults = chain.steps.iter().filter(|step| step.decides_everything()).peekable();
+            open.extend(defaults.peek().is_none().then_some(interface.name.as_str()));
+            allow_list =
+                allow_list.or(defaults.find(|step| step.rule.action == Action::Drop).map(|step| step.filter));
+        }
+        let message = format!(
+            "no allow-list covers the outward interfaces {} of node {}, so their ports stay open: add those with Ethernet \
+             to spec.interfaces, or mark them as trusted with a last filter whose defaultAction is Pass",
+            open.join(", "),
+            self.name
+        );
+        Some((
+            allow_list.filter(|_| !open.is_empty())?,
+            Warning { rule: None, reason: Reason::InterfaceOpen, message },
+        ))
+    }
+}

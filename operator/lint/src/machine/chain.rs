@@ -1,0 +1,120 @@
+//! The enforced rules that an incoming packet meets on one interface, across all filters and hooks.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+
+use sluice_policy::{Action, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, Rule};
+
+use super::{Interface, Machine, run_order};
+use crate::match_space::{CASES, Case, MatchSpace, certain, of_rule};
+use crate::warning::{Reason, Warning};
+
+const DEFAULT: &str = "_default";
+
+pub struct Chain<'a> {
+    pub interface: String,
+    pub filters: Vec<&'a Filter>,
+    pub steps: Vec<Step<'a>>,
+}
+
+/// A rule or a default action that can pass or drop packets.
+pub struct Step<'a> {
+    pub filter: &'a Filter,
+    /// The filter's position in the chain.
+    pub position: usize,
+    pub rule: Cow<'a, Rule>,
+    at_most: OnceCell<Box<MatchSpace>>,
+    at_least: OnceCell<Box<MatchSpace>>,
+}
+
+impl<'a> Chain<'a> {
+    pub fn of(machine: &Machine<'a>, interface: &Interface) -> Chain<'a> {
+        let mut filters: Vec<&Filter> = interface.filters.iter().map(|at| machine.filters[*at]).collect();
+        filters.retain(|filter| filter.mode == Mode::Enforce && filter.hook != Hook::TcEgress);
+        filters.sort_by_key(|filter| run_order(filter));
+        let mut steps = Vec::new();
+        for (position, &filter) in filters.iter().enumerate() {
+            let rules = filter.rules.iter().filter(|rule| {
+                rule.mode == Mode::Enforce
+                    && !matches!(rule.action, Action::Count | Action::Mark(_) | Action::Shape(_))
+            });
+            let default = (filter.default_action != Action::Next).then(|| Rule {
+                name: DEFAULT.to_owned(),
+                action: filter.default_action,
+                matches: Match::default(),
+                ..Rule::allow_cluster(filter.hook)
+            });
+            let step =
+                |rule| Step { filter, position, rule, at_most: OnceCell::new(), at_least: OnceCell::new() };
+            steps.extend(rules.map(Cow::Borrowed).chain(default.map(Cow::Owned)).map(step));
+        }
+        Chain { interface: interface.name.clone(), filters, steps }
+    }
+}
+
+impl<'a> Step<'a> {
+    /// Returns its packets if its sets hold every address.
+    pub fn at_most(&self) -> &MatchSpace {
+        self.at_most.get_or_init(|| Box::new(at_most(&self.rule.matches)))
+    }
+
+    /// Returns its packets if its sets are empty.
+    pub fn at_least(&self) -> &MatchSpace {
+        self.at_least.get_or_init(|| Box::new(at_least(&self.rule.matches)))
+    }
+
+    pub fn is_default(&self) -> bool {
+        self.rule.name == DEFAULT
+    }
+
+    pub fn decides_everything(&self) -> bool {
+        matches!(self.rule.action, Action::Pass | Action::Drop) && self.rule.matches == Match::default()
+    }
+
+    /// Whether it applies only to listed senders.
+    pub fn names_sources(&self) -> bool {
+        let by_address = self.rule.matches.sources.as_ref().is_some_and(|sources| {
+            let mut lengths = sources
+                .v4
+                .iter()
+                .map(|net| net.prefix_len())
+                .chain(sources.v6.iter().map(|net| net.prefix_len()));
+            !sources.is_open() && lengths.all(|length| length > 0)
+        });
+        by_address || !self.rule.matches.source_macs.is_empty()
+    }
+
+    pub fn describe(&self) -> String {
+        let filter = &self.filter.object.name;
+        match self.rule.name.as_str() {
+            DEFAULT => format!("the default action of {filter}"),
+            CLUSTER => format!("allowCluster of {filter}"),
+            rule => format!("rule {rule} of {filter}"),
+        }
+    }
+
+    /// `message` continues a sentence whose subject is the step.
+    pub fn warning(&self, reason: Reason, message: String) -> (&'a Filter, Warning) {
+        let warning = match self.is_default() {
+            true => Warning { rule: None, reason, message: format!("defaultAction {message}") },
+            false => Warning { rule: Some(self.rule.name.clone()), reason, message },
+        };
+        (self.filter, warning)
+    }
+}
+
+pub fn at_most(matches: &Match) -> MatchSpace {
+    with_transport_header(of_rule(matches, LaterFragments::NoMatch))
+}
+
+pub fn at_least(matches: &Match) -> MatchSpace {
+    with_transport_header(certain(matches, LaterFragments::NoMatch))
+}
+
+/// Removes later fragments and frames without IP, which reach no port by themselves.
+fn with_transport_header(mut space: MatchSpace) -> MatchSpace {
+    for (case, product) in CASES.iter().zip(&mut space) {
+        product.take_if(|_| !matches!(case, Case::V4 | Case::V6));
+    }
+    space
+}

@@ -1,0 +1,148 @@
+//! Tests the warnings and the open ports of several filters on one machine.
+
+use sluice_address_set::AddressSet;
+use sluice_lint::machine::{Interface, Machine, Opening, PortContext, Regions};
+use sluice_plan::Fleet;
+use sluice_policy::{Filter, SetDefinition};
+
+const ALLOW: &str =
+    "defaultAction: Drop, rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
+const WEB: &str = "rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
+const GEO: &str = "rules: [{name: geo, action: Drop, match: {sources: {sets: [geo]}}}]";
+const IPV4: &[&str] = &["192.0.2.2"];
+const DUAL_STACK: &[&str] = &["192.0.2.2", "2001:db8::2"];
+
+fn rule(action: &str, fields: &str) -> String {
+    format!("rules: [{{name: r, action: {action}, match: {{{fields}}}}}]")
+}
+
+/// Names the filters `f0`, `f1` and so on.
+fn filters(specs: &[&str]) -> Vec<Filter> {
+    let filter = |(at, spec)| {
+        let head = format!("apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {{name: f{at}}}");
+        sluice_admit::filter_from_yaml(&format!(
+            "{{{head}, spec: {{interfaces: {{names: [eth0]}}, {spec}}}}}"
+        ))
+    };
+    specs.iter().enumerate().map(filter).collect()
+}
+
+fn machine<'a>(filters: &'a [Filter], addresses: &[&str]) -> Machine<'a> {
+    Machine {
+        name: "server",
+        filters: filters.iter().collect(),
+        interfaces: vec![Interface {
+            name: "eth0".into(),
+            is_outward: true,
+            filters: (0..filters.len()).collect(),
+        }],
+        addresses: addresses.iter().map(|text| text.parse().expect("an address")).collect(),
+    }
+}
+
+fn country() -> AddressSet {
+    AddressSet::collect(["198.18.0.0/23", "198.18.2.0/24"].map(|text| text.parse().expect("a prefix")))
+}
+
+#[track_caller]
+fn assert_warning(machine: &Machine, expected: &str) {
+    let (set, contents) =
+        (SetDefinition { countries: vec!["NL".into()], ..SetDefinition::default() }, country());
+    let found = machine.warnings(&Regions::of(&[("geo".to_owned(), set)].into(), |_| Some(&contents)));
+    let found = Vec::from_iter(found.iter().map(|(_, warning)| warning.to_string()));
+    assert_eq!(found.len(), usize::from(!expected.is_empty()), "{found:?} instead of {expected:?}");
+    assert!(found.concat().contains(expected), "{found:?} instead of {expected:?}");
+}
+
+#[test]
+fn a_rule_that_another_filter_defeats_is_reported() {
+    let (mail, tcp) = (rule("Pass", "destinationPorts: [993]"), rule("Drop", "protocols: [TCP]"));
+    let limit = rule("RateLimit, rateLimit: {packetsPerSecond: 100, burst: 100}", "protocols: [UDP]");
+    let with = |setting: &str, spec: &str| format!("{setting}, {spec}");
+    for (specs, expected) in [
+        ([ALLOW, GEO], "geo has no effect on eth0, because rule web of f0 passes"),
+        ([&with("skipCluster: true", ALLOW), GEO], "geo misses some packets"),
+        ([&with("priority: 5", WEB), GEO], "geo misses some packets"),
+        ([WEB, &tcp], "r misses some packets"),
+        ([ALLOW, &mail], "r has no effect on eth0, because the default action of f0 drops"),
+        ([ALLOW, &with("priority: 5, attach: {hook: TcIngress}", &mail)], "move the rule into f0"),
+        (["defaultAction: Pass", ALLOW], "defaultAction has no effect"),
+        ([&with("allowEstablished: true", GEO), &limit], "allowEstablished of f0"),
+        ([GEO, ALLOW], ""),
+        ([&mail, ALLOW], ""),
+        ([ALLOW, &with("priority: 5", GEO)], ""),
+        ([ALLOW, &with("attach: {hook: TcIngress}", GEO)], ""),
+        ([&with("mode: Audit", ALLOW), GEO], ""),
+        ([ALLOW, &rule("Drop", "destinationPorts: [23]")], ""),
+        ([&with("priority: 5", WEB), &tcp], ""),
+        ([&rule("Pass", "sources: {cidrs: [198.18.0.7]}"), GEO], ""),
+    ] {
+        assert_warning(&machine(&filters(&specs), IPV4), expected);
+    }
+}
+
+#[test]
+fn a_family_that_stays_open_is_reported() {
+    let database =
+        |all: &str| rule("Drop", &format!("sources: {{cidrs: [{all}]}}, destinationPorts: [5432]"));
+    let (v4, v6, both) = (database("0.0.0.0/0"), database("'::/0'"), database("0.0.0.0/0, '::/0'"));
+    for (specs, expected) in [
+        (&[GEO][..], "FamilyOpen: geo drops only IPv4"),
+        (&[GEO, ALLOW], "FamilyOpen: geo drops only IPv4"),
+        (&[&v4], "r drops only IPv4"),
+        (&[&v6], "r drops only IPv6"),
+        (&[&v4, &v6], ""),
+        (&[&both], ""),
+        (&[&v4, ALLOW], ""),
+        (&[&database("198.51.100.0/24")], ""),
+    ] {
+        assert_warning(&machine(&filters(specs), DUAL_STACK), expected);
+    }
+}
+
+#[test]
+fn an_outward_interface_without_an_allow_list_is_reported() {
+    let all = filters(&[GEO, ALLOW, "defaultAction: Pass"]);
+    for (is_outward, filters, expected) in [
+        (true, vec![], "interfaces eth1 of node server"),
+        (true, vec![0], "InterfaceOpen"),
+        (true, vec![1], ""),
+        (true, vec![2], ""),
+        (false, vec![], ""),
+    ] {
+        let mut machine = machine(&all, IPV4);
+        machine.interfaces.push(Interface { name: "eth1".into(), is_outward, filters });
+        assert_warning(&machine, expected);
+    }
+}
+
+#[test]
+fn open_ports_name_their_sources() {
+    let (mut fleet, country) = (Fleet::default(), country());
+    fleet.failsafe.ports.truncate(1);
+    let context = PortContext { fleet: &fleet, sets: [("geo", &country)].into(), source: None };
+    let friend =
+        GEO.replace("[{", "[{name: friend, action: Next, match: {sources: {cidrs: [198.18.0.7]}}}, {");
+    let private = rule("Drop", "sources: {except: [10.0.0.0/8]}, destinationPorts: [443]");
+    let by_source_port = ALLOW.replace("[443]", "[443], sourcePorts: [53]");
+    for (specs, expected) in [
+        (&[][..], "[(1, 65535)] anywhere"),
+        (&[ALLOW, GEO], "[(22, 22), (443, 443)] anywhere"),
+        (&[GEO, ALLOW], "[(22, 22)] anywhere; [(443, 443)] anywhere except set geo"),
+        (
+            &[&friend, ALLOW],
+            "[(22, 22)] anywhere; [(443, 443)] anywhere except (set geo except 198.18.0.7/32)",
+        ),
+        (&[&private, ALLOW], "[(22, 22)] anywhere; [(443, 443)] 10.0.0.0/8"),
+        (&[&by_source_port], "[(22, 22)] anywhere; [(443, 443)] anywhere?"),
+    ] {
+        let filters = filters(specs);
+        let machine = machine(&filters, IPV4);
+        let found = machine.open_ports(&machine.interfaces[0], &context).expect("few rules");
+        let words = |one: &Opening| {
+            format!("{:?} {}{}", one.ports, one.from, if one.is_conditional { "?" } else { "" })
+        };
+        let of_tcp = found.iter().filter(|opening| opening.protocols.contains(&"TCP"));
+        assert_eq!(Vec::from_iter(of_tcp.map(words)).join("; "), expected);
+    }
+}
