@@ -4,6 +4,7 @@ mod describe;
 pub mod findings;
 mod json;
 mod list;
+pub mod ports;
 
 use std::process::ExitCode;
 
@@ -45,9 +46,14 @@ fn print_all(nodes: &[NodeStatus], output: Output) -> anyhow::Result<()> {
 fn print_diagnosis(node: &NodeStatus, output: Output) -> anyhow::Result<()> {
     let findings = findings::diagnose(node, jiff::Timestamp::now().as_millisecond());
     match output {
-        Output::Json | Output::Yaml => print_structured(&json::diagnosis(node, &findings), output),
+        Output::Json | Output::Yaml => {
+            let mut value = json::diagnosis(node, &findings);
+            value["openPorts"] = ports::structured(&node.open_ports);
+            print_structured(&value, output)
+        }
         Output::Table | Output::Wide => {
-            Ok(describe::lines(node, &findings).iter().try_for_each(print_line)?)
+            describe::lines(node, &findings).iter().try_for_each(print_line)?;
+            Ok(ports::print(&node.open_ports)?)
         }
     }
 }

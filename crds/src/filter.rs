@@ -236,7 +236,8 @@ pub struct FilterWarning {
     #[schemars(length(max = 63))]
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
-    /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames or
+    /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames,
+    /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SetNotLoaded or
     /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence and
     /// CoarseFlowMatching. Paused means that a protection drops nothing. More counts omitted warnings.
     #[schemars(length(max = 63))]

@@ -10,6 +10,7 @@ pub mod force_new_cluster;
 mod leader_proxy;
 mod mitigations;
 mod node_stats;
+mod open_ports;
 mod problems;
 mod recovery;
 mod responses;
@@ -159,6 +160,7 @@ impl Admin for AdminService {
         principal.require("list", Kind::XdpNode).await?;
         let fleet_status = self.fleet_status.borrow().clone();
         let name = &request.get_ref().name;
+        let open_ports = open_ports::of_node(&fleet_status, &principal, name).await?;
         let chosen = fleet_status.nodes.iter().filter(|(node, _)| name.is_empty() || *node == name);
         let nodes = chosen.map(|(name, node)| NodeStatus {
             name: name.clone(),
@@ -169,6 +171,7 @@ impl Admin for AdminService {
             epoch: node.epoch.map(Into::into),
             plan_hash: node.plan.map(|(hash, _)| hash.short()).unwrap_or_default(),
             class: fleet_status.node_class.get(name).cloned().unwrap_or_default(),
+            open_ports: open_ports.clone(),
             last_seen: node.last_seen,
             program: node.program,
             ..NodeStatus::default()

@@ -8,6 +8,7 @@ pub mod counters;
 pub mod diagnose;
 mod eligibility;
 pub mod expected;
+pub mod machines;
 mod object_input;
 pub mod pod_losses;
 mod pool_info;

@@ -41,6 +41,7 @@ use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
+use crate::fleet_status::machines::MachineWarnings;
 use crate::fleet_status::pod_losses::PodLosses;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
@@ -95,6 +96,7 @@ pub struct Reconciler {
     backends: BackendStates,
     pod_losses: PodLosses,
     lints: LintCache,
+    machine_warnings: MachineWarnings,
     published_at: Instant,
     /// What the last view took to make.
     publish_took: Duration,
@@ -168,6 +170,7 @@ impl Reconciler {
             backends: BackendStates::default(),
             pod_losses: PodLosses::default(),
             lints,
+            machine_warnings: MachineWarnings::default(),
             index,
             registry,
             sessions: AgentSessions::default(),
@@ -424,6 +427,7 @@ impl Reconciler {
         let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
         shown.addresses = self.addresses.clone();
         shown.source = self.source.clone();
+        self.machine_warnings.add_to(&mut shown);
         shown.settled &= self.known_nodes.is_listed();
         // Until the first plan, the snapshot lacks the nodes' labels.
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);

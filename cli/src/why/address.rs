@@ -15,6 +15,7 @@ use sluice_proto::v1::{
 
 use crate::args::Output;
 use crate::connect::{Operator, answer};
+use crate::nodes::ports;
 use crate::origin;
 use crate::output::{Tone, print_line, print_structured, style, time_span};
 
@@ -129,6 +130,7 @@ fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Ve
             continue;
         }
         lines.push(format!("  {}", rule_words(rule, now)));
+        lines.extend((!rule.shadowed.is_empty()).then(|| format!("    warning: {}", rule.shadowed)));
         lines.extend((!rule.prefix.is_empty()).then(|| format!("    the rule lists {}", rule.prefix)));
         for set in &rule.sets {
             let before = lines.len();
@@ -160,6 +162,7 @@ fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Ve
             report.open_ports.join(", ")
         ));
     }
+    lines.extend(report.reachable.iter().map(|found| format!("  {}", ports::summary(found))));
     lines
 }
 
@@ -210,14 +213,14 @@ fn structured(address: IpAddr, verdict: Verdict, report: &AddressReport) -> Valu
             "kind": rule.kind, "policy": rule.policy, "rule": rule.rule, "action": rule.action,
             "mode": if rule.audited { "Audit" } else { "Enforce" }, "egress": rule.egress, "byAddress": rule.by_address,
             "conditions": rule.conditions, "prefix": text(&rule.prefix), "sets": rule.sets, "expiresAt": time(rule.expires),
-            "nodes": {"programmed": rule.programmed, "desired": rule.desired},
+            "nodes": {"programmed": rule.programmed, "desired": rule.desired}, "shadowed": text(&rule.shadowed),
         })
     };
     let listing = |one: &AddressListing| json!({"set": one.set, "list": text(&one.list), "prefix": one.prefix, "comment": text(&one.comment), "expiresAt": time(one.expires)});
     json!({
         "address": address, "verdict": verdict, "failsafePorts": report.open_ports,
         "origin": report.origin.as_ref().map(origin::from_answer),
-        "uncoveredInterfaces": super::uncovered::interfaces(report),
+        "uncoveredInterfaces": super::uncovered::interfaces(report), "openPorts": ports::structured(&report.reachable),
         "rules": report.rules.iter().map(rule).collect::<Vec<_>>(),
         "listings": report.listings.iter().map(listing).collect::<Vec<_>>(),
     })

@@ -2,17 +2,17 @@
 
 use sluice_proto::v1::{AddressReport, AddressRule};
 
-/// Returns the interfaces on which no rule drops all packets of the address because of that address.
+/// Returns the interfaces on which no ban drops all packets of the address. Without a ban, allow-lists count instead.
 pub fn interfaces(report: &AddressReport) -> Vec<&str> {
     let drops_all = |rule: &&AddressRule| {
         rule.action == "Drop"
-            && rule.by_address
             && rule.conditions.is_empty()
             && !rule.audited
             && !rule.egress
             && rule.programmed > 0
     };
-    let mut rules = report.rules.iter().filter(drops_all);
+    let has_ban = report.rules.iter().filter(drops_all).any(|rule| rule.by_address);
+    let mut rules = report.rules.iter().filter(drops_all).filter(|rule| rule.by_address == has_ban);
     let names = rules.next().into_iter().flat_map(|first| &first.uncovered_interfaces);
     names
         .filter(|name| rules.clone().all(|rule| rule.uncovered_interfaces.contains(name)))

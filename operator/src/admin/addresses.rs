@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use sluice_crds::MAX_SET_ENTRIES;
 use sluice_index::ObjectKey;
+use sluice_lint::Reason;
 use sluice_proto::v1::{AddressReport, AddressRule, LookUpAddressesRequest};
 use tonic::Status;
 
@@ -26,6 +27,7 @@ pub fn look_up(
     if request.prefixes.len() > MAX_SET_ENTRIES {
         return Err(Status::invalid_argument(format!("name at most {MAX_SET_ENTRIES} addresses at once")));
     }
+    let has_details = request.all_rules && request.prefixes.len() == 1;
     let report = |text: &String| {
         let prefix: IpNet =
             text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))?;
@@ -40,6 +42,7 @@ pub fn look_up(
             open_ports: open
                 .map(|entry| format!("{} {}", if entry.protocol == 6 { "TCP" } else { "UDP" }, entry.port))
                 .collect(),
+            reachable: if has_details { super::open_ports::of_source(status, address) } else { Vec::new() },
             listings: listings::of(facts, address),
             origin: origins::of(facts, address),
             rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).collect(),
@@ -53,9 +56,12 @@ pub fn look_up(
 /// Returns `None` if the caller may not see the rule, or its policy selects no node.
 fn with_nodes(status: &FleetStatus, visibility: &Visibility, rule: AddressRule) -> Option<AddressRule> {
     let key = ObjectKey::new(rule.kind.parse().ok()?, "", &rule.policy);
-    let (_, nodes) =
+    let (input, nodes) =
         status.objects.get(&key).filter(|(_, nodes)| nodes.desired > 0 && visibility.allows(&key))?;
+    let mut shadowed = input.warnings().iter().filter(|warning| warning.reason == Reason::ShadowedByFilter);
+    let shadowed = shadowed.find(|warning| warning.rule.as_deref().unwrap_or("_default") == rule.rule);
     Some(AddressRule {
+        shadowed: shadowed.map(|warning| warning.message.clone()).unwrap_or_default(),
         programmed: nodes.programmed + nodes.partly_programmed,
         desired: nodes.desired,
         ..rule

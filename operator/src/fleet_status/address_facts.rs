@@ -1,6 +1,5 @@
 //! The rules and sets of the committed plans, in the form that the admin API needs to look up an address.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,8 +7,9 @@ use std::sync::Arc;
 use sluice_address_set::AddressSet;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Policy, Snapshot};
+use sluice_lint::machine::{Regions, run_order};
 use sluice_plan::Fleet;
-use sluice_policy::{AttachMode, Filter, Hook, ListRef, Origin, SetDefinition};
+use sluice_policy::{Filter, ListRef, Origin, SetDefinition};
 use sluice_sets::{AddressList, Contents, Database, origin_of};
 
 /// Shares all large parts with the index.
@@ -20,6 +20,9 @@ pub struct AddressFacts {
     pub fleet: Fleet,
     /// In the order of evaluation.
     pub filters: Vec<Arc<Filter>>,
+    /// The XdpFilters that are assigned to each node.
+    pub node_filters: BTreeMap<String, Arc<[Arc<Filter>]>>,
+    pub regions: Regions,
     pub contents: BTreeMap<String, Arc<Contents>>,
     pub definitions: BTreeMap<String, SetDefinition>,
     pub lists: BTreeMap<ListRef, Arc<AddressList>>,
@@ -35,11 +38,7 @@ impl AddressFacts {
     pub fn of(index: &Index, snapshot: &Snapshot) -> AddressFacts {
         let mut filters = snapshot.filters.clone();
         filters.retain(|filter| filter.object.kind != Kind::XdpProtection.name());
-        filters.sort_by_cached_key(|filter| {
-            let hook =
-                [Hook::Xdp, Hook::TcIngress, Hook::TcEgress].iter().position(|hook| *hook == filter.hook);
-            (hook, filter.attach != AttachMode::Offload, Reverse(filter.priority), filter.object.name.clone())
-        });
+        filters.sort_by(|one, other| run_order(one).cmp(&run_order(other)));
         let definitions = index.state().entries.iter().filter_map(|(key, entry)| match &entry.last_valid {
             Some(Policy::Set(definition)) => Some((key.name.clone(), definition.clone())),
             _ => None,
@@ -50,6 +49,8 @@ impl AddressFacts {
         let lists = lists.filter_map(|(list, state)| Some((list, state.good.clone()?))).collect();
         AddressFacts {
             databases: databases(&definitions, &lists),
+            node_filters: node_filters(snapshot),
+            regions: Regions::of(&definitions, |name| Some(&*snapshot.sets.get(name)?.addresses)),
             now: snapshot.now,
             fleet: snapshot.fleet.clone(),
             filters,
@@ -64,6 +65,16 @@ impl AddressFacts {
     pub fn origin(&self, address: IpAddr) -> Origin {
         origin_of(address, self.databases.iter().map(|database| &**database))
     }
+}
+
+fn node_filters(snapshot: &Snapshot) -> BTreeMap<String, Arc<[Arc<Filter>]>> {
+    let mut by_node = BTreeMap::new();
+    for class in snapshot.classes.values() {
+        let written = class.filters.iter().filter(|filter| filter.object.kind == Kind::XdpFilter.name());
+        let filters: Arc<[_]> = written.cloned().collect();
+        by_node.extend(class.nodes.iter().map(|node| (node.clone(), filters.clone())));
+    }
+    by_node
 }
 
 /// Sets that exist only for lookups come first.

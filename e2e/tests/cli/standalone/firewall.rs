@@ -136,3 +136,37 @@ fn a_key_in_a_feeds_url_appears_in_no_status_or_log() {
         assert!(text.contains("token=***") && !text.contains("EXAMPLEKEY"), "{text}");
     }
 }
+
+#[test]
+fn every_command_shows_what_a_machine_leaves_open() {
+    let mut server = Server::new();
+    let edge = "interfaces: {defaultRoute: true}, rules: [{name: geo, action: Drop, match: {sources: {sets: [geo]}}}]";
+    server.allow("");
+    server.write("networks.csv", NETWORKS);
+    server.apply("XdpAddressSet", "geo", GEO);
+    server.apply("XdpFilter", "edge", edge);
+    server.machine.start();
+    server.wait_for_ports(DUTCH, &[22, 443]);
+    let lint = format!("lint --no-kubernetes -o wide -f {}", server.machine.policies().display());
+    let why = format!("why {DUTCH}");
+    for command in ["status", &lint, &why] {
+        server.wait_for_output(command, "has no effect on eth0, because rule web of allow passes");
+    }
+    server.wait_for_output(&why, "ports open to it on eth0 of alone: TCP 22,443; UDP 443\n");
+
+    server.apply("XdpFilter", "edge", &format!("priority: 10, {edge}"));
+    server.wait_for_ports(DUTCH, &[22]);
+    server.wait_for_output("nodes alone", "443     TCP,UDP   IPv4    anywhere except set geo");
+    let status = server.wait_for_output("status", "edge: warning: FamilyOpen: geo drops only IPv4");
+    assert!(!status.contains("ShadowedByFilter") && !status.contains("InterfaceOpen"), "{status}");
+    let dual_stack = format!("{lint} --node-address {}", SERVER[1]);
+    assert_eq!([&lint, &dual_stack].map(|command| server.machine.run(command).code), [0, 1]);
+
+    server.ip("link add eth1 up type veth peer name far; link set far up; addr add 10.82.0.2/24 dev eth1");
+    server.wait_for_output(
+        "status",
+        "allow: warning: InterfaceOpen: no allow-list covers the outward interfaces eth1",
+    );
+    server.wait_for_output(&format!("why {STRANGER}"), "does not cover the outward interfaces eth1");
+    server.wait_for_output("nodes alone", "1-65535  TCP,UDP   IPv4,IPv6  anywhere");
+}

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sluice_index::ObjectKey;
-use sluice_proto::v1::{AddressReport, Nic, PolicyVerdict};
+use sluice_proto::v1::AddressReport;
 
 use crate::fleet_status::FleetStatus;
+use crate::fleet_status::machines::{is_filtered, is_outward};
 
 /// Limits the size of an answer for a fleet whose nodes all have other interface names.
 const MAX_NAMES: usize = 16;
@@ -25,16 +26,9 @@ fn of(status: &FleetStatus, key: &ObjectKey) -> Vec<String> {
     let Some((input, _)) = status.objects.get(key) else { return Vec::new() };
     let nodes =
         status.nodes.values().filter_map(|node| Some((&node.facts.nics, node.policies.get(&input.uid)?)));
-    let open = nodes.flat_map(|(nics, verdict)| nics.iter().filter(move |nic| is_open(nic, verdict)));
+    let open = nodes.flat_map(|(nics, verdict)| {
+        nics.iter().filter(move |nic| is_outward(nic) && !is_filtered(nic, nics, verdict))
+    });
     let names: BTreeSet<&String> = open.map(|nic| &nic.name).collect();
     names.into_iter().take(MAX_NAMES).cloned().collect()
-}
-
-/// A filter on a VLAN's parent sees the VLAN's frames too.
-fn is_open(nic: &Nic, verdict: &PolicyVerdict) -> bool {
-    let is_outward = nic.default_route || nic.details.as_ref().is_some_and(|details| details.outward);
-    let is_filtered =
-        |name: &str| verdict.interfaces.iter().any(|one| one.name == name && !one.mode.is_empty());
-    let has_filtered_parent = nic.details.as_ref().is_some_and(|details| is_filtered(&details.vlan_parent));
-    (nic.up || nic.default_route) && is_outward && !is_filtered(&nic.name) && !has_filtered_parent
 }

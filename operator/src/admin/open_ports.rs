@@ -1,0 +1,92 @@
+//! Answers which ports of a node are open, and to whom.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use sluice_crds::Kind;
+use sluice_lint::machine::{Interface, Machine, Opening, PortContext};
+use sluice_proto::v1::{InterfacePorts, OpenPorts};
+use tonic::Status;
+
+use super::auth::Principal;
+use crate::fleet_status::FleetStatus;
+
+/// The answer about an address describes this many different nodes.
+const MAX_NODES: usize = 8;
+
+/// Returns nothing for an unknown node, or if the caller may not see the rules.
+pub async fn of_node(
+    status: &Arc<FleetStatus>,
+    principal: &Principal,
+    name: &str,
+) -> Result<Vec<InterfacePorts>, Status> {
+    for kind in [Kind::XdpFilter, Kind::XdpAddressSet] {
+        if !status.nodes.contains_key(name) || !principal.may("list", kind, None).await? {
+            return Ok(Vec::new());
+        }
+    }
+    let (status, name) = (status.clone(), name.to_owned());
+    let evaluate =
+        move || status.machine(&name).map(|machine| of_machine(&status, &machine, None)).unwrap_or_default();
+    tokio::task::spawn_blocking(evaluate).await.map_err(|error| Status::internal(error.to_string()))
+}
+
+pub fn of_source(status: &FleetStatus, source: IpAddr) -> Vec<InterfacePorts> {
+    status
+        .distinct_machines()
+        .take(MAX_NODES)
+        .flat_map(|machine| of_machine(status, &machine, Some(source)))
+        .collect()
+}
+
+fn of_machine(status: &FleetStatus, machine: &Machine, source: Option<IpAddr>) -> Vec<InterfacePorts> {
+    let sets = status.addresses.contents.iter().map(|(name, contents)| (name.as_str(), &*contents.addresses));
+    let context = PortContext { fleet: &status.addresses.fleet, sets: sets.collect(), source };
+    let is_confirmed = is_confirmed(status, machine);
+    let describe = |interface: &Interface| {
+        let found = match is_confirmed {
+            true => machine
+                .open_ports(interface, &context)
+                .ok_or("the interface has too many rules for a summary"),
+            false => Err("the node has not confirmed the current policies"),
+        };
+        InterfacePorts {
+            node: machine.name.to_owned(),
+            interface: interface.name.clone(),
+            unknown: found.as_ref().err().map(ToString::to_string).unwrap_or_default(),
+            open: found.unwrap_or_default().into_iter().map(message).collect(),
+        }
+    };
+    machine.outward().map(describe).collect()
+}
+
+/// Whether the node runs the versions of the filters and sets that the summary uses.
+fn is_confirmed(status: &FleetStatus, machine: &Machine) -> bool {
+    let Some(node) = status.nodes.get(machine.name).filter(|node| node.connected) else { return false };
+    let has_set = |name: &String| {
+        node.sets.get(name).and_then(|set| set.programmed)
+            == status.addresses.contents.get(name).map(|set| set.hash())
+    };
+    let mut running =
+        machine.interfaces.iter().flat_map(|interface| &interface.filters).map(|at| machine.filters[*at]);
+    node.plan.map(|(hash, _)| hash) == status.expected_plan(machine.name)
+        && running.all(|filter| {
+            node.policies
+                .get(&filter.object.uid)
+                .is_some_and(|verdict| verdict.generation == filter.object.generation)
+                && filter.sets().all(has_set)
+        })
+}
+
+fn message(opening: Opening) -> OpenPorts {
+    let range = |(first, last): &(u16, u16)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
+    };
+    OpenPorts {
+        protocols: opening.protocols.iter().map(ToString::to_string).collect(),
+        ports: opening.ports.iter().map(range).collect(),
+        families: opening.families.iter().map(|family| family.name().to_owned()).collect(),
+        from: opening.from,
+        conditional: opening.is_conditional,
+    }
+}

@@ -1,0 +1,147 @@
+//! Describes each node as a [`Machine`], and adds the warnings about whole machines to the statuses of their filters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sluice_crds::Kind;
+use sluice_index::ObjectKey;
+use sluice_lint::Warning;
+use sluice_lint::machine::{Family, Interface, Machine, Regions};
+use sluice_policy::Filter;
+use sluice_proto::v1::{Nic, PolicyVerdict};
+use sluice_status::Detail;
+
+use super::FleetStatus;
+
+/// Limits the work after an edit in a fleet whose nodes all differ.
+const MAX_LAYOUTS: usize = 256;
+/// The longest chain of stacked devices that is followed, such as a VLAN on a bridge on a bond.
+const MAX_NESTING: usize = 4;
+
+/// The uids and generations of a machine's filters, its interfaces and its families. Its warnings follow from these.
+type Layout<Uid = String> = (Vec<(Uid, i64)>, Vec<Interface>, Vec<Family>);
+
+impl FleetStatus {
+    /// Returns the node's XdpFilters on the interfaces where its agent reports them.
+    pub fn machine(&self, name: &str) -> Option<Machine<'_>> {
+        let (name, node) = self.nodes.get_key_value(name)?;
+        let assigned = self.addresses.node_filters.get(name)?.iter();
+        let (filters, verdicts): (Vec<&Filter>, Vec<&PolicyVerdict>) =
+            assigned.filter_map(|filter| Some((&**filter, node.policies.get(&filter.object.uid)?))).unzip();
+        let nics = &node.facts.nics;
+        let interface = |nic: &Nic| Interface {
+            name: nic.name.clone(),
+            is_outward: is_outward(nic),
+            filters: (0..verdicts.len()).filter(|at| is_filtered(nic, nics, verdicts[*at])).collect(),
+        };
+        let interfaces =
+            nics.iter().map(interface).filter(|one| one.is_outward || !one.filters.is_empty()).collect();
+        let addresses = node.facts.addresses.iter().filter_map(|text| text.parse().ok()).collect();
+        Some(Machine { name, filters, interfaces, addresses })
+    }
+
+    /// Returns the first node of each layout.
+    pub fn distinct_machines(&self) -> impl Iterator<Item = Machine<'_>> {
+        let mut seen = BTreeSet::<Layout<&str>>::new();
+        let machines = self.nodes.keys().filter_map(|name| self.machine(name));
+        machines.filter(move |machine| seen.insert(layout(machine))).take(MAX_LAYOUTS)
+    }
+}
+
+fn layout<'a, Uid: From<&'a str>>(machine: &Machine<'a>) -> Layout<Uid> {
+    let versions =
+        machine.filters.iter().map(|filter| (filter.object.uid.as_str().into(), filter.object.generation));
+    (versions.collect(), machine.interfaces.clone(), machine.families())
+}
+
+pub fn is_outward(nic: &Nic) -> bool {
+    nic.default_route || nic.up && nic.details.as_ref().is_some_and(|details| details.outward)
+}
+
+/// Whether the policy sees the interface's packets: on itself, on a VLAN's parent, or on all ports of a bond or bridge.
+pub fn is_filtered(nic: &Nic, all: &[Nic], verdict: &PolicyVerdict) -> bool {
+    // Nodes can have hundreds of inner interfaces, so the devices below those are not searched.
+    is_filtered_within(nic, all, verdict, if is_outward(nic) { MAX_NESTING } else { 0 })
+}
+
+fn is_filtered_within(nic: &Nic, all: &[Nic], verdict: &PolicyVerdict, depth: usize) -> bool {
+    if verdict.interfaces.iter().any(|one| one.name == nic.name && !one.mode.is_empty()) {
+        return true;
+    }
+    let Some(depth) = depth.checked_sub(1) else { return false };
+    // The taps of a bridge lead to local virtual machines.
+    let is_below = |other: &&Nic| {
+        nic.details.as_ref().is_some_and(|details| details.vlan_parent == other.name)
+            || other.driver != "tun"
+                && other.details.as_ref().is_some_and(|details| details.controller == nic.name)
+    };
+    let mut below = all.iter().filter(is_below).peekable();
+    below.peek().is_some() && below.all(|other| is_filtered_within(other, all, verdict, depth))
+}
+
+/// Evaluates each layout once, and again only after it has changed.
+#[derive(Debug, Default)]
+pub struct MachineWarnings {
+    regions: Regions,
+    /// By the name and the layout of a node, the warnings with the names of their filters.
+    cached: BTreeMap<(String, Layout), Vec<(String, Warning)>>,
+}
+
+impl MachineWarnings {
+    pub fn add_to(&mut self, status: &mut FleetStatus) {
+        let mut known = std::mem::take(&mut self.cached);
+        if self.regions != status.addresses.regions {
+            self.regions = status.addresses.regions.clone();
+            known.clear();
+        }
+        for machine in status.distinct_machines() {
+            let key = (machine.name.to_owned(), layout(&machine));
+            let warnings = known.remove(&key).unwrap_or_else(|| {
+                let found = machine.warnings(&self.regions).into_iter();
+                found.map(|(filter, warning)| (filter.object.name.clone(), warning)).collect()
+            });
+            self.cached.insert(key, warnings);
+        }
+        let mut seen = BTreeSet::new();
+        for (name, warning) in self.cached.values().flatten() {
+            if seen.insert((name, &warning.rule, warning.reason))
+                && let Some((input, _)) = status.objects.get_mut(&ObjectKey::new(Kind::XdpFilter, "", name))
+                && let (None, Detail::Filter(filter)) = (&input.rejection, &mut input.detail)
+            {
+                filter.warnings.push(warning.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_proto::v1::{InterfaceState, NicDetails};
+
+    use super::*;
+
+    #[test]
+    fn a_vlan_on_a_bond_is_filtered_by_the_devices_below_it() {
+        let nic = |name: &str, controller: &str, parent: &str| {
+            let details = NicDetails {
+                controller: controller.into(),
+                vlan_parent: parent.into(),
+                ..NicDetails::default()
+            };
+            Nic { name: name.into(), default_route: name == "vlan", details: Some(details), ..Nic::default() }
+        };
+        let all =
+            [nic("vlan", "", "bond"), nic("bond", "", ""), nic("eth0", "bond", ""), nic("eth1", "bond", "")];
+        for (names, expected) in [("vlan", true), ("bond", true), ("eth0 eth1", true), ("eth0", false)] {
+            let state = |name: &str| InterfaceState {
+                name: name.into(),
+                mode: "native".into(),
+                ..InterfaceState::default()
+            };
+            let verdict = PolicyVerdict {
+                interfaces: names.split(' ').map(state).collect(),
+                ..PolicyVerdict::default()
+            };
+            assert_eq!(is_filtered(&all[0], &all, &verdict), expected, "{names}");
+        }
+    }
+}
