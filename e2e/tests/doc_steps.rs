@@ -13,7 +13,7 @@ pub enum Step<'p> {
 }
 
 pub struct File<'p> {
-    name: &'p str,
+    pub name: &'p str,
     text: String,
 }
 

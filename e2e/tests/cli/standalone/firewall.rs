@@ -1,5 +1,7 @@
 //! Tests one machine as a host firewall, with real connections from several addresses.
 
+mod recipes;
+
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
