@@ -70,7 +70,7 @@ Install by hand:
            cargo install bpf-linker@$BPF_LINKER (its LLVM must not be older than that of rustc),
            binutils, libpcap 1.10 as a static library (libpcap.a), ip, bpftool, ethtool, tcpdump
   cluster  Go >= $GO_MIN, runc, the CNI plugins in /usr/lib/cni, socat, openssl, python3, iptables, nft, ping, curl, BIRD 2
-  test     xdp-loader, tshark, sfcapd, nfdump, sfacctd, promtool, GoBGP, p0f, fail2ban, libfaketime,
+  test     xdp-loader, tshark, sfcapd, nfdump, sfacctd, promtool, GoBGP, p0f, fail2ban, unbound, libfaketime,
            the files of Debian's packages frr and libyang2 in $CACHE/tools/frr
   verify   shellcheck, python3 with venv
   dist     dpkg-deb, envsubst, strip, helm
@@ -248,9 +248,10 @@ setup_test() {
     daemon BGP gobgpd gobgpd
     frr_from_debian
     daemon fail2ban fail2ban fail2ban
+    daemon "host names" unbound unbound
     promtool_from_debian
   else
-    commands xdp-loader tshark sfcapd nfdump sfacctd promtool gobgpd gobgp fail2ban-client
+    commands xdp-loader tshark sfcapd nfdump sfacctd promtool gobgpd gobgp fail2ban-client unbound
   fi
 }
 

@@ -58,7 +58,7 @@ fleet:
     controlEndpoints: []
     # Built-in exceptions to turn off. See docs/reference/failsafe.md.
     # disabled: [DHCP, OSPF]
-  # Your own prefixes. If set, the failsafe keeps SSH open only for them.
+  # Your own prefixes and host names. If set, the failsafe keeps SSH open only for them.
   # adminNetworks: [203.0.113.0/24]
   # Keep the other failsafe ports, such as etcd and the kubelet, open only for the cluster and adminNetworks.
   # restrictFailsafePorts: true

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod extreme_values;
 mod files;
+mod hosts;
 mod sets;
 mod text;
 
@@ -100,6 +101,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     if args.no_kubernetes && has_default_ports {
         policies.fleet.failsafe.ports = policies.fleet.ports_without_kubernetes(None);
     }
+    policies.fleet = hosts::with_admin_addresses(policies.fleet, args.fetch);
     policies.sets = sets.contents(args.fetch, &policies.fleet, &mut problems, &mut policies.warnings)?;
     policies.regions = Regions::of(&sets.definitions, |name| policies.sets.get(name));
     if policies.fleet.restrict_failsafe_ports || policies.filters.iter().any(Filter::allows_cluster) {

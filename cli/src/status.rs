@@ -2,6 +2,7 @@
 
 mod bgp;
 mod deletion;
+mod hosts;
 mod render;
 mod watch;
 

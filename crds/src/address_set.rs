@@ -10,6 +10,10 @@ pub const MAX_SET_ENTRIES: usize = 5000;
 pub const MAX_SET_CONFIG_MAPS: usize = 16;
 /// How many files a set may draw from.
 pub const MAX_SET_FILES: usize = 16;
+/// How many host names a set may have.
+pub const MAX_SET_HOSTS: usize = 64;
+/// How many addresses a host name may have in each family.
+pub const MAX_HOST_ADDRESSES: usize = 64;
 /// How many other sets a set may be made of, and how many a match may name.
 pub const MAX_SET_NAMES: usize = 16;
 /// How many prefixes a set may leave out.
@@ -78,6 +82,12 @@ pub struct XdpAddressSetSpec {
     #[schemars(length(max = "MAX_SET_FEEDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["url".into()]))]
     pub feeds: Vec<Feed>,
+    /// Fully qualified host names. The operator resolves their IPv4 and IPv6 addresses, follows their TTL, and keeps the last answer
+    /// after a failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_SET_HOSTS"))]
+    #[x_kube(merge_strategy = ListMerge::Set)]
+    pub hosts: Vec<SetHost>,
     /// Other sets to include.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_NAMES"))]
@@ -179,6 +189,18 @@ text_type! {
             "rule": "self != '' && !self.startsWith('/') && !self.matches('(^|/)[.][.](/|$)')",
             "messageExpression": "'\"' + self + '\" is outside the directory of this file: write a relative path, \
                  such as lists/scanners.txt'"
+        }]
+    }
+}
+
+text_type! {
+    /// A fully qualified host name.
+    SetHost, {
+        "type": "string",
+        "maxLength": 253,
+        "x-kubernetes-validations": [{
+            "rule": "self.matches('^([A-Za-z0-9_][A-Za-z0-9_-]{0,62}[.])+[A-Za-z]{2}[A-Za-z0-9_-]{0,61}[.]?$')",
+            "messageExpression": "'\"' + self + '\" is not a full host name: write one such as home.example.org'"
         }]
     }
 }

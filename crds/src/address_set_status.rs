@@ -2,7 +2,7 @@ use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::condition::conditions_schema;
-use crate::{Condition, MAX_SET_FEEDS, NodeSummary};
+use crate::{Condition, MAX_HOST_ADDRESSES, MAX_SET_FEEDS, MAX_SET_HOSTS, NodeSummary};
 
 /// The observed state of the set.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -43,6 +43,33 @@ pub struct XdpAddressSetStatus {
     #[schemars(length(max = "MAX_SET_FEEDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["url".into()]))]
     pub feeds: Vec<FeedStatus>,
+    /// The status of each host name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_SET_HOSTS"))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub hosts: Vec<HostStatus>,
+}
+
+/// The status of a host name.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct HostStatus {
+    /// The name, in lower case.
+    #[schemars(length(max = 253))]
+    pub name: String,
+    /// The addresses in use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 2 * MAX_HOST_ADDRESSES), inner(length(max = 45)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub addresses: Vec<String>,
+    /// When a name server last confirmed all of these addresses (RFC 3339).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub resolved_at: Option<String>,
+    /// Why the latest lookup failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub error: Option<String>,
 }
 
 /// The status of a feed.

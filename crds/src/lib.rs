@@ -62,11 +62,11 @@ pub use address_pool::{
     XdpAddressPoolStatus,
 };
 pub use address_set::{
-    AsNumber, ColumnName, ConfigMapList, CountryCode, ListFile, MAX_SET_ASNS, MAX_SET_COLUMNS,
-    MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FILES, MAX_SET_NAMES,
-    PointInTime, SetEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
+    AsNumber, ColumnName, ConfigMapList, CountryCode, ListFile, MAX_HOST_ADDRESSES, MAX_SET_ASNS,
+    MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_COUNTRIES, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FILES,
+    MAX_SET_HOSTS, MAX_SET_NAMES, PointInTime, SetEntry, SetHost, SetName, XdpAddressSet, XdpAddressSetSpec,
 };
-pub use address_set_status::{FeedStatus, XdpAddressSetStatus};
+pub use address_set_status::{FeedStatus, HostStatus, XdpAddressSetStatus};
 pub use backends::{Backends, MAX_BACKENDS, MAX_WEIGHT, ServiceBackends, StaticBackend};
 pub use balancer_status::{
     AnnouncementStatus, BackendHealth, BackendStatus, MAX_STATUS_BACKENDS, PortStatus, XdpLoadBalancerStatus,

@@ -99,6 +99,7 @@ pub fn policy_file(bytes: &[u8]) -> bool {
     let (file, bytes) = (std::path::Path::new("a.yaml"), sluice_sets::to_utf8(bytes));
     let text = String::from_utf8_lossy(&bytes);
     let documents = parse_documents(file, &text);
+    _ = (sluice_policy::redact_url(&text), sluice_plan::host_name(&text));
     for found in documents.iter().flatten() {
         sluice_index::IndexEntry::admit(None, 0, &found.key, &found.object);
     }

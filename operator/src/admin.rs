@@ -146,6 +146,7 @@ impl Admin for AdminService {
             fleet_status.notes.iter().filter(|_| visibility.allows_all(Kind::XdpFilter)).cloned().collect();
         let sees_all = visibility.allows_all(Kind::XdpFilter) && visibility.allows_all(Kind::XdpLoadBalancer);
         Ok(Response::new(ListPoliciesResponse {
+            hosts: addresses::hosts(&fleet_status, &visibility),
             epoch: Some(fleet_status.epoch.into()),
             policies,
             problems,

@@ -93,6 +93,7 @@ pub struct FleetStatus {
     pub protection_counters: Arc<ProtectionCounters>,
     pub addresses: Arc<AddressFacts>,
     pub source: Arc<Desired>,
+    pub hosts: BTreeMap<String, sluice_index::HostState>,
 }
 
 impl FleetStatus {
@@ -212,6 +213,7 @@ pub fn build(
         protection_counters: protection.counters.clone(),
         addresses: Arc::default(),
         source: Arc::default(),
+        hosts: index.state().hosts.clone(),
     }
 }
 
@@ -227,7 +229,7 @@ fn problems(index: &Index) -> impl Iterator<Item = Problem> {
             "waits until its replacement {new} works: correct that, or run `kubectl sluice confirm-deletion`"
         ),
     });
-    index.problems().iter().cloned().chain(blocked).chain(replaced)
+    index.problems().iter().cloned().chain(blocked).chain(replaced).chain(index.admin_host_problems())
 }
 
 pub fn lost((node, epoch): (&String, &Epoch)) -> Problem {

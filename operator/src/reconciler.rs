@@ -45,6 +45,7 @@ use crate::fleet_status::machines::MachineWarnings;
 use crate::fleet_status::pod_losses::PodLosses;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
+use crate::hosts::HostResolver;
 use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
 use crate::reconciler::agent_sessions::AgentSessions;
 use crate::reconciler::feeds::FeedManager;
@@ -206,6 +207,8 @@ impl Reconciler {
         let mut monitor = self.mitigations.start(&inputs.flows);
         self.mitigations.watch(&self.index, &self.fleet_plan.snapshot);
         self.take_desired(inputs.desired, &fed);
+        let mut hosts = HostResolver::default();
+        hosts.follow(self.index.host_names());
         let mut plan_at = self.synced.then(Instant::now);
         self.publish_status();
         let (mut is_news, mut desired_not_before) = (false, Instant::now());
@@ -218,6 +221,7 @@ impl Reconciler {
                 Ok(()) = changed_after(inputs.desired, desired_not_before) => {
                     let begun = Instant::now();
                     let changed = self.take_desired(inputs.desired, &fed);
+                    hosts.follow(self.index.host_names());
                     desired_not_before = Instant::now() + begun.elapsed().max(PLAN_DEBOUNCE * u32::from(changed));
                     changed
                 }
@@ -226,6 +230,7 @@ impl Reconciler {
                     self.feeds.persist(&self.leadership, &known).await?;
                     self.index.set_feeds(self.feeds.states(&self.index, &known))
                 }
+                Some((name, lookup)) = hosts.lookups.recv(), if self.synced => self.index.set_host(&name, &lookup, now()),
                 () = sleep_until(instant_of(self.index.next_expiry())), if self.index.next_expiry().is_some() => {
                     self.index.set_time(now())
                 }

@@ -51,9 +51,11 @@ The rules follow operator/admit/src/fleet.rs and must never be stricter. With --
 {{- define "sluice.fleet.failsafe" }}
   {{- $admins := list }}
   {{- range $i, $text := .adminNetworks }}
-    {{- $admins = include "sluice.fleet.prefix" (dict "field" (printf "fleet.adminNetworks[%d]" $i) "text" $text "lenient" true) | append $admins | uniq }}
+    {{- if or (gt (len $text) 253) (not (regexMatch `^([A-Za-z0-9_][A-Za-z0-9_-]{0,62}[.])+[A-Za-z]{2}[A-Za-z0-9_-]{0,61}[.]?$` $text)) }}
+      {{- $admins = include "sluice.fleet.prefix" (dict "field" (printf "fleet.adminNetworks[%d]" $i) "text" $text "lenient" true) | append $admins | uniq }}
+    {{- end }}
   {{- end }}
-  {{- if and .restrictFailsafePorts (not $admins) }}
+  {{- if and .restrictFailsafePorts (not .adminNetworks) }}
     {{- fail "fleet.restrictFailsafePorts: needs adminNetworks, or no administrator could reach the API server: list your own prefixes there" }}
   {{- end }}
   {{- $hasSsh := not (hasKey (.failsafe | default dict) "ports") }}
@@ -70,7 +72,7 @@ The rules follow operator/admit/src/fleet.rs and must never be stricter. With --
     {{- end }}
     {{- $count = add $count (len (.sources | default list)) (len $added) }}
   {{- end }}
-  {{- if and $admins (not $hasSsh) }}
+  {{- if and .adminNetworks (not $hasSsh) }}
     {{- fail "fleet.adminNetworks: has no effect, because fleet.failsafe.ports lacks TCP port 22: add that port, or write these prefixes as the sources of your SSH port" }}
   {{- else if gt $count 32 }}
     {{- fail (printf "fleet.failsafe.ports[*].sources: %d prefixes over all ports, including fleet.adminNetworks: write at most 32" $count) }}

@@ -50,7 +50,7 @@ pub async fn reports(
 }
 
 fn of_fleet(fleet: &Fleet) -> Vec<Own> {
-    let admins = fleet.admin_networks.iter().map(|net| (*net, format!("{net} of adminNetworks")));
+    let admins = fleet.admin_prefixes().map(|net| (net, format!("{net} of adminNetworks")));
     admins
         .chain(fleet.cluster_prefixes().map(|net| (net, format!("{net}, which belongs to the cluster"))))
         .collect()

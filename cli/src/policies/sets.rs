@@ -44,12 +44,16 @@ impl SetFiles {
         warnings: &mut Vec<(String, Warning)>,
     ) -> anyhow::Result<BTreeMap<String, AddressSet>> {
         let fetched = if fetch { self.fetch(fleet)? } else { BTreeMap::new() };
-        let unfetched = || ListState {
-            fault: Some("is a feed: pass --fetch to download it".to_owned()),
-            ..ListState::default()
-        };
+        let unfetched = |fault: &str| ListState { fault: Some(fault.to_owned()), ..ListState::default() };
         let list = |definition: &SetDefinition, wanted: &ListRef| match wanted {
-            ListRef::Feed(feed) => Some(fetched.get(feed).cloned().unwrap_or_else(unfetched)),
+            ListRef::Feed(feed) => Some(
+                fetched
+                    .get(feed)
+                    .cloned()
+                    .unwrap_or_else(|| unfetched("is a feed: pass --fetch to download it")),
+            ),
+            ListRef::Host(name) if fetch => Some(super::hosts::resolve(name).list()),
+            ListRef::Host(_) => Some(unfetched("pass --fetch to resolve it")),
             other => self.lists.get(&(definition.object.name.clone(), other.clone())).cloned(),
         };
         let definitions = self.definitions.iter().map(|(name, found)| (name.as_str(), found)).collect();

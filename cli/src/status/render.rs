@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_proto::v1::{FailingNode, ListPoliciesResponse, PolicyStatus, SetStatus};
 
-use super::bgp;
+use super::{bgp, hosts};
 use crate::health;
 use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
 
@@ -40,6 +40,7 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
     if !printed {
         print_line("No policies.")?;
     }
+    hosts::print(&found.hosts)?;
     for policy in found.policies.iter().filter(|policy| policy.ready != "True") {
         print_line(format_args!("\n{}: {}", name(policy), policy.message))?;
         for failing in policy.failing.iter().filter(|failing| !is_named(failing, &policy.message)) {
@@ -240,7 +241,7 @@ pub fn structured(found: &ListPoliciesResponse) -> Value {
     let health: Vec<Value> = found.health.iter().map(health::structured).collect();
     json!({
         "epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes,
-        "health": health, "recovery": found.recovery,
+        "health": health, "recovery": found.recovery, "hosts": hosts::structured(&found.hosts),
     })
 }
 

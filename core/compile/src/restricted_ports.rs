@@ -34,7 +34,7 @@ fn can_cut_off(filter: &Filter) -> bool {
 /// Returns one rule for each protocol that has restricted ports.
 fn rules(fleet: &Fleet, hook: Hook, action: Action) -> Vec<Rule> {
     let restricted = || fleet.failsafe.ports.iter().filter(|entry| fleet.restricts(entry));
-    let admins: PrefixSet = fleet.admin_networks.iter().copied().collect();
+    let admins: PrefixSet = fleet.admin_prefixes().collect();
     let trusted = PrefixSet { sets: vec![CLUSTER.to_owned()], ..admins };
     let rule = |protocol: u8| {
         let ports = restricted().filter(|entry| entry.protocol == protocol);

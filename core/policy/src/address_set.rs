@@ -79,6 +79,8 @@ pub enum ListRef {
     /// A path relative to the directory of the object's file. It cannot leave that directory.
     File(String),
     Feed(Feed),
+    /// The addresses of a host name.
+    Host(String),
     /// Chosen columns or JSON keys of a ConfigMap or a file.
     Columns {
         list: Box<ListRef>,
@@ -103,7 +105,15 @@ impl ListRef {
     /// A feed stays as it is, because it has its own copy of the set's selection.
     #[must_use]
     pub fn read_as_database(self, is_database: bool) -> ListRef {
-        if is_database && self.feed().is_none() { ListRef::Database(Box::new(self)) } else { self }
+        if is_database && self.feed().is_none() && self.host().is_none() {
+            ListRef::Database(Box::new(self))
+        } else {
+            self
+        }
+    }
+
+    pub fn host(&self) -> Option<&String> {
+        if let ListRef::Host(name) = self { Some(name) } else { None }
     }
 
     pub fn feed(&self) -> Option<&Feed> {
@@ -178,6 +188,7 @@ impl fmt::Display for ListRef {
             ListRef::ConfigMap { namespace, name, key: Some(key) } => {
                 write!(f, "ConfigMap {namespace}/{name} key {key}")
             }
+            ListRef::Host(name) => write!(f, "host {name}"),
             ListRef::File(path) => f.write_str(path),
             ListRef::Feed(feed) => f.write_str(&redact_url(&feed.url)),
             ListRef::Columns { list, .. } | ListRef::Database(list) => list.fmt(f),

@@ -75,6 +75,8 @@ fn documented_limits_match_the_code() {
         ("ConfigMaps per address set", sluice_crds::MAX_SET_CONFIG_MAPS as u64),
         ("Files per address set", sluice_crds::MAX_SET_FILES as u64),
         ("Feeds per address set", sluice_crds::MAX_SET_FEEDS as u64),
+        ("Host names per address set", sluice_crds::MAX_SET_HOSTS as u64),
+        ("Addresses per host name and family", sluice_crds::MAX_HOST_ADDRESSES as u64),
         ("`countries` per address set", sluice_crds::MAX_SET_COUNTRIES as u64),
         ("`asns` per address set", sluice_crds::MAX_SET_ASNS as u64),
         ("Ranges per database", sluice_sets::MAX_DATABASE_RANGES as u64),

@@ -149,6 +149,7 @@ fn files() -> [Target; 3] {
          --- # next\napiVersion: v1\nkind: Namespace\n",
         include_str!("../../../crds/tests/good/address-pool-full.yaml"),
         "failsafe:\n  ports: [{port: 22, protocol: tcp, sources: [192.0.2.7]}]\n",
+        "adminNetworks: [home.example.org]\nfeedCredentials: [{url: 'https://a.example/', secretFromEnv: KEY}]\n",
     ];
     [
         target("capture", [words(&pcap), words(&pcapng)], readers::capture),

@@ -8,8 +8,10 @@ use ipnet::IpNet;
 use sluice_crds::{
     ConfigMapList, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
     MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
-    MAX_SET_FILES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
+    MAX_SET_FILES, MAX_SET_HOSTS, Percent, PrefixOrSet, SetEntry as ApiEntry, SetHost, SetName,
+    XdpAddressSet, XdpAddressSetSpec,
 };
+use sluice_plan::host_name;
 use sluice_policy::{
     Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry, Unselected, redact_url,
 };
@@ -39,6 +41,7 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         config_maps,
         files,
         feeds,
+        hosts,
         sets,
         except,
         countries,
@@ -95,7 +98,11 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     let definition = SetDefinition {
         object,
         entries: entries.filter_map(|(index, found)| entry(found, index, &mut validator)).collect(),
-        lists: lists.into_iter().map(|list| list.with_columns(&columns)).collect(),
+        lists: lists
+            .into_iter()
+            .map(|list| list.with_columns(&columns))
+            .chain(host_lists(hosts, &mut validator))
+            .collect(),
         sets: set_names(sets, "spec.sets", &mut validator),
         except,
         except_sets,
@@ -105,6 +112,18 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         unselected: unselected(&found.spec),
     };
     validator.finish(definition)
+}
+
+fn host_lists(found: &[SetHost], validator: &mut Validator) -> BTreeSet<ListRef> {
+    validator.at_most(found.len(), MAX_SET_HOSTS, "spec.hosts");
+    unique(found.iter().map(SetHost::as_str), "spec.hosts", validator);
+    let list = |(index, text): (usize, &SetHost)| {
+        let name = host_name(text.as_str());
+        let message = format!("\"{text}\" is not a full host name: write one such as home.example.org");
+        validator.require(name.is_some(), &format!("spec.hosts[{index}]"), &message);
+        name.map(ListRef::Host)
+    };
+    found.iter().enumerate().filter_map(list).collect()
 }
 
 fn unselected(spec: &XdpAddressSetSpec) -> Unselected {

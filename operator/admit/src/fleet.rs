@@ -1,7 +1,7 @@
 //! The fleet configuration: a mistake here would shut nodes off or leave balancers without addresses.
 
 use sluice_crds::Kind;
-use sluice_plan::{AddressPool, Failsafe, FailsafeEntry, FeedCredential, FeedTarget, Fleet};
+use sluice_plan::{AddressPool, AdminNetwork, Failsafe, FailsafeEntry, FeedCredential, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
 use crate::addresses::prefix;
@@ -11,7 +11,7 @@ use crate::names::is_name;
 
 /// As many as the kernel program compares.
 const MAX_PORTS: usize = 8;
-const MAX_SOURCES: usize = 32;
+const MAX_SOURCES: usize = Failsafe::MAX_SOURCES;
 
 /// # Errors
 /// Everything that is wrong with it.
@@ -67,7 +67,8 @@ fn restrict_ssh(fleet: &mut Fleet, validator: &mut Validator) {
                        as the sources of your SSH port";
         validator.reject("adminNetworks", message);
     }
-    for (index, net) in admin_networks.iter().enumerate() {
+    for (index, network) in admin_networks.iter().enumerate() {
+        let AdminNetwork::Prefix(net) = network else { continue };
         if let Err(message) = prefix(&net.to_string()) {
             validator.reject(format!("adminNetworks[{index}]"), message);
             continue;

@@ -1,6 +1,7 @@
 //! The `Index` type, which tracks objects, nodes and address sets as the desired state and the fleet change.
 
 mod deletions;
+mod hosts;
 mod protections;
 mod renames;
 mod rollouts;
@@ -131,7 +132,7 @@ impl Index {
         }
         let services = std::mem::replace(&mut self.services, resolve_services(&desired));
         self.apply_deletions(&desired);
-        let sets_changed = self.sets.update(&self.state.entries, &desired.lists);
+        let sets_changed = self.sets.update(&self.state.entries, &self.state.hosts, &desired.lists);
         unloaded_sets::update(&mut self.state, &self.sets);
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = fleet.clone();
@@ -145,6 +146,7 @@ impl Index {
             }
         }
         choose_failsafe_ports(&mut self.state, &desired);
+        self.forget_unused_hosts();
         self.state.update_pools(&desired);
         if let Some(services) = &desired.services {
             // Only addresses in a pool can conflict with a VIP. There may be thousands of others, and they change often.
@@ -254,7 +256,7 @@ impl Index {
 
     fn resolve(&mut self) -> bool {
         let lists = &self.desired.lists;
-        let changed = self.sets.update(&self.state.entries, lists);
+        let changed = self.sets.update(&self.state.entries, &self.state.hosts, lists);
         unloaded_sets::update(&mut self.state, &self.sets);
         changed
     }

@@ -10,6 +10,7 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, Policy};
+use crate::hosts::HostState;
 use crate::timetables::Timetables;
 use crate::unloaded_sets::may_start;
 
@@ -48,10 +49,12 @@ impl Sets {
     pub fn update(
         &mut self,
         entry: &BTreeMap<ObjectKey, IndexEntry>,
+        hosts: &BTreeMap<String, HostState>,
         lists: &BTreeMap<ListRef, ListState>,
     ) -> bool {
         let list = |_: &SetDefinition, wanted: &ListRef| match wanted {
             ListRef::Feed(feed) => self.feeds.get(feed).cloned(),
+            ListRef::Host(name) => hosts.get(name).map(HostState::list),
             other => lists.get(other).cloned(),
         };
         let existing = definitions(entry, false).collect();
@@ -120,6 +123,11 @@ fn definitions(
 pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
     let lists = definitions(entry, false).flat_map(|(_, definition)| &definition.lists);
     lists.filter_map(ListRef::feed).cloned().collect()
+}
+
+/// Returns the host names of existing sets.
+pub(crate) fn hosts(entry: &BTreeMap<ObjectKey, IndexEntry>) -> impl Iterator<Item = &String> {
+    definitions(entry, false).flat_map(|(_, definition)| &definition.lists).filter_map(ListRef::host)
 }
 
 /// Returns the newest version of a filter whose sets are available. If that is not the newest valid version, also returns the

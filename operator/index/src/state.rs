@@ -14,6 +14,7 @@ use sluice_policy::{AddressPool, Filter};
 
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, uid_by_name};
+use crate::hosts::HostState;
 use crate::node::Node;
 use crate::service::ServiceFacts;
 
@@ -34,6 +35,9 @@ pub struct IndexState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) labels: Option<Hash>,
     pub fleet: Fleet,
+    /// The addresses of host names, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<String, HostState>,
     /// The XdpAddressPools with the namespaces that they select, and their retired addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) pools: Vec<AddressPool>,

@@ -153,6 +153,11 @@ impl Work<'_> {
                 why: state.fault.clone().unwrap_or_else(|| "has not been read yet".to_owned()),
             };
             let list = state.good.clone().ok_or_else(unread)?;
+            if wanted.host().is_some() {
+                parts.entries.extend(list.addresses.iter());
+                made.warnings.extend(list.warnings.iter().map(|warning| format!("{wanted}: {warning}")));
+                continue;
+            }
             // A feed is filtered when it is downloaded, so that its guards see only the selected addresses.
             let lacks = if wanted.feed().is_some() {
                 list.absent.clone()

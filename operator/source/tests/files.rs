@@ -192,7 +192,10 @@ fn admin_networks_restrict_only_the_ssh_port() {
     let fleet =
         parse_fleet(Path::new("fleet.yaml"), "adminNetworks: [192.0.2.7, 10.0.0.0/8]").expect("a fleet");
     for entry in &fleet.failsafe.ports {
-        assert_eq!(entry.sources, if entry.port == 22 { &fleet.admin_networks[..] } else { &[] });
+        assert_eq!(
+            entry.sources,
+            if entry.port == 22 { Vec::from_iter(fleet.admin_prefixes()) } else { Vec::new() }
+        );
     }
     for (text, expected) in [
         ("adminNetworks: [10.0.0.1/8]", "adminNetworks[0]: \"10.0.0.1/8\" has host bits set"),

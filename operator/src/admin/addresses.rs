@@ -10,10 +10,10 @@ mod tests;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_crds::MAX_SET_ENTRIES;
+use sluice_crds::{Kind, MAX_SET_ENTRIES};
 use sluice_index::ObjectKey;
 use sluice_lint::Reason;
-use sluice_proto::v1::{AddressReport, AddressRule, LookUpAddressesRequest};
+use sluice_proto::v1::{AddressReport, AddressRule, HostAddresses, LookUpAddressesRequest};
 use tonic::Status;
 
 use super::visibility::Visibility;
@@ -33,7 +33,7 @@ pub fn look_up(
             text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))?;
         let (facts, address) = (&status.addresses, prefix.addr());
         let open = facts.fleet.failsafe.ports.iter().filter(|entry| {
-            let is_admin = || facts.fleet.admin_networks.iter().any(|prefix| prefix.contains(&address));
+            let is_admin = || facts.fleet.admin_prefixes().any(|prefix| prefix.contains(&address));
             entry.is_open_to(address) && (!facts.fleet.restricts(entry) || is_admin())
         });
         let rules = rules::of(facts, address, request.all_rules).into_iter();
@@ -51,6 +51,17 @@ pub fn look_up(
     let mut reports = request.prefixes.iter().map(report).collect::<Result<Vec<_>, Status>>()?;
     coverage::add(status, &mut reports);
     Ok(reports)
+}
+
+pub fn hosts(status: &FleetStatus, visibility: &Visibility) -> Vec<HostAddresses> {
+    let visible = status.hosts.iter().filter(|_| visibility.allows_all(Kind::XdpAddressSet));
+    let hosts = visible.map(|(name, state)| HostAddresses {
+        name: name.clone(),
+        addresses: state.addresses.iter().map(IpAddr::to_string).collect(),
+        resolved_at: state.resolved_at,
+        error: state.error.clone(),
+    });
+    hosts.collect()
 }
 
 /// Returns `None` if the caller may not see the rule, or its policy selects no node.
@@ -80,7 +91,7 @@ fn own(status: &FleetStatus, prefix: IpNet) -> Option<String> {
         return of_node
             .or_else(|| Some(format!("{net}, which belongs to the cluster's nodes, pods or control plane")));
     }
-    let admins = facts.fleet.admin_networks.iter().find(|net| net.contains(&prefix) || prefix.contains(*net));
+    let admins = facts.fleet.admin_prefixes().find(|net| net.contains(&prefix) || prefix.contains(net));
     let vip =
         || status.balancers.iter().flat_map(|balancer| balancer.addresses.iter().copied()).find(is_within);
     let service =

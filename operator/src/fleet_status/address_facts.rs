@@ -46,7 +46,13 @@ impl AddressFacts {
         let feeds = index.feed_states().iter().map(|(feed, state)| (ListRef::Feed(feed.clone()), state));
         let lists = index.desired().lists.iter().map(|(list, state)| (list.clone(), state)).chain(feeds);
         let definitions: BTreeMap<_, _> = definitions.collect();
-        let lists = lists.filter_map(|(list, state)| Some((list, state.good.clone()?))).collect();
+        let hosts = index
+            .state()
+            .hosts
+            .iter()
+            .filter_map(|(name, state)| Some((ListRef::Host(name.clone()), state.list().good?)));
+        let lists =
+            lists.filter_map(|(list, state)| Some((list, state.good.clone()?))).chain(hosts).collect();
         AddressFacts {
             databases: databases(&definitions, &lists),
             node_filters: node_filters(snapshot),

@@ -247,6 +247,10 @@ impl<'a> InputBuilder<'a> {
             info.errors = resolution.map(|found| found.faults.clone()).unwrap_or_default();
             info.warnings = resolution.map(|found| found.warnings.clone()).unwrap_or_default();
             info.feeds = definition.lists.iter().filter_map(|list| feed_info(list, self.index)).collect();
+            let host = |name: &String| {
+                (name.clone(), self.index.state().hosts.get(name).cloned().unwrap_or_default())
+            };
+            info.hosts = definition.lists.iter().filter_map(ListRef::host).map(host).collect();
             if let Some(unresolved) = resolution.and_then(|found| found.unresolved.as_ref()) {
                 input
                     .rejection

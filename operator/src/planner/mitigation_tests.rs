@@ -166,8 +166,12 @@ fn a_protection_reports_that_its_sets_have_no_room() {
 
 #[test]
 fn a_mitigation_skips_administrators_at_restricted_ports() {
-    let admins = vec!["203.0.113.0/24".parse().expect("a prefix")];
-    let fleet = Fleet { admin_networks: admins.clone(), restrict_failsafe_ports: true, ..Fleet::default() };
+    let admins = ["203.0.113.0/24".parse().expect("a prefix")];
+    let fleet = Fleet {
+        admin_networks: admins.iter().copied().map(sluice_plan::AdminNetwork::Prefix).collect(),
+        restrict_failsafe_ports: true,
+        ..Fleet::default()
+    };
     let flood = mitigation(&filter("flood", "Xdp", 1));
     let (_, filters) = sluice_compile::restrict_ports(&fleet, &[&flood]);
     let Rule { action, matches, .. } = &filters[0].rules[0];

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{Exception, FeedCredential, Notifications, SamplingBudget, Sflow, fleet_text};
+use crate::{AdminNetwork, Exception, FeedCredential, Notifications, SamplingBudget, Sflow, fleet_text};
 
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,9 +23,9 @@ pub struct Fleet {
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]
     pub cluster_networks: Vec<IpNet>,
     /// The administrators' own addresses. If set, the failsafe keeps SSH open only for them, so that rules apply to SSH from
-    /// everywhere else. Validation copies them into the failsafe.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]
-    pub admin_networks: Vec<IpNet>,
+    /// everywhere else. Validation copies the prefixes into the failsafe.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub admin_networks: Vec<AdminNetwork>,
     /// Keeps the failsafe ports that have no `sources` open only for the cluster and `admin_networks`.
     #[serde(skip_serializing_if = "is_default")]
     pub restrict_failsafe_ports: bool,
@@ -173,6 +173,11 @@ pub struct AddressPool {
     pub prefixes: Vec<String>,
     /// Empty = every namespace.
     pub namespaces: Vec<String>,
+}
+
+impl Failsafe {
+    /// The number of source prefixes that the kernel program compares, over all ports.
+    pub const MAX_SOURCES: usize = 32;
 }
 
 impl Default for Failsafe {

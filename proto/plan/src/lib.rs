@@ -3,6 +3,7 @@
 //! A plan is plain data with one canonical encoding of each [`Schema`], so that the same input gives the same bytes and the same hash on
 //! every replica, and so that an agent can recompute the hash from what its kernel returns.
 
+mod admin_network;
 mod advertising;
 mod balancers;
 mod balancing;
@@ -28,6 +29,7 @@ mod slots;
 mod standby;
 pub mod steering;
 
+pub use admin_network::{AdminNetwork, host_name};
 pub use advertising::Advertising;
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use balancing::{BalancerSettings, Drain, Probe, ServiceSettings};

@@ -1,5 +1,6 @@
 //! Tests one machine as a host firewall, with real connections from several addresses.
 
+mod hosts;
 mod recipes;
 
 use std::net::{IpAddr, SocketAddr, TcpListener};

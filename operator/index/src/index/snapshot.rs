@@ -76,7 +76,7 @@ impl Index {
         let written = self.state.entries.values().filter(|entry| !entry.generated);
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
-            fleet: self.state.fleet.clone(),
+            fleet: self.resolved_fleet(),
             cni: self.desired.cni.clone(),
             sets: unloaded.chain(sets).chain(self.cluster_set(nodes)).collect(),
             timetables: self.sets.timetables.encoded(),
@@ -115,7 +115,7 @@ impl Index {
             .chain(self.listed_addresses())
             .copied()
             .collect();
-        let protected = Protected { nodes, failsafe: &self.state.fleet.failsafe, peers: &peers };
+        let protected = Protected { nodes, failsafe: &self.resolved_fleet().failsafe, peers: &peers };
         let active =
             filters.iter().filter_map(Versions::aim).filter(|filter| !filter.has_ended(self.sets.now));
         let of_filters: Vec<_> =

@@ -99,7 +99,7 @@ pub fn openings(machine: &Machine, chain: &Chain, context: &PortContext) -> Opti
 /// `restrictFailsafePorts` does not apply to a machine with an offloaded filter.
 fn failsafe_sources(entry: &FailsafeEntry, machine: &Machine, fleet: &Fleet) -> PrefixSet {
     if fleet.restricts(entry) && machine.filters.iter().all(|filter| filter.attach != AttachMode::Offload) {
-        PrefixSet { sets: vec![CLUSTER.to_owned()], ..fleet.admin_networks.iter().copied().collect() }
+        PrefixSet { sets: vec![CLUSTER.to_owned()], ..fleet.admin_prefixes().collect() }
     } else {
         entry.sources.iter().copied().collect()
     }

@@ -11,6 +11,7 @@ pub struct SetInfo {
     /// Parts of lists that have no effect.
     pub warnings: Vec<String>,
     pub feeds: Vec<FeedInfo>,
+    pub hosts: Vec<(String, sluice_index::HostState)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Renders the status of an XdpAddressSet.
 
-use sluice_crds::{Condition, FeedStatus, XdpAddressSetStatus, condition_type, reason};
+use sluice_crds::{Condition, FeedStatus, HostStatus, XdpAddressSetStatus, condition_type, reason};
+use sluice_index::HostState;
 
 use super::conditions::Conditions;
 use super::summary::{MESSAGE_CHARS, node_summary};
@@ -26,6 +27,7 @@ pub fn set_status(
         last_fetch: info.last_fetch().and_then(timestamp),
         error: refused.or_else(|| info.error()).map(short),
         feeds: feed_statuses(&info.feeds),
+        hosts: info.hosts.iter().map(host_status).collect(),
     }
 }
 
@@ -52,6 +54,15 @@ fn feed_status(feed: FeedInfo) -> FeedStatus {
         skipped_lines,
         last_fetch: fetched.and_then(timestamp),
         error: error.map(short),
+    }
+}
+
+fn host_status((name, state): &(String, HostState)) -> HostStatus {
+    HostStatus {
+        name: name.clone(),
+        addresses: state.addresses.iter().map(ToString::to_string).collect(),
+        resolved_at: state.resolved_at.and_then(timestamp),
+        error: state.error.clone().map(short),
     }
 }
 
@@ -143,6 +154,7 @@ mod tests {
             size,
             errors: vec!["a.txt: line 7: \"x\" is not a prefix".to_owned()],
             warnings: Vec::new(),
+            hosts: Vec::new(),
             feeds: vec![feed("a", Some(9_000)), feed("b", Some(5_000))],
         };
         let mut input = StatusInput { detail: Detail::Set(info), ..StatusInput::default() };

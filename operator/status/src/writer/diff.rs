@@ -38,7 +38,11 @@ fn without_counters(mut status: Value) -> Value {
     for counter in ["dropped", "peak", "oversizePackets", "softnet", "lastFetch"] {
         fields.remove(counter);
     }
-    let lists = [("nics", is_counter_of_nic as fn(&str) -> bool), ("feeds", |name| name == "lastFetch")];
+    let lists = [
+        ("nics", is_counter_of_nic as fn(&str) -> bool),
+        ("feeds", |name| name == "lastFetch"),
+        ("hosts", |name| name == "resolvedAt"),
+    ];
     for (list, is_counter) in lists {
         let items = fields.get_mut(list).and_then(Value::as_array_mut);
         for item in items.into_iter().flatten().filter_map(Value::as_object_mut) {

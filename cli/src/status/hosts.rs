@@ -1,0 +1,33 @@
+//! Prints the addresses of the host names in address sets and `adminNetworks`.
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use sluice_crds::printable;
+use sluice_proto::v1::HostAddresses;
+
+use crate::output::{Head, print_line, print_table, time_span, wide_table};
+
+pub fn print(hosts: &[HostAddresses]) -> std::io::Result<()> {
+    if hosts.is_empty() {
+        return Ok(());
+    }
+    let mut rows = wide_table(&["HOST", "ADDRESSES", "AGE", "ERROR"].map(Head::Text));
+    for host in hosts {
+        let addresses = (!host.addresses.is_empty()).then(|| host.addresses.join(","));
+        let age =
+            host.resolved_at.map(|at| time_span((Timestamp::now().as_millisecond() - at).max(0) / 1000));
+        let cells = [Some(&host.name), addresses.as_ref(), age.as_ref(), host.error.as_ref()];
+        rows.add_row(cells.map(|cell| printable(cell.map_or("-", String::as_str))));
+    }
+    print_line("")?;
+    print_table(&rows)
+}
+
+pub fn structured(hosts: &[HostAddresses]) -> Value {
+    let one = |host: &HostAddresses| {
+        let resolved_at =
+            host.resolved_at.and_then(|at| Timestamp::from_second(at / 1000).ok()).map(|at| at.to_string());
+        json!({"name": host.name, "addresses": host.addresses, "resolvedAt": resolved_at, "error": host.error})
+    };
+    hosts.iter().map(one).collect()
+}

@@ -1,0 +1,60 @@
+//! Applies the addresses of host names to address sets and to the fleet configuration.
+
+use std::collections::BTreeSet;
+
+use sluice_plan::Fleet;
+
+use super::Index;
+use crate::desired::Problem;
+use crate::hosts::{HostLookup, HostState};
+use crate::sets;
+
+/// An unchanged answer is committed this often, so that its age is roughly right after a restart.
+const COMMIT_INTERVAL_MS: i64 = 3_600_000;
+
+impl Index {
+    /// Returns the names to resolve.
+    pub fn host_names(&self) -> BTreeSet<String> {
+        sets::hosts(&self.state.entries).chain(self.state.fleet.admin_hosts()).cloned().collect()
+    }
+
+    /// Records a lookup at `now`, in Unix milliseconds. Returns true if a commit is due.
+    pub fn set_host(&mut self, name: &str, lookup: &HostLookup, now: i64) -> bool {
+        if !self.state.hosts.contains_key(name) && !self.host_names().contains(name) {
+            return false;
+        }
+        let state = self.state.hosts.entry(name.to_owned()).or_default();
+        let before = std::mem::replace(state, state.after(lookup, now));
+        let period = |state: &HostState| state.resolved_at.map(|at| at / COMMIT_INTERVAL_MS);
+        let is_due = (&before.addresses, &before.error, period(&before))
+            != (&state.addresses, &state.error, period(state));
+        if is_due {
+            self.resolve();
+        }
+        is_due
+    }
+
+    /// Describes the names of `adminNetworks` for which the failsafe does not keep SSH open.
+    pub fn admin_host_problems(&self) -> impl Iterator<Item = Problem> {
+        self.state.fleet.admin_hosts().filter_map(|name| {
+            let (state, ports) = (self.state.hosts.get(name)?, self.resolved_fleet().failsafe.ports);
+            let is_open = |address| ports.iter().any(|entry| entry.is_ssh() && entry.is_open_to(address));
+            let cause = match state.addresses.iter().find(|address| !is_open(**address)) {
+                Some(address) => format!("it has no room for {address}: list fewer sources"),
+                None => state.error.clone().filter(|_| state.addresses.is_empty())?,
+            };
+            let message = format!("the failsafe does not pass its SSH: {cause}");
+            Some(Problem { place: format!("{name} of adminNetworks"), message })
+        })
+    }
+
+    pub(super) fn resolved_fleet(&self) -> Fleet {
+        let states = self.state.fleet.admin_hosts().filter_map(|name| self.state.hosts.get(name));
+        self.state.fleet.clone().with_admin_addresses(states.flat_map(|state| &state.addresses).copied())
+    }
+
+    pub(super) fn forget_unused_hosts(&mut self) {
+        let used = self.host_names();
+        self.state.hosts.retain(|name, _| used.contains(name));
+    }
+}

@@ -1,0 +1,95 @@
+//! Asks the name servers of `/etc/resolv.conf` for a name's addresses. The C library's resolver would not return the TTL.
+
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::time::Duration;
+
+use hickory_net::client::{Client, ClientHandle};
+use hickory_net::proto::op::{DnsResponse, ResponseCode};
+use hickory_net::proto::rr::{DNSClass, Name, RecordType};
+use hickory_net::runtime::TokioRuntimeProvider;
+use hickory_net::tcp::TcpClientStream;
+use hickory_net::udp::UdpClientStream;
+use hickory_net::xfer::DnsRequestSender;
+use hickory_net::{DnsMultiplexer, NetError};
+use resolv_conf::{Config, ScopedIp};
+use sluice_crds::MAX_HOST_ADDRESSES;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+const PORT: u16 = 53;
+/// The time limit for one server.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+pub struct Answer {
+    pub addresses: Vec<IpAddr>,
+    /// The shortest TTL of the addresses and of the aliases that lead to them. `None` if there is no address.
+    pub ttl: Option<Duration>,
+}
+
+/// Returns the answers for IPv4 and IPv6. It reads the servers each time, because `standalone` starts before the network.
+pub async fn look_up(name: &str) -> [Result<Answer, String>; 2] {
+    let config = tokio::fs::read("/etc/resolv.conf").await.unwrap_or_default();
+    let servers: Vec<SocketAddr> =
+        Config::parse_with_errors(&config).0.get_nameservers_or_local().iter().map(socket).collect();
+    tokio::join!(ask_all(&servers, name, RecordType::A), ask_all(&servers, name, RecordType::AAAA)).into()
+}
+
+fn socket(server: &ScopedIp) -> SocketAddr {
+    let ScopedIp::V6(address, Some(scope)) = server else { return SocketAddr::new(server.into(), PORT) };
+    let index = scope.parse().or_else(|_| nix::net::if_::if_nametoindex(scope.as_str()));
+    SocketAddrV6::new(*address, PORT, 0, index.unwrap_or_default()).into()
+}
+
+async fn ask_all(servers: &[SocketAddr], name: &str, kind: RecordType) -> Result<Answer, String> {
+    let name = Name::from_ascii(format!("{name}.")).map_err(|error| error.to_string())?;
+    let mut problems = Vec::new();
+    for &server in servers {
+        let problem = match timeout(TIMEOUT, ask(server, &name, kind)).await {
+            Ok(Ok(response)) => match response.response_code {
+                ResponseCode::NoError | ResponseCode::NXDomain => return read(&response, kind),
+                code => format!("returned {code}"),
+            },
+            Ok(Err(error)) => format!("failed ({error})"),
+            Err(_) => "did not answer".to_owned(),
+        };
+        problems.push(format!("the name server {} {problem}", server.ip()));
+    }
+    Err(problems.join(", "))
+}
+
+/// Repeats the query over TCP if the answer does not fit into a datagram.
+async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> Result<DnsResponse, NetError> {
+    let runtime = TokioRuntimeProvider::default();
+    let response = query(UdpClientStream::builder(server, runtime.clone()).build(), name, kind).await?;
+    if !response.truncation {
+        return Ok(response);
+    }
+    let (connecting, handle) = TcpClientStream::new(server, None, None, runtime);
+    query(DnsMultiplexer::new(connecting.await?, handle), name, kind).await
+}
+
+async fn query(
+    transport: impl DnsRequestSender,
+    name: &Name,
+    kind: RecordType,
+) -> Result<DnsResponse, NetError> {
+    let (mut client, exchange) = Client::<TokioRuntimeProvider>::from_sender(transport);
+    let _exchange = AbortOnDropHandle::new(tokio::spawn(exchange));
+    client.query(name.clone(), DNSClass::IN, kind).await
+}
+
+/// Ignores 0.0.0.0 and `::`, which filtering resolvers return for a blocked name.
+fn read(response: &DnsResponse, kind: RecordType) -> Result<Answer, String> {
+    let records = response.answers.iter().filter(|record| record.record_type() == kind);
+    let addresses: Vec<IpAddr> = records
+        .filter_map(|record| record.data.ip_addr())
+        .filter(|address| !address.is_unspecified())
+        .collect();
+    if addresses.len() > MAX_HOST_ADDRESSES {
+        return Err(format!(
+            "the name has more than {MAX_HOST_ADDRESSES} {kind} records: list its networks instead"
+        ));
+    }
+    let ttl = response.answers.iter().map(|record| Duration::from_secs(record.ttl.into())).min();
+    Ok(Answer { ttl: ttl.filter(|_| !addresses.is_empty()), addresses })
+}
