@@ -59,6 +59,12 @@ spec:
               An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for
               filter rules to match. Changing it does not recompile or reload any filter.
             properties:
+              allRows:
+                description: >-
+                  Confirms that the set takes every row of a table that has several countries or
+                  autonomous systems. Without it, such a table causes a warning unless the set
+                  selects from it.
+                type: boolean
               asns:
                 description: >-
                   Autonomous systems to select from the databases, such as 64500 or AS64500, in
@@ -68,6 +74,7 @@ spec:
                   pattern: ^([Aa][Ss])?[0-9]{1,10}$
                   x-kubernetes-int-or-string: true
                 maxItems: 2048
+                nullable: true
                 type: array
                 x-kubernetes-list-type: atomic
               columns:
@@ -122,6 +129,7 @@ spec:
                   - messageExpression: "'\"' + self + '\" is not a country code: write two letters, such as NL'"
                     rule: self.matches('^[A-Za-z]{2}$')
                 maxItems: 256
+                nullable: true
                 type: array
                 x-kubernetes-list-type: atomic
               entries:
@@ -270,6 +278,20 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: set
+              hosts:
+                description: >-
+                  Fully qualified host names. The operator resolves their IPv4 and IPv6
+                  addresses, follows their TTL, and keeps the last answer after a failure.
+                items:
+                  maxLength: 253
+                  type: string
+                  x-kubernetes-validations:
+                  - messageExpression: "'\"' + self + '\" is not a full host name: write one such as home.example.org'"
+                    rule: >-
+                      self.matches('^([A-Za-z0-9_][A-Za-z0-9_-]{0,62}[.])+[A-Za-z]{2}[A-Za-z0-9_-]{0,61}[.]?$')
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: set
               lookupOnly:
                 description: >-
                   The lists are databases that only name the countries and autonomous systems of
@@ -379,7 +401,7 @@ spec:
                       nullable: true
                       type: integer
                     url:
-                      description: The feed's URL in spec.
+                      description: "The feed's URL in spec, without the values of its query. URLs that are then equal end with # and the feed's index."
                       maxLength: 1024
                       type: string
                   required:
@@ -395,6 +417,41 @@ spec:
                 maxLength: 128
                 nullable: true
                 type: string
+              hosts:
+                description: The status of each host name.
+                items:
+                  description: The status of a host name.
+                  properties:
+                    addresses:
+                      description: The addresses in use.
+                      items:
+                        maxLength: 45
+                        type: string
+                      maxItems: 128
+                      type: array
+                      x-kubernetes-list-type: atomic
+                    error:
+                      description: Why the latest lookup failed.
+                      maxLength: 1024
+                      nullable: true
+                      type: string
+                    name:
+                      description: The name, in lower case.
+                      maxLength: 253
+                      type: string
+                    resolvedAt:
+                      description: When a name server last confirmed all of these addresses (RFC 3339).
+                      maxLength: 64
+                      nullable: true
+                      type: string
+                  required:
+                  - name
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               kernelBytes:
                 description: The set's kernel memory in bytes, on the node where it is largest.
                 minimum: 0.0
