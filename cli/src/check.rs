@@ -35,9 +35,7 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
         Output::Json | Output::Yaml => print_structured(&json!({"checks": outcomes}), args.output)?,
         Output::Table | Output::Wide => print(&outcomes)?,
     }
-    let has_problem =
-        outcomes.iter().any(|outcome| matches!(outcome.result, Verdict::Warning | Verdict::Failed));
-    Ok(if has_problem { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if outcomes.iter().any(Outcome::fails_command) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 fn evaluate(facts: &Facts) -> Vec<Outcome> {

@@ -6,7 +6,7 @@ use sluice_proto::v1::{ListPoliciesResponse, ListRequest, NodeStatus};
 
 use super::facts::Facts;
 use super::first_attach;
-use super::outcome::{Judged, Outcome, Verdict, passed, problem, some_of};
+use super::outcome::{HEALTH, Judged, Outcome, Verdict, passed, problem, some_of};
 use crate::args::Connection;
 use crate::connect::{answer, connect};
 use crate::health;
@@ -25,10 +25,17 @@ pub async fn check(connection: &Connection, facts: &Facts) -> Vec<Outcome> {
         ),
         Err(error) => (Err(error.clone()), Err(error)),
     };
-    let expected =
-        nodes.as_ref().map_err(String::clone).and_then(|found| passed(first_attach::expectation(&found.nodes)));
+    let expected = nodes
+        .as_ref()
+        .map_err(String::clone)
+        .and_then(|found| passed(first_attach::expectation(&found.nodes)));
     let nodes = Outcome::of("nodes", nodes.and_then(|found| diagnosis(&found.nodes)));
-    vec![pods, nodes, Outcome::of("first-attach", expected), Outcome::of("health", policies.and_then(|found| problems(&found)))]
+    vec![
+        pods,
+        nodes,
+        Outcome::of("first-attach", expected),
+        Outcome::of(HEALTH, policies.and_then(|found| problems(&found))),
+    ]
 }
 
 fn problems(found: &ListPoliciesResponse) -> Judged {
@@ -127,6 +134,8 @@ mod tests {
             .unwrap()
         };
         assert_eq!([judge(&[]).0, judge(&["warning"]).0], [Verdict::Passed, Verdict::Warning]);
+        let fails = |state| Outcome::of(HEALTH, Ok(judge(&[state]))).fails_command();
+        assert_eq!(["pending", "warning", "invalid", "failed"].map(fails), [false, false, true, true]);
         let (verdict, message, _) = judge(&["failed", "secondary"]);
         assert_eq!((verdict, message.as_str()), (Verdict::Failed, "Service/web/shop (NoNodes)"));
     }

@@ -2,6 +2,9 @@
 
 use serde::Serialize;
 
+/// The name of the check that shows the operator's list of problems.
+pub const HEALTH: &str = "health";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Verdict {
     Passed,
@@ -28,6 +31,11 @@ impl Outcome {
     pub fn of(name: &'static str, judged: Judged) -> Outcome {
         let (result, message, fix) = judged.unwrap_or_else(|reason| (Verdict::Unknown, reason, None));
         Outcome { name, result, message, fix }
+    }
+
+    /// A policy's warning may be intended, and every edit is pending for a moment. Neither may fail a script.
+    pub fn fails_command(&self) -> bool {
+        self.result == Verdict::Failed || self.result == Verdict::Warning && self.name != HEALTH
     }
 }
 
