@@ -30,8 +30,7 @@ pub async fn run(connection: &Connection, args: &Why) -> anyhow::Result<ExitCode
 }
 
 fn print(why: &WhyResponse) -> anyhow::Result<()> {
-    let (tone, is) =
-        if why.programmed { (Tone::Good, "is enforced") } else { (Tone::Bad, "is not enforced") };
+    let (tone, is) = verdict(why);
     let style = style(Some(tone));
     print_line(format_args!("{} {style}{is}{style:#} on {}: {}", name(why), why.node, why.reason))?;
     print_line(format_args!("  {:<10}  {}", why.said_by, why.message))?;
@@ -47,6 +46,16 @@ fn print(why: &WhyResponse) -> anyhow::Result<()> {
         print_line(format_args!("  note        {}: {}", note.reason, note.detail))?;
     }
     Ok(())
+}
+
+fn verdict(why: &WhyResponse) -> (Tone, &'static str) {
+    if why.programmed {
+        (Tone::Good, "is enforced")
+    } else if (1..why.generation).contains(&why.enforced) {
+        (Tone::Doubtful, "is enforced in an earlier version")
+    } else {
+        (Tone::Bad, "is not enforced")
+    }
 }
 
 fn name(why: &WhyResponse) -> String {
@@ -87,4 +96,21 @@ fn structured(why: &WhyResponse) -> Value {
         "interfaces": why.interfaces.iter().map(interface).collect::<Vec<_>>(),
         "notes": why.notes.iter().map(|note| json!({"reason": note.reason, "message": note.detail})).collect::<Vec<_>>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_generation_counts_as_enforced() {
+        let words = |enforced| {
+            verdict(&WhyResponse { generation: 2, enforced, programmed: enforced == 2, ..Default::default() })
+                .1
+        };
+        assert_eq!(
+            [0, 1, 2].map(words),
+            ["is not enforced", "is enforced in an earlier version", "is enforced"]
+        );
+    }
 }
