@@ -9,6 +9,7 @@ mod services;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use sluice_crds::{Kind, reason};
 use sluice_index::ObjectKey;
@@ -34,8 +35,9 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
     for name in status.nodes.keys().chain(&status.without_agent) {
         add_node(&mut health, status, name, now);
     }
+    let down = unreachable_addresses(status, now);
     for (key, (input, counts)) in &status.objects {
-        objects::add(&mut health, key, input, counts);
+        objects::add(&mut health, key, input, counts, &down);
     }
     services::add(&mut health, &status.source);
     if !status.all_known {
@@ -53,14 +55,25 @@ pub fn of_node(status: &FleetStatus, name: &str, now: i64) -> Vec<Problem> {
     add_api_server(&mut health, status);
     add_node(&mut health, status, name, now);
     if let Some(node) = status.nodes.get(name).filter(|node| node.connected) {
+        let down = unreachable_addresses(status, now);
         for (key, (input, _)) in &status.objects {
             if let Some(expected) = input.nodes.iter().find(|expected| *expected.node == *name) {
-                objects::add(&mut health, key, input, &count_node(input, expected, node, now));
+                objects::add(&mut health, key, input, &count_node(input, expected, node, now), &down);
             }
         }
     }
     health.problems.sort_by_key(|problem| problem.state);
     health.problems
+}
+
+/// A new leader has no report from a node that is down, so the Node object counts too.
+fn unreachable_addresses(status: &FleetStatus, now: i64) -> BTreeSet<IpAddr> {
+    let mut addresses = BTreeSet::new();
+    for (name, node) in status.nodes.iter().filter(|(_, node)| node.is_unreachable(now)) {
+        addresses.extend(node.facts.addresses.iter().filter_map(|text| text.parse::<IpAddr>().ok()));
+        addresses.extend(status.source.nodes.as_ref().and_then(|all| all.get(name)?.internal_address));
+    }
+    addresses
 }
 
 fn add_api_server(health: &mut Health, status: &FleetStatus) {

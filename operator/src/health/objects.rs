@@ -1,13 +1,23 @@
 //! Finds the problems of one object in its Ready condition and its warnings.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use sluice_crds::{BackendHealth, Condition, condition_type, reason};
 use sluice_index::ObjectKey;
 use sluice_lint::Reason;
-use sluice_status::{Detail, NodeCounts, StatusInput, object_conditions};
+use sluice_status::{BalancerInfo, Detail, NodeCounts, StatusInput, object_conditions};
 
 use super::problem::{Health, State, Subject};
 
-pub fn add(health: &mut Health, key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) {
+/// `down` has the addresses of the unreachable nodes.
+pub fn add(
+    health: &mut Health,
+    key: &ObjectKey,
+    input: &StatusInput,
+    counts: &NodeCounts,
+    down: &BTreeSet<IpAddr>,
+) {
     if input.is_record_only() {
         return;
     }
@@ -19,6 +29,18 @@ pub fn add(health: &mut Health, key: &ObjectKey, input: &StatusInput, counts: &N
         health.add(&subject, state, &cause.reason, &cause.message);
     }
     warnings(input, counts, |why, message| health.add(&subject, State::Warning, why, message));
+    if let Some((state, message)) = input.balancer().and_then(|info| unhealthy_backends(info, down)) {
+        health.add(&subject, state, reason::CHECKS_FAILING, &message);
+    }
+}
+
+/// The problem is secondary if each unhealthy backend is a node that is down.
+fn unhealthy_backends(info: &BalancerInfo, down: &BTreeSet<IpAddr>) -> Option<(State, String)> {
+    let unhealthy = info.backends.iter().filter(|one| one.health == BackendHealth::Unhealthy);
+    let named = unhealthy.clone().min_by_key(|one| down.contains(&one.address))?;
+    let state = if down.contains(&named.address) { State::Secondary } else { State::Warning };
+    let (count, all) = (unhealthy.count(), info.backends.len());
+    Some((state, format!("{count} of {all} backends are unhealthy; {}: {}", named.address, named.message)))
 }
 
 fn ready(input: &StatusInput, counts: &NodeCounts) -> Option<Condition> {
@@ -80,15 +102,10 @@ fn warnings(input: &StatusInput, counts: &NodeCounts, mut warn: impl FnMut(&str,
             set.warnings.iter().for_each(|message| warn(Reason::ListPartlyRead.as_str(), message));
         }
         Detail::Protection(info) => info.warning().iter().for_each(|one| warn(&one.reason, &one.message)),
-        Detail::Balancer(info) => {
-            let mut unhealthy = info.backends.iter().filter(|one| one.health == BackendHealth::Unhealthy);
-            if let Some(first) = unhealthy.next() {
-                let (count, all) = (1 + unhealthy.count(), info.backends.len());
-                let message =
-                    format!("{count} of {all} backends are unhealthy; {}: {}", first.address, first.message);
-                warn(reason::CHECKS_FAILING, &message);
-            }
-        }
-        Detail::Filter(_) | Detail::Mitigation(_) | Detail::BgpPeer(_) | Detail::AddressPool(_) => {}
+        Detail::Balancer(_)
+        | Detail::Filter(_)
+        | Detail::Mitigation(_)
+        | Detail::BgpPeer(_)
+        | Detail::AddressPool(_) => {}
     }
 }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use sluice_proto::v1::{Hello, Note, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts};
 use sluice_status::{
-    BalancerInfo, Detail, Expected, NodeCounts, NodeRegistry, SetInfo, StatusInput, count_nodes,
+    BackendInfo, BalancerInfo, Detail, Expected, NodeCounts, NodeRegistry, SetInfo, StatusInput, count_nodes,
 };
 
 use super::*;
@@ -62,4 +62,27 @@ fn a_warning_concerns_only_the_nodes_that_report_it() {
     let warning = "warning NoFlowEvidence";
     assert_eq!(summary(&of_fleet(&status, 0).problems), warning);
     assert_eq!(["a", "b", "c"].map(|name| summary(&of_node(&status, name, 0))), [warning, "", warning]);
+}
+
+#[test]
+fn a_node_that_is_down_explains_only_its_own_failed_checks() {
+    let (node, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+    let backend = |address| BackendInfo {
+        address,
+        health: sluice_crds::BackendHealth::Unhealthy,
+        message: String::new(),
+    };
+    for (addresses, expected) in
+        [(vec![node], "secondary ChecksFailing"), (vec![node, other], "warning ChecksFailing")]
+    {
+        let info = BalancerInfo {
+            backends: addresses.into_iter().map(backend).collect(),
+            ..BalancerInfo::default()
+        };
+        let input = StatusInput { detail: Detail::Balancer(info), ..StatusInput::default() };
+        let counts = NodeCounts { desired: 1, programmed: 1, ..NodeCounts::default() };
+        let (mut health, key) = (Health::default(), ObjectKey::new(Kind::XdpLoadBalancer, "web", "shop"));
+        objects::add(&mut health, &key, &input, &counts, &[node].into());
+        assert_eq!(summary(&health.problems), expected);
+    }
 }

@@ -185,7 +185,8 @@ groups:
     # A node that is down fails the checks of all other nodes, and has its own alert.
     expr: >-
       sluice_agent_backends_healthy < sluice_agent_backends_checked / 2
-      unless on () sluice_problem{kind="XdpNode", reason="Unreachable"}
+      unless on () (sluice_problem{kind="XdpNode", reason="Unreachable"}
+      unless on () sluice_problem{reason="ChecksFailing", state!="secondary"})
     for: 5m
     labels: {severity: warning}
     annotations:
