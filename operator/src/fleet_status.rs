@@ -12,6 +12,7 @@ pub mod machines;
 mod object_input;
 pub mod pod_losses;
 mod pool_info;
+mod replacements;
 pub mod rollout_progress;
 pub mod service_reports;
 
@@ -109,15 +110,6 @@ impl FleetStatus {
     /// next.
     pub fn lost_incarnation(&self) -> Option<u64> {
         self.ahead.values().map(|epoch| epoch.incarnation).filter(|number| *number < 1 << 32).max()
-    }
-
-    /// Returns the uid and generation of each filter and protection that some node enforces, or that no node is meant to enforce.
-    pub fn working(&self) -> BTreeSet<(String, i64)> {
-        let working = self.objects.iter().filter(|(key, (input, counts))| {
-            let is_idle = counts.desired == 0 && input.rejection.is_none() && input.rollout().is_none();
-            matches!(key.kind, Kind::XdpFilter | Kind::XdpProtection) && (counts.programmed > 0 || is_idle)
-        });
-        working.map(|(_, (input, _))| (input.uid.clone(), input.generation)).collect()
     }
 
     /// Under what the object counts, in its own order.

@@ -1,5 +1,7 @@
 //! Tests a rename that also mistypes the interface.
 
+use sluice_testkit::process::eventually;
+
 use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 use crate::cli::fleet::Cli;
 
@@ -33,4 +35,39 @@ fn a_rename_with_a_typo_keeps_the_old_filter() {
     wait_message(&fleet, "third", "InterfaceMissing");
     assert!(cli.run("confirm-deletion").succeeds().starts_with("confirmed"));
     wait_for_deletion();
+}
+
+#[test]
+fn a_rename_with_a_typo_keeps_the_old_load_balancer() {
+    let balancer = |name: &str, interfaces: &str, backend: &str| {
+        format!(
+            "{{apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {{name: {name}}}, spec: {{addresses: \
+             [203.0.113.10], ports: [{{name: http, protocol: TCP, port: 80}}], interfaces: {{{interfaces}}}, \
+             backends: {{static: [{{address: {backend}}}]}}}}}}"
+        )
+    };
+    let (mut fleet, _directory) = fleet("slbl", 1);
+    fleet.accept_xdp_frames().unwrap();
+    fleet.write_policy("fleet.yaml", "addressPools: [{name: lan, prefixes: [203.0.113.0/24]}]").unwrap();
+    fleet.write_policy("web.yaml", &balancer("old", "names: [eth0]", "10.80.1.1")).unwrap();
+    fleet.start().unwrap();
+    // The backend has no tunnel, so the load balancer does not stay Ready.
+    let wait_until_enforced = |name: &str| {
+        let is_enforced =
+            || Ok(fleet.statuses()?.into_iter().find(|one| one.name == name && one.programmed == 1));
+        eventually(PATIENCE, is_enforced).unwrap_or_else(|_| panic!("{name}: {:?}", fleet.statuses()));
+    };
+    wait_until_enforced("old");
+    for (name, interfaces, backend) in
+        [("invalid", "names: [eth0]", "10.80.1"), ("new", "names: [eht0]", "10.80.1.1")]
+    {
+        fleet.write_policy("web.yaml", &balancer(name, interfaces, backend)).unwrap();
+        Cli(&fleet).until("status -o json", |status| {
+            status["problems"].to_string().contains(&format!("{name} works"))
+        });
+        wait_until_enforced("old");
+    }
+    fleet.write_policy("web.yaml", &balancer("new", "patterns: ['eth*']", "10.80.1.1")).unwrap();
+    wait_until_enforced("new");
+    Cli(&fleet).until("status -o json", |status| status["policies"][1].is_null());
 }

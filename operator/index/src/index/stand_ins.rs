@@ -1,9 +1,12 @@
-//! Keeps a deleted filter or protection until its replacement works, so that a rename with a typo opens no node.
+//! Keeps a deleted policy until its replacement works, so that a rename with a typo opens no node.
 //!
 //! Nothing extra is stored. A new leader finds the same pairs among the stored entries.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+
+use sluice_crds::XdpLoadBalancer;
+use sluice_policy::Balancer;
 
 use super::Index;
 use super::renames::resemblance;
@@ -24,7 +27,7 @@ impl Index {
         &self.stand_ins.waiting
     }
 
-    /// Records the uid and generation of each filter and protection that works. Returns true if that completes a deletion.
+    /// Records the uid and generation of each policy that works. Returns true if that completes a deletion.
     pub fn set_working(&mut self, working: BTreeSet<(String, i64)>) -> bool {
         let before = self.stand_ins.waiting.len();
         if std::mem::replace(&mut self.stand_ins.working, working) != self.stand_ins.working && before > 0 {
@@ -85,6 +88,18 @@ fn is_risky_rename(old: &IndexEntry, new: &IndexEntry, object: &Object) -> bool 
             old.interfaces != new.interfaces && (&old.nodes, &old.targets) == (&new.nodes, &new.targets)
         }
         (Some(Policy::Protection(_)), None, Object::Protection(_)) => true,
+        (Some(Policy::Balancer(old)), valid, Object::Balancer(written)) if !new.generated => {
+            continues(written, old)
+                && !matches!(valid, Some(Policy::Balancer(new)) if new.interfaces == old.interfaces)
+        }
         _ => false,
     }
+}
+
+/// Whether both are in one namespace, and share an address and a port.
+fn continues(new: &XdpLoadBalancer, old: &Balancer) -> bool {
+    let mut addresses = new.spec.addresses.iter().filter_map(|text| text.as_str().parse().ok());
+    new.metadata.namespace.as_deref().unwrap_or("default") == old.object.namespace
+        && addresses.any(|address| old.addresses.contains(&address))
+        && new.spec.ports.iter().any(|one| old.ports.iter().any(|other| one.port == other.port))
 }
