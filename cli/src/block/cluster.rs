@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use kube::core::Request;
 use kube::{Client, Error};
 use serde_json::{Value, json};
-use sluice_crds::{XdpAddressSet, XdpFilter};
+use sluice_crds::{XdpAddressSet, XdpFilter, XdpLoadBalancer};
 use tokio::time::{Instant, sleep};
 use tower::timeout::error::Elapsed;
 
@@ -148,6 +148,12 @@ impl ClusterStore {
             .await
             .map(|list| list.items)
             .unwrap_or_default()
+    }
+
+    /// Returns none if the user may not list them.
+    pub async fn balancers(&self) -> Vec<XdpLoadBalancer> {
+        let listed = Api::all(self.client.clone()).list(&ListParams::default()).await;
+        listed.map(|list| list.items).unwrap_or_default()
     }
 
     pub async fn has_filter(&self) -> anyhow::Result<bool> {

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, bail, ensure};
 use serde::Serialize;
 use serde_json::Value;
-use sluice_crds::XdpAddressSet;
+use sluice_crds::{Kind, XdpAddressSet, XdpLoadBalancer};
 use sluice_index::Object;
 use sluice_plan::Fleet;
 use sluice_source::directory::{
-    Document, FLEET_FILE, POLICY_DIRECTORY_FILE, parse_documents, parse_fleet, read_limited,
+    Document, FLEET_FILE, POLICY_DIRECTORY_FILE, manifest_files, parse_documents, parse_fleet, read_limited,
 };
 
 use super::entries::{Ban, Editor, Outcome};
@@ -140,6 +140,16 @@ impl DirectoryStore {
     pub fn fleet(&self) -> Option<Fleet> {
         let path = self.path.join(FLEET_FILE);
         parse_fleet(&path, &read_limited(File::open(&path).ok()?).ok()?).ok()
+    }
+
+    /// Parses only the files that mention the kind, because those of the block list can be large.
+    pub fn balancers(&self) -> Vec<XdpLoadBalancer> {
+        let parse = |path: PathBuf| {
+            let text = read_limited(File::open(&path).ok()?).ok()?;
+            text.contains(Kind::XdpLoadBalancer.name()).then(|| parse_documents(&path, &text).ok())?
+        };
+        let files = manifest_files(&self.path).into_iter().filter(|path| path.parent() == Some(&self.path));
+        files.filter_map(parse).flatten().filter_map(|document| document.object.balancer().cloned()).collect()
     }
 
     pub fn exists(&self, name: &str) -> bool {

@@ -1,7 +1,10 @@
 //! Checks addresses while the operator is unreachable, so that a ban is saved instead of lost. fail2ban never repeats a ban.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use sluice_crds::XdpLoadBalancer;
 use sluice_plan::Fleet;
 use sluice_proto::v1::AddressReport;
 
@@ -37,6 +40,7 @@ pub async fn reports(
         Store::Directory(directory) => directory.fleet().iter().flat_map(of_fleet).collect(),
         Store::Cluster(cluster) => cluster.nodes().await.iter().flat_map(of_node).collect::<Vec<Own>>(),
     };
+    own.extend(store.balancers().await.iter().flat_map(of_balancer));
     let local = LOCAL_RANGES.iter().filter_map(|range| range.parse().ok());
     own.extend(local.map(|net: IpNet| (net, format!("the loopback or link-local range {net}"))));
     let report = |prefix: &IpNet| {
@@ -63,4 +67,12 @@ fn of_node(node: &Node) -> Vec<Own> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let prefixes = addresses.chain(pods).filter_map(|text| sluice_admit::parse_prefix(text).ok());
     prefixes.map(|net| (net, format!("{net} of node {name}"))).collect()
+}
+
+fn of_balancer(balancer: &XdpLoadBalancer) -> Vec<Own> {
+    let backends = balancer.spec.backends.listed.iter().flatten().map(|backend| &backend.address);
+    let name = balancer.metadata.name.as_deref().unwrap_or_default();
+    let addresses = balancer.spec.addresses.iter().chain(backends);
+    let prefixes = addresses.filter_map(|text| text.as_str().parse::<IpAddr>().ok()).map(IpNet::from);
+    prefixes.map(|net| (net, format!("{net} of load balancer {name}"))).collect()
 }

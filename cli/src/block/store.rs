@@ -1,7 +1,7 @@
 //! Chooses where the block list is stored: in the cluster, or in the policy directory.
 
 use serde_json::Value;
-use sluice_crds::XdpAddressSet;
+use sluice_crds::{XdpAddressSet, XdpLoadBalancer};
 
 use super::cluster::ClusterStore;
 use super::directory::DirectoryStore;
@@ -46,6 +46,14 @@ impl Store {
         match self {
             Store::Cluster(store) => store.include(set, others).await,
             Store::Directory(store) => store.include(set, others),
+        }
+    }
+
+    /// Returns the load balancers that the user can read.
+    pub async fn balancers(&self) -> Vec<XdpLoadBalancer> {
+        match self {
+            Store::Cluster(store) => store.balancers().await,
+            Store::Directory(store) => store.balancers(),
         }
     }
 

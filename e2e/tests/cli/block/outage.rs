@@ -26,6 +26,11 @@ fn a_ban_that_arrives_while_the_operator_is_down_takes_effect_afterwards() {
     scene.fleet.write_policy("fleet.yaml", "adminNetworks: [203.0.113.0/24]").unwrap();
     scene.fleet.operator.take().unwrap().kill().unwrap();
     scene.run("block 203.0.113.9").fails(1, &["203.0.113.0/24 of adminNetworks"]);
+    let balancer = include_str!("../../../../docs/examples/xdploadbalancer.yaml");
+    scene.fleet.write_policy("web.yaml", &balancer.replace("203.0.113.10", "198.18.0.10")).unwrap();
+    for address in ["198.18.0.10", "192.0.2.12"] {
+        scene.run(&format!("block {address}")).fails(1, &["of load balancer web"]);
+    }
     scene.run("block 127.0.0.1").fails(1, &["loopback"]);
     scene.run("block 10.0.0.0/8").fails(1, &["nothing was blocked", "--force"]);
     assert!(scene.blocked().is_empty());
