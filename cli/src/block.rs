@@ -26,7 +26,7 @@ use sluice_crds::printable;
 use sluice_proto::v1::AddressReport;
 
 use crate::args::{Block, BlockChange, Blocked, Connection, MAX_DURATION, Output};
-use crate::connect::{Operator, connect};
+use crate::connect::{Operator, connect, is_cluster};
 use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
 use crate::why::address::Verdict;
 use crate::why::uncovered;
@@ -153,8 +153,18 @@ async fn look_up_patiently(
 
 pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<ExitCode> {
     let (store, now) = (Store::open(connection, &args.place).await?, Timestamp::now());
-    let mut bans: Vec<Ban> =
-        list::read(&store).await?.into_iter().filter(|ban| !ban.has_expired(now)).collect();
+    let (expired, mut bans): (Vec<Ban>, Vec<Ban>) =
+        list::read(&store).await?.into_iter().partition(|ban| ban.has_expired(now));
+    if let Some(latest) = expired.iter().max_by_key(|ban| ban.expires)
+        && !is_cluster(connection)
+        && connect(connection).await.is_err()
+    {
+        eprintln!(
+            "warning: the operator is unreachable; a node whose agent or `standalone` is stopped still enforces expired blocks, \
+             such as that of {}: start it",
+            latest.prefix
+        );
+    }
     bans.sort_by_key(|ban| ban.prefix);
     if !bans.is_empty() && !store.has_filter().await? {
         eprintln!(

@@ -10,6 +10,7 @@ fn a_timed_block_ends_without_the_operator_and_a_lasting_one_does_not() {
     assert!(!scene.connects(WEB));
     scene.wait_until(WEB, true);
     assert!(scene.blocked().is_empty());
+    assert!(scene.run("blocked").err.contains(&format!("expired blocks, such as that of {CLIENT}")));
 
     scene.fleet.start_operator().unwrap();
     scene.run("block 198.51.100.0/24 --force --timeout 0s").succeeds();
