@@ -64,7 +64,11 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     let outcome = list::block(&store, addresses, expires, args.reason.as_deref()).await?;
     let replaced = outcome.replaced(Timestamp::now());
     // This comes first, because the edit is saved even if a later step fails.
-    for ban in replaced.iter().filter(|_| !is_structured(change.output)) {
+    let is_brief = is_summarized(change.output, addresses);
+    if is_brief && !replaced.is_empty() {
+        print_line(format_args!("replaced earlier blocks: {}", replaced.len()))?;
+    }
+    for ban in replaced.iter().filter(|_| !is_structured(change.output) && !is_brief) {
         let until = ban.expires.map_or("without expiry".to_owned(), |at| format!("until {at}"));
         print_line(format_args!("replaced the block of {} {until}{}", ban.prefix, reason_words(ban)))?;
     }
@@ -94,6 +98,9 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
             &json!({"blocked": structured(changed), "replaced": structured(replaced), "nodes": nodes}),
             change.output,
         )?;
+    } else if is_brief {
+        let until = expires.map(|at| format!(" until {at}")).unwrap_or_default();
+        print_line(format_args!("{} addresses are blocked{until}{on_nodes}", addresses.len()))?;
     } else {
         for ban in changed {
             let until = ban.expires.map(|at| format!(" until {at}")).unwrap_or_default();
@@ -226,6 +233,12 @@ fn ssh_note(reports: &[AddressReport]) -> Option<&'static str> {
 
 fn reason_words(ban: &Ban) -> String {
     ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default()
+}
+
+/// Whether the text gives a count instead of a line for each address.
+fn is_summarized(output: Output, addresses: &[IpNet]) -> bool {
+    const MAX_LINES: usize = 100;
+    output == Output::Table && addresses.len() > MAX_LINES
 }
 
 fn is_structured(output: Output) -> bool {

@@ -12,7 +12,7 @@ use sluice_proto::v1::AddressReport;
 use super::entries::{Ban, Edit, Outcome};
 use super::progress::{Enforcement, is_listed};
 use super::store::Store;
-use super::{deleted, input, is_structured, list, reason_words, structured, wait};
+use super::{deleted, input, is_structured, is_summarized, list, reason_words, structured, wait};
 use crate::args::{Connection, Unblock};
 use crate::connect::connect;
 use crate::output::{print_line, print_structured};
@@ -46,6 +46,8 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
     };
 
     let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
+    let on_nodes = enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words);
+    let mut unlisted = 0;
     for (index, prefix) in addresses.iter().enumerate().filter(|_| !is_structured(change.output)) {
         let state = if let Some(ban) = remaining.overlap(prefix) {
             let unmatched = args.reason.as_ref().filter(|_| !freed.contains(prefix));
@@ -59,13 +61,16 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
             "was not in the block list".to_owned()
         } else if reports.get(index).is_some_and(has_other_rule) {
             format!("is removed, but another rule applies to it: see `kubectl sluice why {}`", prefix.addr())
+        } else if is_summarized(change.output, &addresses) {
+            unlisted += 1;
+            continue;
         } else {
-            format!(
-                "is unblocked{}",
-                enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words)
-            )
+            format!("is unblocked{on_nodes}")
         };
         print_line(format_args!("{prefix} {state}"))?;
+    }
+    if unlisted > 0 {
+        print_line(format_args!("{unlisted} of {} addresses are unblocked{on_nodes}", addresses.len()))?;
     }
     if addresses.is_empty() && !is_deleted && !is_structured(change.output) {
         print_line("No blocks to remove.")?;

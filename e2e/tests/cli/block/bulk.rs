@@ -11,9 +11,15 @@ fn one_call_blocks_and_unblocks_a_thousand_addresses() {
     let long = (0x1000..0x1000 + 999).map(|host| format!("2001:db8:aaaa:bbbb:cccc:dddd:eeee:{host:x}"));
     let list = long.chain([CLIENT.to_owned()]).collect::<Vec<_>>().join(" ");
     scene.run(&format!("block {list} 10.80.0.0/16")).fails(1, &["10.80.0.0/16 overlaps"]);
-    scene.run(&format!("block {list}")).succeeds();
+    assert_eq!(
+        scene.run(&format!("block {list}")).succeeds(),
+        "1000 addresses are blocked on 1 of 1 nodes\n"
+    );
     assert_eq!((scene.blocked().len(), scene.connects(WEB)), (1_000, false));
-    scene.run(&format!("unblock {list}")).succeeds();
+    assert_eq!(
+        scene.run(&format!("unblock {list}")).succeeds(),
+        "1000 of 1000 addresses are unblocked on 1 of 1 nodes\n"
+    );
     assert_eq!((scene.blocked().len(), scene.connects(WEB)), (0, true));
 }
 
