@@ -9,7 +9,7 @@ mod list;
 mod objects;
 mod offline;
 mod own;
-mod parts;
+pub mod parts;
 mod progress;
 mod store;
 mod unblock;

@@ -42,7 +42,11 @@ pub fn is_divided(main: &XdpAddressSet) -> bool {
 
 /// Whether this is the name of the main set or of a part.
 pub fn is_of_list(set: &str) -> bool {
-    set.starts_with(NAME) && (set == NAME || (0..PARTS).any(|part| name(part) == set))
+    set == NAME || is_part(set)
+}
+
+pub fn is_part(set: &str) -> bool {
+    set.starts_with(NAME) && (0..PARTS).any(|part| name(part) == set)
 }
 
 fn name(part: u32) -> String {

@@ -6,10 +6,19 @@ use sluice_crds::Kind;
 use sluice_proto::v1::{FailingNode, ListPoliciesResponse, PolicyStatus, SetStatus};
 
 use super::{bgp, hosts};
+use crate::block::parts;
 use crate::health;
 use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
 
 pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
+    // The row of the block list counts the entries of its parts.
+    let is_folded = |policy: &PolicyStatus| {
+        !wide
+            && found.policies.len() > 1
+            && policy.set.is_some()
+            && policy.ready == "True"
+            && parts::is_part(&policy.name)
+    };
     let mut printed = false;
     for &kind in Kind::ALL {
         let (heads, cells): (_, Cells) = match kind {
@@ -24,7 +33,11 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
             Kind::XdpAddressPool => (["POOL", "USAGE", "READY", "REASON"].map(Head::Text).into(), pool_cells),
             Kind::XdpNode => continue,
         };
-        let mut policies = found.policies.iter().filter(|policy| policy.kind == kind.name()).peekable();
+        let mut policies = found
+            .policies
+            .iter()
+            .filter(|policy| policy.kind == kind.name() && !is_folded(policy))
+            .peekable();
         if policies.peek().is_none() {
             continue;
         }

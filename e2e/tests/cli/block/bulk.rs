@@ -67,6 +67,8 @@ fn the_list_holds_a_hundred_thousand_timed_blocks_and_takes_one_more() {
     scene.run(&format!("block {CLIENT} --reason manual")).succeeds();
     assert_eq!((scene.blocked().len(), scene.connects(WEB)), (100_001, false));
     assert!(scene.run(&format!("why {CLIENT}")).succeeds().contains("/32 (manual)"));
+    let shows_parts = |command| scene.run(command).succeeds().contains("sluice-blocked-01");
+    assert_eq!(["status", "status -o wide"].map(shows_parts), [false, true]);
     scene.run("unblock 100.64.0.0/24").fails(1, &[]);
 
     scene.run("unblock --all --reason jail --timeout 3m").succeeds();
