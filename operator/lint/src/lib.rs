@@ -54,7 +54,7 @@ pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {
     warnings.sort_by_key(|warning| warning.rule.as_deref().map_or(filter.rules.len(), place));
     if comes_in {
         let before: Vec<_> =
-            around.before.iter().copied().filter(|other| other.hook == filter.hook).collect();
+            around.before.iter().copied().filter(|other| machine::may_accompany(other, filter)).collect();
         warnings.extend(allow_list::warning(filter, &before));
     }
     warnings.extend(interface_name_warnings(&filter.interfaces));

@@ -43,6 +43,15 @@ pub fn run_order(filter: &Filter) -> impl Ord + use<'_> {
     (hook, filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
 }
 
+/// Whether `other` may be in every chain of `filter`. It is not if their selectors rule that out.
+pub(crate) fn may_accompany(other: &Filter, filter: &Filter) -> bool {
+    let (own, labels) = (&other.interfaces, &other.nodes.match_labels);
+    let has_interface = |name| own.default_route || !own.patterns.is_empty() || own.names.contains(name);
+    other.hook == filter.hook
+        && filter.interfaces.names.iter().all(has_interface)
+        && filter.nodes.match_labels.iter().all(|(key, value)| labels.get(key).is_none_or(|own| own == value))
+}
+
 impl<'a> Machine<'a> {
     pub fn outward(&self) -> impl Iterator<Item = &Interface> {
         self.interfaces.iter().filter(|interface| interface.is_outward)

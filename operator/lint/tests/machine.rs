@@ -146,3 +146,18 @@ fn open_ports_name_their_sources() {
         assert_eq!(Vec::from_iter(of_tcp.map(words)).join("; "), expected);
     }
 }
+
+#[test]
+fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
+    for (interface, role, is_warned) in
+        [("eth0", "web", false), ("eth1", "web", true), ("eth0", "mail", true)]
+    {
+        let mut all = filters(&["defaultAction: Pass", ALLOW]);
+        all[0].interfaces.names = vec![interface.into()];
+        all[0].nodes.match_labels.insert("role".into(), role.into());
+        all[1].nodes.match_labels.insert("role".into(), "web".into());
+        let found = sluice_lint::lint_all(&[&all[0], &all[1]], &Default::default(), &[]).concat();
+        let has_warning = found.iter().any(|one| one.reason == sluice_lint::Reason::AllowListIncomplete);
+        assert_eq!(has_warning, is_warned, "{interface} of {role}");
+    }
+}
