@@ -11,7 +11,7 @@ pki=$STATE/pki
 pid_of() {
   local pid
   for pid in $(ip netns pids "$CONTROL_PLANE"); do
-    [ "$(readlink "/proc/$pid/exe")" != "$BIN/$1" ] || { echo "$pid"; return; }
+    [ ! "/proc/$pid/exe" -ef "$BIN/$1" ] || { echo "$pid"; return; }
   done
   return 1
 }
