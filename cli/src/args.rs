@@ -23,11 +23,12 @@ mod why;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock, prefix as parse_block_address};
+pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
 pub use capture::*;
 pub use check::Check;
 pub use connection::Connection;
 pub use drops::{Drops, DropsOutput};
+pub use duration::MAX as MAX_DURATION;
 pub use import::{Import, ImportMetallb, ImportOutput};
 pub use live::{Top, Ui};
 pub use log_level::{LogLevel, Target};

@@ -9,7 +9,7 @@ mod list;
 mod objects;
 mod offline;
 mod own;
-mod parts;
+pub mod parts;
 mod progress;
 mod store;
 mod unblock;
@@ -25,8 +25,8 @@ use serde_json::{Value, json};
 use sluice_crds::printable;
 use sluice_proto::v1::AddressReport;
 
-use crate::args::{Block, BlockChange, Blocked, Connection, Output};
-use crate::connect::{Operator, connect};
+use crate::args::{Block, BlockChange, Blocked, Connection, MAX_DURATION, Output};
+use crate::connect::{Operator, connect, is_cluster};
 use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
 use crate::why::address::Verdict;
 use crate::why::uncovered;
@@ -37,7 +37,7 @@ use store::Store;
 pub use unblock::unblock;
 
 pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<ExitCode> {
-    let named = input::addresses(&args.addresses, &args.change.files)?;
+    let named = input::addresses(&args.addresses, &args.change.files, &args.change.columns, args.force)?;
     let (change, addresses) = (&args.change, &named[..]);
     let store = Store::open(connection, &change.place).await?;
     let mut operator = connect(connection).await;
@@ -51,15 +51,24 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
         };
         own::refuse_own(addresses, &reports, matches!(store, Store::Directory(_)))?;
     }
+    if args.time > Some(MAX_DURATION) {
+        eprintln!(
+            "warning: --for exceeds the limit, so the block lasts 3650d: omit --for to block without expiry"
+        );
+    }
     // Rounding up to a whole second never shortens the block.
     let expires = args
         .time
-        .map(|time| Timestamp::from_second((Timestamp::now() + time).as_second() + 1))
+        .map(|time| Timestamp::from_second((Timestamp::now() + time.min(MAX_DURATION)).as_second() + 1))
         .transpose()?;
     let outcome = list::block(&store, addresses, expires, args.reason.as_deref()).await?;
     let replaced = outcome.replaced(Timestamp::now());
     // This comes first, because the edit is saved even if a later step fails.
-    for ban in replaced.iter().filter(|_| !is_structured(change.output)) {
+    let is_brief = is_summarized(change.output, addresses);
+    if is_brief && !replaced.is_empty() {
+        print_line(format_args!("replaced earlier blocks: {}", replaced.len()))?;
+    }
+    for ban in replaced.iter().filter(|_| !is_structured(change.output) && !is_brief) {
         let until = ban.expires.map_or("without expiry".to_owned(), |at| format!("until {at}"));
         print_line(format_args!("replaced the block of {} {until}{}", ban.prefix, reason_words(ban)))?;
     }
@@ -89,6 +98,9 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
             &json!({"blocked": structured(changed), "replaced": structured(replaced), "nodes": nodes}),
             change.output,
         )?;
+    } else if is_brief {
+        let until = expires.map(|at| format!(" until {at}")).unwrap_or_default();
+        print_line(format_args!("{} addresses are blocked{until}{on_nodes}", addresses.len()))?;
     } else {
         for ban in changed {
             let until = ban.expires.map(|at| format!(" until {at}")).unwrap_or_default();
@@ -148,8 +160,18 @@ async fn look_up_patiently(
 
 pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<ExitCode> {
     let (store, now) = (Store::open(connection, &args.place).await?, Timestamp::now());
-    let mut bans: Vec<Ban> =
-        list::read(&store).await?.into_iter().filter(|ban| !ban.has_expired(now)).collect();
+    let (expired, mut bans): (Vec<Ban>, Vec<Ban>) =
+        list::read(&store).await?.into_iter().partition(|ban| ban.has_expired(now));
+    if let Some(latest) = expired.iter().max_by_key(|ban| ban.expires)
+        && !is_cluster(connection)
+        && connect(connection).await.is_err()
+    {
+        eprintln!(
+            "warning: the operator is unreachable; a node whose agent or `standalone` is stopped still enforces expired blocks, \
+             such as that of {}: start it",
+            latest.prefix
+        );
+    }
     bans.sort_by_key(|ban| ban.prefix);
     if !bans.is_empty() && !store.has_filter().await? {
         eprintln!(
@@ -211,6 +233,12 @@ fn ssh_note(reports: &[AddressReport]) -> Option<&'static str> {
 
 fn reason_words(ban: &Ban) -> String {
     ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default()
+}
+
+/// Whether the text gives a count instead of a line for each address.
+fn is_summarized(output: Output, addresses: &[IpNet]) -> bool {
+    const MAX_LINES: usize = 100;
+    output == Output::Table && addresses.len() > MAX_LINES
 }
 
 fn is_structured(output: Output) -> bool {

@@ -1,14 +1,16 @@
 //! `kubectl sluice lint`: warns about valid policies that are probably mistakes.
 
 mod claims;
+mod ineffective;
 mod limits;
+mod machines;
 
 use std::net::IpAddr;
 use std::process::ExitCode;
 
 use serde::Serialize;
 use sluice_crds::printable;
-use sluice_lint::{Cluster, Warning, cluster_warning};
+use sluice_lint::{Cluster, Reason, Warning, cluster_warning};
 
 use crate::args::{Lint, Output};
 use crate::output::{Head, print_line, print_structured, print_table, table, wide_table};
@@ -33,11 +35,17 @@ struct Line {
 
 pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
-    let lines = warnings(&policies, &args.node_address, !args.policies.no_kubernetes).into_iter();
+    let found = warnings(&policies, &args.node_address, !args.policies.no_kubernetes).into_iter();
+    // Without the nodes' addresses, it is unknown whether they have the other family.
+    let (doubts, lines): (Vec<_>, Vec<_>) =
+        found.partition(|(_, warning)| warning.reason == Reason::FamilyOpen && args.node_address.is_empty());
     let line =
         |(policy, Warning { rule, reason, message })| Line { policy, rule, reason: reason.as_str(), message };
-    let notes = sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet);
-    let report = Report { warnings: lines.map(line).collect(), notes };
+    let mut notes = sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet);
+    notes.extend(
+        doubts.iter().map(|(policy, warning)| printable(&format!("{policy}: {warning}")).into_owned()),
+    );
+    let report = Report { warnings: lines.into_iter().map(line).collect(), notes };
     match args.output {
         Output::Json | Output::Yaml => print_structured(&report, args.output)?,
         Output::Table | Output::Wide => {
@@ -64,8 +72,13 @@ pub fn warnings(
         }
         warnings.into_iter().map(|warning| (filter.object.name.clone(), warning))
     });
-    let others = [policies.warnings.clone(), limits::warnings(policies), claims::warnings(policies)];
-    of_filters.chain(others.into_iter().flatten()).collect()
+    let others = [
+        machines::warnings(policies, node_addresses),
+        policies.warnings.clone(),
+        limits::warnings(policies),
+        claims::warnings(policies),
+    ];
+    of_filters.chain(others.into_iter().flatten()).chain(ineffective::warnings(policies)).collect()
 }
 
 fn print(report: &Report, output: Output) -> std::io::Result<()> {
@@ -134,10 +147,49 @@ mod tests {
     }
 
     #[test]
+    fn filters_are_judged_together_if_they_share_a_node_and_an_interface() {
+        let web = "nodeSelector: {matchLabels: {role: web}}, interfaces: {names: [eth0]}, \
+                   rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
+        for (selection, expected) in [
+            ("interfaces: {names: [eth0, eth1]}", "ShadowedByFilter"),
+            ("interfaces: {patterns: ['eth*']}", "ShadowedByFilter"),
+            ("interfaces: {defaultRoute: true}", "ShadowedByFilter"),
+            ("interfaces: {names: [eth1]}", ""),
+            ("interfaces: {names: [eth0]}, nodeSelector: {matchLabels: {role: mail}}", ""),
+        ] {
+            let ban = format!(
+                "{selection}, rules: [{{name: ban, action: Drop, match: {{sources: {{cidrs: [192.0.2.7]}}}}}}]"
+            );
+            assert_eq!(lint(&[("XdpFilter", web), ("XdpFilter", &ban)]), expected, "{selection}");
+        }
+    }
+
+    #[test]
     fn two_load_balancers_cannot_have_one_port() {
         let spec = "interfaces: {names: [eth0]}, addresses: [203.0.113.7], ports: [{name: http, protocol: TCP, port: 80}], \
                     backends: {static: [{address: 192.0.2.11}]}";
         assert_eq!(lint(&[("XdpLoadBalancer", spec)]), "");
         assert_eq!(lint(&[("XdpLoadBalancer", spec); 2]), "AddressRejected");
+    }
+
+    #[test]
+    fn overlapping_pools_and_ineffective_capacities_get_warnings() {
+        let pools =
+            |other| lint(&[("XdpAddressPool", "addresses: [203.0.113.0/28]"), ("XdpAddressPool", other)]);
+        assert_eq!(
+            ["addresses: [203.0.113.8/29]", "addresses: [203.0.113.16/29]"].map(pools),
+            ["AddressRejected", ""]
+        );
+        for (service, expected) in [
+            ("port: 80", ""),
+            ("port: 22", "ShadowedByFailsafe"),
+            ("port: 80, cidrs: [192.0.2.0/24]", "NeverMatches"),
+        ] {
+            let spec = format!(
+                "interfaces: {{names: [eth0]}}, targets: {{cidrs: [203.0.113.0/24]}}, \
+                 services: [{{protocol: TCP, {service}, capacity: {{newFlowsPerSecond: 100}}}}]"
+            );
+            assert_eq!(lint(&[("XdpProtection", &spec)]), expected);
+        }
     }
 }

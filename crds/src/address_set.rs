@@ -10,6 +10,10 @@ pub const MAX_SET_ENTRIES: usize = 5000;
 pub const MAX_SET_CONFIG_MAPS: usize = 16;
 /// How many files a set may draw from.
 pub const MAX_SET_FILES: usize = 16;
+/// How many host names a set may have.
+pub const MAX_SET_HOSTS: usize = 64;
+/// How many addresses a host name may have in each family.
+pub const MAX_HOST_ADDRESSES: usize = 64;
 /// How many other sets a set may be made of, and how many a match may name.
 pub const MAX_SET_NAMES: usize = 16;
 /// How many prefixes a set may leave out.
@@ -78,6 +82,12 @@ pub struct XdpAddressSetSpec {
     #[schemars(length(max = "MAX_SET_FEEDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["url".into()]))]
     pub feeds: Vec<Feed>,
+    /// Fully qualified host names. The operator resolves their IPv4 and IPv6 addresses, follows their TTL, and keeps the last answer
+    /// after a failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_SET_HOSTS"))]
+    #[x_kube(merge_strategy = ListMerge::Set)]
+    pub hosts: Vec<SetHost>,
     /// Other sets to include.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_NAMES"))]
@@ -90,19 +100,23 @@ pub struct XdpAddressSetSpec {
     pub except: Vec<PrefixOrSet>,
     /// Countries to select, such as NL. If set, every file, ConfigMap and feed of this set must be a database: an MMDB file, a table
     /// of networks with their countries or AS numbers, or an RIR delegation file.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = "MAX_SET_COUNTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
-    pub countries: Vec<CountryCode>,
+    pub countries: Option<Vec<CountryCode>>,
     /// Autonomous systems to select from the databases, such as 64500 or AS64500, in addition to the countries.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = "MAX_SET_ASNS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
-    pub asns: Vec<AsNumber>,
+    pub asns: Option<Vec<AsNumber>>,
     /// The lists are databases that only name the countries and autonomous systems of sources, in mitigations and in the CLI. They
     /// add no addresses to the set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lookup_only: bool,
+    /// Confirms that the set takes every row of a table that has several countries or autonomous systems. Without it, such a table
+    /// causes a warning unless the set selects from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_rows: bool,
     /// The columns or JSON keys that hold the addresses, in every file, ConfigMap and feed of this set. A column is a name from
     /// the header, or a number from 1. Default: the only column with addresses, or the usual JSON keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -117,7 +131,9 @@ impl XdpAddressSetSpec {
     }
 
     pub fn reads_databases(&self) -> bool {
-        self.lookup_only || !self.countries.is_empty() || !self.asns.is_empty()
+        self.lookup_only
+            || self.countries.as_ref().is_some_and(|codes| !codes.is_empty())
+            || self.asns.as_ref().is_some_and(|numbers| !numbers.is_empty())
     }
 }
 
@@ -173,6 +189,18 @@ text_type! {
             "rule": "self != '' && !self.startsWith('/') && !self.matches('(^|/)[.][.](/|$)')",
             "messageExpression": "'\"' + self + '\" is outside the directory of this file: write a relative path, \
                  such as lists/scanners.txt'"
+        }]
+    }
+}
+
+text_type! {
+    /// A fully qualified host name.
+    SetHost, {
+        "type": "string",
+        "maxLength": 253,
+        "x-kubernetes-validations": [{
+            "rule": "self.matches('^([A-Za-z0-9_][A-Za-z0-9_-]{0,62}[.])+[A-Za-z]{2}[A-Za-z0-9_-]{0,61}[.]?$')",
+            "messageExpression": "'\"' + self + '\" is not a full host name: write one such as home.example.org'"
         }]
     }
 }

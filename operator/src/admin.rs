@@ -10,6 +10,9 @@ pub mod force_new_cluster;
 mod leader_proxy;
 mod mitigations;
 mod node_stats;
+mod open_ports;
+mod problems;
+mod recovery;
 mod responses;
 mod revoke;
 mod traffic_check;
@@ -141,18 +144,24 @@ impl Admin for AdminService {
             .collect();
         let notes =
             fleet_status.notes.iter().filter(|_| visibility.allows_all(Kind::XdpFilter)).cloned().collect();
+        let sees_all = visibility.allows_all(Kind::XdpFilter) && visibility.allows_all(Kind::XdpLoadBalancer);
         Ok(Response::new(ListPoliciesResponse {
+            hosts: addresses::hosts(&fleet_status, &visibility),
             epoch: Some(fleet_status.epoch.into()),
             policies,
             problems,
             notes,
+            recovery: if sees_all { recovery::effects(&fleet_status) } else { Vec::new() },
+            health: if name.is_empty() { problems::of_fleet(&fleet_status, &visibility) } else { Vec::new() },
         }))
     }
 
     async fn list_nodes(&self, request: Request<ListRequest>) -> Result<Response<ListNodesResponse>, Status> {
-        self.authorizer.recognise(&self.caller(&request)).await?.require("list", Kind::XdpNode).await?;
+        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        principal.require("list", Kind::XdpNode).await?;
         let fleet_status = self.fleet_status.borrow().clone();
         let name = &request.get_ref().name;
+        let open_ports = open_ports::of_node(&fleet_status, &principal, name).await?;
         let chosen = fleet_status.nodes.iter().filter(|(node, _)| name.is_empty() || *node == name);
         let nodes = chosen.map(|(name, node)| NodeStatus {
             name: name.clone(),
@@ -163,12 +172,22 @@ impl Admin for AdminService {
             epoch: node.epoch.map(Into::into),
             plan_hash: node.plan.map(|(hash, _)| hash.short()).unwrap_or_default(),
             class: fleet_status.node_class.get(name).cloned().unwrap_or_default(),
+            open_ports: open_ports.clone(),
             last_seen: node.last_seen,
             program: node.program,
+            ..NodeStatus::default()
         });
         let others = fleet_status.without_agent.iter().filter(|node| name.is_empty() || *node == name);
         let others = others.map(|name| NodeStatus { name: name.clone(), ..NodeStatus::default() });
-        Ok(Response::new(ListNodesResponse { nodes: nodes.chain(others).collect() }))
+        let mut nodes: Vec<NodeStatus> = nodes.chain(others).collect();
+        if let Some(node) = nodes.first_mut().filter(|_| !name.is_empty()) {
+            let visibility = match Visibility::of(&principal, &fleet_status).await {
+                Err(status) if status.code() == tonic::Code::PermissionDenied => None,
+                result => Some(result?),
+            };
+            problems::add_to_node(node, &fleet_status, visibility.as_ref());
+        }
+        Ok(Response::new(ListNodesResponse { nodes }))
     }
 
     async fn list_counters(
@@ -365,6 +384,10 @@ impl Admin for AdminService {
                 "nothing to recover: no node enforces a valid epoch that is ahead of this operator",
             )
         })?;
+        // The pause is committed first, so that no node gets a plan without it.
+        if recovery::was_paused(&self.fleet_status.borrow()) == Some(true) {
+            mitigations::pause(&self.decide, true, ANSWER).await?;
+        }
         let applied = self.raft.raise(seen).await.map_err(|error| Status::unavailable(error.to_string()))?;
         tracing::warn!(epoch = %applied.epoch, "recovered: new epochs are higher than those of the lost store");
         Ok(Response::new(RecoverResponse { epoch: Some(applied.epoch.into()) }))

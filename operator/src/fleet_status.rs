@@ -8,9 +8,11 @@ pub mod counters;
 pub mod diagnose;
 mod eligibility;
 pub mod expected;
+pub mod machines;
 mod object_input;
 pub mod pod_losses;
 mod pool_info;
+mod replacements;
 pub mod rollout_progress;
 pub mod service_reports;
 
@@ -20,7 +22,7 @@ use std::time::Duration;
 
 use sluice_crds::Kind;
 use sluice_index::rollout::NodeObservation;
-use sluice_index::{Index, ObjectKey, Problem};
+use sluice_index::{Desired, Index, ObjectKey, Problem};
 use sluice_plan::{Epoch, Hash};
 use sluice_policy::{AddressPool, Balancer, Protection};
 use sluice_status::{
@@ -91,6 +93,8 @@ pub struct FleetStatus {
     pub is_paused: bool,
     pub protection_counters: Arc<ProtectionCounters>,
     pub addresses: Arc<AddressFacts>,
+    pub source: Arc<Desired>,
+    pub hosts: BTreeMap<String, sluice_index::HostState>,
 }
 
 impl FleetStatus {
@@ -200,6 +204,8 @@ pub fn build(
         is_paused: protection.is_paused,
         protection_counters: protection.counters.clone(),
         addresses: Arc::default(),
+        source: Arc::default(),
+        hosts: index.state().hosts.clone(),
     }
 }
 
@@ -209,7 +215,13 @@ fn problems(index: &Index) -> impl Iterator<Item = Problem> {
         place: format!("the deletion of {gone} objects that disappeared at once"),
         message: "waits for `kubectl sluice confirm-deletion`".to_owned(),
     });
-    index.problems().iter().cloned().chain(blocked)
+    let replaced = index.stand_ins().iter().map(|(old, new)| Problem {
+        place: format!("the deletion of {old}"),
+        message: format!(
+            "waits until its replacement {new} works: correct that, or run `kubectl sluice confirm-deletion`"
+        ),
+    });
+    index.problems().iter().cloned().chain(blocked).chain(replaced).chain(index.admin_host_problems())
 }
 
 pub fn lost((node, epoch): (&String, &Epoch)) -> Problem {

@@ -41,9 +41,11 @@ use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
+use crate::fleet_status::machines::MachineWarnings;
 use crate::fleet_status::pod_losses::PodLosses;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
+use crate::hosts::HostResolver;
 use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
 use crate::reconciler::agent_sessions::AgentSessions;
 use crate::reconciler::feeds::FeedManager;
@@ -95,6 +97,7 @@ pub struct Reconciler {
     backends: BackendStates,
     pod_losses: PodLosses,
     lints: LintCache,
+    machine_warnings: MachineWarnings,
     published_at: Instant,
     /// What the last view took to make.
     publish_took: Duration,
@@ -105,6 +108,8 @@ pub struct Reconciler {
     /// No plan is made before for nodes that join.
     join_not_before: Instant,
     fleet_status: watch::Sender<Arc<FleetStatus>>,
+    /// The latest state of the source, even if it is unfit for planning.
+    source: Arc<Desired>,
     /// The source was read.
     synced: bool,
     /// And planned for: before, selectors may be held against labels that nobody said yet.
@@ -166,6 +171,7 @@ impl Reconciler {
             backends: BackendStates::default(),
             pod_losses: PodLosses::default(),
             lints,
+            machine_warnings: MachineWarnings::default(),
             index,
             registry,
             sessions: AgentSessions::default(),
@@ -177,6 +183,7 @@ impl Reconciler {
             drain_deadline: None,
             join_not_before: Instant::now(),
             fleet_status,
+            source: Arc::default(),
             synced: false,
             has_planned: false,
             known_nodes,
@@ -200,6 +207,8 @@ impl Reconciler {
         let mut monitor = self.mitigations.start(&inputs.flows);
         self.mitigations.watch(&self.index, &self.fleet_plan.snapshot);
         self.take_desired(inputs.desired, &fed);
+        let mut hosts = HostResolver::default();
+        hosts.follow(self.index.host_names());
         let mut plan_at = self.synced.then(Instant::now);
         self.publish_status();
         let (mut is_news, mut desired_not_before) = (false, Instant::now());
@@ -212,6 +221,7 @@ impl Reconciler {
                 Ok(()) = changed_after(inputs.desired, desired_not_before) => {
                     let begun = Instant::now();
                     let changed = self.take_desired(inputs.desired, &fed);
+                    hosts.follow(self.index.host_names());
                     desired_not_before = Instant::now() + begun.elapsed().max(PLAN_DEBOUNCE * u32::from(changed));
                     changed
                 }
@@ -220,6 +230,7 @@ impl Reconciler {
                     self.feeds.persist(&self.leadership, &known).await?;
                     self.index.set_feeds(self.feeds.states(&self.index, &known))
                 }
+                Some((name, lookup)) = hosts.lookups.recv(), if self.synced => self.index.set_host(&name, &lookup, now()),
                 () = sleep_until(instant_of(self.index.next_expiry())), if self.index.next_expiry().is_some() => {
                     self.index.set_time(now())
                 }
@@ -279,6 +290,7 @@ impl Reconciler {
         fed: &watch::Receiver<Arc<FeedStates>>,
     ) -> bool {
         let desired = desired.borrow_and_update().clone();
+        self.source = desired.clone();
         // Half a list of objects is no list: what was agreed before stays.
         if !desired.synced || self.index.is_stale(&desired) {
             return false;
@@ -419,17 +431,21 @@ impl Reconciler {
         let seen = self.expected.rollouts.observations(&self.registry, now);
         let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
         shown.addresses = self.addresses.clone();
+        shown.source = self.source.clone();
+        self.machine_warnings.add_to(&mut shown);
         shown.settled &= self.known_nodes.is_listed();
         // Until the first plan, the snapshot lacks the nodes' labels.
         shown.all_known = self.has_planned && self.known_nodes.all_known(now);
         shown.changes = self.changes.settled(&shown.objects);
         // Confirmations and deadlines change the backends too.
         let have_backends_changed = self.has_planned && shown.backends != self.backends;
+        let working = shown.working();
         self.fleet_status.send_replace(Arc::new(shown));
         let mut moved = false;
         if self.has_planned {
             moved = self.index.observe_rollouts(&seen, now)
                 | self.handovers.advance(&self.registry, &self.fleet_plan, now);
+            moved |= deletions::complete_renames(&mut self.index, working);
             cut_off(&seen).into_iter().for_each(|(node, by)| self.registry.cut_off(node, by));
         }
         let wave = self.index.next_wave(now);

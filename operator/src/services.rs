@@ -8,8 +8,10 @@ mod backoff;
 mod capacity;
 mod cluster;
 mod decide;
+mod external_ips;
 mod floods;
 mod ledger;
+mod preferred;
 mod proxy_delay;
 mod request;
 mod status;
@@ -29,8 +31,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
+pub use capacity::PROTECTED;
 use cluster::{Assigned, Cluster};
 use proxy_delay::ProxyDelay;
+pub use status::READY;
 use writer::Writer;
 
 /// The pause after each pass, which combines a burst of changes into one pass.

@@ -12,7 +12,7 @@ use sluice_sets::{ListState, resolve};
 /// Sets of one or more files.
 #[derive(Default)]
 pub struct SetFiles {
-    definitions: BTreeMap<String, SetDefinition>,
+    pub definitions: BTreeMap<String, SetDefinition>,
     /// Keyed by set too, because several folders may have a file with the same name.
     lists: BTreeMap<(String, ListRef), ListState>,
 }
@@ -44,12 +44,16 @@ impl SetFiles {
         warnings: &mut Vec<(String, Warning)>,
     ) -> anyhow::Result<BTreeMap<String, AddressSet>> {
         let fetched = if fetch { self.fetch(fleet)? } else { BTreeMap::new() };
-        let unfetched = || ListState {
-            fault: Some("is a feed: pass --fetch to download it".to_owned()),
-            ..ListState::default()
-        };
+        let unfetched = |fault: &str| ListState { fault: Some(fault.to_owned()), ..ListState::default() };
         let list = |definition: &SetDefinition, wanted: &ListRef| match wanted {
-            ListRef::Feed(feed) => Some(fetched.get(feed).cloned().unwrap_or_else(unfetched)),
+            ListRef::Feed(feed) => Some(
+                fetched
+                    .get(feed)
+                    .cloned()
+                    .unwrap_or_else(|| unfetched("is a feed: pass --fetch to download it")),
+            ),
+            ListRef::Host(name) if fetch => Some(super::hosts::resolve(name).list()),
+            ListRef::Host(_) => Some(unfetched("pass --fetch to resolve it")),
             other => self.lists.get(&(definition.object.name.clone(), other.clone())).cloned(),
         };
         let definitions = self.definitions.iter().map(|(name, found)| (name.as_str(), found)).collect();
@@ -74,7 +78,7 @@ impl SetFiles {
     }
 
     fn fetch(&self, fleet: &Fleet) -> anyhow::Result<BTreeMap<Feed, ListState>> {
-        let targets = Targets { allowed: fleet.feed_targets.clone(), ..Targets::default() };
+        let targets = Targets::new(fleet, Default::default());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let fetcher = Fetcher::default();
         let lists = self.definitions.values().flat_map(|definition| &definition.lists);

@@ -5,10 +5,20 @@ use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_proto::v1::{FailingNode, ListPoliciesResponse, PolicyStatus, SetStatus};
 
-use super::bgp;
+use super::{bgp, hosts};
+use crate::block::parts;
+use crate::health;
 use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
 
 pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
+    // The row of the block list counts the entries of its parts.
+    let is_folded = |policy: &PolicyStatus| {
+        !wide
+            && found.policies.len() > 1
+            && policy.set.is_some()
+            && policy.ready == "True"
+            && parts::is_part(&policy.name)
+    };
     let mut printed = false;
     for &kind in Kind::ALL {
         let (heads, cells): (_, Cells) = match kind {
@@ -23,7 +33,11 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
             Kind::XdpAddressPool => (["POOL", "USAGE", "READY", "REASON"].map(Head::Text).into(), pool_cells),
             Kind::XdpNode => continue,
         };
-        let mut policies = found.policies.iter().filter(|policy| policy.kind == kind.name()).peekable();
+        let mut policies = found
+            .policies
+            .iter()
+            .filter(|policy| policy.kind == kind.name() && !is_folded(policy))
+            .peekable();
         if policies.peek().is_none() {
             continue;
         }
@@ -39,6 +53,7 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
     if !printed {
         print_line("No policies.")?;
     }
+    hosts::print(&found.hosts)?;
     for policy in found.policies.iter().filter(|policy| policy.ready != "True") {
         print_line(format_args!("\n{}: {}", name(policy), policy.message))?;
         for failing in policy.failing.iter().filter(|failing| !is_named(failing, &policy.message)) {
@@ -61,8 +76,17 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
             print_line(format_args!("\n{}: warning: {warning}", name(policy)))?;
         }
     }
+    for problem in health::causes(&found.health).filter(|problem| !health::is_of_source(problem)) {
+        // The problems of policies were printed above, with more detail.
+        if found.policies.iter().all(|policy| policy.kind != problem.kind) {
+            print_line(format_args!("\n{}", health::line(problem)))?;
+        }
+    }
     for problem in &found.problems {
         print_line(format_args!("\nnot applied: {problem}"))?;
+    }
+    for effect in &found.recovery {
+        print_line(format_args!("\nrecovery {}", sluice_crds::printable(effect)))?;
     }
     for note in &found.notes {
         print_line(format_args!("\nnote: {note}"))?;
@@ -227,7 +251,11 @@ fn name(policy: &PolicyStatus) -> String {
 pub fn structured(found: &ListPoliciesResponse) -> Value {
     let policies: Vec<Value> = found.policies.iter().map(structured_policy).collect();
     let epoch = found.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
-    json!({"epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes})
+    let health: Vec<Value> = found.health.iter().map(health::structured).collect();
+    json!({
+        "epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes,
+        "health": health, "recovery": found.recovery, "hosts": hosts::structured(&found.hosts),
+    })
 }
 
 fn structured_policy(policy: &PolicyStatus) -> Value {

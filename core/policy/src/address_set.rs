@@ -6,6 +6,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::redact::redact_url;
 use crate::selection::ObjectRef;
 
 /// The union of the entries, lists and other sets, minus the exceptions.
@@ -29,6 +30,20 @@ pub struct SetDefinition {
     /// The lists are databases, and add no addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lookup_only: bool,
+    /// Affects only warnings, and is not stored, so that earlier releases can read the set.
+    #[serde(skip)]
+    pub unselected: Unselected,
+}
+
+/// How a set that selects neither countries nor AS numbers was written. It takes every row in each case.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Unselected {
+    #[default]
+    Omitted,
+    /// `countries` or `asns` is an empty list.
+    Empty,
+    /// `allRows` is set.
+    Intended,
 }
 
 impl SetDefinition {
@@ -64,6 +79,8 @@ pub enum ListRef {
     /// A path relative to the directory of the object's file. It cannot leave that directory.
     File(String),
     Feed(Feed),
+    /// The addresses of a host name.
+    Host(String),
     /// Chosen columns or JSON keys of a ConfigMap or a file.
     Columns {
         list: Box<ListRef>,
@@ -88,7 +105,15 @@ impl ListRef {
     /// A feed stays as it is, because it has its own copy of the set's selection.
     #[must_use]
     pub fn read_as_database(self, is_database: bool) -> ListRef {
-        if is_database && self.feed().is_none() { ListRef::Database(Box::new(self)) } else { self }
+        if is_database && self.feed().is_none() && self.host().is_none() {
+            ListRef::Database(Box::new(self))
+        } else {
+            self
+        }
+    }
+
+    pub fn host(&self) -> Option<&String> {
+        if let ListRef::Host(name) = self { Some(name) } else { None }
     }
 
     pub fn feed(&self) -> Option<&Feed> {
@@ -163,8 +188,9 @@ impl fmt::Display for ListRef {
             ListRef::ConfigMap { namespace, name, key: Some(key) } => {
                 write!(f, "ConfigMap {namespace}/{name} key {key}")
             }
+            ListRef::Host(name) => write!(f, "host {name}"),
             ListRef::File(path) => f.write_str(path),
-            ListRef::Feed(feed) => f.write_str(&feed.url),
+            ListRef::Feed(feed) => f.write_str(&redact_url(&feed.url)),
             ListRef::Columns { list, .. } | ListRef::Database(list) => list.fmt(f),
         }
     }

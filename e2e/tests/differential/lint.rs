@@ -134,6 +134,10 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::AddressRejected
             | Reason::ListPartlyRead
             | Reason::DnsWithoutPort
+            | Reason::SetNotLoaded
+            | Reason::ShadowedByFilter
+            | Reason::InterfaceOpen
+            | Reason::FamilyOpen
             | Reason::SetGone => {}
         }
     }

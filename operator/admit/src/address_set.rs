@@ -8,9 +8,13 @@ use ipnet::IpNet;
 use sluice_crds::{
     ConfigMapList, Feed as ApiFeed, FeedFormat, FeedInterval, FeedUrl, Growth, Kind, ListFile,
     MAX_FEED_BYTES, MAX_SET_COLUMNS, MAX_SET_CONFIG_MAPS, MAX_SET_ENTRIES, MAX_SET_EXCEPT, MAX_SET_FEEDS,
-    MAX_SET_FILES, Percent, PrefixOrSet, SetEntry as ApiEntry, SetName, XdpAddressSet, XdpAddressSetSpec,
+    MAX_SET_FILES, MAX_SET_HOSTS, Percent, PrefixOrSet, SetEntry as ApiEntry, SetHost, SetName,
+    XdpAddressSet, XdpAddressSetSpec,
 };
-use sluice_policy::{Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry};
+use sluice_plan::host_name;
+use sluice_policy::{
+    Feed, ListFormat, ListRef, MaxGrowth, ObjectRef, SetDefinition, SetEntry, Unselected, redact_url,
+};
 
 use crate::addresses::prefix;
 use crate::duration::duration;
@@ -37,11 +41,13 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         config_maps,
         files,
         feeds,
+        hosts,
         sets,
         except,
         countries,
         asns,
         lookup_only,
+        all_rows,
         columns,
     } = &found.spec;
     validator.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
@@ -52,7 +58,10 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     unique(files.iter().map(ListFile::as_str), "spec.files", &mut validator);
     unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
     unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
-    let (countries, asns) = (country_codes(countries, &mut validator), as_numbers(asns, &mut validator));
+    let countries = country_codes(countries.as_deref().unwrap_or_default(), &mut validator);
+    let asns = as_numbers(asns.as_deref().unwrap_or_default(), &mut validator);
+    let message = "is set together with countries, asns or lookupOnly: remove one of them";
+    validator.require(!(*all_rows && found.spec.reads_databases()), "spec.allRows", message);
     let lookup_only = *lookup_only;
     let message =
         "is set together with countries or asns: remove it, because every database is used for lookups";
@@ -89,15 +98,42 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
     let definition = SetDefinition {
         object,
         entries: entries.filter_map(|(index, found)| entry(found, index, &mut validator)).collect(),
-        lists: lists.into_iter().map(|list| list.with_columns(&columns)).collect(),
+        lists: lists
+            .into_iter()
+            .map(|list| list.with_columns(&columns))
+            .chain(host_lists(hosts, &mut validator))
+            .collect(),
         sets: set_names(sets, "spec.sets", &mut validator),
         except,
         except_sets,
         countries,
         asns,
         lookup_only,
+        unselected: unselected(&found.spec),
     };
     validator.finish(definition)
+}
+
+fn host_lists(found: &[SetHost], validator: &mut Validator) -> BTreeSet<ListRef> {
+    validator.at_most(found.len(), MAX_SET_HOSTS, "spec.hosts");
+    unique(found.iter().map(SetHost::as_str), "spec.hosts", validator);
+    let list = |(index, text): (usize, &SetHost)| {
+        let name = host_name(text.as_str());
+        let message = format!("\"{text}\" is not a full host name: write one such as home.example.org");
+        validator.require(name.is_some(), &format!("spec.hosts[{index}]"), &message);
+        name.map(ListRef::Host)
+    };
+    found.iter().enumerate().filter_map(list).collect()
+}
+
+fn unselected(spec: &XdpAddressSetSpec) -> Unselected {
+    if spec.all_rows {
+        Unselected::Intended
+    } else if !spec.reads_databases() && (spec.countries.is_some() || spec.asns.is_some()) {
+        Unselected::Empty
+    } else {
+        Unselected::Omitted
+    }
 }
 
 /// Separates prefixes from set names. A name needs a letter, so that a mistyped address is not taken for one.
@@ -119,7 +155,7 @@ fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut 
         if !seen.insert(text) {
             validator.reject(
                 format!("{path}[{index}]"),
-                format!("\"{text}\" is a duplicate: remove one of the two"),
+                format!("\"{}\" is a duplicate: remove one of the two", redact_url(text)),
             );
         }
     }
@@ -211,6 +247,7 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
 fn check_url(found: &FeedUrl, path: &str, validator: &mut Validator) {
     let text = found.as_str();
     let message = || {
+        let text = redact_url(text);
         format!("\"{text}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt")
     };
     let Ok(url) = url::Url::parse(text) else { return validator.reject(path, message()) };

@@ -1,10 +1,12 @@
 //! The `Index` type, which tracks objects, nodes and address sets as the desired state and the fleet change.
 
 mod deletions;
+mod hosts;
 mod protections;
 mod renames;
 mod rollouts;
 mod snapshot;
+mod stand_ins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,8 +26,10 @@ use crate::resolved_service::{ResolvedServices, resolve_services};
 use crate::service::ServiceFacts;
 use crate::sets::{self, Feeds, Sets};
 use crate::state::IndexState;
+use crate::unloaded_sets;
 use crate::upstream::UpstreamRequest;
 use deletions::{Burst, Restoration};
+use stand_ins::StandIns;
 
 #[derive(Debug, Default)]
 pub struct Index {
@@ -50,6 +54,7 @@ pub struct Index {
     handovers: BTreeMap<String, BTreeSet<String>>,
     burst: Burst,
     restoration: Restoration,
+    stand_ins: StandIns,
 }
 
 impl Index {
@@ -59,7 +64,8 @@ impl Index {
 
     /// Restores the committed contents of the address sets.
     #[must_use]
-    pub fn with_contents(self, contents: BTreeMap<String, AddressSet>) -> Index {
+    pub fn with_contents(self, mut contents: BTreeMap<String, AddressSet>) -> Index {
+        contents.retain(|name, addresses| !(addresses.is_empty() && self.state.unloaded_sets.contains(name)));
         Index { sets: Sets::restore(contents), ..self }
     }
 
@@ -125,12 +131,9 @@ impl Index {
             }
         }
         let services = std::mem::replace(&mut self.services, resolve_services(&desired));
-        if desired.shows_deletions() {
-            let desired = self.with_renamed_balancers(&desired, &self.services);
-            self.follow_renames(&desired);
-            self.remove_absent(&desired);
-        }
-        let sets_changed = self.sets.update(&self.state.entries, &desired.lists);
+        self.apply_deletions(&desired);
+        let sets_changed = self.sets.update(&self.state.entries, &self.state.hosts, &desired.lists);
+        unloaded_sets::update(&mut self.state, &self.sets);
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = fleet.clone();
             if desired.endpoints_unread {
@@ -143,6 +146,7 @@ impl Index {
             }
         }
         choose_failsafe_ports(&mut self.state, &desired);
+        self.forget_unused_hosts();
         self.state.update_pools(&desired);
         if let Some(services) = &desired.services {
             // Only addresses in a pool can conflict with a VIP. There may be thousands of others, and they change often.
@@ -174,6 +178,15 @@ impl Index {
             || self.desired.problems != desired.problems;
         self.desired = desired;
         changed
+    }
+
+    fn apply_deletions(&mut self, desired: &Desired) {
+        if desired.shows_deletions() {
+            let mut desired = self.with_renamed_balancers(desired, &self.services);
+            self.keep_stand_ins(&mut desired);
+            self.follow_renames(&desired);
+            self.remove_absent(&desired);
+        }
     }
 
     /// Stores the results of the feeds. Returns true if any set changed.
@@ -243,7 +256,9 @@ impl Index {
 
     fn resolve(&mut self) -> bool {
         let lists = &self.desired.lists;
-        self.sets.update(&self.state.entries, lists)
+        let changed = self.sets.update(&self.state.entries, &self.state.hosts, lists);
+        unloaded_sets::update(&mut self.state, &self.sets);
+        changed
     }
 
     /// Records a node from its agent's `Hello` or updated facts. Returns true if the record changed.

@@ -10,7 +10,9 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, Policy};
+use crate::hosts::HostState;
 use crate::timetables::Timetables;
+use crate::unloaded_sets::may_start;
 
 /// The latest result of each feed.
 pub type Feeds = BTreeMap<Feed, ListState>;
@@ -47,10 +49,12 @@ impl Sets {
     pub fn update(
         &mut self,
         entry: &BTreeMap<ObjectKey, IndexEntry>,
+        hosts: &BTreeMap<String, HostState>,
         lists: &BTreeMap<ListRef, ListState>,
     ) -> bool {
         let list = |_: &SetDefinition, wanted: &ListRef| match wanted {
             ListRef::Feed(feed) => self.feeds.get(feed).cloned(),
+            ListRef::Host(name) => hosts.get(name).map(HostState::list),
             other => lists.get(other).cloned(),
         };
         let existing = definitions(entry, false).collect();
@@ -121,11 +125,17 @@ pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
     lists.filter_map(ListRef::feed).cloned().collect()
 }
 
+/// Returns the host names of existing sets.
+pub(crate) fn hosts(entry: &BTreeMap<ObjectKey, IndexEntry>) -> impl Iterator<Item = &String> {
+    definitions(entry, false).flat_map(|(_, definition)| &definition.lists).filter_map(ListRef::host)
+}
+
 /// Returns the newest version of a filter whose sets are available. If that is not the newest valid version, also returns the
 /// reason.
 pub(crate) fn usable<'a>(
     entry: &'a IndexEntry,
     known: &BTreeMap<&str, bool>,
+    unloaded: &BTreeSet<String>,
 ) -> (Option<&'a Filter>, Option<SetReferenceError>) {
     let Some(Policy::Filter(newest)) = entry.last_valid.as_ref().filter(|_| !entry.deleted) else {
         return (None, None);
@@ -137,6 +147,7 @@ pub(crate) fn usable<'a>(
     }
     match check_sets(newest, known) {
         None => (Some(newest), None),
+        Some(_) if may_start(entry, newest, known, unloaded) => (Some(newest), None),
         refused => (in_force, refused),
     }
 }

@@ -44,6 +44,14 @@ pub enum Reason {
     AddressRejected,
     /// A part of an address list has no effect.
     ListPartlyRead,
+    /// An address set of the rule has never loaded, so it matches no address.
+    SetNotLoaded,
+    /// An earlier filter on the same interface gives packets of the rule the opposite verdict.
+    ShadowedByFilter,
+    /// A node has an allow-list, but not on all of its outward interfaces.
+    InterfaceOpen,
+    /// The rule drops a country or all addresses in one IP family, and the other family stays open.
+    FamilyOpen,
 }
 
 impl Reason {
@@ -66,6 +74,10 @@ impl Reason {
             Reason::ExceedsLimit => "ExceedsLimit",
             Reason::AddressRejected => "AddressRejected",
             Reason::ListPartlyRead => "ListPartlyRead",
+            Reason::SetNotLoaded => "SetNotLoaded",
+            Reason::ShadowedByFilter => "ShadowedByFilter",
+            Reason::InterfaceOpen => "InterfaceOpen",
+            Reason::FamilyOpen => "FamilyOpen",
         }
     }
 }

@@ -10,9 +10,10 @@ mod tests;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_crds::MAX_SET_ENTRIES;
+use sluice_crds::{Kind, MAX_SET_ENTRIES};
 use sluice_index::ObjectKey;
-use sluice_proto::v1::{AddressReport, AddressRule, LookUpAddressesRequest};
+use sluice_lint::Reason;
+use sluice_proto::v1::{AddressReport, AddressRule, HostAddresses, LookUpAddressesRequest};
 use tonic::Status;
 
 use super::visibility::Visibility;
@@ -26,12 +27,13 @@ pub fn look_up(
     if request.prefixes.len() > MAX_SET_ENTRIES {
         return Err(Status::invalid_argument(format!("name at most {MAX_SET_ENTRIES} addresses at once")));
     }
+    let has_details = request.all_rules && request.prefixes.len() == 1;
     let report = |text: &String| {
         let prefix: IpNet =
             text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))?;
         let (facts, address) = (&status.addresses, prefix.addr());
         let open = facts.fleet.failsafe.ports.iter().filter(|entry| {
-            let is_admin = || facts.fleet.admin_networks.iter().any(|prefix| prefix.contains(&address));
+            let is_admin = || facts.fleet.admin_prefixes().any(|prefix| prefix.contains(&address));
             entry.is_open_to(address) && (!facts.fleet.restricts(entry) || is_admin())
         });
         let rules = rules::of(facts, address, request.all_rules).into_iter();
@@ -40,6 +42,7 @@ pub fn look_up(
             open_ports: open
                 .map(|entry| format!("{} {}", if entry.protocol == 6 { "TCP" } else { "UDP" }, entry.port))
                 .collect(),
+            reachable: if has_details { super::open_ports::of_source(status, address) } else { Vec::new() },
             listings: listings::of(facts, address),
             origin: origins::of(facts, address),
             rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).collect(),
@@ -50,12 +53,30 @@ pub fn look_up(
     Ok(reports)
 }
 
+pub fn hosts(status: &FleetStatus, visibility: &Visibility) -> Vec<HostAddresses> {
+    let visible = status.hosts.iter().filter(|_| visibility.allows_all(Kind::XdpAddressSet));
+    let hosts = visible.map(|(name, state)| HostAddresses {
+        name: name.clone(),
+        addresses: state.addresses.iter().map(IpAddr::to_string).collect(),
+        resolved_at: state.resolved_at,
+        error: state.error.clone(),
+    });
+    hosts.collect()
+}
+
 /// Returns `None` if the caller may not see the rule, or its policy selects no node.
 fn with_nodes(status: &FleetStatus, visibility: &Visibility, rule: AddressRule) -> Option<AddressRule> {
     let key = ObjectKey::new(rule.kind.parse().ok()?, "", &rule.policy);
-    let (_, nodes) =
+    let (input, nodes) =
         status.objects.get(&key).filter(|(_, nodes)| nodes.desired > 0 && visibility.allows(&key))?;
-    Some(AddressRule { programmed: nodes.programmed, desired: nodes.desired, ..rule })
+    let mut shadowed = input.warnings().iter().filter(|warning| warning.reason == Reason::ShadowedByFilter);
+    let shadowed = shadowed.find(|warning| warning.rule.as_deref().unwrap_or("_default") == rule.rule);
+    Some(AddressRule {
+        shadowed: shadowed.map(|warning| warning.message.clone()).unwrap_or_default(),
+        programmed: nodes.programmed + nodes.partly_programmed,
+        desired: nodes.desired,
+        ..rule
+    })
 }
 
 /// Describes one of the fleet's own addresses within `prefix`.
@@ -70,7 +91,7 @@ fn own(status: &FleetStatus, prefix: IpNet) -> Option<String> {
         return of_node
             .or_else(|| Some(format!("{net}, which belongs to the cluster's nodes, pods or control plane")));
     }
-    let admins = facts.fleet.admin_networks.iter().find(|net| net.contains(&prefix) || prefix.contains(*net));
+    let admins = facts.fleet.admin_prefixes().find(|net| net.contains(&prefix) || prefix.contains(net));
     let vip =
         || status.balancers.iter().flat_map(|balancer| balancer.addresses.iter().copied()).find(is_within);
     let service =

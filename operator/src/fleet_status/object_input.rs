@@ -99,8 +99,9 @@ impl<'a> InputBuilder<'a> {
             }
             Kind::XdpAddressPool => {
                 self.add_validity(&mut input, entry);
-                input.detail =
-                    Detail::AddressPool(pool_info(&entry.uid, &self.fleet_plan.snapshot).unwrap_or_default());
+                input.detail = Detail::AddressPool(
+                    pool_info(&entry.uid, &self.fleet_plan.snapshot, self.index).unwrap_or_default(),
+                );
                 Vec::new()
             }
             Kind::XdpMitigation | Kind::XdpNode => return None,
@@ -151,8 +152,10 @@ impl<'a> InputBuilder<'a> {
             .filters
             .get(uid)
             .filter(|filter| sluice_index::uses_xdp(filter))
-            .map(|filter| &filter.interfaces);
-        self.fleet_plan.snapshot.cni.conflict(filter.or_else(|| Some(&self.balancers.get(uid)?.interfaces))?)
+            .map(|filter| (&filter.object, &filter.interfaces));
+        let (object, interfaces) =
+            filter.or_else(|| self.balancers.get(uid).map(|one| (&one.object, &one.interfaces)))?;
+        self.fleet_plan.snapshot.cni.conflict(&object.kind, interfaces)
     }
 
     fn add_protection(&self, input: &mut StatusInput, entry: &IndexEntry) {
@@ -235,6 +238,7 @@ impl<'a> InputBuilder<'a> {
         if let Some(Policy::Set(definition)) = &entry.last_valid {
             let (resolution, contents) =
                 (self.index.sets().get(name), self.fleet_plan.snapshot.sets.get(name));
+            let contents = contents.filter(|_| !self.index.state().unloaded_sets.contains(name));
             input.hash = contents.map(|contents| contents.hash());
             info.size = contents.map(|contents| SetSize {
                 entries: contents.entries,
@@ -243,6 +247,10 @@ impl<'a> InputBuilder<'a> {
             info.errors = resolution.map(|found| found.faults.clone()).unwrap_or_default();
             info.warnings = resolution.map(|found| found.warnings.clone()).unwrap_or_default();
             info.feeds = definition.lists.iter().filter_map(|list| feed_info(list, self.index)).collect();
+            let host = |name: &String| {
+                (name.clone(), self.index.state().hosts.get(name).cloned().unwrap_or_default())
+            };
+            info.hosts = definition.lists.iter().filter_map(ListRef::host).map(host).collect();
             if let Some(unresolved) = resolution.and_then(|found| found.unresolved.as_ref()) {
                 input
                     .rejection
@@ -268,7 +276,7 @@ fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
     let entries = state.good.as_ref().map(|good| good.entries);
     let skipped_lines = state.good.map(|good| good.skipped).filter(|lines| *lines > 0);
     Some(FeedInfo {
-        url: feed.url.clone(),
+        url: list.to_string(),
         entries,
         skipped_lines,
         fetched: state.fetched,

@@ -3,6 +3,7 @@
 //! A plan is plain data with one canonical encoding of each [`Schema`], so that the same input gives the same bytes and the same hash on
 //! every replica, and so that an agent can recompute the hash from what its kernel returns.
 
+mod admin_network;
 mod advertising;
 mod balancers;
 mod balancing;
@@ -10,6 +11,7 @@ mod bgp;
 mod encoding;
 mod epoch;
 mod exception;
+mod feed_credential;
 mod filters;
 mod fleet;
 mod fleet_text;
@@ -27,6 +29,7 @@ mod slots;
 mod standby;
 pub mod steering;
 
+pub use admin_network::{AdminNetwork, host_name};
 pub use advertising::Advertising;
 pub use balancers::{BalancerPart, BalancerTables, Balancers, HealthCheck, TargetRef, VipRef};
 pub use balancing::{BalancerSettings, Drain, Probe, ServiceSettings};
@@ -34,6 +37,7 @@ pub use bgp::{Announcement, BgpOptions, BgpPart, BgpSettings, Discard};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;
+pub use feed_credential::FeedCredential;
 pub use filters::{
     AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND, PolicyRef,
 };

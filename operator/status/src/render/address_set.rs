@@ -1,6 +1,7 @@
 //! Renders the status of an XdpAddressSet.
 
-use sluice_crds::{Condition, FeedStatus, XdpAddressSetStatus, condition_type, reason};
+use sluice_crds::{Condition, FeedStatus, HostStatus, XdpAddressSetStatus, condition_type, reason};
+use sluice_index::HostState;
 
 use super::conditions::Conditions;
 use super::summary::{MESSAGE_CHARS, node_summary};
@@ -25,8 +26,24 @@ pub fn set_status(
         nodes: Some(node_summary(state)),
         last_fetch: info.last_fetch().and_then(timestamp),
         error: refused.or_else(|| info.error()).map(short),
-        feeds: info.feeds.iter().cloned().map(feed_status).collect(),
+        feeds: feed_statuses(&info.feeds),
+        hosts: info.hosts.iter().map(host_status).collect(),
     }
+}
+
+/// The API server requires distinct URLs, but redacted ones can be equal. Those get their position as a suffix.
+fn feed_statuses(feeds: &[FeedInfo]) -> Vec<FeedStatus> {
+    // Redaction can lengthen a URL beyond the API's limit.
+    let shorten = |feed: &FeedInfo| feed.url.chars().take(1000).collect::<String>();
+    let status = |(index, feed): (usize, &FeedInfo)| {
+        let url = shorten(feed);
+        let is_repeated = feeds.iter().filter(|other| shorten(other) == url).count() > 1;
+        feed_status(FeedInfo {
+            url: if is_repeated { format!("{url}#{index}") } else { url },
+            ..feed.clone()
+        })
+    };
+    feeds.iter().enumerate().map(status).collect()
 }
 
 fn feed_status(feed: FeedInfo) -> FeedStatus {
@@ -37,6 +54,15 @@ fn feed_status(feed: FeedInfo) -> FeedStatus {
         skipped_lines,
         last_fetch: fetched.and_then(timestamp),
         error: error.map(short),
+    }
+}
+
+fn host_status((name, state): &(String, HostState)) -> HostStatus {
+    HostStatus {
+        name: name.clone(),
+        addresses: state.addresses.iter().map(ToString::to_string).collect(),
+        resolved_at: state.resolved_at.and_then(timestamp),
+        error: state.error.clone().map(short),
     }
 }
 
@@ -56,7 +82,7 @@ impl Conditions<'_> {
             let has_contents = info.size.is_some();
             let held = match has_contents {
                 true => "its last contents stay active".to_owned(),
-                false => "it has no contents, and filters cannot use it yet".to_owned(),
+                false => "it has no contents yet".to_owned(),
             };
             let message = format!("{message}; {held}");
             self.set(condition_type::ACCEPTED, false, why, message.clone());
@@ -128,6 +154,7 @@ mod tests {
             size,
             errors: vec!["a.txt: line 7: \"x\" is not a prefix".to_owned()],
             warnings: Vec::new(),
+            hosts: Vec::new(),
             feeds: vec![feed("a", Some(9_000)), feed("b", Some(5_000))],
         };
         let mut input = StatusInput { detail: Detail::Set(info), ..StatusInput::default() };
@@ -144,6 +171,6 @@ mod tests {
         input.detail = Detail::Set(SetInfo::default());
         let conditions =
             Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, info_of(&input), &state);
-        assert!(conditions[0].message.ends_with("filters cannot use it yet"), "{}", conditions[0].message);
+        assert!(conditions[0].message.ends_with("it has no contents yet"), "{}", conditions[0].message);
     }
 }

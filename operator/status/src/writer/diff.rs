@@ -41,7 +41,11 @@ fn without_counters(mut status: Value) -> Value {
     if let Some(attack) = fields.get_mut("attack").and_then(Value::as_object_mut) {
         attack.retain(|name, _| name != "peak" && name != "startedAt");
     }
-    let lists = [("nics", is_counter_of_nic as fn(&str) -> bool), ("feeds", |name| name == "lastFetch")];
+    let lists = [
+        ("nics", is_counter_of_nic as fn(&str) -> bool),
+        ("feeds", |name| name == "lastFetch"),
+        ("hosts", |name| name == "resolvedAt"),
+    ];
     for (list, is_counter) in lists {
         let items = fields.get_mut(list).and_then(Value::as_array_mut);
         for item in items.into_iter().flatten().filter_map(Value::as_object_mut) {
