@@ -44,10 +44,11 @@ impl Requests {
     pub fn differs(&self, proposal: &Proposal) -> bool {
         let usual: Vec<&Packet> = self.before(proposal).into_iter().map(|one| &one.packet).collect();
         let flood: Vec<&Packet> = proposal.samples.iter().map(|one| &one.packet).collect();
-        let has_other_lengths =
-            self.lengths(proposal).is_some_and(|(_, share)| share < 1.0 - TUNING.taken_up);
-        usual.len() >= 8
-            && (has_other_lengths || (speaks_protocol(&usual, &usual) && !speaks_protocol(&flood, &usual)))
+        // This bounds the chance that so many of a crowd's requests span the lengths of so small a share of it.
+        let chance =
+            |share: f64| usual.len() as f64 * share.max(TUNING.passed_by_length).powi(usual.len() as i32 - 1);
+        self.lengths(proposal).is_some_and(|(_, share)| share < 1.0 - TUNING.taken_up && chance(share) < 1e-3)
+            || (usual.len() >= 8 && speaks_protocol(&usual, &usual) && !speaks_protocol(&flood, &usual))
     }
 
     /// Also returns the share of the flood that has these lengths.

@@ -127,6 +127,19 @@ fn junk_of_other_lengths_gets_a_rule_that_spares_the_usual_ones_until_it_copies_
 }
 
 #[test]
+fn five_requests_tell_junk_from_a_crowd_at_a_quiet_server_and_two_do_not() {
+    for (requests, is_armed) in [(2, false), (5, true)] {
+        let mut world = World::new();
+        world.facts.sockets.insert(7777);
+        world.run(&[PLAYERS], 250 * requests);
+        world.facts.silence = Some(0);
+        world.run(&[], 3_000);
+        let junk = Stream { header: |_| udp_of(50_000, 7777, 900), ..DATAGRAMS };
+        assert_eq!(world.run(&[junk], 2_000).is_some(), is_armed);
+    }
+}
+
+#[test]
 fn the_trickle_stops_when_a_server_holds_slots_for_it() {
     let mut world = game_server();
     world.run(&[DATAGRAMS], 3_000);
