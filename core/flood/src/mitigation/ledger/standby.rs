@@ -118,7 +118,12 @@ impl Ledger {
             self.last_seen.insert(name, now);
         } else if self.armed.of(&name).all(|armed| armed.has_ended) {
             if report.is_lifted {
-                let message = "lifted, because the node receives the packets that the rule lets through";
+                let message = match report.rule.traffic {
+                    Traffic::Queries => {
+                        "lifted, because the sources are real resolvers or cannot reach TCP port 53"
+                    }
+                    _ => "lifted, because the node receives the packets that the rule lets through",
+                };
                 let record = self.edit(at);
                 (record.is_lifted, record.message) = (true, Some(message.to_owned()));
             }
