@@ -419,7 +419,7 @@ main() {
     case $part in
       build | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
       apps | cluster | push | release | arm64 | clients | wine | workflows | conformance | cni | ingress) ;;
-      *) sed -n '2,32s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+      *) sed -n '2,33s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
   done
   mkdir -p "$CACHE"
