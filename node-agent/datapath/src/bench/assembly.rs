@@ -248,6 +248,9 @@ fn vary(frame: &[u8], flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
         one(STORE_U32, 2, 4, RESTORED as i16, 0),
         one(MULTIPLY_CONSTANT_32, 4, 0, 0, SPREAD),
     ];
+    // The challenge takes SYNs with one sequence number for retransmissions.
+    let sequence =
+        (frame[PROTOCOL] == sluice_plan::protocol::TCP).then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER, 0));
     match (flows, table) {
         (Flows::Many, _) => {
             let stores = [one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0), one(STORE_U16, 2, 4, SOURCE_PORT, 0)];
@@ -260,16 +263,13 @@ fn vary(frame: &[u8], flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
                 one(OR_CONSTANT, 4, 0, 0, UNSPECIAL),
                 one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0),
             ];
-            next_number(number).into_iter().chain(stores).collect()
+            next_number(number).into_iter().chain(sequence).chain(stores).collect()
         }
         (Flows::Random { keeps_port, .. }, Some(number)) => {
             let mut code = next_random(number);
             code.extend([one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0), one(SHIFT_RIGHT_CONSTANT, 4, 0, 0, 32)]);
             code.extend((!keeps_port).then(|| one(STORE_U16, 2, 4, SOURCE_PORT, 0)));
-            code.extend(
-                (frame[PROTOCOL] == sluice_plan::protocol::TCP)
-                    .then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER, 0)),
-            );
+            code.extend(sequence);
             code
         }
         (Flows::Some(flows), Some(table)) => {

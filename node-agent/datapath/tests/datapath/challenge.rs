@@ -160,7 +160,7 @@ fn a_node_challenges_from_its_own_mac_within_its_budget_and_still_admits_retries
             limits.set_budget(1_000.try_into().unwrap()).unwrap();
             limits.set_sources(&[(ingress, [2, 0, 0, 0, 0, 1])]).unwrap();
             let run = |network: u8, host: u8, ingress| {
-                let mut frame = V4.frame(&segment(40_000, SYN, 1));
+                let mut frame = V4.frame(&segment(40_000, SYN, network.into()));
                 frame[..6].copy_from_slice(&[2, 0, 0, 0, 0, host]);
                 frame[26..30].copy_from_slice(&[198, 18, network, 1]);
                 loaded.run_live(&frame, ingress).unwrap().0

@@ -143,7 +143,7 @@ fn mutated_queries_get_the_right_truncated_answer_or_none() {
             wire.send(&datagram(client, server, &query));
             if let Some(answer) = expected_answer(&query) {
                 assert!(answer.len() <= query.len());
-                expected.push(patched(datagram(server, client, &answer), 0, &[MACS[1], MACS[0]].concat()));
+                expected.push(patched(datagram(server, client, &answer), 0, &MACS.concat()));
             }
             world::eventually("the answer", || {
                 replies.extend(wire.arrived().into_iter().filter(|frame| frame[..6] == MACS[0]));

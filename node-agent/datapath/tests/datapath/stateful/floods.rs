@@ -96,7 +96,11 @@ impl Clients {
             return false;
         };
         let remote_port = self.packet.remote_port + attempt as u16 * u16::from(self.changes_port);
-        let packet = Packet { remote: address(false, client as u8, group), remote_port, ..self.packet };
+        let kind = match self.packet.kind {
+            Kind::Syn(first) => Kind::Syn(first + u32::from(group) * CLIENTS + client),
+            kind => kind,
+        };
+        let packet = Packet { remote: address(false, client as u8, group), remote_port, kind, ..self.packet };
         if self.answers_challenge && attempt > 0 {
             node.answer(packet);
         }
