@@ -23,6 +23,7 @@ const DNS: Scenario = Scenario {
     has_operator: true,
     regulars: &[],
     newcomers: &["powerdns", "unbound", "dig"],
+    early: None,
     flood: queries,
     after: 1,
     dropped: 0.99,
@@ -89,7 +90,7 @@ fn forged_queries_behind_a_firewall_that_blocks_tcp() {
 
 #[test]
 fn junk_at_bind() {
-    Scenario { server: ("bind", 53), flood: junk::<53>, ..DNS }.check();
+    Scenario { server: ("bind", 53), flood: junk::<53>, after: UDP.after, ..DNS }.check();
 }
 
 #[test]
@@ -135,7 +136,7 @@ fn junk_at_chrony() {
 fn junk_of_the_clients_length_at_chrony_without_the_operator() {
     let flood = |number, server| datagram(number, server, 123, &[0; 48]);
     // The flow table has forgotten the regulars by then. Nothing tells a new client's only poll from this flood.
-    Scenario { flood, has_operator: false, newcomers: &[], after: 35, ..TIME }.check();
+    Scenario { flood, has_operator: false, early: Some("chrony"), newcomers: &[], after: 35, ..TIME }.check();
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl Stage {
         if place == Place::Vip {
             let ports = "[{name: udp, protocol: UDP, port: 53}, {name: tcp, protocol: TCP, port: 53}]";
             let spec = format!(
-                "interfaces: {{names: [eth0]}}, addresses: [{address}], ports: {ports}, backends: [{{address: 10.80.2.2}}]"
+                "interfaces: {{names: [eth0]}}, addresses: [{address}], ports: {ports}, backends: {{static: [{{address: 10.80.2.2}}]}}"
             );
             let head = "apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {name: dns}";
             return self.fleet.write_policy("dns.yaml", &format!("{{{head}, spec: {{{spec}}}}}"));

@@ -92,7 +92,9 @@ fn without_reactions_only_reflection_and_abnormal_packets_get_a_rule() {
 fn lasting_flows_get_a_rule_only_if_the_node_rejects_them() {
     for sockets in [1, 600, 5_000] {
         for (reaction, has_rule) in [(Reaction::Unanswered, false), (Reaction::Rejected, true)] {
-            let mut world = world();
+            // A pattern for a closed port is only for routers. The nodes have their own rule.
+            let mut world =
+                World::with_baseline(SERVER, Settings { guards_uplink: true, ..Settings::default() });
             world.run_with(2_000, 500, streams(sockets, reaction));
             assert_eq!(!world.settings.known.is_empty(), has_rule, "{sockets} sockets, {reaction:?}");
         }

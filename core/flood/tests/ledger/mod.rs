@@ -203,16 +203,19 @@ fn a_new_leader_continues_a_mitigation_unless_the_nodes_have_ended_it() {
     ledger.advance(&[&protection], 100_000);
     assert_eq!((phases(&ledger), ledger.take_changes().transitions.len()), (vec![Enforced], 0));
     let renewed = &*ledger.records()[0];
-    assert_eq!(*renewed, Mitigation { deadline: 220_000, ..Mitigation::clone(&record) });
+    let mut expected = Mitigation { deadline: 220_000, ..Mitigation::clone(&record) };
+    // The new leader has seen no packet of it yet.
+    expected.attack.as_mut().unwrap().is_over = true;
+    assert_eq!(*renewed, expected);
     assert_eq!(Ledger::restore(stored(), 500_000).records()[0].ended, Some(record.deadline));
 }
 
 #[test]
-fn deleting_the_protection_ends_and_removes_its_mitigations() {
+fn deleting_the_protection_ends_its_mitigations_and_keeps_their_records() {
     let (mut ledger, _) = started(&protection(json!({})));
     ledger.take_changes();
     ledger.advance(&[], 1);
-    assert_eq!((ledger.records().len(), ledger.take_changes().transitions[0].phase), (0, Expired));
+    assert_eq!((ledger.records().len(), ledger.take_changes().transitions[0].phase), (1, Expired));
 }
 
 #[test]

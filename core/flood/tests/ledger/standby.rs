@@ -85,7 +85,7 @@ fn an_approval_turns_a_doubt_into_a_capacity_and_a_rejection_takes_it_back() {
         (capacity.target, capacity.ports, Some(capacity.limit)),
         (record.target, 7777..=7777, doubt.limit)
     );
-    let armed = Report { usual: None, id: 1, ..doubt };
+    let armed = Report { usual: None, id: 1, is_proposed: false, ..doubt };
     ledger.adopt(&protection, "a", &armed, 4_000);
     assert_eq!(ledger.decide(&record.name, false), Ok(Rejected));
     let [record] = ledger.records() else { panic!("not one record") };

@@ -223,7 +223,7 @@ impl World {
         if treatment == Treatment::DroppedByStandby {
             self.facts.trusted.extend(self.facts.sources_come_back.then_some(packet.source()));
             if !stream.retries {
-                self.facts.reactions[number as usize].0 = Reaction::Unanswered;
+                self.facts.reactions[number as usize] = (Reaction::Unanswered, 0, false);
             }
         }
         let flow = (stream.treatment != Treatment::Balanced).then_some(number.into());
