@@ -145,7 +145,10 @@ impl Armed {
     /// Notes that its flood has exceeded the threshold again.
     pub(super) fn renew(&mut self, rate: Rate, now: i64) {
         self.flooded_at = now;
-        self.peak.add(rate);
+        // An armed rule measures its flood itself.
+        if self.is_proposed {
+            self.peak.add(rate);
+        }
     }
 
     /// Whether the data plane tests the packet, if its flow is unknown.

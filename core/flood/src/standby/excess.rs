@@ -31,6 +31,8 @@ pub(super) struct Excess {
     handshakes: Option<(u16, i64)>,
     /// The arrival of the first and of the last sample of the current flood.
     pub began: i64,
+    latest: i64,
+    /// The last arrival that exceeded the threshold.
     exceeded_at: Option<i64>,
     /// Its packets and bits so far.
     volume: Rate,
@@ -46,8 +48,10 @@ impl Excess {
         if load > 0.0 && !self.known_senders.contains(&sample.packet.source()) {
             if arrived != self.began && self.exceeded_at.is_none_or(|at| arrived - at > FRESH) {
                 self.volume = Rate::default();
-                (self.began, self.active_at) = (arrived, None);
+                (self.began, self.latest, self.active_at) = (arrived, arrived, None);
             }
+            // Samples that have waited for a reaction come after newer ones.
+            (self.began, self.latest) = (self.began.min(arrived), self.latest.max(arrived));
             self.volume = self.volume.plus(Rate::of(sample.rate.into(), sample.captured.length));
             (self.seconds, self.step) = (self.seconds + load, load);
             self.samples.push_back((sample, arrived));
@@ -73,7 +77,7 @@ impl Excess {
         let samples =
             samples.filter(|one| rule.is_capacity() || rule.matches(&one.packet)).cloned().collect();
         // The first samples stand for one interval of the agent.
-        let lasted = 50 + self.samples.back().map_or(0, |(_, last)| last - self.began).max(0);
+        let lasted = 50 + self.latest - self.began;
         let (spared, banned) = Default::default();
         Proposal {
             rule,
