@@ -39,6 +39,8 @@ pub struct Tuning {
     pub slot_ms: i64,
     /// The retry test spares the lengths of the usual requests while at most this share of the flood has them.
     pub passed_by_length: f64,
+    /// A truncation warns once no resolver has come back over TCP for this long.
+    pub unanswered_ms: i64,
     /// A trial truncates about this many DNS queries. It arms the rule if the share `taken_up` does not come back.
     pub trial_queries: usize,
     /// TCP port 53 counts as blocked if nobody comes back after this many truncated queries of known clients.
@@ -69,6 +71,7 @@ pub const TUNING: Tuning = Tuning {
     refining_seconds: 3.0,
     slot_ms: 60_000,
     passed_by_length: 0.06,
+    unanswered_ms: 10_000,
     trial_queries: 8,
     canaries: 2,
     shared_ms: 10_000,

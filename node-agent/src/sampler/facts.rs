@@ -104,6 +104,6 @@ impl Node for Facts<'_> {
     fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool {
         self.proofs()
             .and_then(|proofs| proofs.dns_handshake_age(address))
-            .is_some_and(|age| age.as_secs() < 60)
+            .is_some_and(|age| age.as_secs() < 3)
     }
 }

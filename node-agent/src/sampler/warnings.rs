@@ -38,6 +38,13 @@ fn describe(warning: Warning) -> Problem {
                  if that is a load balancer, make it keep the clients' addresses"
             ),
         ),
+        Warning::TruncationUnanswered(address) => Problem::new(
+            reason::DNS_TCP_UNREACHABLE,
+            format!(
+                "queries to {address} are truncated, and no resolver comes back over TCP; \
+                 if a firewall blocks TCP port 53, open it or set defences.dnsTruncation to false"
+            ),
+        ),
         Warning::DnsTcpUnreachable(address) => Problem::new(
             reason::DNS_TCP_UNREACHABLE,
             format!(

@@ -172,6 +172,10 @@ impl Armed {
         self.truncation.as_ref().is_some_and(|truncation| truncation.needs_challenge)
     }
 
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.truncation.as_ref().is_some_and(|truncation| truncation.is_unanswered)
+    }
+
     pub fn is_trial(&self) -> bool {
         self.truncation.as_ref().is_some_and(Truncation::is_trial)
     }

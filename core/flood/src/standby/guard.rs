@@ -131,9 +131,12 @@ impl Guard {
         reports
     }
 
-    /// Yields the reasons why recent floods had no defence.
+    /// Yields the reasons why recent floods had no defence, and why a defence may drop clients.
     pub fn warnings(&self) -> impl Iterator<Item = Warning> {
-        self.signs.warnings()
+        let unanswered = self.armed.iter().filter(|armed| armed.is_unanswered());
+        self.signs
+            .warnings()
+            .chain(unanswered.map(|armed| Warning::TruncationUnanswered(armed.rule.target.addr())))
     }
 
     fn follow_rules(&mut self, node: &impl Node, elapsed: i64, now: i64) {

@@ -37,7 +37,7 @@ pub trait Node {
     fn silence_of(&self, port: u16) -> Option<i64>;
     /// Whether TCP port 53 of the address accepts the node's own connections. It may block for a moment.
     fn serves_dns_over_tcp(&self, address: IpAddr) -> bool;
-    /// Whether a client has reached that port within the last minute.
+    /// Whether a client has connected to TCP port 53 of the address in the last few seconds.
     fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool;
 }
 

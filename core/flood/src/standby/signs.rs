@@ -33,11 +33,12 @@ pub(super) enum Sign {
     Rejects(IpAddr, u8, Option<u16>),
 }
 
-/// Why a flood has no defence.
+/// Why a flood has no defence, or why its defence may drop clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Warning {
     SourcesTranslated(IpAddr),
     DnsTcpUnreachable(IpAddr),
+    TruncationUnanswered(IpAddr),
 }
 
 impl Sign {

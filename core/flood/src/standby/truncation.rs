@@ -40,6 +40,9 @@ pub(super) struct Truncation {
     /// For each of the last probes, whether its source has come back.
     outcomes: VecDeque<bool>,
     started: i64,
+    reached_at: i64,
+    /// Nobody has connected for a while. Either no new resolver has asked, or TCP is blocked.
+    pub is_unanswered: bool,
 }
 
 impl Truncation {
@@ -59,6 +62,8 @@ impl Truncation {
             probes,
             outcomes,
             started,
+            reached_at: started,
+            is_unanswered: false,
         }
     }
 
@@ -101,11 +106,14 @@ impl Truncation {
         if returned > if self.is_trial() { 1.0 - TUNING.taken_up } else { TUNING.taken_up } {
             return Some(Objection::Crowd);
         }
-        if !self.clients.is_empty() && node.has_dns_over_tcp_clients(address) {
-            (self.clients, self.canaries) = Default::default();
+        // A handshake proves nothing for long. It may come from a monitor inside the firewall.
+        let is_reached = node.has_dns_over_tcp_clients(address);
+        if is_reached {
+            (self.canaries, self.reached_at) = (Vec::new(), now);
         }
+        self.is_unanswered = now - self.reached_at > TUNING.unanswered_ms;
         let last_canary = self.canaries.get(TUNING.canaries - 1);
-        let needs_canaries = !self.clients.is_empty() && last_canary.is_none();
+        let needs_canaries = !is_reached && !self.clients.is_empty() && last_canary.is_none();
         self.truncated = if needs_canaries { Truncated::UnknownAndFewRegulars } else { Truncated::Unknown };
         last_canary.filter(|at| now - **at >= longest).map(|_| Objection::TcpIsBlocked)
     }

@@ -87,6 +87,24 @@ fn the_truncation_ends_with_a_warning_if_resolvers_cannot_come_back() {
 }
 
 #[test]
+fn tcp_that_fails_during_a_flood_ends_the_truncation_or_at_least_warns() {
+    let resolvers = [Stream { sources: 100, per_second: 1_000, ..QUERIES }];
+    for (clients, warning) in [
+        (&resolvers[..], Warning::DnsTcpUnreachable(NODE.into())),
+        (&[], Warning::TruncationUnanswered(NODE.into())),
+    ] {
+        let (mut world, streams) = (name_server(), [&[QUERIES], clients].concat());
+        world.facts.has_dns_over_tcp_clients = true;
+        world.run(clients, 3_000);
+        world.run(&streams, 3_000).unwrap();
+        world.facts.has_dns_over_tcp_clients = false;
+        world.run(&streams, 11_000);
+        assert_eq!(world.guard.warnings().next(), Some(warning));
+        assert_eq!(world.armed().is_empty(), !clients.is_empty());
+    }
+}
+
+#[test]
 fn a_syn_flood_that_shares_its_address_with_clients_is_left_to_the_kernel_while_that_copes() {
     let balancer = [198, 0, 0, 0].into();
     for (has_clients, per_second, is_challenged) in
