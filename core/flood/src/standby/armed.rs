@@ -265,7 +265,11 @@ impl Armed {
         let trickled = std::mem::take(&mut self.trickled);
         if let Some(truncation) = &mut self.truncation {
             let objection = truncation.tick(tested, self.rule.target.addr(), is_flooded, node, now)?;
-            return Some(if objection == Objection::Crowd { Ending::Lifted } else { Ending::Blocked });
+            return Some(match objection {
+                Objection::Crowd => Ending::Lifted,
+                Objection::OnlyClientsRemain => Ending::Expired,
+                Objection::TcpIsBlocked => Ending::Blocked,
+            });
         }
         let followed = if let Traffic::Junk { .. } = self.rule.traffic {
             trickled.iter().for_each(|sample| self.retry_test.add(sample, is_flooded, now));

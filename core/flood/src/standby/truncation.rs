@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use super::node::{Node, NodeSample};
 use super::waiting::Wait;
 use crate::tuning::TUNING;
@@ -22,6 +24,8 @@ pub enum Truncated {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Objection {
     Crowd,
+    /// The rule was right, but its flood has ended.
+    OnlyClientsRemain,
     TcpIsBlocked,
 }
 
@@ -37,8 +41,10 @@ pub(super) struct Truncation {
     /// When the queries of such clients were truncated.
     canaries: Vec<i64>,
     probes: VecDeque<(NodeSample, i64)>,
-    /// For each of the last probes, whether its source has come back.
-    outcomes: VecDeque<bool>,
+    /// For each of the last probes, its source's network and whether the source has come back.
+    outcomes: VecDeque<(IpNet, bool)>,
+    /// The probes that have not come back so far.
+    missing: usize,
     started: i64,
     reached_at: i64,
     /// Nobody has connected for a while. Either no new resolver has asked, or TCP is blocked.
@@ -61,6 +67,7 @@ impl Truncation {
             canaries,
             probes,
             outcomes,
+            missing: 0,
             started,
             reached_at: started,
             is_unanswered: false,
@@ -94,17 +101,27 @@ impl Truncation {
         };
         self.probes.extend(dropped.iter().take(taken).map(|sample| (sample.clone(), now)));
         while let Some((probe, _)) = self.probes.pop_front_if(|(_, at)| now - *at >= wait) {
-            self.outcomes.push_back(node.trust_age(&probe).is_some());
+            let (source, has_returned) = (probe.packet.source(), node.trust_age(&probe).is_some());
+            let network = IpNet::new_assert(source, if source.is_ipv4() { 24 } else { 48 }).trunc();
+            self.outcomes.push_back((network, has_returned));
+            self.missing += usize::from(!has_returned && !self.is_trial());
         }
         self.outcomes.drain(..self.outcomes.len().saturating_sub(2 * TUNING.trial_queries));
-        let returned = self.outcomes.iter().filter(|has| **has).count() as f64 / self.outcomes.len() as f64;
+        // A busy network exceeds its budget for answers, so its returning sources stand for the others.
+        let of_live_networks =
+            self.outcomes.iter().filter(|(network, _)| self.outcomes.contains(&(*network, true)));
+        let returned = of_live_networks.count() as f64 / self.outcomes.len() as f64;
         if self.is_trial() && self.outcomes.len() < TUNING.trial_queries {
             let has_enough = self.probes.len() + self.outcomes.len() >= TUNING.trial_queries;
             self.truncated = if has_enough { Truncated::None } else { Truncated::Few };
             return (!has_enough && now - self.started > longest).then_some(Objection::Crowd);
         }
         if returned > if self.is_trial() { 1.0 - TUNING.taken_up } else { TUNING.taken_up } {
-            return Some(Objection::Crowd);
+            return Some(if self.missing > 2 * TUNING.trial_queries {
+                Objection::OnlyClientsRemain
+            } else {
+                Objection::Crowd
+            });
         }
         // A handshake proves nothing for long. It may come from a monitor inside the firewall.
         let is_reached = node.has_dns_over_tcp_clients(address);

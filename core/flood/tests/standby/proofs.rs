@@ -51,6 +51,18 @@ fn a_crowd_of_resolvers_stays_on_udp() {
 }
 
 #[test]
+fn a_crowd_from_one_network_that_outlasts_the_flood_ends_the_truncation() {
+    let mut world = name_server();
+    world.run(&[QUERIES], 4_000).unwrap();
+    // The others have got no truncated answer.
+    world.facts.trusted.extend((0..100).map(|host| std::net::IpAddr::from([198, 0, 0, host])));
+    world.run(&[Stream { sources: 251, ..QUERIES }], 4_000);
+    let reports = world.guard.take_reports(4, world.now);
+    let report = reports.iter().find(|report| report.rule.traffic == Traffic::Queries).unwrap();
+    assert!(report.ended_ms_ago.is_some() && !report.is_lifted);
+}
+
+#[test]
 fn nothing_is_truncated_without_tcp_or_against_the_settings() {
     let changes: [fn(&mut World, &mut sluice_plan::Standby); 3] = [
         |world, _| world.facts.serves_dns_over_tcp = false,
