@@ -1,6 +1,7 @@
 //! Lets the clients of a UDP service in without a retry: regulars, usual requests, and resolvers that have come back over TCP.
 
 use aya_ebpf::bindings::xdp_md;
+use aya_ebpf::helpers::generated::bpf_get_prandom_u32;
 use sluice_abi::armed_flags::{GENERIC, PROBES, PROBES_REGULARS, TRUNCATES};
 use sluice_abi::{ArmedRule, Feature, NEW_FLOWS_PER_PEER};
 
@@ -33,12 +34,19 @@ pub extern "C" fn spares_datagram(context: *mut xdp_md, packet: *mut Packet, num
     }
     let is_spared = rule.flags & PROBES != 0
         || (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number));
-    let is_probe =
-        || rule.flags & (PROBES | PROBES_REGULARS) != 0 && is_sampled_if_dropped() && trickles(rule, number);
+    let is_probe = || may_be_probe(rule) && is_sampled_if_dropped() && trickles(rule, number);
     if rule.flags & TRUNCATES == 0 || (is_spared && !is_probe()) {
         return is_spared as u32;
     }
     (!truncate(context, packet, rule) && is_spared) as u32
+}
+
+/// A trial picks at random. The trickle's budget alone would favour evenly paced clients over a flood that comes in bursts.
+#[inline(always)]
+fn may_be_probe(rule: &ArmedRule) -> bool {
+    // SAFETY: the helper has no arguments and no preconditions.
+    rule.flags & PROBES_REGULARS != 0
+        || (rule.flags & PROBES != 0 && unsafe { bpf_get_prandom_u32() } & 7 == 0)
 }
 
 /// Returns whether the packet is dropped as a test of its source. A packet that gets no answer is left to the retry test.
