@@ -149,6 +149,7 @@ impl Guard {
             let ending = armed.tick(node, hold_down, elapsed, now);
             if ending == Some(Ending::Blocked) {
                 self.signs.confirm(Sign::BlocksDnsOverTcp(address), now);
+                self.signs.confirm(Sign::LosesResolvers(address), now);
             }
             let is_blocked = armed.truncated().is_some() && self.is_tcp_blocked(address, node, now);
             endings.push(is_blocked.then_some(Ending::Blocked).or(ending));

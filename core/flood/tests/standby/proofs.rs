@@ -112,6 +112,8 @@ fn tcp_that_fails_during_a_flood_ends_the_truncation_or_at_least_warns() {
         world.facts.has_dns_over_tcp_clients = false;
         world.run(&streams, 11_000);
         assert_eq!(world.guard.warnings().next(), Some(warning));
+        world.facts.has_dns_over_tcp_clients = true;
+        world.run(&streams, 3_000);
         assert_eq!(world.armed().is_empty(), !clients.is_empty());
     }
 }

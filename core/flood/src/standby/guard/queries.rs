@@ -50,7 +50,9 @@ impl Guard {
     pub(super) fn is_tcp_blocked(&mut self, address: IpAddr, node: &impl Node, now: i64) -> bool {
         let signs @ [blocks, warning] = [Sign::BlocksDnsOverTcp(address), Sign::CannotTruncate(address)];
         match self.signs.has(blocks) {
-            true if node.has_dns_over_tcp_clients(address) => {
+            true if node.has_dns_over_tcp_clients(address)
+                && !self.signs.has(Sign::LosesResolvers(address)) =>
+            {
                 signs.into_iter().for_each(|sign| self.signs.forget(sign))
             }
             true => self.signs.confirm(warning, now),
