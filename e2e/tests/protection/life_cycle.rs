@@ -130,7 +130,7 @@ fn a_mitigation_survives_a_restart_and_lasts_as_long_as_its_flood_without_an_ope
     };
     let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
     let dropped_since = assert_mitigated(&site, &mut flooding, "SYN").dropped_since;
-    let (name, _) = site.wait_for(|_| true).unwrap();
+    let (name, _) = site.wait_for(|status| status.nodes.is_some()).unwrap();
 
     site.fleet.operator = None;
     site.fleet.start_operator().unwrap();

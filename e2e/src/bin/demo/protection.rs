@@ -43,7 +43,7 @@ pub fn act(stop: &Stop) -> anyhow::Result<()> {
     stop.pause(2 * SECOND)?;
     let (dropped, (sent, lost)) = (flooding.share_dropped(second) * 100.0, surging.finish());
     println!("    {dropped:.1} % of the flood dropped; {lost} of {sent} requested packets lost");
-    let (name, _) = site.wait_for(|_| true)?;
+    let (name, _) = site.wait_for(|status| status.nodes.is_some())?;
     run_cli(&site, &["mitigations", "describe", &name])?;
 
     step("the flood ends, and the rule expires");
@@ -68,7 +68,7 @@ pub fn act(stop: &Stop) -> anyhow::Result<()> {
 
     step("the operator returns, and the nodes report the flood");
     site.fleet.start_operator()?;
-    site.wait_for(|status| !status.armed_by.is_empty())?;
+    site.wait_for(|status| status.vector == "syn-challenge")?;
     run_cli(&site, &["mitigations"])?;
     stop.pause(SECOND)
 }
