@@ -53,6 +53,10 @@ spec:
                   heavySources without the operator. All are on by default.
                 nullable: true
                 properties:
+                  dnsTruncation:
+                    description: "During a flood at UDP port 53, a new source gets a truncated answer until it has asked over TCP. Default: true."
+                    nullable: true
+                    type: boolean
                   echoLimit:
                     description: "During a flood of echo requests, the node passes a fiftieth of threshold.packetsPerSecond. Default: true."
                     nullable: true
@@ -591,7 +595,7 @@ spec:
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SetNotLoaded or InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence and CoarseFlowMatching. Paused means that a protection drops nothing. More counts omitted warnings."
+                      description: "A machine-readable reason: Shadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SetNotLoaded or InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence, CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable. Paused means that a protection drops nothing. More counts omitted warnings."
                       maxLength: 63
                       type: string
                     rule:

@@ -77,6 +77,52 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              attack:
+                description: >-
+                  The attack to which the flood belongs. It is absent if the traffic may be
+                  clients.
+                nullable: true
+                properties:
+                  endedAt:
+                    description: >-
+                      When its last packets arrived (RFC 3339). It is removed if the flood returns
+                      within the hold-down time.
+                    maxLength: 64
+                    nullable: true
+                    type: string
+                  id:
+                    description: The same in all mitigations of the attack.
+                    maxLength: 63
+                    type: string
+                  peak:
+                    description: The highest rate of all its vectors on all nodes together.
+                    properties:
+                      bitsPerSecond:
+                        description: Bits per second, from the Ethernet header on.
+                        minimum: 0.0
+                        type: integer
+                      packetsPerSecond:
+                        description: Packets per second, summed over all nodes.
+                        minimum: 0.0
+                        type: integer
+                    required:
+                    - bitsPerSecond
+                    - packetsPerSecond
+                    type: object
+                  startedAt:
+                    description: When its first packets arrived (RFC 3339).
+                    maxLength: 64
+                    type: string
+                  target:
+                    description: The widest target of its mitigations.
+                    maxLength: 64
+                    type: string
+                required:
+                - id
+                - peak
+                - startedAt
+                - target
+                type: object
               conditions:
                 description: >-
                   Accepted, Programmed and Ready. Reconciling and Stalled appear only while they
