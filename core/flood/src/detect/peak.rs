@@ -21,6 +21,10 @@ impl Peak {
         let mut sorted = self.recent;
         sorted.sort_by(|a, b| a.packets_per_second.total_cmp(&b.packets_per_second));
         self.raise(sorted[2]);
+        // Steady readings replace an estimate of any size.
+        if sorted[0].exceeds(self.first.scaled(0.05).max(sorted[4].scaled(0.5))) {
+            self.first = Rate::default();
+        }
     }
 
     /// Takes a peak that was measured elsewhere.

@@ -87,7 +87,7 @@ impl Crowds {
         self.crowds.retain(|rule, crowd| {
             let is_enforced = rule.is_enforced(settings);
             crowd.meter.tick(interval);
-            if let Some(proposal) = crowd.take_excess(*rule, WEIGHT * interval.seconds) {
+            if let Some(proposal) = crowd.take_excess(*rule, elapsed) {
                 let (rate, usual) = (crowd.meter.rate, crowd.usual);
                 let new = || Doubt { proposed: Armed::new(proposal.clone(), rate, true, now), usual };
                 crowd.doubt.get_or_insert_with(new).proposed.renew(rate, now);
@@ -126,10 +126,10 @@ impl Crowd {
     }
 
     /// Returns the proposal of an excess that has tripped, and resets it.
-    fn take_excess(&mut self, rule: Rule, allowed: f64) -> Option<Proposal> {
+    fn take_excess(&mut self, rule: Rule, elapsed: i64) -> Option<Proposal> {
         let mut found = None;
         for excess in self.sources.values_mut().chain([&mut self.total]) {
-            if excess.trips_after(allowed) {
+            if excess.trips_after(WEIGHT * Interval::of(elapsed).seconds, elapsed) {
                 found = Some(excess.proposal(rule));
                 excess.reset();
             }

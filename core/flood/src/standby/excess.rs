@@ -32,6 +32,8 @@ pub(super) struct Excess {
     /// The arrival of the first and of the last sample of the current flood.
     pub began: i64,
     latest: i64,
+    /// The time in which its first samples arrived. It is long if the agent was busy, as with a new plan.
+    first_interval: i64,
     /// The last arrival that exceeded the threshold.
     exceeded_at: Option<i64>,
     /// Its packets and bits so far.
@@ -48,7 +50,7 @@ impl Excess {
         if load > 0.0 && !self.known_senders.contains(&sample.packet.source()) {
             if arrived != self.began && self.exceeded_at.is_none_or(|at| arrived - at > FRESH) {
                 self.volume = Rate::default();
-                (self.began, self.latest, self.active_at) = (arrived, arrived, None);
+                (self.began, self.latest, self.first_interval, self.active_at) = (arrived, arrived, 0, None);
             }
             // Samples that have waited for a reaction come after newer ones.
             (self.began, self.latest) = (self.began.min(arrived), self.latest.max(arrived));
@@ -63,8 +65,11 @@ impl Excess {
         self.seconds -= load;
     }
 
-    /// Subtracts the traffic that the threshold allows. Returns true if there is a flood.
-    pub fn trips_after(&mut self, allowed: f64) -> bool {
+    /// Subtracts the traffic that the threshold allows in an interval. Returns true if there is a flood.
+    pub fn trips_after(&mut self, allowed: f64, interval: i64) -> bool {
+        if self.first_interval == 0 {
+            self.first_interval = interval;
+        }
         self.seconds = (self.seconds - allowed).max(0.0);
         let last = self.samples.back().filter(|_| self.seconds > 2.0 * self.step);
         self.exceeded_at = last.map(|(_, arrived)| *arrived).or(self.exceeded_at);
@@ -76,8 +81,7 @@ impl Excess {
         let samples = self.samples.iter().map(|(sample, _)| sample);
         let samples =
             samples.filter(|one| rule.is_capacity() || rule.matches(&one.packet)).cloned().collect();
-        // The first samples stand for one interval of the agent.
-        let lasted = 50 + self.latest - self.began;
+        let lasted = self.first_interval.max(1) + self.latest - self.began;
         let (spared, banned) = Default::default();
         Proposal {
             rule,

@@ -96,7 +96,7 @@ impl Guard {
                     .into_iter()
                     .for_each(|waiter| self.judge(waiter, wait, batch.read_at, node, now));
             }
-            self.arm_tripped(wait, covered, node, now);
+            self.arm_tripped(wait, covered, elapsed, node, now);
         }
         self.arm_capacities(elapsed, now);
         if now - self.tidied_at >= SECOND {
@@ -186,7 +186,7 @@ impl Guard {
     }
 
     /// `covered` is the time in which the samples arrived that have just been judged.
-    fn arm_tripped(&mut self, wait: Wait, covered: i64, node: &impl Node, now: i64) {
+    fn arm_tripped(&mut self, wait: Wait, covered: i64, elapsed: i64, node: &impl Node, now: i64) {
         let mut excesses = std::mem::take(&mut self.excesses);
         // Later fragments get a rule only after their first parts, which alone may stay below the threshold.
         let fragments = excesses
@@ -199,7 +199,9 @@ impl Guard {
             let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| **rule != wide));
             let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
             let share = if is_attacked && self.divisor(wide.target) == 1 { TUNING.under_attack } else { 1.0 };
-            if !excess.trips_after(share * covered as f64 / 1e3) || now < excess.not_before {
+            if !excess.trips_after(share * covered as f64 / 1e3, covered.max(elapsed))
+                || now < excess.not_before
+            {
                 continue;
             }
             let (targets, signs, senders) = (&self.targets, &mut self.signs, &self.senders);

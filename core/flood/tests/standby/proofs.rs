@@ -42,6 +42,17 @@ fn forged_queries_are_truncated_within_a_second_whether_they_are_answered_or_not
 }
 
 #[test]
+fn a_busy_agent_does_not_overestimate_the_peak() {
+    for flood in [QUERIES, ACKS] {
+        let mut world = name_server();
+        world.run_stalled(&flood, 500);
+        world.run(&[flood], 1_000).unwrap();
+        let peak = world.guard.take_reports(1, world.now)[0].peak.packets_per_second;
+        assert!((0.85..1.15).contains(&(peak / f64::from(flood.per_second))), "{peak}");
+    }
+}
+
+#[test]
 fn a_crowd_of_resolvers_stays_on_udp() {
     let mut world = name_server();
     world.facts.sources_come_back = true;

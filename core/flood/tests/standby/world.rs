@@ -185,6 +185,14 @@ impl World {
         armed
     }
 
+    /// Gives the guard the samples of this time at once, as an agent does that was busy.
+    pub fn run_stalled(&mut self, stream: &Stream, milliseconds: i64) {
+        self.now += milliseconds;
+        let count = SAMPLES * (milliseconds / INTERVAL) as u32;
+        let samples = Vec::from_iter((0..count).map(|position| self.sample(stream, position)));
+        self.guard.tick(samples.iter(), &self.facts, milliseconds, self.now);
+    }
+
     fn sample(&mut self, stream: &Stream, position: u32) -> NodeSample {
         let number = self.facts.reactions.len() as u32;
         let source = Ipv4Addr::from((198 << 24) + number.wrapping_mul(2_654_435_761) % stream.sources);
