@@ -96,6 +96,9 @@ impl Stage {
             let spec = format!(
                 "interfaces: {{names: [eth0]}}, addresses: [{address}], ports: {ports}, backends: {{static: [{{address: 10.80.2.2}}]}}"
             );
+            let pool = "apiVersion: sluice.dev/v1alpha1, kind: XdpAddressPool, metadata: {name: dns}";
+            self.fleet
+                .write_policy("pool.yaml", &format!("{{{pool}, spec: {{addresses: [{address}/32]}}}}"))?;
             let head = "apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {name: dns}";
             return self.fleet.write_policy("dns.yaml", &format!("{{{head}, spec: {{{spec}}}}}"));
         }
