@@ -1,6 +1,7 @@
 //! Tests that no kind of real client is served less often with Sluice than without it. Run them with `make test-apps`.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod crowd;
 mod floods;
 mod scenario;
 mod stage;

@@ -26,7 +26,7 @@ pub struct Stage {
     // Dropped in this order.
     server: Option<Process>,
     pod: Option<Netns>,
-    clients: DistantHost,
+    pub clients: DistantHost,
     pub fleet: Fleet,
     pub directory: TempDir,
     address: IpAddr,
