@@ -61,12 +61,16 @@ fn groups(expression: &str) -> BTreeSet<String> {
 /// A misspelled metric or label would leave an alert silent or a panel empty.
 fn assert_uses_documented_metrics(place: &str, expression: &str) {
     let table = documented();
-    let used = series(expression);
+    // Each alternative has its own grouping.
+    let alternatives = expression.split(" or on (protection) ");
+    let used = Vec::from_iter(
+        alternatives.flat_map(|one| series(one).into_iter().map(|found| (found, groups(one)))),
+    );
     assert!(!used.is_empty(), "{place}: {expression}");
-    for (name, labels) in used {
+    for ((name, labels), groups) in used {
         let known =
             table.get(&name).unwrap_or_else(|| panic!("{place}: {name} is not in docs/reference/metrics.md"));
-        let asked = labels.union(&groups(expression)).cloned().collect::<BTreeSet<_>>();
+        let asked = labels.union(&groups).cloned().collect::<BTreeSet<_>>();
         let odd: Vec<_> =
             asked.difference(known).filter(|label| !TARGET_LABELS.contains(&label.as_str())).collect();
         assert!(odd.is_empty(), "{place}: {name} has no {odd:?}");
