@@ -39,6 +39,9 @@ pub struct Pattern {
     evidence: Evidence,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     needs_flow: bool,
+    /// False in the records of releases before 0.6.0, which keep the rules that they had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_refine: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     defence: Option<Defence>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,8 +76,10 @@ impl Pattern {
             measure.pattern(fields, |packet| conditions.holds(packet) && is_from(&sources, packet));
         let reactions = uses_reactions.then(|| candidate.reactions());
         let is_harmless = matches!(candidate.seed.origin, Origin::Amplified | Origin::Abnormal);
+        let needs_flow = !is_harmless && reactions.is_some_and(|found| found.typical() != Reaction::Unknown);
         Pattern {
-            needs_flow: !is_harmless && reactions.is_some_and(|found| found.typical() != Reaction::Unknown),
+            needs_flow,
+            may_refine: needs_flow,
             vector: candidate.seed.name.clone().unwrap_or_else(|| naming::vector(&conditions)),
             evidence: Evidence { reactions, ..evidence },
             chains: chains.into_iter().take(MAX_CHAINS).map(|(chain, _)| chain).collect(),
@@ -120,7 +125,14 @@ impl Pattern {
         if is_ban {
             self.add_field(SOURCE, &sources);
         }
-        Pattern { sources, needs_flow: is_ban, defence: Some(defence), connection, ..self }
+        Pattern {
+            sources,
+            needs_flow: is_ban,
+            may_refine: is_ban,
+            defence: Some(defence),
+            connection,
+            ..self
+        }
     }
 
     #[must_use]
@@ -163,7 +175,7 @@ impl Pattern {
         let is_ignored = matches!(reactions.typical(), Reaction::Unanswered | Reaction::Rejected);
         let is_open = conditions.exact(Field::DestinationPort).is_some() && reactions.rejected == 0;
         match (conditions.protocol()?, conditions.tcp_flags()) {
-            _ if !self.needs_flow => None,
+            _ if !self.may_refine => None,
             (TCP, Some((_, set))) if set & (SYN | ACK | RST) == SYN => Some(Defence::SynChallenge),
             (TCP, Some((mask, set))) if mask & !set & SYN != 0 => Some(Defence::OutOfStateTcp),
             (UDP, _) if is_direct && is_ignored && is_open => Some(Defence::UnrequestedUdp),
