@@ -265,7 +265,8 @@ mod tests {
     #[test]
     fn a_new_node_has_nothing_to_say() {
         let state = AppliedState::default();
-        assert_eq!((state.version(), state.verdicts()), (AppliedVersion::default(), v1::Verdicts::default()));
+        let empty = AppliedVersion { summary: Some(Default::default()), ..AppliedVersion::default() };
+        assert_eq!((state.version(), state.verdicts()), (empty, v1::Verdicts::default()));
     }
 
     #[test]
