@@ -15,7 +15,7 @@ use crate::tuning::TUNING;
 /// The excess must also amount to this many samples.
 const MIN_SAMPLES: f64 = 12.0;
 const KEPT_SAMPLES: usize = 64;
-/// The history of handshakes counts for this long. A flood that pauses for longer begins anew.
+/// The history of handshakes counts for this long. After a longer pause, a flood counts as a new one.
 const FRESH: i64 = 1_000;
 
 #[derive(Default)]
