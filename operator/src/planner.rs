@@ -218,7 +218,9 @@ pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> 
     for (key, class) in &snapshot.classes {
         planner.class(key, class);
     }
-    let fleet_plan = planner.fleet_plan;
+    let mut fleet_plan = planner.fleet_plan;
+    // A replica sends the committed plan as soon as an agent connects, before the leader has planned with its labels and addresses.
+    fleet_plan.node_class.retain(|node, _| !snapshot.placeholder_nodes.contains(node));
     let fleet_plan = FleetPlan { snapshot, rings, drains, ..fleet_plan };
     let set_hashes = set_hashes(&fleet_plan, committed);
     FleetPlan { set_hashes, ..fleet_plan }

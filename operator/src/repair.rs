@@ -17,8 +17,7 @@ const PKI_FILES: usize = 5;
 
 /// Removes the status files, which the operator writes again.
 ///
-/// An operator with a new store learns of a node from its status, and plans for it without its labels until it connects. An agent that
-/// has no plan of its own would apply that plan, and report that it is ready.
+/// Call it if the agent has lost its plan, because the files still describe that plan.
 pub fn clear_statuses(data: &Path) -> anyhow::Result<()> {
     DirectoryWriter::new(data.join("status")).and_then(|writer| writer.clear()).context("status directory")
 }

@@ -81,6 +81,8 @@ pub struct Snapshot {
     pub leaving_backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// The nodes that have each backend's address. Several may report an address while it moves.
     pub backend_nodes: BTreeMap<IpAddr, Vec<String>>,
+    /// The nodes whose agents have not described them to this store. They count in statuses, but get no plan.
+    pub placeholder_nodes: BTreeSet<String>,
     pub cordoned_nodes: BTreeSet<String>,
     /// The nodes that are not Ready, or whose pod network is unavailable.
     pub unready_nodes: BTreeSet<String>,
@@ -217,6 +219,7 @@ pub(crate) fn snapshot(
         let KnownNode { name, node, labels, .. } = *known;
         let filters: Vec<&Versions> = candidates.on(labels).into_iter().map(|at| &filters[at]).collect();
         snapshot.node_addresses.extend(&node.addresses);
+        snapshot.placeholder_nodes.extend(node.is_placeholder.then(|| name.to_owned()));
         snapshot.cordoned_nodes.extend(known.is_cordoned.then(|| name.to_owned()));
         snapshot.unready_nodes.extend(known.is_unready.then(|| name.to_owned()));
         snapshot.nodes_without_pod_network.extend(known.lacks_pod_network.then(|| name.to_owned()));

@@ -19,6 +19,9 @@ pub struct Node {
     /// The agent has found no Kubernetes on the node. False if it is too old to look.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_kubernetes: bool,
+    /// Only the node's name is known, because the store with its record was lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_placeholder: bool,
 }
 
 /// A node together with the labels against which selectors are matched.

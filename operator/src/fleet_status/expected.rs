@@ -2,7 +2,7 @@
 //!
 //! The result is computed once for those plans and shared by every fleet status built from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_crds::Kind;
@@ -102,5 +102,7 @@ fn holders(name: &str, contents: Hash, fleet_plan: &FleetPlan) -> Arc<[Expected]
         let withheld = without_plan.and_then(DegradedPlan::of_all).or(outgrown).map(Box::new);
         Expected { node: node.as_str().into(), plan: contents, withheld, ..Expected::default() }
     };
-    fleet_plan.node_class.keys().filter(|node| fleet_plan.holds(node, name)).map(expected).collect()
+    let nodes: BTreeSet<_> =
+        fleet_plan.node_class.keys().chain(&fleet_plan.snapshot.placeholder_nodes).collect();
+    nodes.into_iter().filter(|node| fleet_plan.holds(node, name)).map(expected).collect()
 }

@@ -54,7 +54,7 @@ impl Reconciler {
         let lost: Vec<String> = lost.cloned().collect();
         for name in &lost {
             self.registry.await_reconnect(name, self.leaderless_for, monotonic_ms());
-            self.index.set_node(name, Node::default());
+            self.index.set_node(name, Node { is_placeholder: true, ..Node::default() });
         }
         self.forget_deleted_nodes();
         !lost.is_empty()
@@ -150,8 +150,9 @@ impl Reconciler {
                 self.registry.set_lost_plan(&name, hello.enforced.clone());
                 let is_news = self.ahead.insert(name.clone(), epoch).is_none();
                 // A replica of the version before does not say what the node is.
-                let known = hello.node.is_empty() && self.index.state().nodes.contains_key(&name);
-                let moved = !known && self.index.set_node(&name, node(&hello));
+                let is_placeholder = hello.node.is_empty();
+                let known = is_placeholder && self.index.state().nodes.contains_key(&name);
+                let moved = !known && self.index.set_node(&name, Node { is_placeholder, ..node(&hello) });
                 moved || is_news
             }
             AgentEventKind::Verdicts(_) | AgentEventKind::Report(_) if !self.sessions.counts(&name, at) => {
@@ -213,6 +214,7 @@ fn node(hello: &Hello) -> Node {
         addresses: hello.facts.as_ref().map(addresses).unwrap_or_default(),
         capabilities: capabilities(hello),
         without_kubernetes: hello.capabilities.as_ref().is_some_and(|found| found.without_kubernetes),
+        is_placeholder: false,
     }
 }
 

@@ -146,6 +146,30 @@ async fn nor_does_an_order_to_go_back_to_what_was_lost_with_it() {
     raft.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_from_a_lost_store_gets_no_plan_until_its_labels_are_known() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    raft.raise(1).await.unwrap();
+    let directory = Arc::new(Desired { nodes: None, ..Desired::clone(&desired()) });
+    let mut operator = decides(&raft).await;
+    operator.await_known_nodes(&["a".to_owned()].into());
+    for leader in ["the first leader", "the next leader"] {
+        read(&mut operator, directory.clone());
+        operator.plan().await.unwrap();
+        assert!(raft.state().borrow().plan_of("a").is_none(), "{leader}");
+        operator = decides(&raft).await;
+    }
+    read(&mut operator, directory);
+    let labels = [("role".to_owned(), "edge".to_owned())].into();
+    let hello = Hello { labels, plan_schemas: Schema::numbers(), ..Hello::default() };
+    assert!(hear(&mut operator, "a", AgentEventKind::Connected(Box::new(hello))));
+    operator.plan().await.unwrap();
+    assert!(raft.state().borrow().plan_of("a").is_some());
+    assert_eq!(operator.fleet_plan.snapshot.class_of("a").unwrap().filters.len(), 1);
+    raft.shutdown().await;
+}
+
 /// It may be the first to dial after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_from_elsewhere_brings_no_filter_to_all_nodes() {
