@@ -132,14 +132,10 @@ impl HealthVotes {
         for (uid, refused) in &refusals {
             unhealthy.entry(uid.clone()).or_default().extend(refused.keys());
         }
-        let states =
-            registry.nodes().values().filter(|node| node.connected).flat_map(|node| node.services.values());
-        let checking =
-            states.filter(|state| state.is_checking).map(|state| state.policy_uid.clone()).collect();
         HealthVotes {
             reports,
             refusals,
-            checking,
+            checking: first_checks(registry, now),
             exchanges: exchanges::collect(snapshot, registry, now),
             unhealthy,
         }
@@ -184,6 +180,23 @@ impl HealthVotes {
             ))
         })
     }
+}
+
+/// Returns the uids of the balancers with a running first check. A node that returns to a balancer in service does not count.
+fn first_checks(registry: &NodeRegistry, now: i64) -> BTreeSet<String> {
+    let (mut checking, mut served_since) = (BTreeSet::new(), BTreeMap::new());
+    for node in registry.nodes().values().filter(|node| node.connected) {
+        for (uid, _) in node.services.iter().filter(|(_, state)| state.is_checking) {
+            let is_catching_up = node.recent_return(now).is_some_and(|at| {
+                served_since
+                    .entry(uid)
+                    .or_insert_with(|| registry.served_since(uid, now))
+                    .is_some_and(|since| since < at)
+            });
+            checking.extend((!is_catching_up).then(|| uid.clone()));
+        }
+    }
+    checking
 }
 
 /// Virtual addresses and ports to which all packets are dropped.

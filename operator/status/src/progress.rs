@@ -4,6 +4,7 @@ pub(crate) mod diagnose;
 pub(crate) mod rollout;
 mod turns;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
@@ -102,10 +103,22 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
     }
     state.note_cni_conflict(input);
     let mut joining = 0;
+    let served_since = LazyCell::new(|| registry.served_since(&input.uid, now));
+    // A node that lacks a Service attracts none of its traffic, so it still counts as away. One with an older generation may.
+    let is_catching_up = |node: &NodeState| {
+        input.balancer().is_some_and(|balancer| balancer.is_service)
+            && node.policies.get(&input.uid).is_none()
+            && node.recent_return(now).is_some_and(|at| served_since.is_some_and(|since| since < at))
+    };
     for expected in &*input.nodes {
         let Some(node) = registry.nodes().get(&*expected.node) else { continue };
         count_drops(&mut state, input, node, now);
-        let found = node_progress(input, expected, node, now);
+        let found = match node_progress(input, expected, node, now) {
+            NodeProgress::Pending if is_catching_up(node) => {
+                NodeProgress::Unreachable("it has returned and is loading its plan".to_owned())
+            }
+            found => found,
+        };
         if let Detail::Set(set) = &input.detail {
             state.kernel_bytes =
                 state.kernel_bytes.max(node.sets.get(&set.name).map_or(0, |set| set.kernel_bytes));

@@ -7,7 +7,8 @@ use sluice_index::ClassBalancer;
 use sluice_plan::Hash;
 use sluice_policy::{Backend, HealthCheck, Interfaces, NodeSelector, ObjectRef, VipPort};
 use sluice_proto::v1::{
-    Hello, InterfaceState, PolicyVerdict, Report, ResourceVerdict, VerdictStage, Verdicts,
+    Hello, InterfaceState, PolicyVerdict, Report, ResourceVerdict, ServiceState, ServiceStates, VerdictStage,
+    Verdicts,
 };
 
 use super::*;
@@ -326,4 +327,28 @@ fn backends_that_only_their_own_nodes_reach_are_reported_as_failing() {
     assert_eq!(failing(&registry).unwrap(), "1 of 2 nodes cannot reach backend 192.0.2.11: refused");
     say(&mut registry, "other", &[word(ONE, true), word(OTHER, true)], 0);
     assert_eq!(failing(&registry), None, "the failing backend is out");
+}
+
+#[test]
+fn a_service_awaits_the_first_check_of_a_returned_node_only_if_it_is_new() {
+    for (loaded_at, is_awaited) in [(0, false), (11_000, true)] {
+        let (mut registry, stage) = (book(&[("a", true)]), VerdictStage::Programmed.into());
+        let policies = vec![PolicyVerdict { uid: UID.to_owned(), stage, ..PolicyVerdict::default() }];
+        let plan =
+            ResourceVerdict { key: "plan".into(), hash: vec![0; 32], stage, policies, ..Default::default() };
+        registry.verdicts("a", &Verdicts { resources: vec![plan], ..Verdicts::default() }, loaded_at);
+        registry.connected("b", &Hello::default(), 0);
+        registry.disconnected("b", 0);
+        registry.connected("b", &Hello::default(), 10_000);
+        let state = ServiceState { policy_uid: UID.to_owned(), is_checking: true, ..ServiceState::default() };
+        let services = Some(ServiceStates { services: vec![state], ..ServiceStates::default() });
+        registry.report("b", &Report { services, ..Report::default() }, 12_000);
+        let votes = HealthVotes::count(
+            &snapshot(balancer(true), true, &["a", "b"]),
+            &AllRings::new(),
+            &registry,
+            12_000,
+        );
+        assert_eq!(votes.awaits_first_check(UID), is_awaited);
+    }
 }

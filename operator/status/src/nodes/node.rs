@@ -38,6 +38,8 @@ pub struct NodeState {
     pub boot_id: String,
     /// The time at which the node joined, in milliseconds, or 0 for an existing member.
     pub joined: i64,
+    /// When the agent last connected after the node had been unreachable or had rebooted.
+    pub returned: Option<i64>,
     pub last_seen: i64,
     /// Without a connection, the node is unreachable after this time.
     pub reconnect_deadline: i64,
@@ -119,6 +121,11 @@ impl NodeState {
         !self.connected && now > self.reconnect_deadline
     }
 
+    /// Returns the time of its return, while it may still be catching up.
+    pub fn recent_return(&self, now: i64) -> Option<i64> {
+        self.returned.filter(|at| now - at < JOINING_MS)
+    }
+
     /// Whether its rates are current. An agent sends no report while its node is idle.
     pub fn has_rates(&self, now: i64) -> bool {
         now - self.last_report <= RATE_MS
@@ -141,10 +148,13 @@ impl NodeState {
         before != healthy(&self.backends)
     }
 
-    /// Returns the times at which the node becomes unreachable, its rates expire, and its joining period ends.
+    /// Returns the times at which the node becomes unreachable, its rates expire, and its time to join or to catch up ends.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = i64> {
         let silent = (!self.connected).then_some(self.reconnect_deadline + 1);
-        silent.into_iter().chain([self.last_report + RATE_MS + 1, self.joined + JOINING_MS])
+        silent
+            .into_iter()
+            .chain(self.returned.map(|at| at + JOINING_MS))
+            .chain([self.last_report + RATE_MS + 1, self.joined + JOINING_MS])
     }
 
     /// Records the counters of a report. Call it before the report's statistics are stored.

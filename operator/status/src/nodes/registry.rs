@@ -94,6 +94,14 @@ impl NodeRegistry {
         self.nodes.values().all(|node| node.reported || node.ahead.is_some() || node.is_unreachable(now))
     }
 
+    /// Returns the earliest time at which a node loaded its version of the policy. Nodes that are away or have just returned do not count.
+    pub fn served_since(&self, uid: &str, now: i64) -> Option<i64> {
+        let steady = self.nodes.values().filter(|node| node.connected && node.recent_return(now).is_none());
+        let serving = steady
+            .filter(|node| node.policies.get(uid).is_some_and(|one| one.stage() == VerdictStage::Programmed));
+        serving.filter_map(|node| node.policies.since(uid)).min()
+    }
+
     /// Returns the next time at which a node's status changes without a new report.
     pub fn next_deadline(&self, now: i64) -> Option<i64> {
         self.nodes.values().flat_map(|node| node.deadlines()).filter(|at| *at > now).min()
@@ -116,6 +124,10 @@ impl NodeRegistry {
     }
 
     pub fn connected(&mut self, name: &str, hello: &Hello, now: i64) {
+        let has_returned = self
+            .nodes
+            .get(name)
+            .is_some_and(|node| node.is_unreachable(now) || (node.greeted && node.boot_id != hello.boot_id));
         let node = self
             .nodes
             .entry(name.to_owned())
@@ -135,6 +147,7 @@ impl NodeRegistry {
             // An agent of an older release would never replace the report.
             (node.layer2, node.bgp) = Default::default();
         }
+        node.returned = has_returned.then_some(now).or(node.returned);
         node.connected = true;
         node.greeted = true;
         node.cut_off_by = None;

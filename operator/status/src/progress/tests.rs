@@ -540,3 +540,31 @@ fn a_balancer_that_no_node_runs_has_no_healthy_backends() {
     say(&mut registry, "b", VerdictStage::Rejected, 2, VerdictStage::Rejected);
     assert_eq!(health(&["b"], &registry), running, "the node still runs the previous generation");
 }
+
+#[test]
+fn a_service_stays_ready_while_a_returned_node_loads_it() {
+    for (case, is_service, boot_id, loaded_at, now, expected) in [
+        ("the node has rebooted", true, "next", 0, 12_000, "Programmed"),
+        ("it takes too long", true, "next", 0, 10_000 + JOINING_MS, "Pending"),
+        ("it runs an older generation", true, "", 0, 12_000, "Pending"),
+        ("the Service is newer than the return", true, "next", 11_000, 12_000, "Pending"),
+        ("the backends are static", false, "next", 0, 12_000, "Pending"),
+    ] {
+        let (mut registry, stage) = (book(&["a", "b"]), VerdictStage::Programmed);
+        let verdict =
+            PolicyVerdict { uid: "u".into(), generation: 2, stage: stage.into(), ..Default::default() };
+        registry.verdicts(
+            "a",
+            &Verdicts { resources: vec![in_force(verdict)], ..Default::default() },
+            JOINING_MS + loaded_at,
+        );
+        say(&mut registry, "b", stage, 1, stage);
+        registry.disconnected("b", JOINING_MS);
+        registry.connected("b", &Hello { boot_id: boot_id.into(), ..hello() }, JOINING_MS + 10_000);
+        let detail = Detail::Balancer(BalancerInfo { is_service, ..BalancerInfo::default() });
+        let input = StatusInput { detail, ..placed(&["a", "b"]) };
+        let counts = count_nodes(&input, &registry, JOINING_MS + now);
+        let conditions = crate::object_conditions(&input, &counts, jiff::Timestamp::UNIX_EPOCH);
+        assert_eq!((&*conditions[2].type_, &*conditions[2].reason), ("Ready", expected), "{case}");
+    }
+}
