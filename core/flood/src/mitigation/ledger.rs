@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use sluice_policy::{Protection, ProtectionMode};
 
-use crate::detect::{Finding, FloodReport, Mistake, Peak, Rate, RuleKind};
+use crate::detect::{Finding, FloodReport, Mistake, Peak, Rate};
 use crate::mine::Pattern;
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 use crate::tuning::TUNING;
@@ -39,6 +39,8 @@ pub struct Ledger {
     readings: BTreeMap<String, Reading>,
     /// The rules that nodes have recently reported.
     armed: standby::ArmedRules,
+    /// When the nodes were allowed to arm each proposed rule, by the name of its active record.
+    allowed_at: BTreeMap<String, i64>,
     peaks: attacks::Peaks,
     /// The time of the last [`Ledger::advance`].
     now: i64,
@@ -110,6 +112,9 @@ impl Ledger {
     /// Starts a mitigation, unless an active one already describes the finding.
     pub fn add(&mut self, protection: &Protection, mut finding: Finding, now: i64) {
         let uid = &protection.object.uid;
+        if finding.patterns.is_empty() && self.awaits_defence(uid, &finding.evidence, now) {
+            return;
+        }
         let covering = self.active(|record| {
             record.protection_uid == *uid && record.target.contains(&finding.target) && !record.is_standby()
         });
@@ -162,9 +167,8 @@ impl Ledger {
         let has_rule = !record.patterns.is_empty() && !record.is_doubtful;
         for at in self.active(|old| has_rule && old.protection_uid == record.protection_uid) {
             let old = &self.records[at];
-            let is_proposal = old.known_flood().is_some_and(|flood| flood.kind == RuleKind::Proposed);
             if (old.patterns.is_empty() && old.target == record.target)
-                || (is_proposal && standby::describes(&record, &old.evidence))
+                || (old.is_proposal() && standby::describes(&record, &old.evidence))
             {
                 self.edit(at).message = Some("a later mitigation has a rule for this flood".to_owned());
                 self.end(at, now);
@@ -395,12 +399,20 @@ impl Ledger {
         self.edit(at).ended = Some(now);
         self.last_seen.remove(&self.records[at].name);
         self.peaks.of_records.remove(&self.records[at].name);
+        self.allowed_at.remove(&self.records[at].name);
         self.readings.remove(&self.records[at].name);
         let is_rejected = self.records[at].phase == MitigationPhase::Rejected;
         self.set_phase(at, if is_rejected { MitigationPhase::Rejected } else { MitigationPhase::Expired });
     }
 
     fn set_phase(&mut self, at: usize, phase: MitigationPhase) {
+        // A new record has the revision 0.
+        if phase == MitigationPhase::Enforced
+            && self.records[at].revision > 0
+            && self.records[at].is_proposal()
+        {
+            self.allowed_at.insert(self.records[at].name.clone(), self.now);
+        }
         let record = self.edit(at);
         (record.phase, record.revision) = (phase, record.revision + 1);
         record.load_failure = None;

@@ -226,6 +226,11 @@ impl Mitigation {
         !self.armed_by.is_empty()
     }
 
+    /// Whether it records a defence that nodes would arm if they were allowed to.
+    pub(crate) fn is_proposal(&self) -> bool {
+        self.known_flood().is_some_and(|flood| flood.kind == RuleKind::Proposed)
+    }
+
     /// Returns the traffic against which nodes must arm no defence, because a user has rejected this mitigation.
     pub fn rejections(&self) -> impl Iterator<Item = Rejection> {
         let is_rejected = self.is_active() && self.phase == MitigationPhase::Rejected && self.limit.is_none();

@@ -1,6 +1,7 @@
 //! Tests nodes and leader together: the nodes choose the defences, the leader adds up, and the miner refines.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod approvals;
 mod attacks;
 mod senders;
 mod world;

@@ -1,6 +1,7 @@
 //! Tests the records of the rules that nodes arm by themselves.
 
 use serde_json::json;
+use sluice_flood::detect::Finding;
 use sluice_flood::mitigation::Ledger;
 use sluice_flood::mitigation::MitigationPhase::*;
 use sluice_flood::standby::Report;
@@ -115,4 +116,19 @@ fn an_approved_limit_returns_after_a_pause() {
         assert_eq!(phases(&ledger), [phase]);
         assert_eq!(ledger.records()[0].approved_capacity().is_some(), phase == Enforced);
     }
+}
+
+#[test]
+fn an_approved_flood_is_unmitigated_only_if_it_keeps_passing() {
+    let (protection, mut ledger) = (protection(json!({"mode": "Approve"})), Ledger::default());
+    let proposal = Report { is_proposed: true, ..report(SYNS, 0, None) };
+    let passing =
+        Finding { target: proposal.rule.target, evidence: proposal.evidence.to_vec(), ..Finding::default() };
+    ledger.adopt(&protection, "a", &proposal, 0);
+    ledger.add(&protection, passing.clone(), 0);
+    assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), true), Ok(Enforced));
+    ledger.add(&protection, passing.clone(), 1_000);
+    assert_eq!(phases(&ledger), [Enforced]);
+    ledger.add(&protection, passing, 10_000);
+    assert_eq!(phases(&ledger), [Enforced, Unmitigated]);
 }

@@ -16,6 +16,8 @@ use crate::standby::{Report, Rule, Traffic};
 const REPORT_GAP_MS: i64 = 3_000;
 /// The figures of an active record are committed this often.
 const FIGURES_MS: i64 = 5_000;
+/// After an approval, the plan must reach the nodes, and the detector must forget the samples that no rule has met.
+const ARMING_MS: i64 = 8_000;
 /// A rule is forgotten after this time without a report.
 const SILENT_MS: i64 = 60_000;
 /// Active records of one protection, for defences and again for limits on new flows.
@@ -200,6 +202,14 @@ impl Ledger {
         Some(self.records.len() - 1)
     }
 
+    /// Whether these packets belong to a defence that is proposed, or that the nodes have only just been allowed to arm.
+    pub(super) fn awaits_defence(&self, protection_uid: &str, evidence: &[CapturedPacket], now: i64) -> bool {
+        self.records.iter().filter(|record| record.protection_uid == protection_uid).any(|record| {
+            let is_arming = self.allowed_at.get(&record.name).is_some_and(|at| now - at < ARMING_MS);
+            (is_arming || record.is_proposal()) && matches_most(record, evidence)
+        })
+    }
+
     /// A node that is cut off may still have the rule, so its silence ends the record only after `holdDown`.
     pub(super) fn is_still_armed(&self, at: usize, protection: &Protection, now: i64) -> bool {
         let record = &self.records[at];
@@ -212,10 +222,14 @@ impl Ledger {
 
 /// Whether the record has mined rules for the nodes that match most of these packets.
 pub(super) fn describes(record: &Mitigation, evidence: &[CapturedPacket]) -> bool {
+    !record.is_standby() && matches_most(record, evidence)
+}
+
+fn matches_most(record: &Mitigation, evidence: &[CapturedPacket]) -> bool {
     let matches = |packet: &Packet| {
         record.target.contains(&packet.destination())
             && record.patterns.iter().any(|one| !one.is_for_routers && one.matches(packet))
     };
     let packets = evidence.iter().filter_map(|one| Packet::parse(&one.bytes, one.length));
-    !record.is_standby() && packets.filter(matches).count() * 2 > evidence.len()
+    packets.filter(matches).count() * 2 > evidence.len()
 }
