@@ -8,8 +8,10 @@ mod announcement;
 mod filter;
 mod ledger;
 mod record;
+mod source_watch;
 mod summary;
 
 pub use filter::InvalidRule;
 pub use ledger::{Changes, DecisionError, Ledger, Network, Observation};
 pub use record::{Attack, Escalation, Mitigation, MitigationPhase, Route};
+pub use source_watch::SourceWatch;

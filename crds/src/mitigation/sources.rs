@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::share_schema;
 
-/// The source addresses in the samples from which the flood was detected. Each list has its largest entry first.
+/// The source addresses in the flood's latest samples. Each list has its largest entry first.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct FloodSources {

@@ -1,10 +1,12 @@
 //! Runs the flood monitor on the leader: feeds it sFlow samples, and passes its findings and reports to the reconciler.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_distribute::{Flows, SenderFlows};
-use sluice_flood::detect::{Capacity, Finding};
+use sluice_flood::detect::{Capacity, Finding, Sample, Sender, Sources};
+use sluice_flood::mitigation::SourceWatch;
 use sluice_flood::monitor::{Monitor, Report, Watched};
 use sluice_flood::standby;
 use tokio::sync::broadcast::error::RecvError;
@@ -35,6 +37,8 @@ pub enum MonitorEvent {
     },
     /// Comes regularly while there is a protection.
     Report(Report),
+    /// The current sources of floods, by the name of their record.
+    Sources(BTreeMap<String, Sources>),
 }
 
 /// Runs until the reconciler closes its channels.
@@ -46,6 +50,7 @@ pub async fn run(
 ) {
     let (mut monitor, mut intake) = (Monitor::new(Capacity::FLEET), Intake::new(counters.clone()));
     let (mut flows, mut analyses) = (flows.subscribe(), JoinSet::new());
+    let mut sources = SourceWatch::new(monotonic_ms());
     let [mut tick, mut report] = [TICK, REPORT_INTERVAL].map(interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     report.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -69,6 +74,10 @@ pub async fn run(
             }
             _ = report.tick(), if is_watching => {
                 _ = events.try_send(MonitorEvent::Report(monitor.report()));
+                let current = sources.take(monitor.protections().map(|one| &one.settings), monotonic_ms());
+                if !current.is_empty() {
+                    _ = events.try_send(MonitorEvent::Sources(current));
+                }
                 if monitor.protections().any(|protection| protection.settings.guards_uplink) {
                     report.reset_after(UPLINK_REPORT_INTERVAL);
                 }
@@ -76,13 +85,22 @@ pub async fn run(
             received = flows.recv() => match received {
                 Ok(batch) => {
                     let now = monotonic_ms();
-                    intake.read(&batch, now, |sender, samples| monitor.observe(sender, samples, now));
+                    intake.read(&batch, now, |sender, samples| observe(&mut monitor, &mut sources, sender, samples, now));
                     pass_on_armed(&batch, &monitor, &events);
                 }
                 Err(RecvError::Lagged(batches)) => counters.batches_skipped.add(batches),
                 Err(RecvError::Closed) => return,
             },
         }
+    }
+}
+
+fn observe(monitor: &mut Monitor, sources: &mut SourceWatch, sender: &Sender, samples: &[Sample], now: i64) {
+    monitor.observe(sender, samples, now);
+    for protection in
+        monitor.protections().filter(|one| sender.is_switch || one.nodes.contains(&*sender.name))
+    {
+        sources.observe(&protection.settings, samples);
     }
 }
 

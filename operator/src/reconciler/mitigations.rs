@@ -119,6 +119,12 @@ impl Mitigations {
                     self.ledger.adopt(protection, &node, &report, now());
                 }
             }
+            MonitorEvent::Sources(current) => {
+                for (name, mut sources) in current {
+                    sources.locate(|address| status.addresses.origin(address));
+                    self.ledger.set_sources(&name, sources);
+                }
+            }
             MonitorEvent::Report(report) => {
                 let active: Vec<_> =
                     self.ledger.records().iter().filter(|record| record.is_active()).cloned().collect();

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use sluice_policy::{Protection, ProtectionMode};
 
-use crate::detect::{Finding, FloodReport, Mistake, Peak, Rate};
+use crate::detect::{Finding, FloodReport, Mistake, Peak, Rate, Sources};
 use crate::mine::Pattern;
 use crate::mitigation::record::{Mitigation, MitigationPhase};
+use crate::mitigation::source_watch::SOURCES_MS;
 use crate::tuning::TUNING;
 pub use escalate::Network;
 use escalations::Reading;
@@ -138,12 +139,7 @@ impl Ledger {
             let unmitigated =
                 self.active(|record| record.protection_uid == *uid && record.patterns.is_empty());
             if let Some(&at) = unmitigated.iter().find(|at| covering.contains(at)) {
-                if self.records[at].is_doubtful && !finding.is_doubtful {
-                    self.edit(at).is_doubtful = false;
-                }
-                self.read(at, finding.rate, now);
-                self.see(at, now);
-                return self.update(at, Observation { rate: finding.rate, dropped: 0 }, true, now);
+                return self.continue_unmitigated(at, finding, now);
             }
             if unmitigated.len() >= MAX_UNMITIGATED {
                 return;
@@ -160,6 +156,27 @@ impl Ledger {
         let record = Mitigation::new(protection, finding, now);
         self.last_seen.insert(record.name.clone(), now);
         self.start_record(protection, record, now);
+    }
+
+    fn continue_unmitigated(&mut self, at: usize, finding: Finding, now: i64) {
+        if self.records[at].is_doubtful && !finding.is_doubtful {
+            self.edit(at).is_doubtful = false;
+        }
+        let is_due = (now - self.idle_for(at, now)) / SOURCES_MS != now / SOURCES_MS;
+        if is_due && self.records[at].target == finding.target {
+            let record = Arc::make_mut(&mut self.records[at]);
+            (record.sources, record.message) = (finding.sources, finding.remainder);
+        }
+        self.read(at, finding.rate, now);
+        self.see(at, now);
+        self.update(at, Observation { rate: finding.rate, dropped: 0 }, true, now);
+    }
+
+    /// Replaces the sources of an active record. They are committed with the next renewal.
+    pub fn set_sources(&mut self, name: &str, sources: Sources) {
+        if let Some(at) = self.active(|record| record.name == name).pop() {
+            Arc::make_mut(&mut self.records[at]).sources = sources;
+        }
     }
 
     /// Also ends the records that the new one replaces. If a part of the flood still has no rule, the detector reports that again.

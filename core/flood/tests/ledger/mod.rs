@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod escalations;
+mod sources;
 mod standby;
 
 use serde_json::{Value, json};

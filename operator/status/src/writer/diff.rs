@@ -35,7 +35,7 @@ fn without_timestamps(status: &Value) -> Value {
 
 fn without_counters(mut status: Value) -> Value {
     let Some(fields) = status.as_object_mut() else { return status };
-    for counter in ["dropped", "peak", "oversizePackets", "softnet", "lastFetch"] {
+    for counter in ["dropped", "peak", "sources", "oversizePackets", "softnet", "lastFetch"] {
         fields.remove(counter);
     }
     if let Some(attack) = fields.get_mut("attack").and_then(Value::as_object_mut) {

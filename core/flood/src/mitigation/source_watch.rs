@@ -1,0 +1,88 @@
+//! Follows the sources of the floods that have a rule. The detector no longer analyses those floods.
+
+use std::collections::BTreeMap;
+
+use rand::prelude::*;
+use rand::rngs::SmallRng;
+
+use crate::detect::{Fate, Rate, Sample, Settings, Sources};
+use crate::mine::Packet;
+use crate::tuning::TUNING;
+
+/// A record gets new sources this often.
+pub(super) const SOURCES_MS: i64 = 10_000;
+/// One sample in this many is read, because the detector has already spent time on each.
+const THINNING: u32 = 4;
+/// The least and the most samples that describe a flood.
+const MIN_SAMPLES: usize = 20;
+const MAX_SAMPLES: usize = 500;
+
+pub struct SourceWatch {
+    /// By the name of a record.
+    windows: BTreeMap<String, Window>,
+    began: i64,
+    random: SmallRng,
+}
+
+#[derive(Default)]
+struct Window {
+    /// A uniform choice among the `seen` samples.
+    packets: Vec<Packet>,
+    seen: usize,
+    /// The packets and bits that the samples stand for.
+    volume: Rate,
+}
+
+impl SourceWatch {
+    /// All of its times are milliseconds of one monotonic clock.
+    pub fn new(now: i64) -> SourceWatch {
+        SourceWatch { windows: BTreeMap::new(), began: now, random: SmallRng::seed_from_u64(now as u64) }
+    }
+
+    /// Takes samples that count for the protection with these settings.
+    pub fn observe(&mut self, settings: &Settings, samples: &[Sample]) {
+        if settings.known.is_empty() {
+            return;
+        }
+        for sample in samples.iter().filter(|sample| !sample.reaction.is_welcome()) {
+            if self.random.random_range(0..THINNING) == 0
+                && let Some(packet) = Packet::parse(sample.header, sample.length)
+                && let Some((at, _)) = settings.flood_of(&packet, sample.fate == Fate::Defended)
+            {
+                let window = self.windows.entry(settings.known[at].name.clone()).or_default();
+                window.volume =
+                    window.volume.plus(Rate::of(f64::from(sample.rate) * f64::from(THINNING), sample.length));
+                window.seen += 1;
+                if window.packets.len() < MAX_SAMPLES {
+                    window.packets.push(packet);
+                } else if let Some(replaced) =
+                    window.packets.get_mut(self.random.random_range(0..window.seen))
+                {
+                    *replaced = packet;
+                }
+            }
+        }
+    }
+
+    /// Returns new sources by the name of their record, if they are due. A flood that has stopped gets none, because the remaining
+    /// packets may come from clients.
+    pub fn take<'a>(
+        &mut self,
+        protections: impl Iterator<Item = &'a Settings>,
+        now: i64,
+    ) -> BTreeMap<String, Sources> {
+        if now - self.began < SOURCES_MS {
+            return BTreeMap::new();
+        }
+        let seconds = (now - std::mem::replace(&mut self.began, now)) as f64 / 1e3;
+        let windows = std::mem::take(&mut self.windows);
+        let floods =
+            protections.flat_map(|settings| settings.known.iter().map(|flood| (flood, settings.floor())));
+        let described = floods.filter_map(|(flood, floor)| {
+            let Window { packets, seen, volume } = windows.get(&flood.name)?;
+            let continues = *seen >= MIN_SAMPLES && volume.exceeds(floor.scaled(TUNING.continues * seconds));
+            continues.then(|| (flood.name.clone(), Sources::of(&Vec::from_iter(packets), &flood.patterns)))
+        });
+        described.collect()
+    }
+}
