@@ -7,6 +7,7 @@
 pub mod counters;
 mod intake;
 pub mod monitor;
+pub mod node_warnings;
 pub mod pause;
 mod sample_limit;
 mod sender_clock;

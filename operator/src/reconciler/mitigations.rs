@@ -27,7 +27,7 @@ use crate::protection::pause::Pause;
 use crate::protection::upstream::IndexedNetwork;
 use crate::protection::usual_rates::KeptRates;
 use crate::protection::webhooks::Webhooks;
-use crate::protection::{store, switches};
+use crate::protection::{node_warnings, store, switches};
 
 /// Events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 64;
@@ -110,6 +110,7 @@ impl Mitigations {
         match event {
             MonitorEvent::Found { protection_uid, mut finding } => {
                 finding.sources.locate(|address| status.addresses.origin(address));
+                node_warnings::add_cause(&mut finding, &protection_uid, status);
                 if let Some(protection) = find(&protection_uid) {
                     self.ledger.add(protection, *finding, now());
                 }
