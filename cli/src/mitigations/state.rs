@@ -19,7 +19,7 @@ impl Dropping {
             return if status.message.is_none() { Dropping::Everywhere } else { Dropping::Partly };
         }
         if status.phase == MitigationPhase::Enforced && !status.armed_by.is_empty() {
-            return Dropping::Everywhere;
+            return if status.message.is_none() { Dropping::Everywhere } else { Dropping::Partly };
         }
         match status
             .nodes

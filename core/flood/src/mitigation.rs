@@ -13,5 +13,5 @@ mod summary;
 
 pub use filter::InvalidRule;
 pub use ledger::{Changes, DecisionError, Ledger, Network, Observation};
-pub use record::{Attack, Escalation, Mitigation, MitigationPhase, Route};
+pub use record::{Attack, Escalation, Mitigation, MitigationPhase, NodePause, Route};
 pub use source_watch::SourceWatch;

@@ -114,11 +114,22 @@ fn a_pause_stops_all_dropping_in_the_fleet_or_on_a_node_that_is_cut_off() {
     cli(&site, "mitigations resume").unwrap();
     wait_until(&mut flooding, |dropped| dropped >= 0.95);
 
-    site.fleet.operator = None;
+    let state = site.fleet.state(0);
     let agent = |command| {
         let mut agent = std::process::Command::new(program("sluice-agent").unwrap());
-        output(agent.args([command, "--state"]).arg(site.fleet.state(0))).unwrap()
+        output(agent.args([command, "--state"]).arg(&state)).unwrap()
     };
+    let wait_for_phase = |wanted: &str, gone: &str| {
+        let fits = |list: String| (list.contains(wanted) && !list.contains(gone)).then_some(());
+        eventually(PATIENCE, || Ok(fits(cli(&site, "mitigations")?))).unwrap();
+    };
+    agent("pause");
+    wait_for_phase("Observed", "Enforced");
+    agent("resume");
+    wait_for_phase("Enforced", "Observed");
+    wait_until(&mut flooding, |dropped| dropped >= 0.95);
+
+    site.fleet.operator = None;
     agent("pause");
     wait_until(&mut flooding, |dropped| dropped == 0.0);
     assert_eq!(flooding.share_dropped_during(2 * SECOND), 0.0);

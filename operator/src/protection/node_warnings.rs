@@ -29,6 +29,12 @@ pub fn add_cause(finding: &mut Finding, protection_uid: &str, status: &FleetStat
     message.extend(cause);
 }
 
+/// Yields each node that runs the protection, and whether a user has paused it.
+pub fn pauses<'a>(protection_uid: &str, status: &'a FleetStatus) -> impl Iterator<Item = (&'a str, bool)> {
+    warnings(protection_uid, status)
+        .map(|(node, notes)| (node.as_str(), notes.iter().any(|note| note.reason == reason::PAUSED)))
+}
+
 /// Yields each node that runs the protection, with its warnings.
 fn warnings<'a>(
     protection_uid: &str,

@@ -141,6 +141,10 @@ impl Mitigations {
                         self.ledger.set_load_failure(&record.name, load_failure(counts));
                     }
                 }
+                // A new leader does not know of a pause until the node has reported.
+                for uid in protections.iter().map(|one| &one.object.uid).filter(|_| status.settled) {
+                    self.ledger.set_node_pauses(uid, node_warnings::pauses(uid, status));
+                }
                 self.baseline_samples = report.baseline_samples;
                 self.usual.update(report.usual, now());
                 protections.iter().for_each(|one| self.ledger.escalate(one, &IndexedNetwork(index), now()));
@@ -228,10 +232,10 @@ impl Mitigations {
         for record in transitions {
             if record.is_in_doubt() {
                 // A webhook may page someone.
-                tracing::info!(mitigation = record.name, phase = %record.phase, "{}", record.summary());
+                tracing::info!(mitigation = record.name, phase = %record.shown_phase(), "{}", record.summary());
                 continue;
             }
-            tracing::warn!(mitigation = record.name, phase = %record.phase, "{}", record.summary());
+            tracing::warn!(mitigation = record.name, phase = %record.shown_phase(), "{}", record.summary());
             let targets = Arc::new(Targets::new(fleet, index.own_addresses()));
             self.webhooks.announce(&fleet.notifications.webhooks, &record, &targets);
         }

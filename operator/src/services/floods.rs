@@ -29,7 +29,9 @@ pub fn active(status: &FleetStatus) -> Vec<Arc<Mitigation>> {
 }
 
 pub fn have_same_phases(some: &[Arc<Mitigation>], others: &[Arc<Mitigation>]) -> bool {
-    some.iter().map(|one| (&one.uid, one.phase)).eq(others.iter().map(|one| (&one.uid, one.phase)))
+    some.iter()
+        .map(|one| (&one.uid, one.shown_phase()))
+        .eq(others.iter().map(|one| (&one.uid, one.shown_phase())))
 }
 
 impl Announced {
@@ -42,7 +44,8 @@ impl Announced {
         let (before, mut events) = (std::mem::take(&mut self.0), Vec::new());
         for Decision { service, reserved, .. } in services {
             for record in records.iter().filter(|record| concerns(record, service, reserved)) {
-                let key = (service.uid().unwrap_or_default(), record.uid.clone(), record.phase.to_string());
+                let key =
+                    (service.uid().unwrap_or_default(), record.uid.clone(), record.shown_phase().to_string());
                 if !before.contains(&key) {
                     events.push((*service, event_of(record)));
                 }
@@ -65,7 +68,7 @@ fn concerns(record: &Mitigation, service: &Service, addresses: &[IpAddr]) -> boo
 }
 
 fn event_of(record: &Mitigation) -> Event {
-    let (type_, reason) = match record.phase {
+    let (type_, reason) = match record.shown_phase() {
         _ if record.is_in_doubt() => (EventType::Normal, "UnusualTraffic"),
         MitigationPhase::Enforced if record.limit.is_some() => (EventType::Warning, "OverCapacity"),
         _ => (EventType::Warning, "Flood"),

@@ -26,7 +26,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         protection: record.protection.clone(),
         target: record.target.to_string(),
         vector: record.vector(),
-        phase: phase(record.phase),
+        phase: phase(record.shown_phase()),
         message: record.status_message().map(str::to_owned).or_else(proposal),
         only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
         armed_by: if has_armed { record.armed_by.clone() } else { Vec::new() },

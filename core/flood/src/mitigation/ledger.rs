@@ -3,6 +3,7 @@
 mod attacks;
 mod escalate;
 mod escalations;
+mod node_pauses;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -432,7 +433,7 @@ impl Ledger {
         }
         let record = self.edit(at);
         (record.phase, record.revision) = (phase, record.revision + 1);
-        record.load_failure = None;
+        (record.load_failure, record.node_pause) = (None, None);
         self.changes.transitions.push(self.records[at].clone());
     }
 

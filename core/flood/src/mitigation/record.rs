@@ -80,6 +80,17 @@ pub struct Mitigation {
     /// `None` in the records of releases before 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attack: Option<Attack>,
+    /// Set while it is enforced, and a user has paused some of its nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_pause: Option<NodePause>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodePause {
+    pub message: String,
+    /// No node is left that drops the flood.
+    pub is_total: bool,
 }
 
 /// The floods at one target that overlap in time. Each of their records has a copy.
@@ -186,6 +197,7 @@ impl Mitigation {
             annotation: None,
             is_doubtful: finding.is_doubtful,
             limit: None,
+            node_pause: None,
         }
     }
 
@@ -214,6 +226,15 @@ impl Mitigation {
 
     pub fn is_active(&self) -> bool {
         self.ended.is_none()
+    }
+
+    /// Returns the phase that users see. The plans keep the rules during a node's pause, so that it can resume without the operator.
+    pub fn shown_phase(&self) -> MitigationPhase {
+        if self.node_pause.as_ref().is_some_and(|pause| pause.is_total) {
+            MitigationPhase::Observed
+        } else {
+            self.phase
+        }
     }
 
     /// Returns its attack, unless the traffic may be clients or has turned out to be.

@@ -26,6 +26,9 @@ impl Mitigation {
         if let Some(escalation) = &self.escalation {
             return self.upstream_summary(&escalation.route, &flood);
         }
+        if let Some(pause) = self.node_pause.as_ref().filter(|pause| pause.is_total) {
+            return format!("Detected {flood}; it is not dropped, because {}", pause.message);
+        }
         match self.phase {
             MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
@@ -95,6 +98,8 @@ impl Mitigation {
         let only_switches = (self.sole_witness.as_deref() == Some("")).then_some(ONLY_SWITCHES);
         let obstacle =
             self.load_failure.as_deref().or(only_switches).or(self.is_overridden.then_some(OVERRIDDEN));
-        obstacle.filter(|_| self.is_on_nodes())
+        let obstacle = obstacle.filter(|_| self.is_on_nodes());
+        let pause = self.node_pause.as_ref().filter(|pause| pause.is_total || obstacle.is_none());
+        pause.map(|pause| pause.message.as_str()).or(obstacle)
     }
 }

@@ -132,3 +132,24 @@ fn an_approved_flood_is_unmitigated_only_if_it_keeps_passing() {
     ledger.add(&protection, passing, 10_000);
     assert_eq!(phases(&ledger), [Enforced, Unmitigated]);
 }
+
+#[test]
+fn a_record_is_observed_while_all_of_its_nodes_are_paused() {
+    let protection = protection(json!({}));
+    let (mut ledger, _) = started(&protection);
+    ledger.adopt(&protection, "a", &report(SYNS, 0, None), 0);
+    ledger.take_changes();
+    for (a, b, expected, announced) in [
+        (true, false, [Enforced, Observed], 1),
+        (true, true, [Observed, Observed], 1),
+        (true, true, [Observed, Observed], 0),
+        (false, false, [Enforced, Enforced], 2),
+    ] {
+        ledger.set_node_pauses(&protection.object.uid, [("a", a), ("b", b)].into_iter());
+        assert_eq!(ledger.take_changes().transitions.len(), announced);
+        let [mined, armed] = ledger.records() else { panic!("not two records") };
+        assert_eq!([mined, armed].map(|record| record.shown_phase()), expected);
+        assert_eq!([mined, armed].map(|record| record.summary().contains("paused on node a")), [a; 2]);
+        assert!(mined.is_on_nodes());
+    }
+}

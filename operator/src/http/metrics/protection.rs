@@ -61,7 +61,7 @@ fn encode_attacks(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -
     let mut peaks = BTreeMap::new();
     for record in records.filter(|record| record.is_active()) {
         peaks.extend(record.certain_attack().map(|attack| {
-            ((&*record.protection, attack.target.to_string(), record.phase.to_string()), attack.peak)
+            ((&*record.protection, attack.target.to_string(), record.shown_phase().to_string()), attack.peak)
         }));
     }
     let help = "The peak of each attack, once for each phase of its active mitigations";
@@ -101,7 +101,8 @@ fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncode
     for ((name, _), phase) in
         protections.flat_map(|protection| ACTIVE_PHASES.map(|phase| (protection, phase)))
     {
-        let count = active().filter(|record| record.protection == name && record.phase == phase).count();
+        let count =
+            active().filter(|record| record.protection == name && record.shown_phase() == phase).count();
         let phase = phase.to_string();
         ConstGauge::new(count as i64)
             .encode(family.encode_family(&[("protection", name), ("phase", &phase)])?)?;

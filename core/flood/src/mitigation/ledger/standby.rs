@@ -23,7 +23,7 @@ const SILENT_MS: i64 = 60_000;
 /// Active records of one protection, for defences and again for limits on new flows.
 const MAX_RECORDS: usize = 32;
 /// The nodes that a record names.
-const MAX_NAMED: usize = 16;
+pub(super) const MAX_NAMED: usize = 16;
 /// The rules that the ledger follows, over all nodes.
 const MAX_FOLLOWED: usize = 65_536;
 const MAX_EVIDENCE: usize = 64;
