@@ -9,6 +9,7 @@ mod kernel;
 use std::net::IpAddr;
 
 use sluice_crds::printable;
+use sluice_lint::machine::selects;
 use sluice_policy::{Filter, Interfaces};
 
 use crate::args::{Hook, NodeArgs, PolicyFiles};
@@ -72,8 +73,9 @@ pub fn narrow(policies: &mut Policies, place: &NodeArgs) {
     let labels = place.node_labels.as_ref().map(|labels| labels.iter().cloned().collect());
     let is_node =
         |nodes: &sluice_policy::NodeSelector| labels.as_ref().is_none_or(|labels| nodes.matches(labels));
-    let is_here =
-        |interfaces: &Interfaces| place.interface.as_ref().is_none_or(|name| selects(interfaces, name));
+    let is_here = |interfaces: &Interfaces| {
+        place.interface.as_ref().is_none_or(|name| selects(interfaces, name, false))
+    };
     policies.filters.retain(|filter| {
         filter.hook == place.hook.into() && is_node(&filter.nodes) && is_here(&filter.interfaces)
     });
@@ -83,11 +85,6 @@ pub fn narrow(policies: &mut Policies, place: &NodeArgs) {
     let simulated = Interfaces { names: vec![INTERFACE.to_owned()], ..Interfaces::default() };
     policies.filters.iter_mut().for_each(|filter| filter.interfaces = simulated.clone());
     policies.balancers.iter_mut().for_each(|balancer| balancer.interfaces = simulated.clone());
-}
-
-fn selects(interfaces: &Interfaces, name: &str) -> bool {
-    let fits = |pattern: &String| glob::Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(name));
-    interfaces.names.iter().any(|known| known == name) || interfaces.patterns.iter().any(fits)
 }
 
 fn words(place: &NodeArgs) -> String {

@@ -439,7 +439,7 @@ impl Reconciler {
         shown.changes = self.changes.settled(&shown.objects);
         // Confirmations and deadlines change the backends too.
         let have_backends_changed = self.has_planned && shown.backends != self.backends;
-        let working = shown.working();
+        let working = shown.working(&self.index);
         self.fleet_status.send_replace(Arc::new(shown));
         let mut moved = false;
         if self.has_planned {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_lint::Warning;
-use sluice_lint::machine::{Interface, Machine};
+use sluice_lint::machine::{Interface, Machine, fits_pattern};
 use sluice_policy::{Filter, Interfaces, NodeSelector};
 
 use crate::policies::Policies;
@@ -42,13 +42,10 @@ fn implies(narrow: &NodeSelector, wide: &NodeSelector) -> bool {
 
 /// Returns an interface for each name and pattern. If the filters name only one, it is taken to have the default route.
 fn interfaces(filters: &[&Filter]) -> Vec<Interface> {
-    let fits = |pattern: &str, name: &str| {
-        pattern == name || glob::Pattern::new(pattern).is_ok_and(|glob| glob.matches(name))
-    };
     let mut names: BTreeSet<&str> =
         filters.iter().flat_map(|filter| &filter.interfaces.names).map(String::as_str).collect();
     for pattern in filters.iter().flat_map(|filter| &filter.interfaces.patterns) {
-        if !names.iter().any(|name| fits(pattern, name)) {
+        if !names.iter().any(|name| fits_pattern(pattern, name)) {
             names.insert(pattern);
         }
     }
@@ -59,7 +56,7 @@ fn interfaces(filters: &[&Filter]) -> Vec<Interface> {
                 || wanted
                     .patterns
                     .iter()
-                    .any(|pattern| name != UPLINK && fits(pattern, name) || pattern == "*")
+                    .any(|pattern| name != UPLINK && fits_pattern(pattern, name) || pattern == "*")
         };
         let filters = (0..filters.len()).filter(|at| selects(&filters[*at].interfaces)).collect();
         Interface { name: name.to_owned(), is_outward: false, filters }

@@ -3,6 +3,7 @@
 mod chain;
 mod families;
 mod ports;
+mod selectors;
 mod shadowing;
 mod sources;
 
@@ -16,6 +17,7 @@ use crate::warning::{Reason, Warning};
 use chain::Chain;
 pub use families::{Family, Regions};
 pub use ports::{Opening, PortContext};
+pub use selectors::{fits_pattern, selects};
 
 #[derive(Clone, Debug, Default)]
 pub struct Machine<'a> {

@@ -6,7 +6,7 @@ use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::rollout::{Phase, Progress};
 use sluice_index::{Node, NodeObject, Object, ObjectKey};
 use sluice_plan::Schema;
-use sluice_proto::v1::Hello;
+use sluice_proto::v1::{Hello, Nic, NodeFacts};
 use sluice_raft::{Options, Raft};
 use tempfile::TempDir;
 
@@ -257,4 +257,40 @@ async fn drains_keep_their_deadline_across_a_leader_change() {
         "{removed:?}"
     );
     raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_balancer_takes_over_only_if_its_interfaces_exist() {
+    let named = |name: &str, interfaces: &serde_json::Value| {
+        let mut desired = Arc::unwrap_or_clone(balancer("192.0.2.11"));
+        let mut object = desired.objects.values().next().unwrap().balancer().unwrap().clone();
+        object.metadata.name = Some(name.to_owned());
+        object.spec.interfaces = serde_json::from_value(interfaces.clone()).unwrap();
+        desired.objects =
+            [(ObjectKey::new(Kind::XdpLoadBalancer, "web", name), Arc::new(Object::Balancer(object)))].into();
+        Arc::new(desired)
+    };
+    for (interfaces, expected) in [
+        (json!({"patterns": ["eht*"]}), "old"),
+        (json!({"patterns": ["eht*", "bond*"]}), "old"),
+        (json!({"names": ["eht0"]}), "old"),
+        (json!({"defaultRoute": true}), "old"),
+        (json!({"patterns": ["eth*", "ens*"]}), "new"),
+        (json!({"patterns": ["bond*"]}), "new"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let raft = open(&dir).await;
+        let mut operator = decides(&raft).await;
+        let nics = ["eth0", "bond0"].map(|name| Nic { name: name.into(), ..Nic::default() }).into();
+        let facts = Some(NodeFacts { nics, ..NodeFacts::default() });
+        let hello = Hello { facts, plan_schemas: Schema::numbers(), ..Hello::default() };
+        hear(&mut operator, "a", AgentEventKind::Connected(Box::new(hello)));
+        for desired in [named("old", &json!({"names": ["eth0"]})), named("new", &interfaces)] {
+            read(&mut operator, desired);
+            while operator.plan().await.unwrap() {}
+        }
+        let active = operator.fleet_plan.snapshot.balancers.iter().map(|one| &one.object.name);
+        assert_eq!(Vec::from_iter(active), [expected], "{interfaces}");
+        raft.shutdown().await;
+    }
 }
