@@ -4,13 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_lint::Warning;
-use sluice_lint::machine::{Interface, Machine, fits_pattern};
-use sluice_policy::{Filter, Interfaces, NodeSelector};
+use sluice_lint::machine::Machine;
 
 use crate::policies::Policies;
-
-/// No real interface has a name with spaces.
-const UPLINK: &str = "the default route's interface";
 
 /// Returns each warning with the name of its filter.
 pub fn warnings(policies: &Policies, addresses: &[IpAddr]) -> Vec<(String, Warning)> {
@@ -22,9 +18,7 @@ pub fn warnings(policies: &Policies, addresses: &[IpAddr]) -> Vec<(String, Warni
             continue;
         }
         selectors.push(selector);
-        let filters: Vec<&Filter> = active().filter(|filter| implies(selector, &filter.nodes)).collect();
-        let machine =
-            Machine { name: "", interfaces: interfaces(&filters), filters, addresses: addresses.to_vec() };
+        let machine = Machine { addresses: addresses.to_vec(), ..Machine::assumed(selector, active()) };
         for (filter, warning) in machine.warnings(&policies.regions) {
             if seen.insert((&filter.object.name, warning.rule.clone(), warning.reason)) {
                 warnings.push((filter.object.name.clone(), warning));
@@ -32,34 +26,4 @@ pub fn warnings(policies: &Policies, addresses: &[IpAddr]) -> Vec<(String, Warni
         }
     }
     warnings
-}
-
-/// Whether every node of `narrow` is a node of `wide`.
-fn implies(narrow: &NodeSelector, wide: &NodeSelector) -> bool {
-    wide.match_labels.iter().all(|(key, value)| narrow.match_labels.get(key) == Some(value))
-        && wide.requirements.iter().all(|requirement| narrow.requirements.contains(requirement))
-}
-
-/// Returns an interface for each name and pattern. If the filters name only one, it is taken to have the default route.
-fn interfaces(filters: &[&Filter]) -> Vec<Interface> {
-    let mut names: BTreeSet<&str> =
-        filters.iter().flat_map(|filter| &filter.interfaces.names).map(String::as_str).collect();
-    for pattern in filters.iter().flat_map(|filter| &filter.interfaces.patterns) {
-        if !names.iter().any(|name| fits_pattern(pattern, name)) {
-            names.insert(pattern);
-        }
-    }
-    let interface = |name: &str| {
-        let selects = |wanted: &Interfaces| {
-            wanted.default_route && (name == UPLINK || names.len() == 1)
-                || wanted.names.iter().any(|wanted| wanted == name)
-                || wanted
-                    .patterns
-                    .iter()
-                    .any(|pattern| name != UPLINK && fits_pattern(pattern, name) || pattern == "*")
-        };
-        let filters = (0..filters.len()).filter(|at| selects(&filters[*at].interfaces)).collect();
-        Interface { name: name.to_owned(), is_outward: false, filters }
-    };
-    names.iter().copied().chain((names.len() != 1).then_some(UPLINK)).map(interface).collect()
 }

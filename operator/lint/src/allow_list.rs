@@ -1,8 +1,9 @@
 //! Warns about a default-drop filter that passes too little for the node and its pods to work.
 
-use sluice_policy::{Action, Filter, IcmpFamily, Mode, Rule};
+use sluice_policy::{Action, CLUSTER, Filter, IcmpFamily, Mode, Rule};
 
-use crate::match_space::{CASES, Case, MatchSpace, everything, meet, of_rule};
+use crate::machine::{Chain, Machine};
+use crate::match_space::{CASES, Case, MatchSpace, meet, of_rule};
 use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
 use crate::warning::{Reason, Warning};
 
@@ -16,14 +17,16 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     if filter.default_action != Action::Drop || filter.mode == Mode::Audit {
         return None;
     }
-    let dropped = missing(filter, before, |_| true).map(|classes| {
+    let chains = Machine::around(filter, before).chains_to(filter);
+    let dropped = chains.iter().find_map(|chain| missing(chain, |_| true)).map(|classes| {
         format!(
             "defaultAction is Drop, and no rule passes {classes}: add rules that do, set allowEstablished: true, or remove the \
              filter from interfaces that the node itself uses"
         )
     });
     let unknown = || {
-        let classes = missing(filter, before, |rule| rule.matches.patterns.is_empty())?;
+        let classes =
+            chains.iter().find_map(|chain| missing(chain, |rule| rule.matches.patterns.is_empty()))?;
         Some(format!(
             "defaultAction is Drop, and at most a rule with dns, p0f, pcap or queues passes {classes}: lint does not evaluate \
              patterns, so pass this traffic with other fields"
@@ -37,14 +40,8 @@ pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
 }
 
 /// Lists the traffic that a node needs and that none of the rules that count can pass.
-fn missing(filter: &Filter, before: &[&Filter], counts: fn(&Rule) -> bool) -> Option<String> {
-    let mut passed = passed(filter, &[Action::Pass, Action::Next], counts);
-    for earlier in before.iter().filter(|earlier| earlier.mode == Mode::Enforce) {
-        passed.extend(self::passed(earlier, &[Action::Pass], counts));
-        if earlier.default_action == Action::Pass {
-            passed.push(everything());
-        }
-    }
+fn missing(chain: &Chain, counts: fn(&Rule) -> bool) -> Option<String> {
+    let passed = passed(chain, counts);
     let missing: Vec<String> = needed(&passed)
         .into_iter()
         .filter(|class| !passed.iter().any(|reach| meet(reach, &class.reach)))
@@ -53,15 +50,13 @@ fn missing(filter: &Filter, before: &[&Filter], counts: fn(&Rule) -> bool) -> Op
     (!missing.is_empty()).then(|| missing.join("; "))
 }
 
-fn passed(filter: &Filter, actions: &[Action], counts: fn(&Rule) -> bool) -> Vec<MatchSpace> {
+fn passed(chain: &Chain, counts: fn(&Rule) -> bool) -> Vec<MatchSpace> {
+    let passing = chain.steps.iter().filter(|step| chain.spares(step)).map(|step| &*step.rule);
     // The cluster rule passes nothing from outside the cluster.
-    let passing = filter
-        .spec_rules()
-        .iter()
-        .filter(|rule| rule.mode == Mode::Enforce && actions.contains(&rule.action) && counts(rule));
+    let passing = passing.filter(|rule| rule.name != CLUSTER && counts(rule));
     let mut passed: Vec<MatchSpace> =
         passing.map(|rule| of_rule(&rule.matches, rule.later_fragments)).collect();
-    if filter.allow_established {
+    if chain.filters.iter().any(|filter| filter.allow_established) {
         let errors = [
             icmp(IcmpFamily::V4, &[(3, None), (11, None), (12, None)]),
             icmp(IcmpFamily::V6, &[(1, None), (2, None), (3, None), (4, None)]),

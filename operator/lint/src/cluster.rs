@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_plan::protocol::ESP;
-use sluice_policy::{
-    Action, AttachMode, Filter, FragmentKind, Hook, Match, Mode, NodeSelector, PrefixSet, Rule, TcpFlags,
-};
+use sluice_policy::{Action, AttachMode, Filter, FragmentKind, Hook, Match, Mode, PrefixSet, Rule, TcpFlags};
 
+use crate::machine::{Chain, Machine};
 use crate::match_space::{MatchSpace, Product, certain, field, of_rule};
 use crate::traffic_class::{TCP, TrafficClass, UDP, ports, protocol};
 use crate::warning::{Reason, Warning};
@@ -103,29 +102,9 @@ fn rule_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Optio
     }
     // The field that holds the address of the other host.
     let remote = if filter.hook == Hook::TcEgress { field::DESTINATION } else { field::SOURCE };
-    let mut undecided = traffic(cluster);
-    for earlier in before.iter().filter(|earlier| always_runs_before(earlier, filter)) {
-        if earlier.default_action == Action::Pass {
-            return None;
-        }
-        for rule in enforced(earlier).filter(|rule| rule.action == Action::Pass) {
-            let reach = of_rule(&rule.matches, rule.later_fragments);
-            undecided.retain_mut(|kind| kind.remains_after(&reach, remote));
-        }
-    }
-    let mut dropped = Vec::new();
-    for rule in enforced(filter) {
-        if matches!(rule.action, Action::Drop | Action::Redirect(_)) {
-            let reach = certain(&rule.matches, rule.later_fragments);
-            dropped.extend(undecided.extract_if(.., |kind| kind.is_matched_by(&reach)));
-        } else if matches!(rule.action, Action::Pass | Action::Next) {
-            let reach = of_rule(&rule.matches, rule.later_fragments);
-            undecided.retain_mut(|kind| kind.remains_after(&reach, remote));
-        }
-    }
-    if filter.default_action == Action::Drop {
-        dropped.append(&mut undecided);
-    }
+    let chains = Machine::around(filter, before).chains_to(filter);
+    let mut dropped =
+        Vec::from_iter(chains.iter().flat_map(|chain| dropped_by_last_filter(chain, cluster, remote)));
     dropped.sort_by_key(|kind| kind.order);
     let mut names: Vec<&str> = dropped.iter().map(|kind| kind.name).collect();
     names.dedup();
@@ -137,17 +116,20 @@ fn rule_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Optio
     if names.is_empty() { None } else { warning(message) }
 }
 
-/// Whether `earlier` is enforced on every node and interface of `filter`. Selectors that merely overlap do not count.
-fn always_runs_before(earlier: &Filter, filter: &Filter) -> bool {
-    (earlier.hook, earlier.mode) == (filter.hook, Mode::Enforce)
-        && (earlier.nodes == filter.nodes || earlier.nodes == NodeSelector::default())
-        && earlier.interfaces == filter.interfaces
-        && filter.attach != AttachMode::Offload
-}
-
-/// Leaves out rules with patterns. Lint cannot tell what they match, and assuming that they pass cluster traffic would hide a warning.
-fn enforced(filter: &Filter) -> impl Iterator<Item = &Rule> {
-    filter.rules.iter().filter(|rule| rule.mode == Mode::Enforce && rule.matches.patterns.is_empty())
+fn dropped_by_last_filter(chain: &Chain, cluster: &Cluster, remote: usize) -> Vec<Traffic> {
+    let (mut undecided, mut dropped) = (traffic(cluster), Vec::new());
+    // Lint cannot tell what a pattern matches, and assuming that it passes cluster traffic would hide a warning.
+    for step in chain.steps.iter().filter(|step| step.rule.matches.patterns.is_empty()) {
+        let rule = &step.rule;
+        if chain.spares(step) {
+            let reach = of_rule(&rule.matches, rule.later_fragments);
+            undecided.retain_mut(|kind| kind.remains_after(&reach, remote));
+        } else if chain.is_of_last_filter(step) && matches!(rule.action, Action::Drop | Action::Redirect(_)) {
+            let reach = certain(&rule.matches, rule.later_fragments);
+            dropped.extend(undecided.extract_if(.., |kind| kind.is_matched_by(&reach)));
+        }
+    }
+    dropped
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -21,11 +21,10 @@ mod shadow;
 mod traffic_class;
 mod warning;
 
-use std::cmp::Reverse;
 use std::net::IpAddr;
 
 use sluice_plan::Failsafe;
-use sluice_policy::{AttachMode, Filter, Hook};
+use sluice_policy::{Filter, Hook};
 
 pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use context::LintContext;
@@ -53,9 +52,7 @@ pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {
         |name: &str| filter.rules.iter().position(|rule| rule.name == name).unwrap_or(filter.rules.len());
     warnings.sort_by_key(|warning| warning.rule.as_deref().map_or(filter.rules.len(), place));
     if comes_in {
-        let before: Vec<_> =
-            around.before.iter().copied().filter(|other| machine::may_accompany(other, filter)).collect();
-        warnings.extend(allow_list::warning(filter, &before));
+        warnings.extend(allow_list::warning(filter, around.before));
     }
     warnings.extend(interface_name_warnings(&filter.interfaces));
     warnings.extend(object_name_warning(&filter.object));
@@ -72,8 +69,5 @@ pub fn lint_all(filters: &[&Filter], failsafe: &Failsafe, node_addresses: &[IpAd
 
 /// Returns the filters among `all` that run before `filter`.
 pub fn before<'a>(filter: &Filter, all: &[&'a Filter]) -> Vec<&'a Filter> {
-    let rank = |filter: &Filter| {
-        (filter.attach != AttachMode::Offload, Reverse(filter.priority), filter.object.name.clone())
-    };
-    all.iter().copied().filter(|other| rank(other) < rank(filter)).collect()
+    all.iter().copied().filter(|other| machine::run_order(other) < machine::run_order(filter)).collect()
 }

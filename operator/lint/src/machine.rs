@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use sluice_policy::{Action, AttachMode, Filter, Hook};
 
 use crate::warning::{Reason, Warning};
-use chain::Chain;
+pub(crate) use chain::Chain;
 pub use families::{Family, Regions};
 pub use ports::{Opening, PortContext};
 pub use selectors::{fits_pattern, selects};
@@ -45,15 +45,6 @@ pub fn run_order(filter: &Filter) -> impl Ord + use<'_> {
     (hook, filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
 }
 
-/// Whether `other` may be in every chain of `filter`. It is not if their selectors rule that out.
-pub(crate) fn may_accompany(other: &Filter, filter: &Filter) -> bool {
-    let (own, labels) = (&other.interfaces, &other.nodes.match_labels);
-    let has_interface = |name| own.default_route || !own.patterns.is_empty() || own.names.contains(name);
-    other.hook == filter.hook
-        && filter.interfaces.names.iter().all(has_interface)
-        && filter.nodes.match_labels.iter().all(|(key, value)| labels.get(key).is_none_or(|own| own == value))
-}
-
 impl<'a> Machine<'a> {
     pub fn outward(&self) -> impl Iterator<Item = &Interface> {
         self.interfaces.iter().filter(|interface| interface.is_outward)
@@ -82,6 +73,21 @@ impl<'a> Machine<'a> {
     /// Returns the ports at which new connections pass the interface. `None` if it has too many rules for a summary.
     pub fn open_ports(&self, interface: &Interface, context: &PortContext) -> Option<Vec<Opening>> {
         ports::openings(self, &Chain::of(self, interface), context)
+    }
+
+    /// Returns the different chains that lead to `filter` at its hook. Each ends with that filter.
+    pub(crate) fn chains_to(&self, filter: &Filter) -> Vec<Chain<'a>> {
+        let mut seen = BTreeSet::new();
+        let distinct = self.interfaces.iter().filter(|interface| seen.insert(&interface.filters));
+        distinct.filter_map(|interface| Chain::up_to(filter, self, interface)).collect()
+    }
+
+    /// Whether one of the `earlier` filters runs before `filter` on all of its interfaces. `None` if it has no interface here.
+    pub fn is_always_behind(&self, filter: &Filter, earlier: &[&Filter]) -> Option<bool> {
+        let has_earlier = |chain: &Chain| {
+            chain.filters.iter().any(|one| earlier.iter().any(|other| other.object == one.object))
+        };
+        self.chains_to(filter).iter().map(has_earlier).min()
     }
 
     fn open_interfaces(&self) -> Option<(&'a Filter, Warning)> {

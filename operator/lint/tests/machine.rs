@@ -161,3 +161,25 @@ fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
         assert_eq!(has_warning, is_warned, "{interface} of {role}");
     }
 }
+
+#[test]
+fn the_warnings_about_needed_traffic_follow_the_chain_of_each_interface() {
+    for (patterns, is_on_all_nodes, is_warned) in [
+        (["eth*", "bond*"], true, false),
+        (["eth0", "eth1"], true, false),
+        (["eth0", "bond*"], true, true),
+        (["eth*", "bond*"], false, true),
+    ] {
+        let mut all = filters(&["defaultAction: Pass", "defaultAction: Pass", ALLOW]);
+        for (filter, pattern) in all.iter_mut().zip(patterns) {
+            (filter.interfaces.names, filter.interfaces.patterns) = (Vec::new(), vec![pattern.into()]);
+            filter.nodes.match_labels.extend((!is_on_all_nodes).then(|| ("role".into(), "web".into())));
+        }
+        all[2].interfaces.names.push("eth1".into());
+        let all = Vec::from_iter(&all);
+        let found = sluice_lint::lint_all(&all, &Default::default(), &[]).concat();
+        let is_incomplete = found.iter().any(|one| one.reason == sluice_lint::Reason::AllowListIncomplete);
+        let drops_cluster = sluice_lint::cluster_warning(all[2], &all[..2], &Default::default()).is_some();
+        assert_eq!([is_incomplete, drops_cluster], [is_warned; 2], "{patterns:?}");
+    }
+}

@@ -28,6 +28,7 @@ pub fn look_up(
         return Err(Status::invalid_argument(format!("name at most {MAX_SET_ENTRIES} addresses at once")));
     }
     let has_details = request.all_rules && request.prefixes.len() == 1;
+    let machines = status.attached_machines();
     let report = |text: &String| {
         let prefix: IpNet =
             text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))?;
@@ -36,7 +37,7 @@ pub fn look_up(
             let is_admin = || facts.fleet.admin_prefixes().any(|prefix| prefix.contains(&address));
             entry.is_open_to(address) && (!facts.fleet.restricts(entry) || is_admin())
         });
-        let rules = rules::of(facts, address, request.all_rules).into_iter();
+        let rules = rules::of(facts, &machines, address, request.all_rules).into_iter();
         Ok(AddressReport {
             own: own(status, prefix).unwrap_or_default(),
             open_ports: open

@@ -23,6 +23,24 @@ type Layout<Uid = String> = (Vec<(Uid, i64)>, Vec<Interface>, Vec<Family>);
 impl FleetStatus {
     /// Returns the node's XdpFilters on the interfaces where its agent reports them.
     pub fn machine(&self, name: &str) -> Option<Machine<'_>> {
+        self.machine_with(name, is_filtered)
+    }
+
+    /// Returns every layout, with each filter only on the interfaces to which it is attached. A Pass on a lower device skips no
+    /// filter of an upper one.
+    pub fn attached_machines(&self) -> Vec<Machine<'_>> {
+        let mut seen = BTreeSet::<Layout<&str>>::new();
+        let machines = self.nodes.keys().filter_map(|name| {
+            self.machine_with(name, |nic, all, verdict| is_filtered_within(nic, all, verdict, 0))
+        });
+        machines.filter(|machine| seen.insert(layout(machine))).collect()
+    }
+
+    fn machine_with(
+        &self,
+        name: &str,
+        applies: fn(&Nic, &[Nic], &PolicyVerdict) -> bool,
+    ) -> Option<Machine<'_>> {
         let (name, node) = self.nodes.get_key_value(name)?;
         let assigned = self.addresses.node_filters.get(name)?.iter();
         let (filters, verdicts): (Vec<&Filter>, Vec<&PolicyVerdict>) =
@@ -31,7 +49,7 @@ impl FleetStatus {
         let interface = |nic: &Nic| Interface {
             name: nic.name.clone(),
             is_outward: is_outward(nic),
-            filters: (0..verdicts.len()).filter(|at| is_filtered(nic, nics, verdicts[*at])).collect(),
+            filters: (0..verdicts.len()).filter(|at| applies(nic, nics, verdicts[*at])).collect(),
         };
         let interfaces =
             nics.iter().map(interface).filter(|one| one.is_outward || !one.filters.is_empty()).collect();

@@ -1,15 +1,15 @@
 //! Caches the lint warnings of each filter and recomputes only those whose inputs changed.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_crds::Kind;
 use sluice_index::{Index, Snapshot};
+use sluice_lint::machine::run_order;
 use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_set_warning, cluster_warning, lint};
 use sluice_plan::Failsafe;
-use sluice_policy::{Action, AttachMode, Filter};
+use sluice_policy::{Action, Filter};
 
 #[derive(Debug, Default)]
 pub struct LintCache {
@@ -42,9 +42,7 @@ impl LintCache {
         };
         let mut filters: Vec<&Filter> =
             snapshot.filters.iter().map(AsRef::as_ref).filter(|filter| !is_derived(filter)).collect();
-        filters.sort_by_key(|filter| {
-            (filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
-        });
+        filters.sort_by_key(|filter| run_order(filter));
         let failsafe = &snapshot.fleet.unrestricted_failsafe();
         let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
         let mut known = std::mem::take(&mut self.cached);

@@ -1,9 +1,9 @@
-//! The enforced rules that an incoming packet meets on one interface, across all filters and hooks.
+//! The enforced rules that a packet meets on one interface, across all filters and hooks.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
 
-use sluice_policy::{Action, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, Rule};
+use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, Rule};
 
 use super::{Interface, Machine, run_order};
 use crate::match_space::{CASES, Case, MatchSpace, certain, of_rule};
@@ -28,10 +28,35 @@ pub struct Step<'a> {
 }
 
 impl<'a> Chain<'a> {
+    /// Returns the chain of incoming packets.
     pub fn of(machine: &Machine<'a>, interface: &Interface) -> Chain<'a> {
         let mut filters: Vec<&Filter> = interface.filters.iter().map(|at| machine.filters[*at]).collect();
         filters.retain(|filter| filter.mode == Mode::Enforce && filter.hook != Hook::TcEgress);
         filters.sort_by_key(|filter| run_order(filter));
+        Chain::new(interface, filters)
+    }
+
+    /// Returns the chain at the hook of `last`, up to that filter in any mode. `None` if the interface lacks it.
+    pub fn up_to(last: &Filter, machine: &Machine<'a>, interface: &Interface) -> Option<Chain<'a>> {
+        let mut filters: Vec<&Filter> = interface.filters.iter().map(|at| machine.filters[*at]).collect();
+        let last = filters.remove(filters.iter().rposition(|filter| filter.object == last.object)?);
+        filters.retain(|filter| filter.mode == Mode::Enforce && filter.hook == last.hook);
+        filters.retain(|filter| run_order(filter) <= run_order(last) && last.attach != AttachMode::Offload);
+        filters.sort_by_key(|filter| run_order(filter));
+        filters.push(last);
+        Some(Chain::new(interface, filters))
+    }
+
+    pub fn is_of_last_filter(&self, step: &Step) -> bool {
+        step.position + 1 == self.filters.len()
+    }
+
+    /// Whether the step's packets escape the remaining steps of a chain at one hook.
+    pub fn spares(&self, step: &Step) -> bool {
+        step.rule.action == Action::Pass || (step.rule.action == Action::Next && self.is_of_last_filter(step))
+    }
+
+    fn new(interface: &Interface, filters: Vec<&'a Filter>) -> Chain<'a> {
         let mut steps = Vec::new();
         for (position, &filter) in filters.iter().enumerate() {
             let rules = filter.rules.iter().filter(|rule| {

@@ -1,6 +1,35 @@
 //! Derives from selectors where a policy runs, before any node has reported it.
 
-use sluice_policy::Interfaces;
+use std::collections::BTreeSet;
+
+use sluice_policy::{Filter, Interfaces, NodeSelector};
+
+use super::{Interface, Machine};
+
+/// No real interface has a name with spaces.
+const UPLINK: &str = "the default route's interface";
+
+impl<'a> Machine<'a> {
+    /// Returns a likely node of this selector, with the filters that all such nodes have.
+    pub fn assumed(nodes: &NodeSelector, all: impl Iterator<Item = &'a Filter>) -> Machine<'a> {
+        let filters = Vec::from_iter(all.filter(|filter| implies(nodes, &filter.nodes)));
+        Machine { interfaces: interfaces(&filters), filters, ..Machine::default() }
+    }
+
+    /// Returns a machine with the interfaces of `filter`. Each has those of the `others` that the selectors guarantee there.
+    pub fn around(filter: &'a Filter, others: &[&'a Filter]) -> Machine<'a> {
+        let others = others.iter().copied().filter(|other| implies(&filter.nodes, &other.nodes));
+        let (filters, own) = (Vec::from_iter(others.chain([filter])), &filter.interfaces);
+        let names = own
+            .names
+            .iter()
+            .chain(&own.patterns)
+            .map(String::as_str)
+            .chain(own.default_route.then_some(UPLINK));
+        let interfaces = names.map(|name| interface(name, false, &filters)).collect();
+        Machine { interfaces, filters, ..Machine::default() }
+    }
+}
 
 pub fn fits_pattern(pattern: &str, name: &str) -> bool {
     pattern == name || glob::Pattern::new(pattern).is_ok_and(|glob| glob.matches(name))
@@ -11,4 +40,33 @@ pub fn selects(wanted: &Interfaces, name: &str, has_default_route: bool) -> bool
     (wanted.default_route && has_default_route)
         || wanted.names.iter().any(|wanted| wanted == name)
         || wanted.patterns.iter().any(|pattern| fits_pattern(pattern, name))
+}
+
+/// Whether every node of `narrow` is a node of `wide`.
+fn implies(narrow: &NodeSelector, wide: &NodeSelector) -> bool {
+    wide.match_labels.iter().all(|(key, value)| narrow.match_labels.get(key) == Some(value))
+        && wide.requirements.iter().all(|requirement| narrow.requirements.contains(requirement))
+}
+
+/// Returns an interface for each name and pattern. If the filters name only one, it is taken to have the default route.
+fn interfaces(filters: &[&Filter]) -> Vec<Interface> {
+    let mut names: BTreeSet<&str> =
+        filters.iter().flat_map(|filter| &filter.interfaces.names).map(String::as_str).collect();
+    for pattern in filters.iter().flat_map(|filter| &filter.interfaces.patterns) {
+        if !names.iter().any(|name| fits_pattern(pattern, name)) {
+            names.insert(pattern);
+        }
+    }
+    let all = names.iter().copied().chain((names.len() != 1).then_some(UPLINK));
+    all.map(|name| interface(name, names.len() == 1, filters)).collect()
+}
+
+/// `name` is a name, a pattern or [`UPLINK`].
+fn interface(name: &str, has_default_route: bool, filters: &[&Filter]) -> Interface {
+    let is_selected = |wanted: &Interfaces| match name {
+        UPLINK => wanted.default_route || wanted.patterns.iter().any(|pattern| pattern == "*"),
+        _ => selects(wanted, name, has_default_route),
+    };
+    let filters = (0..filters.len()).filter(|at| is_selected(&filters[*at].interfaces)).collect();
+    Interface { name: name.to_owned(), is_outward: false, filters }
 }

@@ -4,17 +4,18 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde_json::{Value, json};
-use sluice_policy::{Action, Filter, Hook, Match, Mode, NodeSelector, PrefixSet, Rule};
+use sluice_lint::machine::Machine;
+use sluice_policy::{Action, Filter, Hook, Match, Mode, PrefixSet, Rule};
 use sluice_proto::v1::AddressRule;
 
 use super::listings::contains;
 use crate::fleet_status::address_facts::AddressFacts;
 
 /// With `all_rules`, includes the rules that match some packets of every address.
-pub fn of(facts: &AddressFacts, address: IpAddr, all_rules: bool) -> Vec<AddressRule> {
+pub fn of(facts: &AddressFacts, machines: &[Machine], address: IpAddr, all_rules: bool) -> Vec<AddressRule> {
     let (mut found, mut passing) = (Vec::new(), Vec::<&Filter>::new());
     for filter in &facts.filters {
-        if passing.iter().any(|earlier| covers(earlier, filter)) {
+        if !passing.is_empty() && is_skipped(filter, &passing, machines) {
             continue;
         }
         if filter.allow_established && all_rules {
@@ -40,10 +41,10 @@ pub fn of(facts: &AddressFacts, address: IpAddr, all_rules: bool) -> Vec<Address
     found
 }
 
-/// Whether `earlier` runs on every node and interface of `filter`, at the same hook.
-fn covers(earlier: &Filter, filter: &Filter) -> bool {
-    (earlier.hook, &earlier.interfaces) == (filter.hook, &filter.interfaces)
-        && (earlier.nodes == filter.nodes || earlier.nodes == NodeSelector::default())
+/// Whether one of the `passing` filters precedes `filter` wherever it runs. The selectors decide for a filter that no node reports.
+fn is_skipped(filter: &Filter, passing: &[&Filter], machines: &[Machine]) -> bool {
+    let reported = machines.iter().filter_map(|machine| machine.is_always_behind(filter, passing)).min();
+    reported.or_else(|| Machine::around(filter, passing).is_always_behind(filter, passing)) == Some(true)
 }
 
 fn describe(filter: &Filter, rule: &str, action: &str) -> AddressRule {

@@ -1,6 +1,7 @@
 //! Tests the lookup of addresses on an index that is built from YAML files.
 
 use sluice_index::{Index, Node};
+use sluice_lint::machine::{Interface, Machine};
 use sluice_source::directory::Directory;
 
 use super::*;
@@ -66,8 +67,22 @@ fn rules_are_found_in_order_until_one_decides() {
             format!("{} [{}] [{}]", rule.rule, rule.conditions.join(", "), rule.sets.join(", "))
         };
         let found: Vec<_> =
-            rules::of(&facts, address.parse().unwrap(), all_rules).into_iter().map(words).collect();
+            rules::of(&facts, &[], address.parse().unwrap(), all_rules).into_iter().map(words).collect();
         assert_eq!(found.join("; "), expected, "{address}");
+    }
+}
+
+#[test]
+fn a_pass_hides_a_later_filter_only_where_the_nodes_run_both() {
+    let facts = status().addresses;
+    for (attached, expected) in [(vec![0, 1, 2], &["friend"][..]), (vec![1], &["friend", "listed"])] {
+        let machine = Machine {
+            filters: facts.filters.iter().map(AsRef::as_ref).collect(),
+            interfaces: vec![Interface { name: "eth0".into(), is_outward: true, filters: attached }],
+            ..Machine::default()
+        };
+        let found = rules::of(&facts, &[machine], [192, 0, 2, 9].into(), false);
+        assert_eq!(Vec::from_iter(found.iter().map(|one| one.rule.as_str())), expected);
     }
 }
 
