@@ -43,6 +43,8 @@ pub struct Directory {
     seen: BTreeSet<ObjectKey>,
     /// The file that provides each object.
     owners: BTreeMap<ObjectKey, PathBuf>,
+    /// The objects of the last reading.
+    previous: BTreeMap<ObjectKey, Arc<Object>>,
     /// Offline commands have none.
     history: Option<HistoryFile>,
 }
@@ -73,6 +75,7 @@ impl Directory {
             started: false,
             seen: BTreeSet::new(),
             owners: BTreeMap::new(),
+            previous: BTreeMap::new(),
             history: None,
         }
     }
@@ -117,10 +120,11 @@ impl Directory {
             self.read_file(&file);
         }
         self.started = true;
-        let (objects, duplicates) = self.merge();
+        let (mut objects, duplicates) = self.merge();
         let mut problems: Vec<Problem> =
             self.files.values().flat_map(|state| state.problems.clone()).collect();
         problems.extend(duplicates);
+        problems.extend(self.keep_renamed(&mut objects));
         let lists = self.lists.read(&self.path, objects.values().map(AsRef::as_ref));
         problems.extend(self.lists.problems(&self.path));
         self.save_history();
@@ -143,6 +147,28 @@ impl Directory {
             listed,
             ..Desired::default()
         })
+    }
+
+    /// Keeps the objects that disappear while a new file is invalid, because that file may hold their replacements.
+    fn keep_renamed(&mut self, objects: &mut BTreeMap<ObjectKey, Arc<Object>>) -> Vec<Problem> {
+        let is_new_and_invalid =
+            |state: &FileState| !state.unread && !state.is_filled && !state.problems.is_empty();
+        let mut problems = Vec::new();
+        if let Some((file, _)) =
+            self.files.iter().find(|(file, state)| !is_fleet(file) && is_new_and_invalid(state))
+        {
+            self.previous.retain(|key, _| !objects.contains_key(key));
+            problems.extend(self.previous.keys().map(|key| Problem {
+                place: format!("the deletion of {key}"),
+                message: format!(
+                    "waits because {} may hold its replacement: correct or remove that file",
+                    file.display()
+                ),
+            }));
+            objects.append(&mut self.previous);
+        }
+        self.previous.clone_from(objects);
+        problems
     }
 
     /// Returns the objects that this process has seen disappear, unless they may have moved into an unreadable file. An empty

@@ -219,3 +219,22 @@ fn a_backup_copy_does_not_take_over() {
     fs::remove_file(place.path().join("edge.yaml")).expect("removed");
     assert_eq!(names(&restarted(place.path())), ["edge"]);
 }
+
+#[test]
+fn a_deletion_waits_while_a_new_file_is_invalid() {
+    let place = tempfile::tempdir().expect("a directory");
+    let (old, new) = (place.path().join("old.yaml"), place.path().join("new.yaml"));
+    fs::write(&old, filter("old")).expect("written");
+    let mut directory = Directory::new(place.path());
+    directory.read().expect("listed");
+    fs::remove_file(&old).expect("removed");
+    for (right, wrong) in [("rules", "rulez"), ("[]", "["), ("XdpFilter", "XdpFiltr"), (".dev", ".de")] {
+        fs::write(&new, filter("new").replace(right, wrong)).expect("written");
+        let desired = directory.read().expect("listed");
+        assert_eq!(names(&desired), ["old"], "{wrong}");
+        assert!(desired.problems.iter().any(|problem| problem.place == "the deletion of XdpFilter/old"));
+    }
+    fs::write(&new, filter("new")).expect("written");
+    let desired = directory.read().expect("listed");
+    assert_eq!((names(&desired), desired.problems.len()), (vec!["new"], 0));
+}
