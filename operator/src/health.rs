@@ -1,7 +1,8 @@
 //! Lists the fleet's problems for the metrics, the alerts, the CLI and the live page.
 //!
-//! The list is derived from the conditions and warnings of the statuses, so it cannot disagree with them.
+//! The list includes the conditions and warnings of the statuses, so it cannot disagree with them.
 
+mod closed_vips;
 mod objects;
 mod problem;
 mod services;
@@ -40,6 +41,7 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
         objects::add(&mut health, key, input, counts, &down);
     }
     services::add(&mut health, &status.source);
+    closed_vips::add(&mut health, status, status.nodes.keys().map(String::as_str));
     if !status.all_known {
         // Until the nodes and their labels are known, every selector can seem to match nothing.
         let unmatched = health.problems.iter_mut().filter(|problem| problem.reason == reason::NO_NODES);
@@ -55,6 +57,7 @@ pub fn of_node(status: &FleetStatus, name: &str, now: i64) -> Vec<Problem> {
     add_api_server(&mut health, status);
     add_node(&mut health, status, name, now);
     if let Some(node) = status.nodes.get(name).filter(|node| node.connected) {
+        closed_vips::add(&mut health, status, [name].into_iter());
         let down = unreachable_addresses(status, now);
         for (key, (input, _)) in &status.objects {
             if let Some(expected) = input.nodes.iter().find(|expected| *expected.node == *name) {

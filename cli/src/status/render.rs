@@ -77,8 +77,10 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
         }
     }
     for problem in health::causes(&found.health).filter(|problem| !health::is_of_source(problem)) {
-        // The problems of policies were printed above, with more detail.
-        if found.policies.iter().all(|policy| policy.kind != problem.kind) {
+        let is_closed_vip = problem.kind == sluice_crds::Kind::XdpLoadBalancer.name()
+            && problem.reason == sluice_lint::Reason::ShadowedByFilter.as_str();
+        // The other problems of policies were printed above, with more detail.
+        if is_closed_vip || found.policies.iter().all(|policy| policy.kind != problem.kind) {
             print_line(format_args!("\n{}", health::line(problem)))?;
         }
     }

@@ -26,6 +26,7 @@ fn each_outage_fires_an_alert_that_names_its_cause() {
     dead_services(&server, &fleet);
     a_restore_from_a_backup(&server, &fleet);
     mistyped_selectors(&server, &fleet);
+    a_filtered_service(&server, &fleet);
     a_healthy_rollout(&server, &fleet);
     a_lost_api_server(&server, &mut fleet, &proxy);
 
@@ -153,6 +154,16 @@ fn mistyped_selectors(server: &Server, fleet: &Fleet) {
     assert_the_cli_shows(fleet, "InterfaceMissing");
     patch(server, "xdpfilter/filter", json!({"interfaces": {"names": ["eth0"]}}));
     server.wait_for_condition("xdpfilter/filter", "Programmed");
+}
+
+fn a_filtered_service(server: &Server, fleet: &Fleet) {
+    let closed = json!([{"name": "web", "action": "Drop", "match": {"destinationPorts": ["80"]}}]);
+    patch(server, "xdpfilter/filter", json!({"rules": closed}));
+    let name = server.kubectl(&["get", "xlb", "-o=jsonpath={.items[0].metadata.name}"]);
+    alerts::expect(fleet, &[&format!("SluiceServiceFiltered {} ShadowedByFilter", name.trim())]);
+    assert_the_cli_shows(fleet, "rule web of filter drops all clients");
+    patch(server, "xdpfilter/filter", json!({"rules": rules("5000")}));
+    alerts::expect(fleet, &[]);
 }
 
 fn a_healthy_rollout(server: &Server, fleet: &Fleet) {

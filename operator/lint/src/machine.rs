@@ -1,6 +1,7 @@
 //! Judges all filters of a machine together. `lint`, the status, `why` and `nodes` share this evaluation.
 
 mod chain;
+mod closed;
 mod families;
 mod ports;
 mod selectors;
@@ -15,6 +16,7 @@ use sluice_policy::{Action, AttachMode, Filter, Hook};
 
 use crate::warning::{Reason, Warning};
 pub(crate) use chain::Chain;
+pub use closed::VipRules;
 pub use families::{Family, Regions};
 pub use ports::{Opening, PortContext};
 pub use selectors::{fits_pattern, selects};

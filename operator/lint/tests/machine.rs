@@ -1,9 +1,9 @@
 //! Tests the warnings and the open ports of several filters on one machine.
 
 use sluice_address_set::AddressSet;
-use sluice_lint::machine::{Interface, Machine, Opening, PortContext, Regions};
+use sluice_lint::machine::{Interface, Machine, Opening, PortContext, Regions, VipRules};
 use sluice_plan::Fleet;
-use sluice_policy::{Filter, SetDefinition};
+use sluice_policy::{Filter, SetDefinition, VipPort};
 
 const ALLOW: &str =
     "defaultAction: Drop, rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
@@ -181,5 +181,27 @@ fn the_warnings_about_needed_traffic_follow_the_chain_of_each_interface() {
         let is_incomplete = found.iter().any(|one| one.reason == sluice_lint::Reason::AllowListIncomplete);
         let drops_cluster = sluice_lint::cluster_warning(all[2], &all[..2], &Default::default()).is_some();
         assert_eq!([is_incomplete, drops_cluster], [is_warned; 2], "{patterns:?}");
+    }
+}
+
+#[test]
+fn a_vip_is_closed_only_if_no_client_can_connect() {
+    let default = Some("the default action of f0");
+    let friends = ALLOW.replace("[443]", "[80], sources: {sets: [geo]}");
+    for (spec, port, expected) in [
+        (ALLOW, 443, None),
+        (ALLOW, 80, default),
+        (&format!("allowCluster: true, allowEstablished: true, {ALLOW}"), 80, default),
+        (&format!("mode: Audit, {ALLOW}"), 80, None),
+        (&rule("Drop", "destinationPorts: [80]"), 80, Some("rule r of f0")),
+        (&rule("Drop", "destinations: {cidrs: [192.0.2.2]}"), 80, None),
+        (GEO, 80, None),
+        (&friends, 80, None),
+        (&friends.replace("Pass", "Next"), 80, None),
+    ] {
+        let (filters, port) =
+            (filters(&[spec]), VipPort { name: "web".into(), protocol: 6, port, end_port: None });
+        let found = VipRules::of(&machine(&filters, IPV4)).closing("eth0", [203, 0, 113, 10].into(), &port);
+        assert_eq!(found.as_deref(), expected, "{spec}");
     }
 }

@@ -57,6 +57,19 @@ impl FleetStatus {
         Some(Machine { name, filters, interfaces, addresses })
     }
 
+    /// Groups these nodes by their layout, and returns one machine with the names of each group.
+    pub fn machine_groups<'a>(
+        &'a self,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Vec<(Machine<'a>, Vec<&'a str>)> {
+        let mut groups = BTreeMap::<Layout<&str>, (Machine, Vec<&str>)>::new();
+        for machine in names.filter_map(|name| self.machine(name)) {
+            let name = machine.name;
+            groups.entry(layout(&machine)).or_insert((machine, Vec::new())).1.push(name);
+        }
+        groups.into_values().take(MAX_LAYOUTS).collect()
+    }
+
     /// Returns the first node of each layout.
     pub fn distinct_machines(&self) -> impl Iterator<Item = Machine<'_>> {
         let mut seen = BTreeSet::<Layout<&str>>::new();

@@ -1,11 +1,16 @@
 use std::sync::Arc;
 
-use sluice_proto::v1::{Hello, Note, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts};
+use sluice_index::{Index, Node};
+use sluice_proto::v1::{
+    Hello, InterfaceState, Nic, NodeFacts, Note, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts,
+};
+use sluice_source::directory::Directory;
 use sluice_status::{
     BackendInfo, BalancerInfo, Detail, Expected, NodeCounts, NodeRegistry, SetInfo, StatusInput, count_nodes,
 };
 
 use super::*;
+use crate::fleet_status::address_facts::AddressFacts;
 
 fn fleet(input: StatusInput, counts: NodeCounts) -> FleetStatus {
     let mut status = FleetStatus::default();
@@ -84,5 +89,52 @@ fn a_node_that_is_down_explains_only_its_own_failed_checks() {
         let (mut health, key) = (Health::default(), ObjectKey::new(Kind::XdpLoadBalancer, "web", "shop"));
         objects::add(&mut health, &key, &input, &counts, &[node].into());
         assert_eq!(summary(&health.problems), expected);
+    }
+}
+
+/// Returns a node that runs a load balancer behind a filter with this default action.
+fn shop(default_action: &str) -> FleetStatus {
+    let place = tempfile::tempdir().unwrap();
+    let write =
+        |name: &str, text: &str| std::fs::write(place.path().join(format!("{name}.yaml")), text).unwrap();
+    let balancer = "addresses: [203.0.113.10], ports: [{name: http, protocol: TCP, port: 80}], backends: {static: [{address: 192.0.2.11}]}";
+    for (kind, spec) in
+        [("XdpLoadBalancer", balancer), ("XdpFilter", &format!("defaultAction: {default_action}"))]
+    {
+        let head = format!("apiVersion: sluice.dev/v1alpha1, kind: {kind}, metadata: {{name: shop}}");
+        write(kind, &format!("{{{head}, spec: {{interfaces: {{names: [eth0]}}, {spec}}}}}"));
+    }
+    write(
+        "fleet",
+        "{adminNetworks: [home.example], addressPools: [{name: public, prefixes: [203.0.113.0/24], namespaces: [default]}]}",
+    );
+    let (mut index, mut registry) = (Index::default(), NodeRegistry::default());
+    index.set_node("a", Node::default());
+    index.update(Directory::new(place.path()).read().unwrap().into());
+    let interface = InterfaceState { name: "eth0".into(), mode: "native".into(), ..Default::default() };
+    let uids = index.state().entries.values().map(|entry| entry.uid.clone());
+    let policies = uids
+        .map(|uid| PolicyVerdict { uid, interfaces: vec![interface.clone()], ..Default::default() })
+        .collect();
+    let stage = VerdictStage::Programmed.into();
+    let plan =
+        ResourceVerdict { key: "plan".into(), hash: vec![0; 32], stage, policies, ..Default::default() };
+    let facts =
+        Some(NodeFacts { nics: vec![Nic { name: "eth0".into(), ..Nic::default() }], ..Default::default() });
+    registry.connected("a", &Hello { facts, ..Hello::default() }, 0);
+    registry.verdicts("a", &Verdicts { resources: vec![plan], ..Verdicts::default() }, 0);
+    let (mut status, snapshot) = (FleetStatus::default(), index.snapshot());
+    status.addresses = AddressFacts::of(&index, &snapshot).into();
+    (status.nodes, status.balancers, status.pools) =
+        (registry.nodes().clone(), snapshot.balancers, snapshot.pools);
+    status
+}
+
+#[test]
+fn a_load_balancer_that_a_filter_cuts_off_has_a_warning() {
+    for (default_action, expected) in [("Drop", "warning ShadowedByFilter"), ("Pass", "")] {
+        let status = shop(default_action);
+        assert_eq!(summary(&of_fleet(&status, 0).problems), expected);
+        assert_eq!(summary(&of_node(&status, "a", 0)), expected);
     }
 }

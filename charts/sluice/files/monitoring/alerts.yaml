@@ -75,6 +75,15 @@ groups:
       runbook_url: docs/operations/alerts.md#sluiceservicenotready
       description: >-
         Clients may be unable to connect. Run "kubectl sluice status" to see the details.
+  - alert: SluiceServiceFiltered
+    expr: max by (kind, namespace, name, reason) (sluice_problem{kind="XdpLoadBalancer", reason="ShadowedByFilter"})
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: 'A filter drops the clients of XdpLoadBalancer {{ $labels.namespace }}/{{ $labels.name }}'
+      runbook_url: docs/operations/alerts.md#sluiceservicefiltered
+      description: >-
+        Clients cannot connect to one of its ports. Run "kubectl sluice status" to see the rule.
   - alert: SluiceObjectNotReady
     expr: >-
       max by (kind, namespace, name, reason) (

@@ -17,7 +17,7 @@ use crate::ranges::Ranges;
 use crate::traffic_class::{TCP, UDP};
 
 /// The work grows faster than the square of the rules.
-const MAX_STEPS: usize = 1024;
+pub const MAX_STEPS: usize = 1024;
 const SYN: u8 = 0x02;
 const PORTS: PortRange = PortRange { first: 1, last: u16::MAX };
 
@@ -105,7 +105,7 @@ fn failsafe_sources(entry: &FailsafeEntry, machine: &Machine, fleet: &Fleet) -> 
     }
 }
 
-fn new_connection(protocol: u8, addresses: &[IpAddr]) -> Match {
+pub fn new_connection(protocol: u8, addresses: &[IpAddr]) -> Match {
     Match {
         destinations: Some(addresses.iter().copied().collect()),
         protocols: vec![protocol],
