@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_testkit::process::eventually;
 use tempfile::TempDir;
 
 use super::fault_proxy::FaultProxy;
@@ -33,6 +34,12 @@ fn each_outage_fires_an_alert_that_names_its_cause() {
     fleet.edges[1].agent = None;
     fleet.edges[1].netns.ip(&["link", "set", "eth0", "down"]).unwrap();
     alerts::expect(&fleet, &["SluiceNodesNotReached edge-2"]);
+
+    server.cluster.script("control-plane.sh", &["stop", "etcd"]).unwrap();
+    let is_noticed =
+        || Ok(Cli(&fleet).run("status").succeeds().contains("ApiServer: Unreachable").then_some(()));
+    eventually(Duration::from_secs(120), is_noticed).unwrap();
+    alerts::expect(&fleet, &["SluiceApiServerLost", "SluiceNodesNotReached edge-2"]);
 }
 
 fn start(server: &Server, fleet: &mut Fleet) {

@@ -35,6 +35,7 @@ mod namespaces;
 mod nodes;
 mod objects;
 mod pods;
+mod probe;
 mod reflector;
 mod services;
 
@@ -69,6 +70,7 @@ struct Stores {
     namespaces: NamespaceWatch,
     pods: PodWatch,
     cni: watch::Receiver<Option<CniSettings>>,
+    probe_failure: watch::Receiver<Option<String>>,
     /// Of each kind of policy, and of the nodes, by whose labels policies go.
     listed: Vec<Arc<Listed>>,
 }
@@ -110,6 +112,7 @@ pub fn watch_cluster(
         services,
         namespaces: NamespaceWatch::start(client.clone(), changed.clone(), asked.clone()),
         pods: PodWatch::new(client.clone(), endpoints, changed.clone()),
+        probe_failure: probe::start(client.clone(), changed.clone()),
         cni: cni::poll(client.clone(), changed.clone()),
     };
     let config_maps = ConfigMaps::new(client, changed, asked.clone());
@@ -217,7 +220,10 @@ impl StaticConfig {
 
 impl Stores {
     fn api_error(&self) -> Option<String> {
-        self.listed.iter().find_map(|kind| kind.failure.borrow().clone())
+        self.listed
+            .iter()
+            .find_map(|kind| kind.failure.borrow().clone())
+            .or_else(|| self.probe_failure.borrow().clone())
     }
 
     async fn wait_for_extras(&self) {
