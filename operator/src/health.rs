@@ -41,6 +41,7 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
         objects::add(&mut health, key, input, counts, &down);
     }
     services::add(&mut health, &status.source);
+    services::add_external_ips(&mut health, status);
     closed_vips::add(&mut health, status, status.nodes.keys().map(String::as_str));
     if !status.all_known {
         // Until the nodes and their labels are known, every selector can seem to match nothing.

@@ -1,11 +1,13 @@
-//! Finds the problems of Services in their conditions.
+//! Finds the problems of Services.
 
 use std::collections::BTreeMap;
 
+use sluice_admit::AS_EXTERNAL_IP;
 use sluice_crds::reason;
 use sluice_index::{Desired, ServiceKey};
 
 use super::problem::{Health, State, Subject};
+use crate::fleet_status::FleetStatus;
 use crate::services::{PROTECTED, READY};
 
 /// Call it after the objects were added. A problem that a Service shares with its load balancer counts for only one of them.
@@ -34,6 +36,29 @@ pub fn add(health: &mut Health, source: &Desired) {
         let service = source.objects.get(key).and_then(|object| ServiceKey::named_by(object.balancer()?));
         if service.is_some_and(|service| unready.get(&service) == Some(&problem.reason.as_str())) {
             problem.state = State::Secondary;
+        }
+    }
+}
+
+/// Warns about a pool's address in the `externalIPs` of a Service that is no load balancer, and so has no condition.
+pub fn add_external_ips(health: &mut Health, status: &FleetStatus) {
+    let Desired { services: Some(owners), service_objects: Some(known), nodes, .. } = &*status.source else {
+        return;
+    };
+    for (address, owner) in owners {
+        let path = owner
+            .strip_suffix(AS_EXTERNAL_IP)
+            .and_then(|owner| owner.strip_prefix("Service ")?.split_once('/'));
+        if let Some(key) = path.map(|(namespace, name)| ServiceKey::new(namespace, name))
+            && !known.contains_key(&key)
+            && status.pools.iter().any(|pool| pool.holds(*address))
+            && !status.balancers.iter().any(|balancer| balancer.addresses.contains(address))
+            && !nodes.iter().flatten().any(|(_, node)| node.addresses.contains(address))
+        {
+            let message = format!(
+                "spec.externalIPs: {address} is in an address pool, but is not served: set the Service's type to LoadBalancer"
+            );
+            health.add(&Subject::Service(key), State::Warning, reason::NOT_ANNOUNCED, &message);
         }
     }
 }

@@ -138,3 +138,17 @@ fn a_load_balancer_that_a_filter_cuts_off_has_a_warning() {
         assert_eq!(summary(&of_node(&status, "a", 0)), expected);
     }
 }
+
+#[test]
+fn an_unserved_pool_address_in_external_ips_has_a_warning() {
+    for (address, expected) in
+        [("203.0.113.11", "warning NotAnnounced"), ("203.0.113.10", ""), ("192.0.2.7", "")]
+    {
+        let mut status = shop("Pass");
+        let source = Arc::make_mut(&mut status.source);
+        source.services =
+            Some([(address.parse().unwrap(), "Service web/db (spec.externalIPs)".to_owned())].into());
+        source.service_objects = Some(Default::default());
+        assert_eq!(summary(&of_fleet(&status, 0).problems), expected, "{address}");
+    }
+}
