@@ -23,6 +23,7 @@ pub use problem::{Health, Problem, State, Subject};
 pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
     let mut health = Health::default();
     add_api_server(&mut health, status);
+    add_admin_hosts(&mut health, status);
     // A node that is ahead has its own entry.
     let of_nodes = BTreeSet::from_iter(status.ahead.iter().map(lost));
     for problem in status.problems.iter().filter(|problem| !of_nodes.contains(problem)) {
@@ -86,6 +87,22 @@ fn add_api_server(health: &mut Health, status: &FleetStatus) {
             "the operator cannot read the API server, so it misses edits and changes of pods: {error}"
         );
         health.add(&Subject::ApiServer, State::Failed, reason::UNREACHABLE, &message);
+    }
+}
+
+/// A name without any address is among the source's problems.
+fn add_admin_hosts(health: &mut Health, status: &FleetStatus) {
+    for name in status.addresses.fleet.admin_hosts() {
+        let resolved = status.hosts.get(name).filter(|state| !state.addresses.is_empty());
+        if let Some(error) = resolved.and_then(|state| state.error.as_ref()) {
+            let subject = Subject::Source(format!("{name} of adminNetworks"));
+            health.add(
+                &subject,
+                State::Warning,
+                reason::LAST_GOOD,
+                &format!("using its last addresses: {error}"),
+            );
+        }
     }
 }
 

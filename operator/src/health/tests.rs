@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use sluice_index::{Index, Node};
+use sluice_index::{HostState, Index, Node};
 use sluice_proto::v1::{
     Hello, InterfaceState, Nic, NodeFacts, Note, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts,
 };
@@ -150,5 +150,14 @@ fn an_unserved_pool_address_in_external_ips_has_a_warning() {
             Some([(address.parse().unwrap(), "Service web/db (spec.externalIPs)".to_owned())].into());
         source.service_objects = Some(Default::default());
         assert_eq!(summary(&of_fleet(&status, 0).problems), expected, "{address}");
+    }
+}
+
+#[test]
+fn an_administrators_name_that_stops_resolving_has_a_warning() {
+    for (error, expected) in [(None, ""), (Some("timed out".to_owned()), "warning LastGood")] {
+        let (mut status, addresses) = (shop("Pass"), [IpAddr::from([192, 0, 2, 7])].into());
+        status.hosts.insert("home.example".into(), HostState { addresses, resolved_at: Some(0), error });
+        assert_eq!(summary(&of_fleet(&status, 0).problems), expected);
     }
 }

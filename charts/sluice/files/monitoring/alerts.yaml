@@ -124,11 +124,11 @@ groups:
       description: >-
         Its last valid version stays active, if there is one. Run "kubectl sluice status" to see the details.
   - alert: SluiceListOutdated
-    expr: max by (kind, namespace, name, reason) (sluice_problem{kind="XdpAddressSet", reason="LastGood"})
+    expr: max by (kind, namespace, name, reason) (sluice_problem{kind=~"XdpAddressSet|Source", reason="LastGood"})
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: 'XdpAddressSet {{ $labels.name }} cannot read one of its lists'
+      summary: '{{ $labels.kind }} {{ $labels.name }} cannot refresh its addresses'
       runbook_url: docs/operations/alerts.md#sluicelistoutdated
       description: >-
         Nodes keep the last valid version of the list. Run "kubectl sluice status" to see the details.
