@@ -205,3 +205,9 @@ fn a_vip_is_closed_only_if_no_client_can_connect() {
         assert_eq!(found.as_deref(), expected, "{spec}");
     }
 }
+
+#[test]
+fn a_ban_is_not_blamed_for_a_pass_that_an_earlier_filter_repeats() {
+    let friends = rule("Pass", "destinationPorts: [443], sources: {sets: [friends]}");
+    assert_warning(&machine(&filters(&[GEO, ALLOW, &friends]), IPV4), "");
+}

@@ -68,6 +68,10 @@ impl<'c, 'a> Overlap<'c, 'a> {
                 _ => deciding.push((&other.rule, other.at_least())),
             }
         }
+        // A ban is not the reason why a Pass is idle, if an earlier filter passes the other sources.
+        if step.rule.action == Action::Pass && deciding.iter().any(|(rule, _)| rule.action == Action::Pass) {
+            opponents.retain(|other| !other.names_sources());
+        }
         Some(Overlap { opponents, is_total: shadowing(step.at_most(), &deciding).is_some() })
     }
 
