@@ -68,6 +68,10 @@ fn a_rule_that_another_filter_defeats_is_reported() {
         ([ALLOW, &with("priority: 5, attach: {hook: TcIngress}", &mail)], "move the rule into f0"),
         (["defaultAction: Pass", ALLOW], "defaultAction has no effect"),
         ([&with("allowEstablished: true", GEO), &limit], "allowEstablished of f0"),
+        (
+            [&with("priority: 5", &rule("Pass", "sources: {cidrs: ['::/0']}")), ALLOW],
+            "defaultAction misses some packets",
+        ),
         ([GEO, ALLOW], ""),
         ([&mail, ALLOW], ""),
         ([ALLOW, &with("priority: 5", GEO)], ""),

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 
 use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, Rule};
 
-use super::{Interface, Machine, run_order};
+use super::{Family, Interface, Machine, run_order};
 use crate::match_space::{CASES, Case, MatchSpace, certain, of_rule};
 use crate::warning::{Reason, Warning};
 
@@ -94,6 +94,14 @@ impl<'a> Step<'a> {
 
     pub fn decides_everything(&self) -> bool {
         matches!(self.rule.action, Action::Pass | Action::Drop) && self.rule.matches == Match::default()
+    }
+
+    /// Whether it matches every packet of an IP family.
+    pub fn takes_a_family(&self) -> bool {
+        let all = at_most(&Match::default());
+        Family::ALL.iter().any(|family| {
+            family.part(self.at_least()).zip(family.part(&all)).is_some_and(|(own, all)| own.covers(all))
+        })
     }
 
     /// Whether it applies only to listed senders.

@@ -81,7 +81,9 @@ impl<'c, 'a> Overlap<'c, 'a> {
         let is_mistake = |other: &&&Step| {
             other.rule.action == Action::Pass
                 && !other.names_sources()
-                && (step.rule.matches.sources.is_some() || other.filter.priority == step.filter.priority)
+                && (step.rule.matches.sources.is_some()
+                    || step.decides_everything()
+                    || other.filter.priority == step.filter.priority)
         };
         let other =
             self.opponents.iter().find(is_mistake).or(self.opponents.last().filter(|_| self.is_total))?;
@@ -105,7 +107,7 @@ fn opposes(earlier: &Step, step: &Step) -> bool {
     }
     earlier.rule.action == Action::Pass
         && earlier.filter.hook == step.filter.hook
-        && (!step.decides_everything() || earlier.decides_everything())
+        && (!step.decides_everything() || earlier.takes_a_family())
 }
 
 /// Describes a rate limit that an earlier filter's `allowEstablished` lifts for every client that has been answered.
