@@ -137,6 +137,10 @@ fn open_ports_name_their_sources() {
             &[&friend, ALLOW],
             "[(22, 22)] anywhere; [(443, 443)] anywhere except (set geo except 198.18.0.7/32)",
         ),
+        (
+            &[GEO, &ALLOW.replace("[443]", "[443], sources: {cidrs: [10.0.0.0/8, 198.18.0.0/15]}")],
+            "[(22, 22)] anywhere; [(443, 443)] (10.0.0.0/8, 198.18.0.0/15) except set geo",
+        ),
         (&[&private, ALLOW], "[(22, 22)] anywhere; [(443, 443)] 10.0.0.0/8"),
         (&[&by_source_port], "[(22, 22)] anywhere; [(443, 443)] anywhere?"),
     ] {

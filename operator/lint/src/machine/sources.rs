@@ -100,6 +100,7 @@ impl Sources {
         if surplus.is_empty() {
             return Some(names);
         }
+        let names = if names.contains(", ") { format!("({names})") } else { names };
         let used = [used, &chosen, &[&Group::Anywhere]].concat();
         Some(
             match depth
