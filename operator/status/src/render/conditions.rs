@@ -79,6 +79,7 @@ impl<'a> Conditions<'a> {
     pub fn of_policy(mut self, input: &StatusInput, state: &NodeCounts) -> Vec<Condition> {
         if let Some((why, message)) = &input.rejection {
             let held = match input.active_generation {
+                Some(0) => "the rules of the filter that it replaces stay active".to_owned(),
                 Some(generation) => format!("generation {generation} stays active"),
                 None if claim_refused(why) => {
                     "no node runs this load balancer, because it cannot use its addresses".to_owned()
@@ -412,6 +413,7 @@ mod tests {
         };
         let stays = "generation 3 stays active";
         assert_eq!(said(Some(3)), [format!("203.0.113.7: belongs to…; {stays}"), stays.to_owned()]);
+        assert!(said(Some(0))[1].contains("the filter that it replaces"));
         assert!(said(None)[1].contains("no node runs this load balancer"));
     }
 
