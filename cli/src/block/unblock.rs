@@ -87,9 +87,13 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Ignores the default action of an allow-list, which treats the address like any other.
+/// Ignores exemptions, and the default action of an allow-list, which treats the address like any other.
 fn has_other_rule(report: &AddressReport) -> bool {
-    Verdict::of(report) != Verdict::NotBlocked && report.rules.iter().any(|rule| rule.rule != "_default")
+    Verdict::of(report) != Verdict::NotBlocked
+        && report
+            .rules
+            .iter()
+            .any(|rule| rule.rule != "_default" && !matches!(rule.action.as_str(), "Pass" | "Next"))
 }
 
 /// The blocks that still affect some of the unblocked addresses.
@@ -122,4 +126,25 @@ fn active_prefixes(bans: &[Ban], now: Timestamp) -> Vec<IpNet> {
     let prefixes: BTreeSet<IpNet> =
         bans.iter().filter(|ban| !ban.has_expired(now)).map(|ban| ban.prefix).collect();
     prefixes.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_proto::v1::AddressRule;
+
+    use super::*;
+
+    #[test]
+    fn an_exemption_is_no_other_block() {
+        let rule = |name: &str, action: &str| AddressRule {
+            rule: name.into(),
+            action: action.into(),
+            programmed: 1,
+            ..AddressRule::default()
+        };
+        for (action, expected) in [("Next", false), ("Drop", true)] {
+            let rules = vec![rule("listed", action), rule("_default", "Drop")];
+            assert_eq!(has_other_rule(&AddressReport { rules, ..AddressReport::default() }), expected);
+        }
+    }
 }
