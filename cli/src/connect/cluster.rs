@@ -125,9 +125,10 @@ async fn dialer(connection: &Connection) -> anyhow::Result<(Dialer, Vec<String>)
     let client = server.client.clone();
     let namespace = &connection.namespace;
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
-    let map = maps.get(CA_CONFIG_MAP).await;
+    let map = maps.get_opt(CA_CONFIG_MAP).await;
     let map = map
         .with_context(|| format!("the operator's CA (ConfigMap {CA_CONFIG_MAP} in namespace {namespace})"))?;
+    let map = map.with_context(|| format!("namespace {namespace} has no ConfigMap {CA_CONFIG_MAP}: install Sluice, or name its namespace with --namespace"))?;
     let ca = map.data.and_then(|data| data.get("ca.crt").cloned());
     let ca =
         ca.with_context(|| format!("ConfigMap {CA_CONFIG_MAP} has no ca.crt: install the chart again"))?;
