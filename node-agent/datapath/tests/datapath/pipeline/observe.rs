@@ -52,7 +52,7 @@ impl Observed {
 
 impl Node {
     pub fn load(&self, without_fast_path: bool) -> Loaded {
-        self.load_with(without_fast_path, self.capture().as_ref())
+        self.load_with(without_fast_path, self.capture().as_ref(), false)
     }
 
     /// Asserts that the fast path changes nothing.
@@ -70,16 +70,20 @@ impl Node {
         capture.inspect(|capture| capture.run_for(Duration::from_secs(60)).unwrap())
     }
 
-    fn load_with(&self, without_fast_path: bool, capture: Option<&Capture>) -> Loaded {
+    fn load_with(&self, without_fast_path: bool, capture: Option<&Capture>, has_test_clock: bool) -> Loaded {
         let (samples, capture) = (self.samples || !self.sent.is_empty(), capture.map(Capture::parts));
         let spec = LoadSpec {
             without_fast_path,
             samples,
             capture,
+            has_test_clock,
             has_later_program: self.has_later_program,
             ..LoadSpec::everything(&self.plan)
         };
         let loaded = load(&self.plan, &spec).unwrap_or_else(|error| panic!("{error}"));
+        if has_test_clock {
+            loaded.set_clock(Duration::from_secs(1_000)).unwrap();
+        }
         loaded.set_surroundings(&self.plan, &self.addresses).unwrap();
         loaded.put_sets(&self.plan, &self.sets).unwrap();
         if !self.sent.is_empty() {
@@ -91,7 +95,8 @@ impl Node {
     fn observe(&self, without_fast_path: bool, frames: &[Vec<u8>], ingress: u32) -> Observed {
         use {Counted::*, Stat::*};
         let capture = self.capture();
-        let loaded = self.load_with(without_fast_path, capture.as_ref());
+        // A challenge's cookie changes every minute, so two observations need the same time.
+        let loaded = self.load_with(without_fast_path, capture.as_ref(), true);
         let mut sampler = Sampler::start(&loaded, self.samples.into(), self.watches_drops).unwrap();
         let run = |frame: &Vec<u8>| {
             let (verdict, sent) = loaded.run_live(frame, ingress).unwrap();
