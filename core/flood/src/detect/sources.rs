@@ -23,7 +23,7 @@ const SCATTERED_NETWORKS: usize = 32;
 const ONE_TTL_SHARE: f64 = 0.9;
 const ODD_TTL_SHARE: f64 = 0.25;
 
-/// The sources in the samples from which a flood was detected. Stored mitigation records contain it.
+/// The sources in the recent samples of a flood. Stored mitigation records contain it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Sources {
