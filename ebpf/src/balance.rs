@@ -23,8 +23,8 @@ use sluice_abi::{
 use crate::constants::enabled;
 use crate::count::{count, count_stat};
 use crate::image::Image;
-use crate::maps::SCRATCH;
 use crate::packet::{Packet, SPECIAL};
+use crate::scratch;
 use crate::tunnel::encapsulate::encapsulate;
 use crate::tunnel::headers::words;
 use choice::Choice;
@@ -100,7 +100,7 @@ fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Optio
         return None;
     }
     let entropy = Flow::of(packet).ring_hash(service) as u32;
-    let verdict = encapsulate(context, packet, &SCRATCH.get(0)?.sender, entropy, signal::RETURNED);
+    let verdict = encapsulate(context, packet, scratch::tunnel_sender()?, entropy, signal::RETURNED);
     let (verdict, counted) =
         if verdict == XDP_TX { (XDP_TX, Counted::Next) } else { (XDP_DROP, Counted::Drop) };
     count(packet, service.slot as u32, counted);
@@ -141,8 +141,8 @@ fn among_draining(
 
 #[inline(always)]
 fn is_sender(target: &Target) -> bool {
-    SCRATCH.get(0).is_some_and(|scratch| {
-        let (sender, backend) = (words(&scratch.sender.address), words(&target.address));
+    scratch::tunnel_sender().is_some_and(|sender| {
+        let (sender, backend) = (words(&sender.address), words(&target.address));
         sender[0] == backend[0] && sender[1] == backend[1]
     })
 }

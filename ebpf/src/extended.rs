@@ -15,10 +15,11 @@ use sluice_abi::{Row, WORDS, dimension::*, features};
 use crate::classify::used;
 use crate::constants::{uses_any, words};
 use crate::frame::{Context, Frame};
-use crate::maps::{DETAILS, DIRECT, ROWS};
+use crate::maps::{DIRECT, ROWS};
 use crate::packet::{Packet, connection};
+use crate::scratch;
 
-/// Stores the resulting row in `DETAILS`.
+/// Stores the resulting row in the scratch map.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn look_up(context: *mut Context, packet: *mut Packet) -> u32 {
@@ -44,7 +45,7 @@ impl Details {
     /// Returns the row with all bits set.
     #[inline(always)]
     fn all() -> Option<Details> {
-        let details = Details(DETAILS.get_ptr_mut(0)?);
+        let details = Details(scratch::details()?);
         details.each(|_, _| u64::MAX);
         Some(details)
     }

@@ -74,6 +74,8 @@ mod redirect;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod retry;
 #[cfg(target_arch = "bpf")]
+mod scratch;
+#[cfg(target_arch = "bpf")]
 mod sets;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod source_bucket;

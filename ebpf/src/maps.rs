@@ -15,9 +15,7 @@ use sluice_abi::{
     reply, table,
 };
 
-use crate::balancer_scratch::Scratch;
 use crate::table::Table;
-use crate::tree_scratch::Found;
 
 const SHARED_COUNTERS: usize = STAGED_OFFSET as usize;
 const SHARED_STATS: usize = 2 * STATS as usize;
@@ -67,9 +65,6 @@ tables! {
 
 #[btf_map]
 pub static PATTERNS: Array<Pattern, 1> = Array::new();
-/// Scratch rows for the current packet: the AND of the extended fields, and the OR of one address's sets.
-#[btf_map]
-pub static DETAILS: PerCpuArray<Row, 2> = PerCpuArray::new();
 
 /// The blocks of one family of an address set. The loader sets the real size and flags.
 pub type SetBlocks = Array<[u64; SET_BLOCK / size_of::<u64>()], 1>;
@@ -81,9 +76,6 @@ pub static SETS: ArrayOfMaps<SetBlocks, { 2 * SET_PLACES as usize }> = ArrayOfMa
 pub static SET_FRONTS: ArrayOfMaps<Array<u64, 1>, { 2 * SET_PLACES as usize }> = ArrayOfMaps::new();
 #[btf_map]
 pub static LARGE_FRONTS: ArrayOfMaps<Array<u64, 1>, { 2 * SET_PLACES as usize }> = ArrayOfMaps::new();
-
-#[btf_map]
-pub static FOUND: PerCpuArray<Found, 1> = PerCpuArray::new();
 
 #[btf_map]
 pub static LIMITS: Array<Limit, 1> = Array::new();
@@ -177,8 +169,6 @@ pub static BUCKETS: Array<Bucket, SHARED_BUCKETS> = Array::new();
 pub type ImageMap = Array<u64, 1>;
 #[btf_map]
 pub static IMAGE: ArrayOfMaps<ImageMap, 1> = ArrayOfMaps::new();
-#[btf_map]
-pub static SCRATCH: PerCpuArray<Scratch, 1> = PerCpuArray::new();
 /// Fingerprints of the connections that began while their ring slot was draining.
 #[btf_map]
 pub static CONNECTIONS: LruHashMap<u64, u8, { MAX_CONNECTIONS as usize }> = LruHashMap::new();

@@ -17,8 +17,9 @@ use crate::constants::{enabled, limit_seed};
 use crate::established::Connection;
 use crate::frame::{Access, Frame};
 use crate::hash::mix;
-use crate::maps::{CONNECTIONS, HANDSHAKES, SCRATCH};
+use crate::maps::{CONNECTIONS, HANDSHAKES};
 use crate::packet::{Packet, SPECIAL};
+use crate::scratch;
 use crate::tunnel::headers::words;
 
 /// The `backend` of [`has_connection`] for this node.
@@ -225,7 +226,7 @@ fn has_socket(context: *mut xdp_md, packet: &Packet) -> bool {
 fn has_syn_cookie(context: *mut xdp_md, packet: &Packet, listener: *mut bpf_sock) -> bool {
     const IP: u32 = 40;
     const TCP: u32 = 20;
-    let Some(scratch) = SCRATCH.get_ptr_mut(0) else { return false };
+    let Some(scratch) = scratch::balancer() else { return false };
     // SAFETY: the element is this CPU's own, and its words have room for both headers.
     unsafe {
         let (frame, ip) = (Frame::new(context), (&raw mut (*scratch).words).cast::<u8>());

@@ -15,8 +15,8 @@ use crate::constants::{enabled, limit_seed};
 use crate::frame::{Access, Frame};
 use crate::hash::mix;
 use crate::image::Image;
-use crate::maps::SCRATCH;
 use crate::packet::{Packet, SPECIAL, protocol};
+use crate::scratch;
 use crate::tunnel::headers::{ETHERNET, checksum, swapped};
 
 /// Limits on each CPU, in packets per second and as a burst. The first applies to each bucket of clients.
@@ -45,7 +45,7 @@ pub extern "C" fn handle_oversize(
         return XDP_DROP;
     };
     // Older kernels verify this function whether it is called or not.
-    let Some(scratch) = SCRATCH.get_ptr_mut(0).filter(|_| enabled(Feature::Balancer)) else {
+    let Some(scratch) = scratch::balancer().filter(|_| enabled(Feature::Balancer)) else {
         return XDP_DROP;
     };
     // SAFETY: the element is this CPU's own while the program runs.

@@ -7,10 +7,10 @@ use sluice_abi::{ABSENT, Row, dimension::*, features, kind};
 use super::search::{search_v4, search32, search128};
 use crate::constants::{dimension as constants, mask, uses_any};
 use crate::maps::{
-    DESTINATION_TRIE, DETAILS, DIRECT, DPORT, DST4, DST6, ICMP as ICMP_BOUNDS, ROWS, SOURCE_TRIE, SPORT,
-    SRC4, SRC6,
+    DESTINATION_TRIE, DIRECT, DPORT, DST4, DST6, ICMP as ICMP_BOUNDS, ROWS, SOURCE_TRIE, SPORT, SRC4, SRC6,
 };
 use crate::packet::{Packet, SPECIAL};
+use crate::scratch;
 
 /// Calls `add` with the slot in [`Rows`] and the row of each dimension that the plan uses. Returns `None` if a map is missing.
 #[inline(always)]
@@ -81,7 +81,7 @@ pub fn each(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<(
         );
     }
     if uses_any(features::DETAILS) {
-        add(DETAILS_SLOT, DETAILS.get_ptr(0)?);
+        add(DETAILS_SLOT, scratch::details()?.cast_const());
     }
     Some(())
 }

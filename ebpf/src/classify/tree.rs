@@ -16,8 +16,9 @@ use super::{DROP, NO_ENTRY, PASS, checks, decide, decision, first, lowest, non_t
 use crate::constants::{enabled, mask, root, wide_words, words};
 use crate::count::count;
 use crate::frame::Context;
-use crate::maps::{BITS, FOUND, RANKS};
+use crate::maps::{BITS, RANKS};
 use crate::packet::Packet;
+use crate::scratch;
 use crate::tree_scratch::{Found, Matched};
 use descend::descend;
 use records::{first_v4, first_v6};
@@ -31,7 +32,7 @@ pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet
     if !enabled(Feature::Large) {
         return nothing();
     }
-    let Some(found) = FOUND.get_ptr_mut(0) else { return nothing() };
+    let Some(found) = scratch::found() else { return nothing() };
     // SAFETY: the element is this CPU's own while the program runs.
     let found = unsafe { &mut *found };
     found.leaves = [leaf::EMPTY; TREES];

@@ -6,8 +6,9 @@ use sluice_abi::{Row, dimension::*};
 use super::Details;
 use crate::classify::{lowest, used};
 use crate::constants::dimension;
-use crate::maps::{DETAILS, DIRECT, ROWS};
+use crate::maps::{DIRECT, ROWS};
 use crate::packet::Packet;
+use crate::scratch;
 
 #[inline(always)]
 pub fn fill(row: &Details, packet: &Packet) -> Option<()> {
@@ -25,7 +26,7 @@ fn side<const DIMENSION: usize>(row: &Details, sets: u32, first: u32) -> Option<
         row.and(constants.special);
         return Some(());
     }
-    let any = Details(DETAILS.get_ptr_mut(1)?);
+    let any = Details(scratch::details_of_sets()?);
     let none: *const Row = ROWS.get(constants.special);
     // SAFETY: the word is within the row.
     any.each(|word, _| unsafe { *none.cast::<u64>().add(word) });

@@ -9,8 +9,8 @@ use crate::constants::enabled;
 use crate::count::count_stat;
 use crate::frame::{Access, Frame, OFFSET_MASK};
 use crate::image::Image;
-use crate::maps::SCRATCH;
 use crate::packet::{Packet, UNSIGNALLED, address, mapped, poses_as_v4, protocol};
+use crate::scratch;
 
 /// The ECN field (RFC 3168). All bits set mean "congestion experienced".
 const ECN: u32 = 3;
@@ -104,7 +104,7 @@ fn is_trusted(packet: &Packet, vip: [u64; 2], signal: u32) -> Option<bool> {
 #[inline(always)]
 fn remember_sender(frame: Frame, packet: &Packet) -> Option<()> {
     // SAFETY: the element is this CPU's own while the program runs.
-    let sender: &mut Target = unsafe { &mut (*SCRATCH.get_ptr_mut(0)?).sender };
+    let sender: &mut Target = unsafe { &mut (*scratch::balancer()?).sender };
     let family = if packet.is_v6() { target::IPV6 } else { 0 };
     sender.flags = family | if packet.protocol == protocol::UDP { target::GUE } else { 0 };
     sender.address = address(packet.source);

@@ -12,8 +12,9 @@ use super::vip_reply::reply_from_vip;
 use crate::constants::enabled;
 use crate::frame::{Access, Frame, OFFSET_MASK};
 use crate::image::Image;
-use crate::maps::{PROBES, SCRATCH};
+use crate::maps::PROBES;
 use crate::packet::{Packet, protocol};
+use crate::scratch;
 
 /// The result of [`handle_probe`] for other packets.
 pub const NO_PROBE: u32 = XDP_ABORTED;
@@ -53,7 +54,7 @@ pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u
 /// Returns a ping to its sender, with the state of this node's Service proxies.
 #[inline(always)]
 fn answer(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
-    let sender = &SCRATCH.get(0).filter(|_| packet.malformed == 0)?.sender;
+    let sender = scratch::tunnel_sender().filter(|_| packet.malformed == 0)?;
     if packet.protocol == protocol::TCP {
         let proxies = proxy::encode(Image::current()?.header().proxies as u16);
         let offset = (packet.transport as usize + ACKNOWLEDGMENT) & OFFSET_MASK;

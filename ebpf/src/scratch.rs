@@ -1,0 +1,86 @@
+//! The program's memory on each CPU. All stages share one map, because a program can use only 64.
+
+use aya_ebpf::btf_maps::PerCpuArray;
+use aya_ebpf::macros::btf_map;
+use sluice_abi::Row;
+
+use crate::balancer_scratch;
+use crate::tree_scratch::Found;
+
+pub const QUEUED_ATTEMPTS: usize = 128;
+
+#[btf_map]
+static SCRATCH: PerCpuArray<Scratch, 1> = PerCpuArray::new();
+
+#[repr(C)]
+pub struct Scratch {
+    /// Rows of the current packet: the AND of the extended fields, and the OR of one address's sets.
+    pub details: [Row; 2],
+    pub found: Found,
+    pub balancer: balancer_scratch::Scratch,
+    pub sampled: Pace,
+    pub queue: Queue,
+}
+
+/// The attempts that wait for the attempt log.
+#[repr(C)]
+pub struct Queue {
+    pub dropped: Pace,
+    /// The CPU uses the queue until this time.
+    pub until: u64,
+    pub length: u64,
+    /// The hash and the service of each.
+    pub attempts: [[u64; 2]; QUEUED_ATTEMPTS],
+}
+
+/// Measures a CPU's rate of events, and reads the clock only once for many of them.
+#[repr(C)]
+pub struct Pace {
+    count: u64,
+    since: u64,
+}
+
+impl Pace {
+    /// Counts an event. Returns true if it ends a group of `GROUP` that came faster than `PER_SECOND`.
+    #[inline(always)]
+    pub fn exceeds<const GROUP: u64, const PER_SECOND: u64>(&mut self) -> bool {
+        let position = self.count % GROUP;
+        self.count += 1;
+        if position == 0 {
+            self.since = crate::clock::jiffies_ns();
+        }
+        position == GROUP - 1 && crate::clock::jiffies_ns() - self.since < GROUP * 1_000_000_000 / PER_SECOND
+    }
+}
+
+/// Returns this CPU's element, which no other code uses while the program runs.
+#[inline(always)]
+fn all() -> Option<*mut Scratch> {
+    SCRATCH.get_ptr_mut(0)
+}
+
+macro_rules! parts {
+    ($($name:ident: $part:ty = $field:ident $([$index:literal])?;)*) => { $(
+        #[inline(always)]
+        pub fn $name() -> Option<*mut $part> {
+            // SAFETY: a field of the element.
+            all().map(|all| unsafe { &raw mut (*all).$field$([$index])? })
+        }
+    )* };
+}
+
+parts! {
+    details: Row = details[0];
+    details_of_sets: Row = details[1];
+    found: Found = found;
+    balancer: balancer_scratch::Scratch = balancer;
+    sampled: Pace = sampled;
+    queue: Queue = queue;
+}
+
+/// Returns the way back to the sender of the current tunnel packet.
+#[inline(always)]
+pub fn tunnel_sender() -> Option<&'static sluice_abi::Target> {
+    // SAFETY: a field of the element, which only decapsulation writes.
+    balancer().map(|balancer| unsafe { &(*balancer).sender })
+}
