@@ -22,7 +22,7 @@ use crate::packet::connection::GETS_CHALLENGE;
 use crate::packet::{Packet, SPECIAL};
 use crate::proofs;
 use crate::retry::Attempt;
-use crate::source_bucket::SourceBucket;
+use crate::source_bucket::{SECOND, SourceBucket};
 use segment::{ACK, RST, SYN, Segment, period};
 
 /// Counts a packet that a Challenge entry has chosen. Returns 1 if it must be dropped.
@@ -117,6 +117,12 @@ pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) 
     }
     trust.store(true);
     note_dns_client(packet);
+    // The network has wanted its truncated answer and its challenge, so many resolvers there do not use up its budget.
+    if packet.destination_port == truncation::DNS_PORT
+        && let Some(bucket) = Segment::of(packet).reply_bucket()
+    {
+        bucket.refund(2 * SECOND / REPLIES_PER_NETWORK);
+    }
     1
 }
 

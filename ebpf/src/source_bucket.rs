@@ -57,6 +57,11 @@ impl SourceBucket {
     }
 
     #[inline(always)]
+    pub fn refund(self, cost: u64) {
+        self.store(self.full_at.saturating_sub(cost));
+    }
+
+    #[inline(always)]
     fn store(&self, full_at: u64) {
         // SAFETY: an aligned word of the map.
         unsafe { self.word.write_volatile(full_at) };
