@@ -22,6 +22,19 @@ pub fn computed(number: u64) -> u64 {
     number
 }
 
+/// Makes the verifier forget a byte's range, so that it walks the following code once for all ranges. It does not track a value at
+/// an odd address of the stack.
+#[inline(always)]
+pub fn untracked(byte: u8) -> u8 {
+    let mut place = 0u16;
+    let odd = computed((&raw mut place) as u64) as *mut u8;
+    // SAFETY: the second byte of the local.
+    unsafe {
+        odd.add(1).write_volatile(byte);
+        odd.add(1).read_volatile()
+    }
+}
+
 /// Reads memory so that its cache miss overlaps with the next instructions. BPF has no prefetch instruction, and the loader removes a
 /// load whose value is unused.
 ///

@@ -45,7 +45,7 @@ impl Flow {
 
     /// Returns the flow of a packet whose source is the remote end.
     #[inline(always)]
-    fn incoming(packet: &Packet) -> Flow {
+    pub fn incoming(packet: &Packet) -> Flow {
         let ports = [packet.source_port as u16, packet.destination_port as u16];
         Flow::of_parsed(
             packet.family,

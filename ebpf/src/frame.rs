@@ -10,6 +10,7 @@ mod hook;
 use core::mem::MaybeUninit;
 use core::ptr::read_volatile;
 
+use crate::barrier::computed;
 #[cfg(feature = "tc")]
 pub use hook::pull;
 pub use hook::{Context, interface};
@@ -39,6 +40,8 @@ pub enum Access {
     FirstBuffer,
     /// By a helper call, which works for any buffer.
     Helper,
+    /// Directly, with offsets from an address in the first buffer. The bytes below the offset `checked` need no bounds check.
+    From { start: *mut u8, checked: usize },
 }
 
 impl Frame {
@@ -108,7 +111,7 @@ impl Frame {
             // SAFETY: the header lies within the first buffer.
             return Some(unsafe { header.read_unaligned() });
         }
-        if self.access == Access::FirstBuffer {
+        if !matches!(self.access, Access::Either | Access::Helper) {
             return None;
         }
         let mut value = MaybeUninit::<Aligned<T>>::uninit();
@@ -119,7 +122,24 @@ impl Frame {
 
     #[inline(always)]
     fn direct<T>(self, offset: usize) -> Option<*mut T> {
-        if self.access == Access::Helper { None } else { self.header(offset) }
+        match self.access {
+            Access::Helper => None,
+            Access::From { start, checked } if offset + size_of::<T>() <= checked => {
+                Some(start.wrapping_add(offset).cast())
+            }
+            Access::From { start, .. } => self.header_from(start, offset),
+            _ => self.header(offset),
+        }
+    }
+
+    /// Like [`Frame::header`], with an offset from an address in the first buffer.
+    #[inline(always)]
+    pub fn header_from<T>(self, start: *mut u8, offset: usize) -> Option<*mut T> {
+        // The compiler could otherwise split off a negative constant, which Linux 6.1 rejects.
+        let header = computed(start.wrapping_add(computed(offset as u64) as usize) as u64) as usize;
+        // SAFETY: the kernel provides a valid context.
+        let end = unsafe { read_volatile(&raw const (*self.context).data_end) } as usize;
+        (header + size_of::<T>() <= end).then_some(header as *mut T)
     }
 
     /// Writes a header to any buffer. Returns `None` if the frame ends before the header does.
@@ -131,7 +151,7 @@ impl Frame {
             unsafe { place.write_unaligned(value) };
             return Some(());
         }
-        if self.access == Access::FirstBuffer {
+        if !matches!(self.access, Access::Either | Access::Helper) {
             return None;
         }
         let mut place = MaybeUninit::<Aligned<T>>::uninit();

@@ -52,6 +52,8 @@ mod frame;
 #[cfg(target_arch = "bpf")]
 mod hash;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod headers;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod image;
 #[cfg(target_arch = "bpf")]
 mod link_header;

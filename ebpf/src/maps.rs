@@ -147,6 +147,8 @@ pub static PROOFS: Array<u64, { sluice_abi::proof::WORDS as usize }> = Array::ne
 #[btf_map]
 pub static ARMED: Array<ArmedRules, 1> = Array::new();
 #[btf_map]
+pub static ARMED_INDEX: Array<sluice_abi::armed_index::ArmedIndex, 1> = Array::new();
+#[btf_map]
 pub static ARMED_TOKENS: Array<FullAt, { ARMED_BUCKETS as usize }> = Array::new();
 /// Its keys are `sluice_abi::Exemption`.
 #[btf_map]

@@ -38,6 +38,7 @@ use crate::{
         connection::{DEFENDED_FAILSAFE, GETS_CHALLENGE, GETS_TRUNCATED},
     },
     redirect::redirect,
+    retry::queue,
     standby::{capacity::limit_new_flows, is_armed, standby},
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
@@ -75,6 +76,9 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     let outcome = evaluate(context, packet);
     if is_sampled {
         flows::finish_flow_sample(packet, outcome.origin());
+        if packet.staged == 0 {
+            flows::limit_sampling();
+        }
     }
     if enabled(Feature::Capture) {
         capture::finish_capture(outcome.origin());
@@ -84,6 +88,9 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
         drops::sample_drop(context, packet.length, outcome.origin());
+    }
+    if outcome.verdict == XDP_DROP && queue::has_attempts() {
+        queue::flush_attempts();
     }
     if packet.staged != 0 {
         outcome.trace(packet);

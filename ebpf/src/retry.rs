@@ -4,6 +4,8 @@
 //! to the log, and its later ones cannot displace the clients of other services from the table.
 
 mod log;
+pub mod queue;
+mod recent;
 mod service;
 mod slot;
 
@@ -110,6 +112,13 @@ impl Attempt {
         }
         let previous = previous_attempt(hash, service);
         let is_admitted = admits_attempt(hash, service, previous);
+        self.remember(previous, is_admitted);
+        is_admitted != 0
+    }
+
+    #[inline(always)]
+    fn remember(self, previous: u64, is_admitted: u32) {
+        let Attempt { hash, service: Service(service) } = self;
         let next = next_attempt(hash, service, previous, is_admitted);
         // The log's time wraps, so an old admission there could pass for a recent one when the client returns.
         if next != 0 && is_admitted == 0 {
@@ -118,7 +127,9 @@ impl Attempt {
         if next != 0 {
             store_attempt(hash, service, next);
         }
-        is_admitted != 0
+        if !Retry(next).is_first() {
+            recent::mark_retry(hash);
+        }
     }
 
     /// Handles the bulk of a flood: the first attempts at a flooded service, and the packets that come too soon. Returns false, and
@@ -126,18 +137,27 @@ impl Attempt {
     #[inline(always)]
     pub fn is_dropped_at_once(self) -> bool {
         let Some(log) = Log::of(self) else { return false };
-        let is_logged = log.has_sender();
-        // A datagram's sender is only an address, so random sources repeat often. A client's third attempt must then outlast the log.
-        if (self.service.is_udp() || is_logged)
-            && let Some(previous) = Slot::of_sender(self.hash)
-        {
-            return self.step(previous) == RetryStep::Wait;
+        if let Some(is_early) = self.is_early(log) {
+            return is_early;
         }
-        if is_logged || !self.service.is_flooded(false) {
+        if !self.service.is_flooded(false) {
             return false;
         }
         log.push(Retry::first(self.hash as u32, now()));
         true
+    }
+
+    /// Returns whether the packet surely comes too soon, or `None` for a sender's first attempt.
+    #[inline(always)]
+    fn is_early(self, log: Log) -> Option<bool> {
+        let is_logged = log.has_sender();
+        // A datagram's sender is only an address, so random sources repeat often. A client's third attempt must outlast the log.
+        if (self.service.is_udp() || is_logged || (self.service.is_challenged() && recent::has(self.hash)))
+            && let Some(previous) = Slot::of_sender(self.hash)
+        {
+            return Some(self.step(previous) == RetryStep::Wait);
+        }
+        is_logged.then_some(false)
     }
 
     /// Begins the reads of [`Attempt::is_dropped_at_once`], so that their cache misses overlap.

@@ -3,6 +3,7 @@
 pub mod capacity;
 mod check;
 mod datagrams;
+mod fast;
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
@@ -27,9 +28,6 @@ use crate::sets::{is_in_v4, is_in_v6};
 use crate::tap::flows::was_chosen;
 use crate::token_bucket::take;
 
-const SYN: u32 = 0x02;
-const RST: u32 = 0x04;
-const ACK: u32 = 0x10;
 /// The bucket of a limit or a trickle holds the packets of this many nanoseconds.
 const BURST: u64 = 100_000_000;
 
@@ -166,11 +164,7 @@ fn signature(packet: &Packet) -> u64 {
     let class = if packet.is_later() {
         packet_class::LATER_FRAGMENT
     } else if packet.protocol == protocol::TCP && packet.tcp_flags & SPECIAL == 0 {
-        match packet.tcp_flags & (SYN | RST | ACK) {
-            SYN => packet_class::SYN,
-            flags if flags == SYN | ACK => packet_class::SYN_ACK,
-            _ => packet_class::SEGMENT,
-        }
+        packet_class::of_tcp(packet.tcp_flags)
     } else if matches!(packet.icmp >> 8, 8 | 0x180) {
         packet_class::ECHO_REQUEST
     } else {

@@ -5,7 +5,6 @@ pub mod drops;
 #[cfg(not(feature = "tc"))]
 pub mod flows;
 
-use aya_ebpf::bindings::BPF_RB_NO_WAKEUP;
 use sluice_abi::{SAMPLE_BYTES, Sample, Sampling, TapState};
 
 use crate::barrier::opaque;
@@ -35,14 +34,14 @@ fn copy_header(context: *mut Context, length: u32, sample: &mut Sample) {
     sample.length = length;
 }
 
-/// Completes the sample and puts it into the ring. Returns false if the ring is full. The agent polls, so no
-/// wakeup is sent.
+/// Completes the sample and puts it into the ring. Returns false if the ring is full. Only the first sample in an
+/// empty ring wakes the agent.
 #[inline(always)]
 fn publish(sample: &mut Sample, ingress: u32, origin: u64) -> bool {
     sample.ingress = ingress;
     sample.stage = origin as u8 as u16;
     sample.verdict = (origin >> 8) as u8 as u16;
-    SAMPLES.output(&*sample, BPF_RB_NO_WAKEUP as u64).is_ok()
+    SAMPLES.output(&*sample, 0).is_ok()
 }
 
 /// Returns the slot that counted the packet, or `NO_SLOT`.

@@ -3,6 +3,7 @@
 //! implicit padding, so that its bytes can be hashed, written to a map and read back.
 #![no_std]
 
+pub mod armed_index;
 mod attempt_log;
 mod balance;
 mod capture;

@@ -20,8 +20,11 @@ pub const SERVICE_SLOTS: u32 = 1 << 15;
 pub const SERVED: u32 = SERVICES + 2 * SERVICE_SLOTS;
 pub const SERVED_WAYS: u32 = 4;
 const SERVED_BUCKETS: u32 = 1 << 17;
-/// They take 5.5 MiB.
-pub const WORDS: u32 = SERVED + SERVED_WAYS * SERVED_BUCKETS;
+/// One byte for each hash of a sender, with the time of its last retry.
+pub const RETRIED: u32 = SERVED + SERVED_WAYS * SERVED_BUCKETS;
+pub const RETRIED_WORDS: u32 = 1 << 15;
+/// They take 5.8 MiB.
+pub const WORDS: u32 = RETRIED + RETRIED_WORDS;
 
 /// `ack` is an acknowledgment number in network byte order. The generated fast path repeats this function and the next.
 #[inline(always)]
@@ -58,7 +61,12 @@ impl Served {
 
     #[inline(always)]
     pub const fn is_of(self, peer: u64, now: u64) -> bool {
-        self.0 >> 41 == peer << 41 >> 41 && self.idle(now) < Served::LIFETIME
+        self.has_tag_of(peer) && self.idle(now) < Served::LIFETIME
+    }
+
+    #[inline(always)]
+    pub const fn has_tag_of(self, peer: u64) -> bool {
+        (self.0 ^ peer << 41) >> 41 == 0
     }
 
     /// Whether the node first sent to the address before this time.

@@ -13,7 +13,7 @@ pub struct Sampling {
     /// When the drop stream ends; 0 if it is off.
     pub until: u64,
     /// The flow sampler takes packets whose [`sampling_hash`] is below this: [`SamplingRate::threshold`], or 0 if it is off. The program
-    /// halves it whenever the ring is full, so a node whose agent has died stops sampling.
+    /// lowers it during a burst and whenever the ring is full, so a node whose agent has died stops sampling.
     pub threshold: u64,
     /// Time to refill one token of a slot, which allows one sample of the drop stream.
     pub interval: u32,

@@ -4,6 +4,7 @@
 //! list with the definitions in `ebpf/src/maps.rs`.
 
 use crate::Address;
+use crate::armed_index::ArmedIndex;
 use crate::attempt_log::{LOG_BUCKETS, LogBucket, SEGMENT_BUCKETS};
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::defence::{Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
@@ -99,6 +100,7 @@ shared_maps! {
     Attempts: "ATTEMPTS", "attempts", OnDemand, ATTEMPT_LOG, Full;
     Proofs: "PROOFS", "proofs", OnDemand, array::<u64>(proof::WORDS), Full;
     Armed: "ARMED", "armed", OnDemand, array::<ArmedRules>(1), Full;
+    ArmedIndex: "ARMED_INDEX", "armed_index", OnDemand, array::<ArmedIndex>(1), Full;
     ArmedTokens: "ARMED_TOKENS", "armed_tokens", OnDemand, array::<FullAt>(ARMED_BUCKETS), Full;
     Exemptions: "EXEMPTIONS", "exemptions", OnDemand, prefixes::<Exemption, u8>(MAX_EXEMPTIONS), Full;
 }

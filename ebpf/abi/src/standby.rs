@@ -14,7 +14,7 @@ pub const ARMED_BUCKETS: u32 = 2 * MAX_ARMED as u32;
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct ArmedRules {
-    /// One bit for each rule in use. The fast path reads only this word.
+    /// One bit for each rule in use. While it is 0, the fast path reads nothing else.
     pub armed: u64,
     /// The program disarms all rules at this time, in nanoseconds of CLOCK_MONOTONIC. The agent keeps moving it.
     pub until: u64,
@@ -106,6 +106,16 @@ pub mod packet_class {
     pub const LATER_FRAGMENT: u8 = 4;
     pub const ECHO_REQUEST: u8 = 5;
     pub const OTHER: u8 = 6;
+
+    #[inline(always)]
+    pub const fn of_tcp(flags: u32) -> u8 {
+        // The bits are SYN, RST and ACK.
+        match flags & 0x16 {
+            0x02 => SYN,
+            0x12 => SYN_ACK,
+            _ => SEGMENT,
+        }
+    }
 }
 
 /// Packs the fields that armed rules compare into one word. `family` is one of `kind::FAMILY_*`.

@@ -23,7 +23,7 @@ pub extern "C" fn note_forwarding(packet: *mut Packet) -> u32 {
 }
 
 #[inline(always)]
-fn may_be_forwarded(packet: &Packet) -> Option<bool> {
+pub fn may_be_forwarded(packet: &Packet) -> Option<bool> {
     let image = Image::current()?;
     let vip = image.vip(packet.destination)?;
     if is_delivered(packet) {

@@ -1,86 +1,105 @@
-//! Challenges a SYN in the generated fast path. The agent copies the instructions of these programs into it.
+//! Challenges a SYN or truncates a query in the generated fast path. The agent copies the instructions of these programs into it.
 //!
-//! Each takes the address of an IP header that the fast path has checked, together with the TCP header behind it. It returns the
-//! verdict, or [`UNDECIDED`] for a SYN that may pass.
+//! Each takes the address of the IP header. It returns the verdict, or [`UNDECIDED`] for a packet that may pass.
 
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::REPLIES_PER_NETWORK;
 use sluice_abi::defence_result::UNDECIDED;
 
-use super::permit::take_permit;
+use super::permit::{has_budget, may_reply};
 use super::reply::{TCP_HEADER, finish, ipv4_header, ipv6_header, tcp_header};
 use super::segment::Segment;
+use super::truncation::{QUESTION, find_question_end, rewrite, sum_answer};
 use super::trust::Trust;
-use crate::barrier::computed;
+use crate::flow_table::served::may_be_served;
+use crate::flow_table::unknown::attempt_of;
 use crate::frame::{Access, Frame};
-use crate::packet::mapped;
+use crate::headers::{Headers, Shape};
+use crate::packet::Packet;
+use crate::packet::connection::MAY_BE_OFFLOADED;
+use crate::retry::queue::FastAttempt;
 use crate::source_bucket::SourceBucket;
 
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "xdp.frags")]
 pub extern "C" fn sluice_challenge_v4(context: *mut xdp_md, network: *mut u8) -> u32 {
-    decide::<false>(context, Headers(network))
+    challenge(context, Headers { network, is_v6: false, shape: Shape::Tcp })
 }
 
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "xdp.frags")]
 pub extern "C" fn sluice_challenge_v6(context: *mut xdp_md, network: *mut u8) -> u32 {
-    decide::<true>(context, Headers(network))
+    challenge(context, Headers { network, is_v6: true, shape: Shape::Tcp })
+}
+
+/// `generic` is not 0 if a program runs in generic mode.
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+pub extern "C" fn sluice_truncate_v4(context: *mut xdp_md, network: *mut u8, generic: u32) -> u32 {
+    truncate(context, Headers { network, is_v6: false, shape: Shape::Udp }, generic)
+}
+
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+pub extern "C" fn sluice_truncate_v6(context: *mut xdp_md, network: *mut u8, generic: u32) -> u32 {
+    truncate(context, Headers { network, is_v6: true, shape: Shape::Udp }, generic)
 }
 
 #[inline(always)]
-fn decide<const IS_V6: bool>(context: *mut xdp_md, headers: Headers) -> u32 {
-    // Reading the headers again for each step takes less stack than keeping them.
-    let (transport, read) =
-        (if IS_V6 { 40 } else { 20 }, || Headers(computed(headers.0 as u64) as *mut u8).segment(IS_V6));
-    let attempt = read().attempt(u32::from_be(headers.read(transport + 4)));
-    attempt.prefetch();
-    let (bucket, trust) = (read().reply_bucket(), read().trust());
-    if trust.is_some_and(Trust::has_answered) || !attempt.is_dropped_at_once() {
+fn segment(headers: Headers) -> Segment {
+    Segment { ports: headers.ports(), ..Segment::of(&headers.packet()) }
+}
+
+#[inline(always)]
+fn reply_bucket(headers: Headers) -> Option<SourceBucket> {
+    if has_budget() { segment(headers).reply_bucket() } else { None }
+}
+
+#[inline(always)]
+fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
+    let (transport, frame) = (headers.transport(), Frame::new(context).by(Access::FirstBuffer));
+    let attempt = FastAttempt::begin(segment(headers).attempt(u32::from_be(headers.read(transport + 4))));
+    let (bucket, trust) = (reply_bucket(headers), segment(headers).trust());
+    if trust.is_some_and(Trust::has_answered) || !attempt.is_dropped() {
         return UNDECIDED;
     }
-    if !bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>)
-        || take_permit(Frame::new(context).by(Access::FirstBuffer)).is_none()
-    {
+    if !may_reply(frame, bucket) {
         return XDP_DROP;
     }
-    let syn = read();
-    let segment_length =
-        if IS_V6 { u16::from_be(headers.read(4)) as i32 } else { u16::from_be(headers.read(2)) as i32 - 20 };
+    let (syn, packet) = (segment(headers), headers.packet());
     headers.write(transport, tcp_header(&syn));
-    if IS_V6 {
+    if headers.is_v6 {
         headers.write(0, ipv6_header(&syn));
     } else {
         headers.write(0, ipv4_header(&syn));
     }
-    finish(Frame::new(context).by(Access::FirstBuffer), segment_length - TCP_HEADER as i32)
-        .map_or(XDP_DROP, |()| XDP_TX)
+    finish(frame, packet.end as i32 - (packet.transport + TCP_HEADER) as i32).map_or(XDP_DROP, |()| XDP_TX)
 }
 
-#[derive(Clone, Copy)]
-struct Headers(*mut u8);
-
-impl Headers {
-    #[inline(always)]
-    fn segment(self, is_v6: bool) -> Segment {
-        let v6 = |offset| [offset, offset + 8].map(|half| u64::from_be(self.read(half)));
-        let v4 = |offset| mapped(u32::from_be(self.read(offset)));
-        let (source, destination, transport) = if is_v6 { (v6(8), v6(24), 40) } else { (v4(12), v4(16), 20) };
-        Segment { is_v6, source, destination, ports: u32::from_be(self.read(transport)) }
+/// A packet that gets no answer takes the retry test.
+#[inline(always)]
+fn truncate(context: *mut xdp_md, headers: Headers, generic: u32) -> u32 {
+    let (bucket, trust) = (reply_bucket(headers), segment(headers).trust());
+    if trust.is_some_and(Trust::has_answered) || may_be_served(&headers.packet()) {
+        return UNDECIDED;
     }
-
-    #[inline(always)]
-    fn read<T>(self, offset: usize) -> T {
-        // SAFETY: the fast path has checked that both headers lie within the frame, and the verifier checks it again.
-        unsafe { self.0.add(offset).cast::<T>().read_unaligned() }
+    let whole = Frame::new(context).by(Access::FirstBuffer);
+    if bucket.is_some()
+        && let Some(frame) = headers.frame::<QUESTION>(context)
+        && let Some(question_end) = find_question_end(frame, &headers.packet())
+        && may_reply(whole, bucket)
+    {
+        let packet =
+            Packet { connection: if generic == 0 { 0 } else { MAY_BE_OFFLOADED }, ..headers.packet() };
+        let excess = rewrite(
+            frame,
+            &packet,
+            question_end,
+            #[inline(always)]
+            |start, length| sum_answer(frame, start, length),
+        );
+        let Some(excess) = excess else { return XDP_DROP };
+        return finish(whole, excess).map_or(XDP_DROP, |()| XDP_TX);
     }
-
-    #[inline(always)]
-    fn write<T>(self, offset: usize, words: [T; 5]) {
-        for (position, word) in words.into_iter().enumerate() {
-            // SAFETY: as above.
-            unsafe { self.0.add(offset).cast::<T>().add(position).write_unaligned(word) };
-        }
-    }
+    if FastAttempt::begin(attempt_of(&headers.packet())).is_dropped() { XDP_DROP } else { UNDECIDED }
 }

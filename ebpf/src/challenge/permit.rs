@@ -1,11 +1,27 @@
 //! Decides whether the node may send a challenge. `ebpf/abi/src/reply.rs` describes the map.
 
-use sluice_abi::{UNITS_PER_NS, reply};
+use sluice_abi::{REPLIES_PER_NETWORK, UNITS_PER_NS, reply};
 
 use crate::clock::jiffies_ns;
 use crate::frame::{Frame, interface};
 use crate::maps::REPLIES;
-use crate::token_bucket::take;
+use crate::source_bucket::SourceBucket;
+use crate::token_bucket::{debt, take};
+
+/// Whether the node's budget has room for a reply. Most packets of a large flood find none, and then need no other bucket.
+#[inline(always)]
+pub fn has_budget() -> bool {
+    let Some(budget) = REPLIES.get_ptr(reply::BUDGET_ROW) else { return false };
+    // SAFETY: an aligned word of the map.
+    let full_at = unsafe { budget.cast::<u64>().add(reply::BUCKET).read_volatile() };
+    debt(full_at, reply::BURST * UNITS_PER_NS, jiffies_ns() * UNITS_PER_NS) <= reply::BURST * UNITS_PER_NS
+}
+
+/// Charges the bucket of the source's network, and takes the node's permit.
+#[inline(always)]
+pub fn may_reply(frame: Frame, network: Option<SourceBucket>) -> bool {
+    network.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>) && take_permit(frame).is_some()
+}
 
 /// Charges the node's budget, and checks that the frame's destination MAC address may be the source of a reply.
 #[inline(always)]

@@ -2,25 +2,24 @@
 
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{Feature, REPLIES_PER_NETWORK, kind};
+use sluice_abi::{Feature, kind};
 
-use super::permit::take_permit;
+use super::permit::may_reply;
 use super::reply::{address_sum, finish};
 use super::segment::Segment;
-use crate::barrier::{computed, opaque};
+use crate::barrier::{computed, opaque, untracked};
 use crate::constants::enabled;
 use crate::frame::{Access, Frame};
 use crate::packet::connection::MAY_BE_OFFLOADED;
 use crate::packet::{Packet, protocol};
-use crate::source_bucket::SourceBucket;
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
 pub const DNS_PORT: u32 = 53;
 /// Offsets from the UDP header.
 const FLAGS: usize = 10;
 const ADDITIONAL: usize = 18;
-const QUESTION: usize = 20;
-const MAX_NAME: usize = 255;
+pub(super) const QUESTION: usize = 20;
+const MAX_NAME: usize = u8::MAX as usize;
 const MAX_LABEL: u8 = 63;
 /// The name of an IPv6 address has 34. A query with more gets the retry test.
 const MAX_LABELS: usize = 48;
@@ -38,11 +37,11 @@ const COPIED: u16 = 0x0110;
 pub extern "C" fn question_end(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let packet = unsafe { packet.as_ref() }.filter(|_| enabled(Feature::Standby));
-    packet.and_then(|packet| parse(Frame::new(context).by(Access::Helper), packet)).unwrap_or(0)
+    packet.and_then(|packet| find_question_end(Frame::new(context).by(Access::Helper), packet)).unwrap_or(0)
 }
 
 #[inline(always)]
-fn parse(frame: Frame, packet: &Packet) -> Option<u32> {
+pub(super) fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
     let (udp, ip_header) = (packet.transport as usize, if packet.is_v6() { 40 } else { 20 });
     (packet.fragment == kind::WHOLE
         && packet.malformed == 0
@@ -55,8 +54,8 @@ fn parse(frame: Frame, packet: &Packet) -> Option<u32> {
         let length = frame.read::<u8>(at).filter(|length| *length <= MAX_LABEL)?;
         at += 1 + length as usize;
         if length == 0 {
-            return (at <= udp + QUESTION + MAX_NAME && at + 4 <= packet.end as usize)
-                .then_some(at as u32 + 4);
+            let name = untracked(u8::try_from(at - udp - QUESTION).ok()?);
+            return Some((udp + QUESTION + 4) as u32 + name as u32).filter(|end| *end <= packet.end);
         }
     }
     None
@@ -68,8 +67,7 @@ fn parse(frame: Frame, packet: &Packet) -> Option<u32> {
 pub extern "C" fn may_truncate(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    let has_room = Segment::of(packet).reply_bucket().is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>);
-    (has_room && take_permit(Frame::new(context).by(Access::Helper)).is_some()) as u32
+    may_reply(Frame::new(context).by(Access::Helper), Segment::of(packet).reply_bucket()) as u32
 }
 
 /// Returns the verdict.
@@ -78,14 +76,21 @@ pub extern "C" fn may_truncate(context: *mut xdp_md, packet: *const Packet) -> u
 pub extern "C" fn send_truncated(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let packet = unsafe { packet.as_ref() }.filter(|_| enabled(Feature::Standby));
-    packet
-        .and_then(|packet| rewrite(Frame::new(context).by(Access::Helper), packet))
-        .map_or(XDP_DROP, |()| XDP_TX)
+    let (frame, sum) =
+        (Frame::new(context).by(Access::Helper), |start, length| checksum_of(context, start, length));
+    let excess = packet.and_then(|packet| rewrite(frame, packet, question_end(context, packet), sum));
+    excess.and_then(|excess| finish(frame, excess)).map_or(XDP_DROP, |()| XDP_TX)
 }
 
+/// Writes the answer from the IP header on, and returns the number of bytes behind it. `sum` runs [`sum_answer`].
 #[inline(always)]
-fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
-    let end = write_message(frame, packet, question_end(frame.context(), packet) as usize)?;
+pub(super) fn rewrite(
+    frame: Frame,
+    packet: &Packet,
+    question_end: u32,
+    sum: impl FnOnce(u32, u32) -> u32,
+) -> Option<i32> {
+    let end = write_message(frame, packet, question_end as usize)?;
     let (udp, length) = (packet.transport as usize, end - packet.transport);
     let addresses = computed(address_sum(&Segment::of(packet)) + protocol::UDP as u64);
     let pseudo_header = |length: u32| checksum(addresses + length as u64) ^ 0xffff;
@@ -94,7 +99,7 @@ fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
     frame.write(udp, (ports << 32 | (length << 16 | pseudo_header(length)) as u64).to_be())?;
     // The checksum field now has the sum of the pseudo-header, which is what a NIC with checksum offload expects.
     if packet.connection & MAY_BE_OFFLOADED == 0 || old & 0xffff != pseudo_header(old >> 16) {
-        let sum = checksum_of(frame.context(), packet.transport, length) as u16;
+        let sum = sum(packet.transport, length) as u16;
         frame.write(udp + 6, if sum == 0 { u16::MAX } else { sum })?;
     }
     let (network, from, to) = (packet.network as usize, packet.destination, packet.source);
@@ -108,7 +113,7 @@ fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
             ipv4((0x4500_0014 + length).to_be(), 0x4000u32.to_be(), protocol::UDP, addresses),
         )?;
     }
-    finish(frame, packet.length as i32 - end as i32)
+    Some(packet.length as i32 - end as i32)
 }
 
 /// Keeps the question, and an OPT record without its options. A resolver would otherwise conclude that the server lacks EDNS.
@@ -129,22 +134,30 @@ fn write_message(frame: Frame, packet: &Packet, question_end: usize) -> Option<u
     Some((question_end + OPT) as u32)
 }
 
-/// Returns the Internet checksum of a truncated answer, in network byte order.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn checksum_of(context: *mut xdp_md, start: u32, length: u32) -> u32 {
-    if !enabled(Feature::Standby) {
-        return 0;
+    if enabled(Feature::Standby) {
+        sum_answer(Frame::new(context).by(Access::Helper), start, length)
+    } else {
+        0
     }
-    let (frame, mut sum, words) = (Frame::new(context).by(Access::Helper), 0, length as u64 / 8);
+}
+
+/// Returns the Internet checksum of a truncated answer, in network byte order.
+#[inline(always)]
+pub(super) fn sum_answer(frame: Frame, start: u32, length: u32) -> u32 {
     let halves = |word: u64| (word >> 32) + (word as u32 as u64);
+    // The last eight bytes overlap with the whole words.
+    let last: u64 = frame.read((start + length - 8) as usize).unwrap_or(0);
+    let (mut sum, words) =
+        (halves(last >> 8 >> (56 - 8 * (length % 8))), untracked((length / 8) as u8) as u64);
     for word in 0..opaque(((QUESTION + MAX_NAME + 4 + OPT) / 8) as u64) {
         if computed(word) >= words {
             break;
         }
-        sum += halves(frame.read(start as usize + 8 * word as usize).unwrap_or(0));
+        let Some(bytes) = frame.read(start as usize + 8 * word as usize) else { break };
+        sum += halves(bytes);
     }
-    // The last eight bytes overlap with those that are already summed.
-    let last: u64 = frame.read((start + length - 8) as usize).unwrap_or(0);
-    checksum(sum + halves(last >> 8 >> (56 - 8 * (length % 8))))
+    checksum(sum)
 }

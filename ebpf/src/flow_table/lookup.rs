@@ -56,5 +56,5 @@ pub(super) fn is_ruled_out(index: u32, entry: FlowEntry) -> bool {
     // SAFETY: an aligned word of the map, which other CPUs may overwrite.
     FLOW_SUMMARY
         .get_ptr(place.word)
-        .is_some_and(|word| unsafe { word.read_volatile() } & place.bits(entry) != 0)
+        .is_some_and(|word| place.rules_out(unsafe { word.read_volatile() }, entry))
 }

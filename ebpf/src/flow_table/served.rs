@@ -31,10 +31,23 @@ pub extern "C" fn served_fitness(peer: u64, way: u32, now: u64) -> u64 {
     Served(proofs::get(Served::index(peer) + way)).fitness(peer, now)
 }
 
+/// Whether the address has an entry, which may have expired. This needs no clock.
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+pub(super) fn has_tag(peer: u64) -> bool {
+    (0..SERVED_WAYS).any(|way| Served(proofs::get(Served::index(peer) + way)).has_tag_of(peer))
+}
+
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+pub fn may_be_served(packet: &Packet) -> bool {
+    has_tag(super::Flow::incoming(packet).keys()[1].bits())
+}
+
 /// Returns the index of the address's entry, or 0.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
-pub(super) fn find(peer: u64) -> u32 {
+fn find(peer: u64) -> u32 {
     let (first, now) = (Served::index(peer), coarse_ns() >> Served::TIME_SHIFT);
     (0..SERVED_WAYS)
         .map(|way| first + way)

@@ -13,6 +13,7 @@ use crate::hash::mix;
 use crate::maps::DEFENCE;
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, protocol};
+use crate::retry::queue::FastAttempt;
 use crate::retry::{Attempt, Service, fold};
 use crate::source_bucket::SourceBucket;
 
@@ -61,31 +62,41 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "xdp.frags")]
 pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u32, destination: u64) -> u32 {
-    let keys @ [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
-    if has_flow(flow, request) || has_remote_end(peer, ports, request) {
-        return KNOWN;
-    }
-    let attempt = Attempt {
-        hash: sender_hash(keys, ports, request & 0xff),
-        service: Service::of_flow(destination, ports as u16, request),
-    };
-    // During a flood the CPU predicts the branches above, and so begins these reads while it waits for the summary.
-    if request & ADMITS_RETRIES != 0 {
-        attempt.prefetch();
-    }
-    if !is_complete() {
+    let flow = Flow { remote: [high, low], ports, protocol: request & 0xff };
+    // A mitigation spares the sources that the node has served.
+    test_connection(
+        flow,
+        request,
+        || Some(Service::of_flow(destination, ports as u16, request)),
+        is_complete,
+        || sparing_entries() != 0,
+    )
+}
+
+/// Returns a `defence_result` for the fast path. The closures give the service for the retry test, whether the table has every flow, and whether
+/// the rule spares the sources that the node has served.
+#[inline(always)]
+pub fn test_connection(
+    flow: Flow,
+    request: u32,
+    service: impl FnOnce() -> Option<Service>,
+    has_all_flows: impl FnOnce() -> bool,
+    spares_served: impl FnOnce() -> bool,
+) -> u32 {
+    let (keys @ [own, peer], ports) = (flow.keys(), flow.ports);
+    if has_flow(own, request) || has_remote_end(peer, ports, request) || !has_all_flows() {
         return KNOWN;
     }
     match live_peer(peer, request) {
-        Some(peer) if covers(peer, ports, request) => KNOWN,
-        _ if request & ADMITS_RETRIES == 0 => defence_result::UNKNOWN,
-        // A mitigation spares the sources that the node has served.
-        None if sparing_entries() != 0 && attempt.service.is_udp() && served::find(peer.bits()) != 0 => {
-            UNDECIDED
-        }
-        None if attempt.is_dropped_at_once() => defence_result::UNKNOWN,
-        _ => UNDECIDED,
+        Some(peer) if covers(peer, ports, request) => return KNOWN,
+        _ if request & ADMITS_RETRIES == 0 => return defence_result::UNKNOWN,
+        Some(_) => return UNDECIDED,
+        None => {}
     }
+    let Some(service) = service() else { return UNDECIDED };
+    let attempt = FastAttempt::begin(Attempt { hash: sender_hash(keys, ports, flow.protocol), service });
+    let is_spared = service.is_udp() && spares_served() && served::has_tag(peer.bits());
+    if !is_spared && attempt.is_dropped() { defence_result::UNKNOWN } else { UNDECIDED }
 }
 
 #[inline(always)]
@@ -110,7 +121,7 @@ fn sender_hash([flow, peer]: [FlowKey; 2], ports: u32, protocol: u32) -> u64 {
 }
 
 #[inline(always)]
-pub(super) fn is_complete() -> bool {
+pub fn is_complete() -> bool {
     // SAFETY: an aligned word of the map, which the agent writes.
     DEFENCE.get_ptr(defence_word::FLOWS_COMPLETE).is_some_and(|word| unsafe { word.read_volatile() } != 0)
 }

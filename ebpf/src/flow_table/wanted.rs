@@ -67,10 +67,17 @@ pub fn is_wanted(packet: &Packet, more: u32) -> bool {
     if packet.connection & QUOTES_WANTED != 0 {
         return true;
     }
-    let Flow { remote: [high, low], ports, protocol } = Flow::incoming(packet);
+    let Flow { remote: [high, low], ports, .. } = Flow::incoming(packet);
+    is_wanted_flow(ports, high, low, request_of(packet) | more) != 0
+}
+
+/// Returns the packet's protocol and its own `flow_request` flags.
+#[inline(always)]
+pub fn request_of(packet: &Packet) -> u32 {
+    let protocol = packet.protocol;
     let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
     let flags = if protocol == protocol::TCP { packet.tcp_flags << TCP_FLAGS_SHIFT & (SYN | ACK) } else { 0 };
-    is_wanted_flow(ports, high, low, protocol & 0xff | flags | later | more) != 0
+    protocol & 0xff | flags | later
 }
 
 /// Returns what the agent needs in order to look the packet's flow up later, or 0 for a packet without an IP header.

@@ -58,6 +58,12 @@ impl Service {
         self.0 & IS_SEGMENT != 0
     }
 
+    /// Shows the compiler that the packet is no such segment.
+    #[inline(always)]
+    pub fn without_segments(self) -> Service {
+        Service(self.0 & !IS_SEGMENT)
+    }
+
     /// Takes one packet from the budget of the service and from that of the node. Each level of `priority` makes the buckets deeper.
     #[inline(always)]
     pub fn take(self, budget: Budget, priority: u64) -> bool {

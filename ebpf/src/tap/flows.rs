@@ -11,6 +11,13 @@ use crate::flow_table::wanted::sampled_flow;
 use crate::frame::{Context, Frame};
 use crate::maps::STATISTICS;
 use crate::packet::Packet;
+use crate::scratch;
+
+/// A CPU that chooses this many packets at more than this rate samples four times less, until the agent sets the rate again.
+const BURST: u64 = 128;
+const BURST_PER_SECOND: u64 = 64_000;
+/// At one in this many packets, the samples cost little beside the other packets.
+const CHEAP_RATE: u64 = 200;
 
 #[inline(always)]
 fn threshold() -> u64 {
@@ -74,6 +81,22 @@ pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
         state.lost += 1;
         // SAFETY: an aligned word. A lost update costs one more lost sample at most.
         unsafe { (&raw mut SAMPLING.threshold).write_volatile(threshold() / 2 & !SamplingRate::THINNING) };
+    }
+    0
+}
+
+/// Bounds the cost of a burst at a quiet node, which samples every packet. Call it after [`finish_flow_sample`]. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn limit_sampling() -> u64 {
+    let (Some(pace), threshold) = (scratch::sampled(), threshold()) else { return 0 };
+    // The agent thins dropped packets only once it knows their rate.
+    let is_costly = threshold > u64::MAX / CHEAP_RATE && threshold & SamplingRate::THINNING == 0;
+    // SAFETY: the element is this CPU's own while the program runs, and the threshold is an aligned word.
+    unsafe {
+        if is_costly && (*pace).exceeds::<BURST, BURST_PER_SECOND>() {
+            (&raw mut SAMPLING.threshold).write_volatile(threshold / 4 & !SamplingRate::THINNING);
+        }
     }
     0
 }

@@ -31,6 +31,13 @@ impl SummaryPlace {
         ((1 << BITS) - 1) << self.shift
     }
 
+    /// Whether the word has one of [`SummaryPlace::bits`]. This takes fewer instructions than building those.
+    #[inline(always)]
+    pub const fn rules_out(self, word: u64, entry: FlowEntry) -> bool {
+        let (own, tag) = (word >> self.shift, entry.0 >> TAG_SHIFT);
+        (own >> (tag % BITS as u64) | own >> (tag / BITS as u64 % BITS as u64)) & 1 != 0
+    }
+
     /// Returns the bits of the entry's tag.
     #[inline(always)]
     pub const fn bits(self, entry: FlowEntry) -> u64 {

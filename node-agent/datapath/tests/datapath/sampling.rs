@@ -108,7 +108,10 @@ fn thinning_keeps_fewer_dropped_samples_and_gives_them_a_higher_rate() {
                 &[world.veth("eth0")],
             )
             .unwrap();
-        datapath.set_sampling_rate(sluice_abi::SamplingRate { one_in: 4, drop_thinning: 3 }).unwrap();
+        datapath
+            
+            .set_sampling_rate(sluice_abi::SamplingRate { one_in: 4, drop_thinning: 3 })
+            .unwrap();
         send("eth0", (0..8_000).map(|number| udp(if number % 10 == 0 { 7 } else { 9 }, b"x")));
         let samples = datapath.flow_samples().unwrap().samples;
         for (verdict, rate, sent) in [(SampleVerdict::Pass, 4, 800), (SampleVerdict::Drop, 32, 7_200)] {
@@ -131,7 +134,9 @@ fn a_full_ring_counts_lost_samples_and_slows_the_sampler_down() {
         let mut datapath = world.open();
         datapath.apply(&compile(&[protection(&["eth0"])]), &interfaces).unwrap();
         start(&mut datapath, 1);
-        send("eth0", (0..5_000).map(|_| udp(9, b"x")));
+        // A burst would lower the rate before the ring is full.
+        let paced = (0..5_000).inspect(|_| std::thread::sleep(Duration::from_micros(100)));
+        send("eth0", paced.map(|_| udp(9, b"x")));
         let flows = datapath.flow_samples().unwrap();
         assert!((1_000..2_000).contains(&flows.samples.len()), "{} samples", flows.samples.len());
         assert!((1..64).contains(&flows.lost), "{} lost", flows.lost);

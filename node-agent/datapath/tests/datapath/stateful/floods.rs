@@ -132,11 +132,20 @@ fn new_udp_clients_get_in_among_eight_million_packets_whose_flows_repeat_by_chan
 fn eight_million_syns_per_second_delay_neither_challenged_clients_nor_another_service() {
     let challenged = Clients { answers_challenge: true, ..clients(Kind::Syn(1), 80, &[0, 100]) };
     let (stub_resolver, behind_firewall) =
-        (clients(Kind::Datagram, 53, &[0, 5_000]), clients(Kind::Syn(1), 80, &[0, 1_000]));
+        (clients(Kind::Datagram, 53, &[0, 5_000]), clients(Kind::Syn(1), 80, &[0, 1_000, 3_000]));
     let served =
         served(packet(Kind::Syn(0), 80), RANDOM, 8_000_000, [challenged, stub_resolver, behind_firewall]);
     assert_at_least(100, &served[..2]);
     assert_at_least(90, &served[2..]);
+}
+
+/// A little above this rate, a CPU queues its attempts, and the client needs a third.
+#[test]
+fn a_client_behind_a_firewall_gets_in_with_one_retry_at_a_million_syns_per_second() {
+    assert_at_least(
+        99,
+        &served(packet(Kind::Syn(0), 80), RANDOM, 1_000_000, [clients(Kind::Syn(1), 80, &[0, 1_000])]),
+    );
 }
 
 #[test]

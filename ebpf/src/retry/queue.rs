@@ -1,0 +1,121 @@
+//! Takes the attempt log off each packet's path on a CPU that drops over a million first attempts per second.
+//!
+//! The fast path drops a packet at once, and queues its attempt. The pipeline later reads many buckets together, so that their cache
+//! misses overlap. A retry that it finds then counts as denied, and the sender's next attempt bypasses the queue.
+
+use sluice_abi::Retry;
+
+use super::log::Log;
+use super::{Attempt, Service, now, previous_attempt, recent};
+use crate::barrier::{computed, opaque};
+use crate::clock::jiffies_ns;
+use crate::constants::tests_retries;
+use crate::scratch::{self, QUEUED_ATTEMPTS, Queue};
+use crate::source_bucket::SECOND;
+
+/// From this rate on, waiting for main memory would take a large share of the CPU. A slow CPU still reaches it without the queue.
+const PER_SECOND: u64 = 1_200_000;
+/// The rate is measured over this many packets, so that a burst does not count.
+const MEASURED: u64 = 1 << 18;
+/// A CPU can wait for about this many cache lines at a time.
+const GROUP: u64 = 16;
+
+/// An attempt in the fast path.
+pub struct FastAttempt {
+    attempt: Attempt,
+    /// TCP segments have none, because their log stays in the cache.
+    queue: Option<&'static mut Queue>,
+    is_queued: bool,
+}
+
+impl FastAttempt {
+    /// Begins the reads that [`FastAttempt::is_dropped`] needs.
+    #[inline(always)]
+    pub fn begin(attempt: Attempt) -> FastAttempt {
+        let queue = if attempt.service.is_segment() { None } else { queue() };
+        let is_queued =
+            queue.as_ref().is_some_and(|queue| jiffies_ns() < queue.until) && !recent::has(attempt.hash);
+        if !is_queued && queue.is_some() {
+            attempt.prefetch();
+        }
+        FastAttempt { attempt, queue, is_queued }
+    }
+
+    /// Returns false if the packet needs the pipeline. So does one that finds the queue full, and the pipeline then empties it.
+    #[inline(always)]
+    pub fn is_dropped(self) -> bool {
+        let FastAttempt { attempt, queue, is_queued } = self;
+        if attempt.service.is_segment() {
+            return attempt.is_dropped_at_once();
+        }
+        let Some(queue) = queue else { return false };
+        // The barrier keeps the compiler from copying the shared steps into both branches.
+        let is_queued = || computed(is_queued.into()) != 0;
+        if !is_queued()
+            && let Some(log) = Log::of(attempt)
+            && let Some(is_early) = attempt.is_early(log)
+        {
+            return is_early;
+        }
+        if !attempt.service.is_flooded(false) {
+            return false;
+        }
+        if is_queued() {
+            let Some(place) = queue.attempts.get_mut(queue.length as usize) else { return false };
+            *place = [attempt.hash, attempt.service.0.into()];
+            queue.length += 1;
+        } else if let Some(log) = Log::of(attempt) {
+            log.push(Retry::first(attempt.hash as u32, now()));
+        }
+        if queue.dropped.exceeds::<MEASURED, PER_SECOND>() {
+            queue.until = jiffies_ns() + SECOND;
+        }
+        true
+    }
+}
+
+#[inline(always)]
+fn queue() -> Option<&'static mut Queue> {
+    // SAFETY: the element is this CPU's own while the program runs.
+    scratch::queue().map(|queue| unsafe { &mut *queue })
+}
+
+#[inline(always)]
+pub fn has_attempts() -> bool {
+    tests_retries() && queue().is_some_and(|queue| queue.length != 0)
+}
+
+/// Moves the queue into the log. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn flush_attempts() -> u32 {
+    let Some(length) = queue().map(|queue| core::mem::take(&mut queue.length)) else { return 0 };
+    for first in (0..QUEUED_ATTEMPTS as u64).step_by(GROUP as usize).take_while(|first| *first < length) {
+        flush_group(first, length - first);
+    }
+    1
+}
+
+/// Logs up to [`GROUP`] of the `left` attempts from this position on. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn flush_group(first: u64, left: u64) -> u32 {
+    // Older kernels verify this function whether it is called or not.
+    let Some(queue) = queue().filter(|_| tests_retries()) else { return 0 };
+    let attempt = |number: u64| {
+        let [hash, service] = queue.attempts[opaque(first + number) as usize % QUEUED_ATTEMPTS];
+        Attempt { hash, service: Service(service as u32).without_segments() }
+    };
+    for number in 0..opaque(GROUP) {
+        Log::of(attempt(number)).into_iter().for_each(Log::prefetch);
+    }
+    let now = now();
+    for number in (0..opaque(GROUP)).take_while(|number| computed(*number) < left) {
+        let attempt = attempt(number);
+        match Log::of(attempt) {
+            Some(log) if !log.has_sender() => log.push(Retry::first(attempt.hash as u32, now)),
+            _ => attempt.remember(previous_attempt(attempt.hash, attempt.service.0), 0),
+        }
+    }
+    1
+}

@@ -1,0 +1,41 @@
+//! Marks the senders that have retried in the last three seconds. The table stays in the CPU's cache. Senders share its bytes, so it
+//! may report one that has not retried, but it misses none.
+
+use sluice_abi::proof::{RETRIED, RETRIED_WORDS};
+
+use crate::clock::jiffies_ns;
+use crate::constants::tests_retries;
+use crate::maps::PROOFS;
+
+/// Times are in units of 2^28 ns. Their lowest bit is always set, which tells them from an unused byte.
+const TIME_SHIFT: u32 = 28;
+const LIFETIME: u8 = 10;
+
+/// The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn mark_retry(hash: u64) -> u32 {
+    // Older kernels verify this function whether it is called or not.
+    let Some(place) = tests_retries().then(|| place(hash)).flatten() else { return 0 };
+    // SAFETY: a byte of the map.
+    unsafe { place.write_volatile(now()) };
+    1
+}
+
+#[inline(always)]
+pub fn has(hash: u64) -> bool {
+    // SAFETY: a byte of the map, which other CPUs may overwrite.
+    let time = place(hash).map_or(0, |place| unsafe { place.read_volatile() });
+    time != 0 && now().wrapping_sub(time) <= LIFETIME
+}
+
+#[inline(always)]
+fn place(hash: u64) -> Option<*mut u8> {
+    let word = PROOFS.get_ptr_mut(RETRIED + (hash >> 32) as u32 % RETRIED_WORDS)?;
+    Some(word.cast::<u8>().wrapping_add((hash >> 61) as usize))
+}
+
+#[inline(always)]
+fn now() -> u8 {
+    (jiffies_ns() >> TIME_SHIFT) as u8 | 1
+}
