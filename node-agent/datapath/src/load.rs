@@ -8,7 +8,7 @@
 //! The table maps belong to a single load. The counters and the other [shared maps](sluice_abi::SharedMap) are pinned in [`LoadSpec::pins`], so they
 //! outlive the program. Without a pin directory they are private to the load.
 
-mod assembler;
+pub(crate) mod assembler;
 mod balancer_image;
 mod capture;
 mod constants;
@@ -20,7 +20,7 @@ pub(crate) mod failsafe;
 mod fast_path;
 pub(crate) mod flow_summary;
 mod functions;
-mod instruction;
+pub(crate) mod instruction;
 mod link;
 mod loaded;
 mod maps;
@@ -29,7 +29,7 @@ mod metadata;
 mod mutation;
 mod new_map;
 pub(crate) mod pins;
-mod prog_load;
+pub(crate) mod prog_load;
 pub(crate) mod redirects;
 mod root;
 mod run;
@@ -44,6 +44,7 @@ use sluice_abi::Config;
 use sluice_plan::{Hash, NodePlan};
 
 pub use crate::error::LoadError;
+use crate::program_limits::ProgramLimits;
 
 pub use balancer_image::ImageNeeds;
 pub use capture::CaptureParts;
@@ -85,6 +86,37 @@ pub fn load(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded, LoadError> {
 
 /// Like [`load`], but patches the compiled program first.
 pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Result<Loaded, LoadError> {
+    load_within(plan, spec, patches, ProgramLimits::default())
+}
+
+/// Like [`load_patched`]. If the program exceeds these limits or the kernel's, the armed rules are left to the pipeline.
+pub fn load_within(
+    plan: &NodePlan,
+    spec: &LoadSpec,
+    patches: &[Patch],
+    limits: ProgramLimits,
+) -> Result<Loaded, LoadError> {
+    let whole = load_once(plan, spec, patches, true);
+    let is_too_large = match &whole {
+        Ok(loaded) => limits.check(&loaded.facts()?, "").is_err(),
+        Err(LoadError::Program { source, .. }) => source.raw_os_error() == Some(libc::E2BIG),
+        Err(_) => false,
+    };
+    if !is_too_large || plan.standby.is_empty() {
+        return whole;
+    }
+    tracing::warn!(
+        "the plan is too large to have the armed rules on the fast path, so a flood will take more CPU"
+    );
+    load_once(plan, spec, patches, false)
+}
+
+fn load_once(
+    plan: &NodePlan,
+    spec: &LoadSpec,
+    patches: &[Patch],
+    inlines_standby: bool,
+) -> Result<Loaded, LoadError> {
     let addressed = addressed(plan, spec)?;
     let config = constants::config(plan, spec, &addressed)?;
     let tables = tables::tables(plan, spec, addressed)?;
@@ -96,7 +128,7 @@ pub fn load_patched(plan: &NodePlan, spec: &LoadSpec, patches: &[Patch]) -> Resu
     let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, spec, &config, &tables, btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
-    let linked = link::link(plan, spec, &mut object, &maps, fast_path.as_ref())?;
+    let linked = link::link(plan, spec, &mut object, &maps, fast_path.as_ref(), inlines_standby)?;
     // Every test that loads a program checks these, whatever its plan and its kernel.
     let stack = CallChain::deepest(&object.functions[&linked], &object);
     debug_assert!(stack.bytes() <= STACK_BUDGET, "a call chain exceeds the BPF stack budget: {stack}");

@@ -21,6 +21,7 @@ mod select;
 mod sets;
 mod shape;
 mod stages;
+mod standby;
 mod symbols;
 
 use sluice_abi::Config;
@@ -54,6 +55,10 @@ impl FastPath {
         let rules = |shape| Some((shape, select::rules(plan, spec, config, &stages, shape)?));
         let shapes: Vec<_> = Shape::all().filter_map(rules).collect();
         (!shapes.is_empty()).then_some(FastPath { stages, slots: config.slots, shapes })
+    }
+
+    pub fn has_standby(&self) -> bool {
+        self.stages.has_standby
     }
 
     /// Returns the code without references and without the compiled snippets, which is the same for every load.

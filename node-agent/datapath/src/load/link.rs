@@ -19,7 +19,8 @@ use super::specialise::{Constants, specialise};
 use super::{entry, match_programs, metadata, new_map, prog_load, vlan_metadata};
 use crate::error::LoadError;
 use crate::object::{
-    CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, SNIPPETS, TRACE_PROGRAMS, program,
+    CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, SNIPPETS, STANDBY_SNIPPETS,
+    TRACE_PROGRAMS, program,
 };
 
 /// Links the program to its maps, specialises it and adds the generated code. Returns its key in `object.functions`.
@@ -29,6 +30,7 @@ pub fn link(
     object: &mut Object,
     maps: &BTreeMap<String, MapData>,
     fast_path: Option<&FastPath>,
+    inlines_standby: bool,
 ) -> Result<(usize, u64), LoadError> {
     let missing = |what: &str| LoadError::Object(format!("no {what}"));
     let text = object.functions.keys().map(|(section, _)| *section).collect();
@@ -39,7 +41,14 @@ pub fn link(
         .chain(CAPTURE_MAPS.map(|name| (name, capture_descriptor(spec, name))))
         .filter_map(|(name, descriptor)| Some((name, descriptor, definitions.get(name)?)));
     let key = |name| object.programs.get(name).map(aya_obj::Program::function_key);
-    let (name, snippets) = (program(spec.hook), SNIPPETS.map(key));
+    let (name, mut snippets) = (program(spec.hook), SNIPPETS.map(key));
+    // Relocation takes time for each function, so the snippets that this program does not need are removed first.
+    let needed = fast_path.map_or(0, |path| {
+        SNIPPETS.len() - if inlines_standby && path.has_standby() { 0 } else { STANDBY_SNIPPETS }
+    });
+    for unused in snippets[needed..].iter_mut().filter_map(Option::take) {
+        object.functions.remove(&unused);
+    }
     let key = key(name).ok_or_else(|| missing(name))?;
     object.programs.retain(|other, _| other == name);
     object.relocate_maps(by_name, &text).map_err(broken)?;
@@ -49,7 +58,7 @@ pub fn link(
         maps.get(RODATA).zip(definitions.get(RODATA)).ok_or_else(|| missing(RODATA))?;
     let constants = Constants { map: rodata.fd().as_fd().as_raw_fd(), bytes: definition.data() };
     let snippets = snippets.map(|key| {
-        let Some(mut snippet) = fast_path.and_then(|_| object.functions.remove(&key?)) else {
+        let Some(mut snippet) = key.and_then(|key| object.functions.remove(&key)) else {
             return Vec::new();
         };
         specialise(&mut snippet, &constants);

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use aya::maps::MapData;
-use sluice_abi::{Config, Counted, Counter, SET_PLACES, SharedMap, VERDICTS};
+use sluice_abi::{Config, Counted, Counter, Feature, SET_PLACES, SharedMap, VERDICTS};
 use sluice_address_set::AddressSet;
 use sluice_plan::{Hash, Hook, NodePlan};
 
@@ -108,7 +108,7 @@ impl Loaded {
         let record = |frame: &Vec<u8>| test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
         frames.iter().try_for_each(record).map_err(failed)?;
         flow_summary::rebuild(self.flow_program(FLOW_SUMMARISER)?.as_fd()).map_err(failed)?;
-        if !self.config.has(sluice_abi::Feature::Connections) {
+        if !self.config.has(Feature::Connections) && !self.config.has(Feature::Standby) {
             return Ok(());
         }
         let words = self.shared(SharedMap::Defence)?;

@@ -9,9 +9,9 @@ use super::registers::{CONTEXT, FRAME, LENGTH, SPARE, Stack};
 use super::rule::Rule;
 use super::shape::{NETWORK, Shape};
 use crate::load::assembler::Operand::{Constant, Register};
-use crate::load::assembler::{Assembler, Condition, Relation::*};
+use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
 use crate::load::entry::HANDOVER;
-use crate::load::instruction::{FRAME as STACK, op};
+use crate::load::instruction::{FRAME as STACK, Instruction, op};
 
 const SYN: u32 = 0x02;
 const SYN_RST_ACK: u32 = 0x16;
@@ -49,23 +49,28 @@ pub fn emit(emitter: &mut Emitter, shape: Shape) {
     emitter.code.jump(done);
 
     emitter.code.bind(is_syn);
+    reply(emitter, &symbols.challenges[usize::from(shape.is_v6)], defer);
+
+    emitter.code.bind(defer);
+    emitter.code.load(2, HANDOVER, STACK, emitter.stack.chosen);
+    emitter.code.jump(emitter.exits.hand_over);
+    emitter.code.bind(done);
+}
+
+/// Runs a program of `ebpf/src/challenge/fast.rs`, and counts a drop in the chosen slot. Register 3 may hold a third argument.
+pub fn reply(emitter: &mut Emitter, program: &[Instruction], defer: Label) {
     if emitter.stages.streams_drops {
         emitter.jump_if_streaming(defer);
     }
     emitter.code.compute(op::MOV, 1, Register(CONTEXT));
     emitter.code.address(2, FRAME, NETWORK.into());
-    emitter.inline(&symbols.challenges[usize::from(shape.is_v6)], &[CONTEXT, LENGTH]);
+    emitter.inline(program, &[CONTEXT, LENGTH]);
     emitter.code.jump_if(Condition(0, Equal, Constant(defence_result::UNDECIDED)), defer);
     emitter.code.compute32(op::MOV, SPARE, Register(0));
     emitter.count_packet();
     emitter.count_decision();
     count(emitter, Counted::Drop);
     emitter.code.exit(Register(SPARE));
-
-    emitter.code.bind(defer);
-    emitter.code.load(2, HANDOVER, STACK, emitter.stack.chosen);
-    emitter.code.jump(emitter.exits.hand_over);
-    emitter.code.bind(done);
 }
 
 /// Adds the packet to a counter of the entry that has chosen it.

@@ -130,13 +130,6 @@ impl<'a> Emitter<'a> {
         self.code.jump_if_zero(1, false, target);
     }
 
-    /// Jumps while the agent has armed a rule.
-    pub fn jump_if_armed(&mut self, target: Label) {
-        self.code.load_map_value(1, self.symbols.map(SharedMap::Armed));
-        self.code.load(8, 1, 1, offset_of!(sluice_abi::ArmedRules, armed) as i16);
-        self.code.jump_if_zero(1, false, target);
-    }
-
     /// Adds to a word of the map value in register 0.
     pub fn add(&mut self, field: usize, amount: Operand) {
         self.code.load(8, 1, 0, field as i16);

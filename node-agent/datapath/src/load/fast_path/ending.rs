@@ -10,6 +10,7 @@ use sluice_abi::{
 use super::emitter::Emitter;
 use super::registers::{CONTEXT, FRAME, LENGTH, SPARE};
 use super::shape::{Shape, Transport};
+use super::standby;
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Relation::*};
 use crate::load::entry::HANDOVER;
@@ -20,15 +21,15 @@ const XDP_PASS: u32 = 2;
 /// Holds the verdict while the packet is counted.
 const VERDICT: u8 = SPARE;
 
-/// Defers a packet that the rules have passed if a rule is armed, or sends it to the balancer if its destination may be a VIP.
+/// Applies the armed rules to a packet that the filters have passed, and sends it to the balancer if its destination may be a VIP.
 pub fn leave_filters(emitter: &mut Emitter, shape: Shape) {
     let exits = emitter.exits;
     emitter.jump_if_test_run(exits.report);
-    if emitter.stages.has_standby {
-        emitter.jump_if_armed(exits.defer_passed);
-    }
     if emitter.stages.defers_handshakes() && shape.transport == Transport::Tcp {
         defer_handshake(emitter, shape);
+    }
+    if emitter.stages.has_standby {
+        standby::emit(emitter, shape);
     }
     if emitter.stages.balances {
         emitter.look_up(emitter.symbols.image, 0, exits.pass);

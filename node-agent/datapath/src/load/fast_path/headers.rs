@@ -4,10 +4,10 @@ use std::mem::offset_of;
 
 use sluice_abi::{SAMPLING_MULTIPLIER, Sampling, SharedMap, Stat};
 
-use super::compare;
 use super::emitter::Emitter;
 use super::registers::{CONTEXT, DATA, DATA_END, FRAME, LENGTH, SPARE};
 use super::shape::{Fragment, NETWORK, Shape, Transport, protocol};
+use super::{compare, standby};
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Condition, Label, Relation::*};
 use crate::load::instruction::{FRAME as STACK, op};
@@ -92,10 +92,10 @@ pub fn check_shape(emitter: &mut Emitter, shape: Shape, other: Label) {
     if shape.transport == Transport::Tcp && emitter.stages.defers_control_replies {
         defer_control_replies(emitter, shape);
     }
-    if shape.transport == Transport::Tcp && emitter.stages.defers_resets_if_armed {
+    if shape.transport == Transport::Tcp && emitter.stages.has_standby {
         let other = emitter.code.label();
         require(emitter, shape.transport() + 13, &[RST], &[RST], other);
-        emitter.jump_if_armed(emitter.exits.defer);
+        standby::defer_reset(emitter, other);
         emitter.code.bind(other);
     }
 }

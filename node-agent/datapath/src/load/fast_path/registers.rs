@@ -35,7 +35,7 @@ pub struct Stack {
     pub entry: i16,
     /// Two bytes for the Challenge entry that has chosen the packet, or `handover::END`.
     pub chosen: i16,
-    /// Two bytes for that entry's counter slot.
+    /// Two bytes for the counter slot of that entry, or of an armed rule that replies.
     pub chosen_slot: i16,
     /// One byte for the length of the VLAN tag.
     pub tag: i16,

@@ -8,7 +8,7 @@ use sluice_plan::NodePlan;
 use super::rule::{Action, Rule, Test};
 use super::shape::{Shape, Transport};
 use super::stages::Stages;
-use super::{from_inline, from_tables};
+use super::{from_inline, from_tables, standby};
 use crate::load::spec::LoadSpec;
 
 /// Beyond this many rules or comparisons, the table lookups of the pipeline are faster.
@@ -21,7 +21,7 @@ const END: u16 = handover::END as u16;
 /// Returns the rules for one shape of packet. No packet gets past the last one. Returns `None` if all packets should defer.
 ///
 /// A packet that defers is parsed twice. If that would be the fate of ordinary traffic, only the rules of mitigations are kept,
-/// because a flood then makes up most of the packets. Unusual shapes get code only for a flood too: one that a rule can drop.
+/// because a flood then makes up most of the packets. Unusual shapes get code only for a flood too: one that a rule or an armed rule can drop.
 pub fn rules(
     plan: &NodePlan,
     spec: &LoadSpec,
@@ -36,7 +36,8 @@ pub fn rules(
         rules = reachable(rules.into_iter(), mitigations.map(|part| part.end).max().unwrap_or(0));
     }
     let drops = rules.iter().any(|rule| matches!(rule.action, Action::Drop | Action::Challenge));
-    (drops || (shape.is_ordinary() && !defers))
+    let is_common = shape.is_ordinary() || (stages.has_standby && standby::covers(shape));
+    (drops || (is_common && !defers))
         .then(|| before_rules(stages, shape).into_iter().chain(resets(stages, shape)).chain(rules).collect())
 }
 

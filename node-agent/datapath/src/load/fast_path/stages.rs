@@ -26,10 +26,8 @@ pub struct Stages {
     pub streams_drops: bool,
     /// Packets that the rules pass go to the balancer.
     pub balances: bool,
-    /// Packets that the rules pass defer while the agent has armed a rule.
+    /// Packets that the rules pass go to the armed rules.
     pub has_standby: bool,
-    /// TCP resets defer meanwhile, because a rule could drop the answer to an armed challenge.
-    pub defers_resets_if_armed: bool,
     /// Rules may have counted a packet before it defers, so the pipeline needs the entry to resume at.
     pub resumes: bool,
     /// Several CPUs share each copy of the counters.
@@ -72,9 +70,7 @@ impl Stages {
                 self.balances = true;
             }
             Feature::Challenge => self.defers_resets = true,
-            Feature::Standby => {
-                (self.has_standby, self.defers_resets_if_armed) = (true, config.has(Feature::Entries))
-            }
+            Feature::Standby => self.has_standby = true,
             Feature::Capture => self.captures = true,
             Feature::Sampling => self.samples = true,
             Feature::DropStream => self.streams_drops = true,

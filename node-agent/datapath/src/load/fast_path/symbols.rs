@@ -39,6 +39,9 @@ pub struct Symbols {
     pub connection: Vec<Instruction>,
     /// The instructions of `ebpf/src/challenge/fast.rs`, for IPv4 and IPv6.
     pub challenges: [Vec<Instruction>; 2],
+    pub truncations: [Vec<Instruction>; 2],
+    /// The instructions of `ebpf/src/standby/fast.rs`, in its order. All are empty if the program has no room for them.
+    pub armed: [Vec<Instruction>; 6],
     /// `None` for code that will not be loaded.
     programs: Option<Positions>,
 }
@@ -49,10 +52,11 @@ impl Symbols {
         program: &Function,
         btf: Option<&Btf>,
         maps: &BTreeMap<String, MapData>,
-        [balancer, set_front, limit, choose_drop, connection, challenge_v4, challenge_v6]: [Vec<Instruction>;
-            SNIPPETS.len()],
+        snippets: [Vec<Instruction>; SNIPPETS.len()],
         programs: Positions,
     ) -> Result<Symbols, LoadError> {
+        let [balancer, set_front, limit, choose_drop, connection, defences @ ..] = snippets;
+        let [challenge_v4, challenge_v6, truncate_v4, truncate_v6, armed @ ..] = defences;
         let map = |name: &str| {
             let map = maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
             Ok::<_, LoadError>(map.fd().as_fd().as_raw_fd())
@@ -73,6 +77,8 @@ impl Symbols {
             choose_drop,
             connection,
             challenges: [challenge_v4, challenge_v6],
+            truncations: [truncate_v4, truncate_v6],
+            armed,
             programs: Some(programs),
         })
     }
@@ -93,7 +99,8 @@ impl Symbols {
     /// Returns the stack that the largest snippet needs.
     pub fn snippet_frame(&self) -> u32 {
         let snippets = [&self.balancer, &self.set_front, &self.limit, &self.choose_drop, &self.connection];
-        snippets.into_iter().chain(&self.challenges).map(|one| frame_size(one)).fold(0, u32::max)
+        let defences = self.challenges.iter().chain(&self.truncations).chain(&self.armed);
+        defences.chain(snippets).map(|one| frame_size(one)).fold(0, u32::max)
     }
 
     pub fn map(&self, map: SharedMap) -> RawFd {
