@@ -93,8 +93,10 @@ async fn follow(config: Config, started: Started, exit_request: CancellationToke
         wired.sampler.traffic_batches.clone(),
     ));
     parts.spawn(pause::follow(config.state.clone(), datapath.clone(), wired.traffic_lease.reapply.clone()));
-    let sampler = Sampler::new(datapath.clone(), Netlink::open()?, wired.sampler);
+    let defences = datapath.call(|datapath| datapath.defences().clone()).await?;
+    let sampler = Sampler::new(defences, Netlink::open()?, wired.sampler);
     parts.spawn(sampler.run(
+        datapath.clone(),
         plan,
         wired.traffic_lease.is_watched.subscribe(),
         wired.traffic_lease.reapply.clone(),

@@ -1,5 +1,7 @@
 //! Reads the kernel's flow samples. While the plan has an XdpProtection, they go to the operator and the collectors as sFlow.
 //! The node also arms its own defences from them. While a user watches the traffic, a few of them also go to that user.
+//!
+//! The sampler has its own thread, so neither a program that loads nor a busy runtime delays it.
 
 mod answer_times;
 mod armed_rules;
@@ -11,19 +13,23 @@ mod lease;
 mod reactions;
 mod standby;
 mod traffic;
+mod upkeep;
 mod warnings;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use sluice_abi::SamplingRate;
 use sluice_client::LinkState;
-use sluice_datapath::{Datapath, FlowSamples};
+use sluice_datapath::{DefenceHandle, FlowSamples, Problem};
 use sluice_netdev::Netlink;
 use sluice_plan::{FilterPart, NodePlan};
 use sluice_proto::v1::{FlowBatch, SampleBatch, SampleNote};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout_at};
 
 use crate::datapath_thread::DatapathHandle;
 use budget::Budget;
@@ -41,8 +47,10 @@ const BATCH_SAMPLES: usize = 32;
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 /// An idle node sends an empty batch this often. The operator then knows that its next samples are new traffic.
 const IDLE_INTERVAL: Duration = Duration::from_secs(4);
-/// How often the data plane is asked to seed the flow table, which it does only if that is due.
-const SEEDING_INTERVAL: Duration = Duration::from_secs(5);
+/// The sampler sleeps when it has seen no packet of a new flow for this long. That exceeds every wait for the node's reaction.
+const SLEEP_AFTER: Duration = Duration::from_secs(5);
+/// It wakes with the first sample, or after this time.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 const COUNTERS_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Totals since the agent started.
@@ -69,7 +77,7 @@ pub struct SamplerChannels {
 }
 
 pub struct Sampler {
-    datapath: DatapathHandle,
+    kernel: DefenceHandle,
     netlink: Netlink,
     channels: SamplerChannels,
     defences: Defences,
@@ -78,6 +86,8 @@ pub struct Sampler {
     /// Set while a user watches the traffic.
     traffic: Option<TrafficBatcher>,
     polled_at: Instant,
+    awake_until: Instant,
+    warnings: watch::Sender<Vec<(String, Problem)>>,
     budget: Budget,
     exporter: Exporter,
     collectors: Collectors,
@@ -91,15 +101,17 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    pub fn new(datapath: DatapathHandle, netlink: Netlink, channels: SamplerChannels) -> Sampler {
+    pub fn new(kernel: DefenceHandle, netlink: Netlink, channels: SamplerChannels) -> Sampler {
         Sampler {
-            datapath,
+            kernel,
             netlink,
             channels,
             defences: Defences::default(),
             is_protecting: false,
             traffic: None,
             polled_at: Instant::now(),
+            awake_until: Instant::now(),
+            warnings: watch::Sender::default(),
             budget: Budget::default(),
             exporter: Exporter::new(),
             collectors: Collectors::default(),
@@ -115,21 +127,53 @@ impl Sampler {
     /// # Errors
     /// The data plane's thread has ended.
     pub async fn run(
+        self,
+        datapath: DatapathHandle,
+        plans: watch::Receiver<Arc<NodePlan>>,
+        is_watched: watch::Receiver<bool>,
+        reapply: mpsc::Sender<oneshot::Sender<()>>,
+    ) -> anyhow::Result<()> {
+        let upkeep = upkeep::run(datapath.clone(), plans.clone(), self.warnings.subscribe(), reapply);
+        let (mut result, ended) = oneshot::channel();
+        let work = move || {
+            // The data plane turns sampling off when its last handle is gone.
+            let _datapath = datapath;
+            let follow = async {
+                tokio::select! {
+                    () = self.follow(plans, is_watched) => {}
+                    () = result.closed() => {}
+                }
+            };
+            let outcome = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .map(|runtime| runtime.block_on(follow));
+            _ = result.send(outcome);
+        };
+        std::thread::Builder::new().name("sampler".into()).spawn(work).context("starting the sampler")?;
+        tokio::select! {
+            ended = ended => ended.context("the sampler panicked")?.context("starting the sampler"),
+            ended = upkeep => ended,
+        }
+    }
+
+    async fn follow(
         mut self,
         mut plans: watch::Receiver<Arc<NodePlan>>,
         mut is_watched: watch::Receiver<bool>,
-        reapply: mpsc::Sender<oneshot::Sender<()>>,
-    ) -> anyhow::Result<()> {
-        let [mut poll, mut counters, mut seeding] =
-            [POLL_INTERVAL, COUNTERS_INTERVAL, SEEDING_INTERVAL].map(interval);
-        seeding.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ) {
+        let mut counters = interval(COUNTERS_INTERVAL);
         counters.set_missed_tick_behavior(MissedTickBehavior::Delay);
         plans.mark_changed();
         loop {
+            let is_asleep = self.traffic.is_none() && self.polled_at > self.awake_until;
             tokio::select! {
                 changed = plans.changed() => {
-                    let Ok(()) = changed else { return Ok(()) };
+                    let Ok(()) = changed else { return };
+                    if is_asleep {
+                        self.wake();
+                    }
+                    self.awake_until = Instant::now() + SLEEP_AFTER;
                     let plan = plans.borrow_and_update().clone();
                     self.is_protecting = plan.filters.parts.iter().any(FilterPart::is_sampled);
                     self.waiting.is_mitigating = plan.filters.parts.iter().any(|part| part.spares_flows);
@@ -139,48 +183,57 @@ impl Sampler {
                     self.exporter.set_plan(&plan);
                     self.defences.set_plan(&plan);
                     if !self.is_protecting {
-                        self.defend(FlowSamples::default(), Duration::ZERO).await?;
+                        self.defend(&FlowSamples::default(), Instant::now());
                     }
-                    seeding.reset_immediately();
-                    self.set_rate().await?;
+                    self.set_rate();
                 }
                 Ok(()) = is_watched.changed() => {
                     // The first batch must not cover the time before the watch.
                     self.traffic = None;
-                    self.poll().await?;
-                    // An overdue tick would measure the packet rate over a moment, and so overestimate it.
-                    poll.reset();
+                    self.poll();
                     self.traffic = is_watched.borrow_and_update().then(TrafficBatcher::new);
-                    self.set_rate().await?;
+                    self.set_rate();
                 }
-                _ = poll.tick(), if self.is_protecting || self.traffic.is_some() => self.poll().await?,
-                _ = seeding.tick() => {
-                    let plan = plans.borrow().clone();
-                    if self.maintain(plan).await? {
-                        // A full queue already has such a request.
-                        _ = reapply.try_send(oneshot::channel().0);
+                () = sleep_until(self.polled_at + POLL_INTERVAL), if !is_asleep && (self.is_protecting || self.traffic.is_some()) => self.poll(),
+                woken = timeout_at(self.polled_at + MAX_SLEEP, first_sample(&self.kernel)), if is_asleep && self.is_protecting => {
+                    self.wake();
+                    if woken.is_ok() {
+                        self.awake_until = self.polled_at;
                     }
                 }
-                _ = counters.tick(), if self.is_protecting && !self.collectors.is_empty() => self.export_counters().await?,
+                _ = counters.tick(), if self.is_protecting && !self.collectors.is_empty() => self.export_counters().await,
             }
         }
     }
 
-    /// Seeds the flow table if that is due, and updates the warnings about the defences. Returns true if those have changed.
-    async fn maintain(&self, plan: Arc<NodePlan>) -> anyhow::Result<bool> {
-        let mut found = self.defences.warnings();
-        let work = move |datapath: &mut Datapath| {
-            datapath.seed_flow_table(std::time::Instant::now());
-            found.extend(warnings::of_challenges(datapath, &plan));
-            datapath.set_defence_warnings(found)
-        };
-        self.datapath.call(work).await
+    /// Replays the empty polls that the sleep has left out, so that the guards and the budget see the same as without it.
+    fn wake(&mut self) {
+        // A longer pause was no sleep, so its samples are still in the ring.
+        if self.polled_at.elapsed() > MAX_SLEEP + 2 * POLL_INTERVAL {
+            return self.poll();
+        }
+        while self.polled_at.elapsed() >= POLL_INTERVAL {
+            self.budget.observe(0, &[], POLL_INTERVAL);
+            self.defend(&FlowSamples::default(), self.polled_at + POLL_INTERVAL);
+        }
+        self.set_rate();
+        if self.is_protecting {
+            self.export(FlowSamples::default(), Duration::ZERO);
+        }
     }
 
-    async fn poll(&mut self) -> anyhow::Result<()> {
-        let flows = self.read().await?;
-        let before = std::mem::replace(&mut self.polled_at, Instant::now());
-        let elapsed = self.polled_at - before;
+    fn poll(&mut self) {
+        let read = self
+            .kernel
+            .flow_samples()
+            .inspect_err(|error| tracing::warn!(%error, "cannot read flow samples"));
+        let (mut flows, now) = (read.unwrap_or_default(), Instant::now());
+        let elapsed = now - self.polled_at;
+        let has_new_flow =
+            flows.samples.iter().any(|sample| sample.flow.is_none_or(|flow| !flow.was_wanted()));
+        if has_new_flow || self.defences.is_active() || self.budget.rate().one_in > 1 {
+            self.awake_until = now + SLEEP_AFTER;
+        }
         if let Some(batch) = self.traffic.as_mut().and_then(|traffic| traffic.add(&flows, elapsed)) {
             // Each batch states the time that it covers, so a lost one does not distort the rates.
             _ = self
@@ -191,58 +244,43 @@ impl Sampler {
         // The samples were taken before the packet rate was known, so the start of a flood keeps all of them.
         let leader_rate = self.budget.rate();
         self.budget.observe(flows.packets, &flows.samples, elapsed);
-        self.set_rate().await?;
+        self.set_rate();
         if self.is_protecting {
-            let mut flows = self.defend(flows, elapsed).await?;
+            self.defend(&flows, now);
             self.budget.thin(&mut flows.samples, leader_rate);
-            self.export(flows, elapsed).await?;
+            self.export(flows, elapsed);
         }
-        Ok(())
+        self.polled_at = now;
     }
 
     fn is_connected(&self) -> bool {
         matches!(*self.channels.link.borrow(), LinkState::Connected(_))
     }
 
-    /// Lends the samples to the guards.
-    async fn defend(&mut self, flows: FlowSamples, elapsed: Duration) -> anyhow::Result<FlowSamples> {
-        let (mut defences, has_leader) = (std::mem::take(&mut self.defences), self.is_connected());
-        let tick = move |datapath: &mut Datapath| {
-            defences.tick(datapath, &flows.samples, elapsed, has_leader);
-            (defences, flows)
-        };
-        let (defences, flows) = self.datapath.call(tick).await?;
-        self.channels.are_mitigations_needed.send_replace(defences.are_mitigations_needed);
-        self.defences = defences;
-        Ok(flows)
+    /// Gives the guards the samples from the last poll until `now`.
+    fn defend(&mut self, flows: &FlowSamples, now: Instant) {
+        let (before, has_leader) = (std::mem::replace(&mut self.polled_at, now), self.is_connected());
+        self.defences.tick(&self.kernel, &flows.samples, before.into_std()..now.into_std(), has_leader);
+        self.channels.are_mitigations_needed.send_replace(self.defences.are_mitigations_needed);
+        self.warnings.send_replace(self.defences.warnings());
     }
 
-    async fn read(&self) -> anyhow::Result<FlowSamples> {
-        let read = self.datapath.call(|datapath| datapath.flow_samples()).await?;
-        Ok(read.inspect_err(|error| tracing::warn!(%error, "cannot read flow samples")).unwrap_or_default())
-    }
-
-    async fn set_rate(&self) -> anyhow::Result<()> {
+    fn set_rate(&self) {
         let for_watchers = self.traffic.as_ref().map_or(0, TrafficBatcher::rate);
         let for_protection = self.budget.rate_for(self.defences.samples_per_second().unwrap_or(0));
         let rate = if self.is_protecting { for_protection } else { SamplingRate::uniform(for_watchers) };
-        match self.datapath.call(move |datapath| datapath.set_sampling_rate(rate)).await? {
+        match self.kernel.set_sampling_rate(rate) {
             Ok(()) => self.channels.stats.send_modify(|stats| stats.rate = rate.one_in),
             Err(error) => tracing::warn!(%error, "cannot set the sampling rate"),
         }
-        Ok(())
     }
 
     /// Takes the samples of the last `elapsed`, and exports those whose reaction is known by now.
-    async fn export(&mut self, flows: FlowSamples, elapsed: Duration) -> anyhow::Result<()> {
+    fn export(&mut self, flows: FlowSamples, elapsed: Duration) {
         let (FlowSamples { samples, lost, .. }, now) = (flows, Instant::now());
         self.waiting.add(samples, elapsed, now);
-        let mut waiting = std::mem::take(&mut self.waiting);
-        let observe = move |datapath: &mut Datapath| {
-            (waiting.observe(now, |flow, age| datapath.reaction(flow, age)), waiting)
-        };
-        let (mut observed, waiting) = self.datapath.call(observe).await?;
-        self.waiting = waiting;
+        let view = self.kernel.view();
+        let mut observed = self.waiting.observe(now, |flow, age| view.reaction(flow, age));
         observed.iter_mut().for_each(|(sample, note)| self.defences.annotate(sample, note));
         let (samples, notes): (Vec<_>, Vec<_>) = observed.into_iter().unzip();
         self.exporter.add_flows(&samples, lost);
@@ -261,18 +299,16 @@ impl Sampler {
         {
             self.send(reports);
         }
-        Ok(())
     }
 
-    async fn export_counters(&mut self) -> anyhow::Result<()> {
-        let sampled = self.datapath.call(|datapath| datapath.sampled_interfaces()).await?;
+    async fn export_counters(&mut self) {
+        let sampled = &self.kernel.view().sampled_interfaces;
         match self.netlink.facts_with(&Default::default()).await {
             Ok(facts) => {
                 self.exporter.add_counters(facts.nics.iter().filter(|nic| sampled.contains(&nic.index)))
             }
             Err(error) => tracing::warn!(%error, "cannot read the interface counters for sFlow"),
         }
-        Ok(())
     }
 
     fn send(&mut self, armed: Vec<String>) {
@@ -291,5 +327,13 @@ impl Sampler {
             stats.collector_errors += errors;
             stats.unsent += if is_queued { 0 } else { samples };
         });
+    }
+}
+
+/// Waits until the ring has a sample. If it cannot be watched, the sampler keeps polling.
+#[expect(deprecated, reason = "the replacement is unsafe, and an OwnedFd stays open as both require")]
+async fn first_sample(kernel: &DefenceHandle) {
+    if let Ok(ring) = AsyncFd::with_interest(kernel.ring(), Interest::READABLE) {
+        _ = ring.readable().await;
     }
 }

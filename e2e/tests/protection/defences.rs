@@ -24,7 +24,7 @@ fn assert_defended(site: &Site, position: u64, server: IpAddr, vector: &str) {
 
 #[test]
 fn syn_and_ack_floods_like_linux_are_dropped() {
-    let Some((site, _directory)) = site("pd", 2, &[("protection.yaml", &protection(&["holdDown: 3s"]))])
+    let Some((site, _directory)) = site("pd", 2, &[("protection.yaml", &protection(&["holdDown: 1s"]))])
     else {
         return;
     };
@@ -36,7 +36,7 @@ fn syn_and_ack_floods_like_linux_are_dropped() {
 
 #[test]
 fn clients_connect_by_retransmission_if_their_resets_are_filtered() {
-    let Some((site, _directory)) = site("pe", 1, &[("protection.yaml", &protection(&["holdDown: 3s"]))])
+    let Some((site, _directory)) = site("pe", 1, &[("protection.yaml", &protection(&["holdDown: 1s"]))])
     else {
         return;
     };

@@ -17,8 +17,7 @@ const ALLOW_LIST: &str = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, met
 
 #[test]
 fn every_flood_is_dropped_while_clients_get_answers() {
-    // A node sends no samples while it loads a program. That can take 1.5 s when three nodes share two cores.
-    let files = [("protection.yaml", &*protection(&["holdDown: 3s"])), ("allow.yaml", ALLOW_LIST)];
+    let files = [("protection.yaml", &*protection(&["holdDown: 1s"])), ("allow.yaml", ALLOW_LIST)];
     let Some((site, _directory)) = site("pf", 3, &files) else { return };
     for (name, flood, target) in FLOODS {
         assert_mitigated(&site, &mut Flooding::of(&site.fleet, flood, target).unwrap(), name);

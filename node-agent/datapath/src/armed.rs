@@ -1,15 +1,18 @@
 //! Writes the armed rules and their exemptions to the kernel. `ebpf/abi/src/standby.rs` describes the maps.
 
+mod index;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use sluice_abi::{ArmedRule, ArmedRules, Exemption, MAX_ARMED, armed_action, armed_flags};
+use sluice_abi::{ArmedRule, ArmedRules, Exemption, MAX_ARMED, SharedMap, armed_action, armed_flags};
 
 use crate::bpf;
+use crate::exempt_networks::ExemptNetworks;
 
 /// A rule in the program's terms, with the prefixes that it exempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,16 +23,31 @@ pub struct KernelRule {
     pub listed: Vec<(IpAddr, u16)>,
 }
 
-#[derive(Clone, Copy)]
-pub struct ArmedMaps<'a> {
-    pub rules: BorrowedFd<'a>,
-    pub exemptions: BorrowedFd<'a>,
+pub struct ArmedMaps {
+    rules: OwnedFd,
+    index: OwnedFd,
+    exemptions: OwnedFd,
 }
 
-impl ArmedMaps<'_> {
-    /// Replaces the rules. One that stays keeps its position, and has no gap. `until` is a time of CLOCK_MONOTONIC.
-    pub fn write(&self, rules: &[KernelRule], open_ports: &BTreeSet<u16>, until: Duration) -> io::Result<()> {
-        let mut table = read_table(self.rules)?;
+impl ArmedMaps {
+    pub fn open(map: impl Fn(SharedMap) -> Option<OwnedFd>) -> Option<ArmedMaps> {
+        Some(ArmedMaps {
+            rules: map(SharedMap::Armed)?,
+            index: map(SharedMap::ArmedIndex)?,
+            exemptions: map(SharedMap::Exemptions)?,
+        })
+    }
+
+    /// Replaces the rules. One that stays keeps its position, and has no gap. `sets` summarises their exempt sets, and `until` is a
+    /// time of CLOCK_MONOTONIC.
+    pub fn write<'a>(
+        &self,
+        rules: &[KernelRule],
+        open_ports: &BTreeSet<u16>,
+        sets: impl Iterator<Item = &'a ExemptNetworks>,
+        until: Duration,
+    ) -> io::Result<()> {
+        let mut table = read_table(self.rules.as_fd())?;
         let rules = &rules[..rules.len().min(MAX_ARMED)];
         let (positions, kept) = positions(&table, rules);
         (table.armed, table.until) = (kept, u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
@@ -47,22 +65,33 @@ impl ArmedMaps<'_> {
             exemptions.extend(listed.iter().map(key));
         }
         // The kernel copies the value while packets read it, so a new rule gets its bit only with the second write.
-        let write =
-            |table: &ArmedRules| bpf::update(self.rules, &0u32.to_ne_bytes(), bytemuck::bytes_of(table));
+        let write = |table: &ArmedRules| {
+            bpf::update(self.rules.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(table))
+        };
         write(&table)?;
         self.replace_exemptions(&exemptions)?;
         table.armed = positions.iter().fold(0, |armed, position| armed | 1 << position);
-        write(&table)
+        write(&table)?;
+        // A traffic check exempts nearly every source, and the fast path does not apply its rules.
+        let defences = rules.iter().filter(|one| one.rule.action < armed_action::CHECK_DROP);
+        let exempt = ExemptNetworks::of(defences.flat_map(|one| one.exemptions.iter().copied()));
+        index::write(
+            self.index.as_fd(),
+            index::of(&table, &sets.fold(exempt, ExemptNetworks::with)),
+            table.until,
+        )
     }
 
     fn replace_exemptions(&self, wanted: &BTreeSet<Exemption>) -> io::Result<()> {
-        let found = bpf::read_all(self.exemptions)?;
+        let found = bpf::read_all(self.exemptions.as_fd())?;
         let found: BTreeSet<Exemption> =
             found.iter().map(|(key, _)| bytemuck::pod_read_unaligned(key)).collect();
         wanted
             .difference(&found)
-            .try_for_each(|key| bpf::update(self.exemptions, bytemuck::bytes_of(key), &[1]))?;
-        found.difference(wanted).try_for_each(|key| bpf::delete(self.exemptions, bytemuck::bytes_of(key)))
+            .try_for_each(|key| bpf::update(self.exemptions.as_fd(), bytemuck::bytes_of(key), &[1]))?;
+        found
+            .difference(wanted)
+            .try_for_each(|key| bpf::delete(self.exemptions.as_fd(), bytemuck::bytes_of(key)))
     }
 }
 

@@ -3,7 +3,9 @@
 //! Every run uses the same frame. A wrapper restores the frame before it calls the program, which would otherwise see its own
 //! changes from the previous run.
 
+mod armed;
 mod assembly;
+mod floors;
 mod flows;
 mod foreign;
 mod kernel;
@@ -11,6 +13,7 @@ mod live;
 mod sampler;
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::bpf;
 use crate::load::{LoadError, Loaded, test_run};
@@ -19,6 +22,8 @@ use crate::test_run::{RunError, XdpAction};
 use assembly::Maps;
 use kernel::{PROG_ARRAY, load, new_array, new_map, repeat_run};
 
+pub use armed::Arming;
+pub use floors::Floor;
 pub use flows::{Flow, Flows, RESTORED, SHORTEST};
 pub use foreign::Foreign;
 pub use live::{FrameAction, Generator, attach, pass};
@@ -100,7 +105,11 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
     let table = match flows {
         Flows::Some(flows) => Some(new_array("flows", bytemuck::cast_slice(flows), size_of::<Flow>())?),
         Flows::SomeV6(sources) => Some(new_array("flows", sources.as_flattened(), size_of::<[u8; 16]>())?),
-        Flows::Forged => Some(new_array("number", &[0; 8], 8)?),
+        Flows::Forged => {
+            // Two wrappers of one program must not repeat each other's packets.
+            static FIRST: AtomicU64 = AtomicU64::new(0);
+            Some(new_array("number", &FIRST.fetch_add(1 << 25, Ordering::Relaxed).to_ne_bytes(), 8)?)
+        }
         Flows::Random { seed, .. } => Some(new_array("number", &(seed << 48).to_ne_bytes(), 8)?),
         Flows::One | Flows::Many => None,
     };

@@ -21,7 +21,6 @@ mod traffic_sampling;
 pub use drift::Drift;
 pub use link_resets::TakeTurns;
 pub use stage::Staged;
-pub use standby::StandbyRule;
 pub use traffic_check::CheckRules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +37,7 @@ use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 use crate::addresses::control_endpoint;
 use crate::capture::Capture;
 use crate::counters::{self, Counts, Stats};
+use crate::defences::DefenceHandle;
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
 use crate::excluded::ExcludedFilters;
@@ -58,7 +58,7 @@ use crate::select::{AttachPoint, LocalInterface, selects};
 use crate::sets::KernelSets;
 use crate::slots::SlotKey;
 use crate::state::State;
-use crate::tap::{Dropped, FlowSamples};
+use crate::tap::{Dropped, Tap};
 use loaded_program::LoadedProgram;
 use set_audit::AuditCursor;
 use stage::RejectedFilters;
@@ -123,7 +123,8 @@ pub struct Datapath {
     is_traffic_watched: bool,
     is_paused: bool,
     defence_warnings: Vec<(String, crate::error::Problem)>,
-    armed: std::sync::Mutex<standby::WantedRules>,
+    defences: DefenceHandle,
+    pin_times: pin::DirectoryTimes,
 }
 
 /// The active plan.
@@ -155,9 +156,12 @@ impl Datapath {
                 |error| tracing::warn!(%error, "XDP exceptions and failed transmits are not counted"),
             )
             .ok();
+        let mut tap = Tap::open(&root)?;
+        tap.set_slots(&state.slots);
         Ok(Datapath {
             excluded: ExcludedFilters::open(root.join("excluded")),
             recorders: FlowRecorders::open(&root)?,
+            defences: DefenceHandle::new(tap),
             clamp: MssClamp::open(&root)?,
             root,
             inherited: state.clone(),
@@ -184,7 +188,7 @@ impl Datapath {
             program_bounds: ProgramLimits::default(),
             possible_cpus: counters::cpus()?,
             capture: None,
-            armed: Default::default(),
+            pin_times: pin::DirectoryTimes::default(),
             is_traffic_watched: false,
             is_paused: false,
             defence_warnings: Vec::new(),
@@ -269,33 +273,12 @@ impl Datapath {
 
     /// Samples dropped packets for `duration` from now. Zero stops it.
     pub fn sample_drops(&mut self, duration: Duration) -> Result<()> {
-        let stats = self.stats()?;
-        self.pinned.tap.stream_drops(duration, &self.state.slots, &stats)
+        self.defences.tap().stream_drops(duration)
     }
 
     /// Returns the samples of dropped packets since the previous call.
     pub fn dropped(&mut self) -> Result<Dropped> {
-        let stats = self.stats()?;
-        self.pinned.tap.take_drops(&self.state.slots, &stats)
-    }
-
-    /// Samples one in `rate` packets on the interfaces whose program has the flow sampler. Zero stops it.
-    ///
-    /// The kernel raises the rate whenever its ring is full, so the caller sets it again after each read.
-    pub fn set_sampling_rate(&mut self, rate: SamplingRate) -> Result<()> {
-        self.pinned.tap.set_flow_rate(rate)
-    }
-
-    /// Returns the flow samples since the previous call.
-    pub fn flow_samples(&mut self) -> Result<FlowSamples> {
-        let stats = self.stats()?;
-        let mut flows = self.pinned.tap.take_flows(&self.state.slots, &stats)?;
-        let attached = attached_interface(&self.links, &self.interfaces);
-        for sample in &mut flows.samples {
-            sample.ifindex = attached(sample.ifindex);
-            sample.flow = sample.flow.filter(|_| self.has_flow_evidence());
-        }
-        Ok(flows)
+        self.defences.tap().take_drops()
     }
 
     /// Returns the indexes of the interfaces that an XdpProtection selects.
@@ -313,7 +296,7 @@ impl Datapath {
         if let Err(error) = self.set_capture(None) {
             tracing::warn!(%error, "the capture continues until its lease ends");
         }
-        if let Err(error) = self.set_sampling_rate(SamplingRate::default()) {
+        if let Err(error) = self.defences.set_sampling_rate(SamplingRate::default()) {
             tracing::warn!(%error, "sampling continues until the kernel's ring is full");
         }
         let used = !self.links.is_empty() || !self.programs.is_empty() || !self.state.is_unused();

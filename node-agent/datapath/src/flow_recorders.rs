@@ -1,4 +1,4 @@
-//! Attaches the flow recorder to the egress of interfaces, and reads the flow table that it fills.
+//! Attaches the flow recorder to the egress of interfaces.
 //!
 //! The recorder outlives the agent, because running mitigations need the table.
 
@@ -12,9 +12,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use sluice_abi::{Config, FLOW_WAYS, Feature, FlowBucket, Reaction, SampledFlow, SharedMap};
+use sluice_abi::{Config, Feature, SharedMap};
 
 use self::audit::Audit;
 use self::completeness::Completeness;
@@ -136,12 +136,8 @@ impl FlowRecorders {
         self.hook.interfaces().filter_map(damage).collect()
     }
 
-    /// Returns the node's reaction to a packet that arrived `waited` ago, or `None` if it is unknown.
-    pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
-        let (recorder, mut bucket): (_, FlowBucket) = (self.recorder.as_ref()?, [0; FLOW_WAYS]);
-        let index = flow.key().flow_bucket().to_ne_bytes();
-        bpf::lookup(recorder.table.as_fd(), &index, bytemuck::bytes_of_mut(&mut bucket)).ok()?;
-        flow.reaction(&bucket, waited.as_secs())
+    pub fn table(&self) -> Option<Arc<OwnedFd>> {
+        Some(self.recorder.as_ref()?.table.clone())
     }
 
     /// Starts a thread that rebuilds the summary and adds the open connections to the table, if that is due.

@@ -5,6 +5,7 @@
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::bpf::{self, Kind};
@@ -53,5 +54,32 @@ pub fn remove(path: &Path) -> Result<()> {
             Err(error).context(|| format!("removing the pin {}", path.display()))
         }
         _ => Ok(()),
+    }
+}
+
+/// Remembers when directories were last modified. Checking that is much cheaper than opening their pins.
+#[derive(Default)]
+pub struct DirectoryTimes {
+    times: Vec<Option<(u64, u64, i64, i64)>>,
+    /// A change within the same jiffy leaves a time as it is, so the pins need two checks after each change.
+    checks: u8,
+}
+
+impl DirectoryTimes {
+    /// Returns the result of `check`, or true if it has passed since the directories last changed.
+    pub fn are_intact<'a>(
+        &mut self,
+        directories: impl Iterator<Item = &'a Path>,
+        check: impl FnOnce() -> bool,
+    ) -> bool {
+        let time = |found: fs::Metadata| (found.dev(), found.ino(), found.mtime(), found.mtime_nsec());
+        let times = directories.map(|directory| fs::metadata(directory).ok().map(time)).collect();
+        if self.times != times {
+            *self = DirectoryTimes { times, checks: 0 };
+        }
+        if self.checks < 2 {
+            self.checks = if check() { self.checks + 1 } else { 0 };
+        }
+        self.checks > 0
     }
 }

@@ -19,14 +19,12 @@ use crate::probes::ProbeRegistry;
 use crate::rate_limits::Buckets;
 use crate::redirect_maps::RedirectMaps;
 use crate::sets::SetSlots;
-use crate::tap::Tap;
 
 pub struct PinnedMaps {
     pub counters: CounterArrays,
     pub stats: OwnedFd,
     pub node_addresses: OwnedFd,
     pub peers: Peers,
-    pub tap: Tap,
     pub probes: OwnedFd,
     pub replies: OwnedFd,
     root: PathBuf,
@@ -85,7 +83,6 @@ impl PinnedMaps {
             peers: Peers { set: open(SharedMap::Peers)?, ports: open(SharedMap::PeerPorts)? },
             tokens: open(SharedMap::Tokens)?,
             limit_tables: open(SharedMap::LimitTables)?,
-            tap: Tap::open(root)?,
             replies: open(SharedMap::Replies)?,
             probes: open(SharedMap::Probes)?,
             root: root.to_owned(),

@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aya::maps::{Map, MapData, MapError, RingBuf};
@@ -28,6 +29,10 @@ const MAX_READ: usize = SAMPLE_RING as usize / size_of::<Sample>();
 
 pub struct Tap {
     ring: RingBuf<MapData>,
+    pub ring_map: Arc<OwnedFd>,
+    stats_map: OwnedFd,
+    /// The owner of each counter slot.
+    owners: HashMap<u32, SlotKey>,
     settings_map: OwnedFd,
     state_map: OwnedFd,
     settings: Sampling,
@@ -51,6 +56,9 @@ impl Tap {
         };
         let mut tap = Tap {
             ring,
+            ring_map: Arc::new(open(SharedMap::Samples)?),
+            stats_map: open(SharedMap::Statistics)?,
+            owners: HashMap::new(),
             settings_map: open(SharedMap::Sampling)?,
             state_map: open(SharedMap::Tap)?,
             settings: Sampling::default(),
@@ -64,10 +72,10 @@ impl Tap {
     }
 
     /// Runs the drop stream for `duration` from now. Zero stops it.
-    pub fn stream_drops(&mut self, duration: Duration, slots: &SlotTable, stats: &Stats) -> Result<()> {
+    pub fn stream_drops(&mut self, duration: Duration) -> Result<()> {
         if self.settings.until == 0 {
-            self.gather(slots)?;
-            self.drops = DropStream::starting_at(stats);
+            self.gather()?;
+            self.drops = DropStream::starting_at(&self.stats()?);
         }
         drops::configure(&mut self.settings, duration)?;
         self.write_settings()
@@ -79,17 +87,25 @@ impl Tap {
         self.write_settings()
     }
 
+    /// Names the slots' owners. Call it before a program counts in a new slot.
+    pub fn set_slots(&mut self, slots: &SlotTable) {
+        let mut known = std::mem::take(&mut self.owners);
+        for (key, slot) in slots.iter() {
+            self.owners
+                .insert(slot, known.remove(&slot).filter(|old| old == key).unwrap_or_else(|| key.clone()));
+        }
+    }
+
     /// Empties the ring. It must be called before a slot changes its owner.
-    pub fn gather(&mut self, slots: &SlotTable) -> Result<()> {
+    pub fn gather(&mut self) -> Result<()> {
         let next = || self.ring.next().map(|element| bytemuck::try_pod_read_unaligned::<Sample>(&element));
         let samples: Vec<Sample> = std::iter::from_fn(next).take(MAX_READ).flatten().collect();
         if samples.is_empty() {
             return Ok(());
         }
         let boot = drops::boot_time()?;
-        let owners: HashMap<u32, &SlotKey> = slots.iter().map(|(key, slot)| (slot, key)).collect();
         for sample in samples {
-            let owner = owners.get(&sample.slot).copied();
+            let owner = self.owners.get(&sample.slot);
             if !sample.is_flow_sample() {
                 self.drops.add(&sample, owner, boot, MAX_WAITING);
             } else {
@@ -99,20 +115,25 @@ impl Tap {
         Ok(())
     }
 
-    pub fn take_drops(&mut self, slots: &SlotTable, stats: &Stats) -> Result<Dropped> {
-        self.gather(slots)?;
-        Ok(self.drops.take(stats))
+    pub fn take_drops(&mut self) -> Result<Dropped> {
+        self.gather()?;
+        let stats = self.stats()?;
+        Ok(self.drops.take(&stats))
     }
 
-    pub fn take_flows(&mut self, slots: &SlotTable, stats: &Stats) -> Result<FlowSamples> {
-        self.gather(slots)?;
-        let (packets, lost) = (stats.get(Stat::SamplePool), self.lost_in_kernel()?);
+    pub fn take_flows(&mut self) -> Result<FlowSamples> {
+        self.gather()?;
+        let (packets, lost) = (self.stats()?.get(Stat::SamplePool), self.lost_in_kernel()?);
         let (packets_before, lost_before) =
             self.flow_totals.replace((packets, lost)).unwrap_or((packets, lost));
         let mut flows = std::mem::take(&mut self.flows);
         flows.packets = packets.saturating_sub(packets_before);
         flows.lost += lost.saturating_sub(lost_before);
         Ok(flows)
+    }
+
+    fn stats(&self) -> Result<Stats> {
+        counters::read_stats(self.stats_map.as_fd())
     }
 
     fn lost_in_kernel(&self) -> Result<u64> {

@@ -1,12 +1,11 @@
-//! Answers a guard's questions about this node, on the data plane's thread.
+//! Answers a guard's questions about this node.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use sluice_abi::SampledFlow;
-use sluice_datapath::{Datapath, Proofs, receivers};
+use sluice_datapath::{DefenceView, Proofs, receivers};
 use sluice_flood::mine::{Packet, Reaction};
 use sluice_flood::standby::{Node, NodeSample};
 
@@ -15,20 +14,19 @@ pub const DNS_PORT: u16 = 53;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(30);
 
 pub struct Facts<'a> {
-    pub datapath: &'a Datapath,
+    pub view: &'a DefenceView,
     pub has_leader: bool,
     /// For each VIP, whether it has TCP port 53.
     pub vips: &'a BTreeMap<IpAddr, bool>,
-    pub proofs: OnceCell<Option<Proofs>>,
 }
 
 impl Facts<'_> {
     fn proofs(&self) -> Option<&Proofs> {
-        self.proofs.get_or_init(|| self.datapath.proofs()).as_ref()
+        self.view.proofs.as_ref()
     }
 
     fn recorded(&self, flow: u64, age: i64) -> Option<sluice_abi::Reaction> {
-        self.datapath.reaction(SampledFlow::from_word(flow)?, Duration::from_millis(age.unsigned_abs()))
+        self.view.reaction(SampledFlow::from_word(flow)?, Duration::from_millis(age.unsigned_abs()))
     }
 }
 
@@ -58,11 +56,11 @@ impl Node for Facts<'_> {
     }
 
     fn is_in_set(&self, set: &str, source: IpAddr) -> bool {
-        self.datapath.sets().get(set).is_some_and(|set| set.contents().contains(source))
+        self.view.sets.get(set).is_some_and(|set| set.contents().contains(source))
     }
 
     fn is_local(&self, address: IpAddr) -> bool {
-        self.datapath.is_local(address)
+        self.view.addresses.contains(&address)
     }
 
     fn udp_ports(&self) -> Option<BTreeSet<u16>> {
@@ -80,7 +78,7 @@ impl Node for Facts<'_> {
         let destination = SocketAddr::new(packet.destination(), packet.destination_port()?);
         let is_translated = receivers::is_translated(source, destination).ok()?;
         // A CNI's program translates without conntrack.
-        (is_translated || !self.datapath.has_cni_program()).then_some(is_translated)
+        (is_translated || !self.view.has_cni_program).then_some(is_translated)
     }
 
     fn trust_age(&self, sample: &NodeSample) -> Option<i64> {

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::ops::Range;
+use std::time::Instant;
 
-use sluice_datapath::{Datapath, FlowSample, Problem, SampleVerdict};
+use sluice_datapath::{DefenceHandle, DefenceView, FlowSample, Problem, SampleVerdict};
 use sluice_flood::detect::{CapturedPacket, Rate};
 use sluice_flood::mine::Packet;
 use sluice_flood::standby::{Guard, LeaderRules, NodeSample, Rule, Treatment};
@@ -76,11 +77,24 @@ impl Defences {
         self.settings.iter().map(|standby| standby.samples_per_second).max()
     }
 
-    /// Takes the samples of the last `elapsed`. It runs on the data plane's thread.
-    pub fn tick(&mut self, datapath: &Datapath, samples: &[FlowSample], elapsed: Duration, has_leader: bool) {
-        let (now, elapsed) = (self.now(), elapsed.as_millis() as i64);
-        let mut has_changed = self.configure(datapath, now);
-        let node = Facts { datapath, has_leader, vips: &self.vips, proofs: Default::default() };
+    /// Whether a rule or a mitigation needs its ticks on time, even without samples.
+    pub fn is_active(&self) -> bool {
+        !self.mitigations.is_empty() || self.guards.iter().any(|guard| guard.rules().next().is_some())
+    }
+
+    /// Takes the samples of an interval.
+    pub fn tick(
+        &mut self,
+        kernel: &DefenceHandle,
+        samples: &[FlowSample],
+        interval: Range<Instant>,
+        has_leader: bool,
+    ) {
+        let [now, elapsed] =
+            [self.started, interval.start].map(|since| (interval.end - since).as_millis() as i64);
+        let view = &*kernel.view();
+        let mut has_changed = self.configure(view, now);
+        let node = Facts { view, has_leader, vips: &self.vips };
         let is_used = !self.guards.is_empty() || !self.mitigations.is_empty();
         let parsed = samples
             .iter()
@@ -88,8 +102,9 @@ impl Defences {
             .filter_map(|sample| Some((sample.ifindex, self.parse(sample)?)));
         let (interfaces, samples): (Vec<u32>, Vec<NodeSample>) = parsed.unzip();
         for guard in &mut self.guards {
-            let selected = datapath.interfaces_of(&guard.settings().protection);
-            let own = samples.iter().zip(&interfaces).filter(|(_, interface)| selected.contains(interface));
+            let uid = guard.settings().protection.clone();
+            let own =
+                samples.iter().zip(&interfaces).filter(|(_, interface)| view.selects(&uid, **interface));
             has_changed |= guard.tick(own.map(|(sample, _)| sample), &node, elapsed, now);
         }
         if std::mem::take(&mut self.has_new_mitigation) {
@@ -98,7 +113,7 @@ impl Defences {
         self.are_mitigations_needed =
             self.leader_rules.tick(&samples, &node, self.lowest_threshold(), elapsed, now);
         if has_changed {
-            self.arm(datapath);
+            self.arm(kernel);
         }
     }
 
@@ -140,8 +155,8 @@ impl Defences {
     }
 
     /// Returns true if the guards have got new settings.
-    fn configure(&mut self, datapath: &Datapath, now: i64) -> bool {
-        let is_paused = datapath.is_paused();
+    fn configure(&mut self, view: &DefenceView, now: i64) -> bool {
+        let is_paused = view.is_paused;
         if self.configured_as_paused.replace(is_paused) == Some(is_paused) {
             return false;
         }
@@ -149,7 +164,7 @@ impl Defences {
         for settings in &self.settings {
             let position = known.iter().position(|guard| guard.settings().protection == settings.protection);
             let mut guard = position.map_or_else(Guard::default, |at| known.swap_remove(at));
-            let mut settings = settings.clone().for_node(|address| datapath.is_local(address));
+            let mut settings = settings.clone().for_node(|address| view.addresses.contains(&address));
             if is_paused {
                 (settings.defences, settings.guard.disabled) = (Vec::new(), StandbyDefence::ALL.into());
             }
@@ -205,7 +220,7 @@ impl Defences {
         }
     }
 
-    fn arm(&mut self, datapath: &Datapath) {
+    fn arm(&mut self, kernel: &DefenceHandle) {
         let (mut rules, mut open_ports, mut armed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for guard in &self.guards {
             rules.extend(armed_rules::of(guard, self.started));
@@ -213,7 +228,7 @@ impl Defences {
             armed.extend(own.map(|own| (guard.settings().protection.clone(), own.rule)));
             open_ports.extend(guard.open_ports());
         }
-        if let Err(error) = datapath.arm(&rules, &open_ports) {
+        if let Err(error) = kernel.arm(&rules, &open_ports) {
             tracing::error!(%error, "cannot arm the standby defences");
         }
         for (_, Rule { target, traffic }) in armed.difference(&self.logged) {

@@ -152,7 +152,7 @@ fn next_random(number: i32) -> Vec<bpf_insn> {
 
 /// Register 2 holds the frame's start, and 3 its end.
 pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Vec<bpf_insn> {
-    let mut written = restore(frame);
+    let mut written = restore(&frame[..RESTORED]);
     written.extend(next_number(number.as_raw_fd()));
     written.extend([
         one(SHIFT_RIGHT_CONSTANT, 4, 0, 0, 16),
@@ -183,7 +183,9 @@ pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
     let mut code =
         vec![one(MOVE, 6, 1, 0, 0), one(LOAD_U32, 2, 6, DATA, 0), one(LOAD_U32, 3, 6, DATA_END, 0)];
     code.extend(restore_length(frame));
-    let mut restored = restore(frame);
+    // The flags of TCP and DNS lie behind the usual bytes in IPv6. These flows keep no counter there.
+    let length = if is_v6(frame) && *flows == Flows::Forged { RESTORED + 4 } else { RESTORED };
+    let mut restored = restore(&frame[..length]);
     restored.extend(vary(frame, flows, maps.flows));
     code.extend([
         one(MOVE, 4, 2, 0, 0),
@@ -206,10 +208,8 @@ pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
 
 /// Undoes the previous run's change of length. A tunnel changes the frame's start, and a challenge cuts the end off a TCP frame.
 fn restore_length(frame: &[u8]) -> Vec<bpf_insn> {
-    let is_tcp =
-        frame[if frame[14] >> 4 == 6 { NEXT_HEADER } else { PROTOCOL }] == sluice_plan::protocol::TCP;
     let mut adjust = vec![one(MOVE, 1, 6, 0, 0), one(MOVE, 2, 4, 0, 0)];
-    if is_tcp {
+    if is_tcp(frame) {
         adjust.extend([
             one(IF_GREATER_CONSTANT, 4, 0, 3, 0),
             one(MULTIPLY_CONSTANT, 2, 0, 0, -1),
@@ -231,8 +231,16 @@ fn restore_length(frame: &[u8]) -> Vec<bpf_insn> {
     compare.into_iter().chain(adjust).collect()
 }
 
-fn restore(frame: &[u8]) -> Vec<bpf_insn> {
-    let words = frame[..RESTORED].chunks_exact(4).zip((0..).step_by(4));
+fn is_v6(frame: &[u8]) -> bool {
+    frame[14] >> 4 == 6
+}
+
+fn is_tcp(frame: &[u8]) -> bool {
+    frame[if is_v6(frame) { NEXT_HEADER } else { PROTOCOL }] == sluice_plan::protocol::TCP
+}
+
+fn restore(start: &[u8]) -> Vec<bpf_insn> {
+    let words = start.chunks_exact(4).zip((0..).step_by(4));
     let restored = words.map(|(word, offset)| {
         let word = i32::from_le_bytes([word[0], word[1], word[2], word[3]]);
         one(STORE_CONSTANT_U32, 2, 0, offset, word)
@@ -249,12 +257,20 @@ fn vary(frame: &[u8], flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
         one(MULTIPLY_CONSTANT_32, 4, 0, 0, SPREAD),
     ];
     // The challenge takes SYNs with one sequence number for retransmissions.
-    let sequence =
-        (frame[PROTOCOL] == sluice_plan::protocol::TCP).then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER, 0));
+    let sequence = is_tcp(frame).then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER, 0));
     match (flows, table) {
         (Flows::Many, _) => {
             let stores = [one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0), one(STORE_U16, 2, 4, SOURCE_PORT, 0)];
             number.into_iter().chain(stores).collect()
+        }
+        (Flows::Forged, Some(number)) if is_v6(frame) => {
+            let mut code = next_number(number).to_vec();
+            code.extend([
+                one(STORE_U32, 2, 4, SOURCE_ADDRESS_V6 + 2, 0),
+                one(STORE_U16, 2, 4, SOURCE_PORT + 20, 0),
+            ]);
+            code.extend(is_tcp(frame).then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER + 20, 0)));
+            code
         }
         (Flows::Forged, Some(number)) => {
             let stores = [

@@ -12,7 +12,7 @@ pub enum Flows {
     /// Each run has a different IPv4 source address and source port. The frame must have no VLAN tags or IP
     /// options.
     Many,
-    /// Like `Many`, with unicast sources that also differ from those of earlier runs.
+    /// Like `Many`, with unicast sources that also differ from those of earlier runs. The frame may be IPv6.
     Forged,
     /// Each run has a random IPv4 source address, so addresses also repeat by chance. TCP gets a random sequence number.
     Random {

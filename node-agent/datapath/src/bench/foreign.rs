@@ -9,6 +9,7 @@ use aya_obj::Object;
 use ipnet::Ipv4Net;
 use sluice_abi::MapShape;
 
+use super::floors::Floor;
 use super::{assembly, kernel};
 use crate::bpf;
 use crate::load::{LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, program_facts};
@@ -47,6 +48,10 @@ impl Foreign {
         let program =
             bpf::get(path, bpf::Kind::Program).map_err(|source| failed("program", "open the pin", source))?;
         Ok(Foreign { program, maps: BTreeMap::new() })
+    }
+
+    pub fn floor(floor: Floor) -> Result<Foreign, LoadError> {
+        Ok(Foreign { program: floor.load()?, maps: BTreeMap::new() })
     }
 
     /// Only makes room for a tunnel header, which is the least that any balancer must do.

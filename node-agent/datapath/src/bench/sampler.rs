@@ -1,7 +1,7 @@
 //! Runs the packet tap of a program that was loaded with private maps.
 
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use aya::maps::{Map, MapData, RingBuf};
@@ -19,20 +19,29 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub struct Sampler {
     ring: RingBuf<MapData>,
     rate: u32,
+    settings: (OwnedFd, Sampling),
 }
 
 impl Sampler {
     /// Makes `loaded` sample one in `rate` packets, or none for 0. `watches_drops` also turns the drop stream on.
     pub fn start(loaded: &Loaded, rate: u32, watches_drops: bool) -> io::Result<Sampler> {
         let map = |map| loaded.shared(map).map_err(io::Error::other);
-        let mut settings =
-            Sampling { threshold: SamplingRate::uniform(rate).threshold(), ..Sampling::default() };
+        let mut settings = Sampling::default();
         drops::configure(&mut settings, if watches_drops { DAY } else { Duration::ZERO })
             .map_err(io::Error::other)?;
-        bpf::update(map(SharedMap::Sampling)?.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))?;
+        let settings = (map(SharedMap::Sampling)?.try_clone_to_owned()?, settings);
         let ring =
             MapData::from_fd(map(SharedMap::Samples)?.try_clone_to_owned()?).and_then(Map::from_map_data);
-        Ok(Sampler { ring: ring.and_then(RingBuf::try_from).map_err(io::Error::other)?, rate })
+        let sampler =
+            Sampler { ring: ring.and_then(RingBuf::try_from).map_err(io::Error::other)?, rate, settings };
+        sampler.set_rate(rate)?;
+        Ok(sampler)
+    }
+
+    /// Overrides a rate that the program has lowered, as an agent does after each read.
+    pub fn set_rate(&self, rate: u32) -> io::Result<()> {
+        let settings = Sampling { threshold: SamplingRate::uniform(rate).threshold(), ..self.settings.1 };
+        bpf::update(self.settings.0.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))
     }
 
     /// Returns the number of packets that fills half of the ring.

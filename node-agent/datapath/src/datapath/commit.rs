@@ -31,6 +31,7 @@ impl Datapath {
         self.resets.is_new_plan = self.plan_hash() != Some(staged.hash);
         // Attribute the unmarked packets so far to the running programs, before they are replaced.
         let looked = self.find_unmarked();
+        self.defences.tap().set_slots(&staged.slots);
         let read_back = tracing::info_span!("read-back");
         let read_back = looked.and_then(|_| read_back.in_scope(|| self.read_back(&staged)));
         let result = read_back.and_then(|read_back| {
@@ -38,7 +39,7 @@ impl Datapath {
                 .in_scope(|| self.with_staged_images(&staged, |this| this.swap_all(&staged)))?;
             Ok((read_back, outcomes))
         });
-        match result {
+        let result = match result {
             Ok((read_back, outcomes)) => {
                 tracing::info_span!("retire").in_scope(|| self.finish(staged, read_back, outcomes))
             }
@@ -47,7 +48,9 @@ impl Datapath {
                 self.clean_up();
                 Err(error)
             }
-        }
+        };
+        self.publish_view();
+        result
     }
 
     /// Removes the sets and pins of a rejected plan. Only logs its own errors, so that the caller can return
@@ -194,7 +197,7 @@ impl Datapath {
             }
         }
 
-        self.pinned.tap.gather(&self.state.slots)?;
+        self.defences.tap().gather()?;
         self.pinned.counters.zero(&self.state.slots.retain(owners, &slots))?;
         self.state.regions.retain(limiting, &regions);
         let kept = self.pinned.buckets().keep_tables(&self.state.regions.taken().collect());

@@ -102,9 +102,28 @@ impl Drift {
 }
 
 impl Datapath {
-    /// Checks every link and pin. This takes a few system calls per interface, so it can run several times a
-    /// second.
+    /// Checks every link and pin.
     pub fn drift(&self, interfaces: &[LocalInterface]) -> Vec<Drift> {
+        [self.drift_beside_pins(interfaces), self.lost_pins()].concat()
+    }
+
+    /// Whether [`Datapath::drift`] would find anything for unchanged interfaces. It takes only a few system calls for each link.
+    pub fn has_drift(&mut self) -> bool {
+        let mut times = std::mem::take(&mut self.pin_times);
+        let directories =
+            self.programs.iter().map(|member| member.program.dir()).chain([self.root.as_path()]);
+        let is_pinned = times.are_intact(directories, || self.lost_pins().is_empty());
+        self.pin_times = times;
+        !is_pinned || !self.drift_beside_pins(&self.interfaces).is_empty()
+    }
+
+    fn lost_pins(&self) -> Vec<Drift> {
+        let unpinned = self.programs.iter().filter(|member| !member.program.is_pinned());
+        let programs = unpinned.map(|member| Drift::ProgramUnpinned { program_id: member.program.id() });
+        programs.chain((!self.pinned.is_pinned()).then_some(Drift::SharedUnpinned)).collect()
+    }
+
+    fn drift_beside_pins(&self, interfaces: &[LocalInterface]) -> Vec<Drift> {
         let mut found: Vec<Drift> =
             self.links.values().filter_map(|link| self.drift_of(link, interfaces)).collect();
         let without_marks = self.marks.lost().filter(|ifindex| is_there(*ifindex));
@@ -113,11 +132,6 @@ impl Datapath {
         let displaced: BTreeSet<u32> = filters.chain(self.marks.displaced()).collect();
         found.extend(displaced.iter().map(|ifindex| Drift::Displaced { interface: self.name_of(*ifindex) }));
         found.extend(self.recorder_drift());
-        let unpinned = self.programs.iter().filter(|member| !member.program.is_pinned());
-        found.extend(unpinned.map(|member| Drift::ProgramUnpinned { program_id: member.program.id() }));
-        if !self.pinned.is_pinned() {
-            found.push(Drift::SharedUnpinned);
-        }
         found.extend(self.altered.iter().map(|set| Drift::AlteredSet { set: set.clone() }));
         // If the outer map cannot be read, treat its sets as lost.
         let lost = self.pinned.set_places().lost(&self.sets, &self.state.set_places);

@@ -65,11 +65,6 @@ impl Datapath {
             && self.current.as_ref().is_some_and(|current| current.evidence.gaps.is_empty())
     }
 
-    /// Whether a CNI's program may deliver packets to ports that neither a socket nor conntrack shows.
-    pub fn has_cni_program(&self) -> bool {
-        !self.later_programs().is_empty()
-    }
-
     /// Returns the interfaces at whose egress another program ran when the active plan was staged.
     pub(super) fn later_programs(&self) -> &[LaterProgram] {
         self.current.as_ref().map_or(&[], |current| &current.evidence.later_programs)

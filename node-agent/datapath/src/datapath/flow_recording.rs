@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use sluice_abi::{ESTABLISHED_ENTRY, Entry, EntryAction, Reaction, SampledFlow, entry_flags};
+use sluice_abi::{ESTABLISHED_ENTRY, Entry, EntryAction, entry_flags};
 use sluice_plan::{FilterPart, Hook, NodePlan};
 
 use super::drift::is_there;
@@ -23,11 +23,6 @@ impl Datapath {
         self.recorders.avoid_tcx();
         self.clamp.avoid_tcx();
         self
-    }
-
-    /// Returns the node's reaction to a sampled packet that arrived `waited` ago, or `None` if it is unknown.
-    pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
-        self.recorders.reaction(flow, waited)
     }
 
     /// Starts to add the node's idle connections to the flow table, if that is due. Call it after each change of the plan, and regularly.

@@ -11,6 +11,7 @@ impl Datapath {
     /// The programs change when the plan is next applied.
     pub fn set_paused(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
+        self.publish_view();
     }
 
     pub fn is_paused(&self) -> bool {

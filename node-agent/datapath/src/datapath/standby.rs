@@ -1,21 +1,16 @@
-//! Arms the standby defences of the active plan, and gives the agent the facts that it needs to choose them.
+//! Gives the agent the facts that it needs to choose and arm the standby defences of the active plan.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::ops::Range;
 use std::os::fd::AsFd;
-use std::sync::PoisonError;
-use std::time::{Duration, Instant};
 
-use ipnet::IpNet;
-use sluice_abi::proof::Served;
-use sluice_abi::{ArmedRule, SharedMap, armed_action, armed_flags, kind, packet_signature};
-use sluice_plan::{NodePlan, StandbyDefence};
+use sluice_abi::SharedMap;
+use sluice_plan::{Standby, StandbyDefence};
 
-use super::Datapath;
-use crate::armed::{ArmedMaps, KernelRule, halves, interface_bits, widened};
+use super::{Datapath, attached_interface};
+use crate::armed::ArmedMaps;
 use crate::bpf::LinkMode;
-use crate::error::{Context, Problem, Result};
+use crate::defences::{DefenceHandle, DefenceView, Protection};
+use crate::error::Problem;
 use crate::load::node_config;
 use crate::outcome::PolicyOutcome;
 use crate::proofs::Proofs;
@@ -23,67 +18,10 @@ use crate::replies::ReplyLimits;
 use crate::select::selects;
 use crate::sets;
 use crate::slots::SlotKey;
-use crate::tap::drops::since_boot;
-
-/// The program keeps the rules for this long after the agent's last write. That covers an upgrade of the agent.
-const LEASE: Duration = Duration::from_secs(60);
-
-/// A rule to arm. Its protection's settings in the active plan give its interfaces and exemptions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StandbyRule {
-    /// The protection's uid.
-    pub protection: String,
-    pub defence: StandbyDefence,
-    pub target: IpNet,
-    /// One of `sluice_abi::packet_class`.
-    pub class: u8,
-    pub protocol: u8,
-    pub source_port: Option<u16>,
-    pub destination_port: Option<u16>,
-    /// One of `sluice_abi::armed_action`, and bits of `sluice_abi::armed_flags`.
-    pub action: u32,
-    pub flags: u32,
-    /// The packets per second that a limit or a capacity passes, or that regulars may send.
-    pub limit: u64,
-    /// For a capacity, the rate above which one source yields to the others, and the most that it can get.
-    pub source_share: u64,
-    pub source_ceiling: u64,
-    /// Further sources that it leaves alone.
-    pub spared: Vec<IpAddr>,
-    /// The addresses and ports of a rule with one of the flags `LISTED_*`.
-    pub listed: Vec<(IpAddr, u16)>,
-    /// When the flood began. The sources that the node has served earlier are regulars.
-    pub began: Instant,
-    /// The lengths of the IP packets that pass a rule with `SPARES_REGULARS`.
-    pub passed_lengths: Range<u16>,
-}
-
-/// The defences and the rules of a traffic check, which share one table.
-#[derive(Default)]
-pub(super) struct WantedRules {
-    rules: Vec<StandbyRule>,
-    open_ports: BTreeSet<u16>,
-    pub check: Vec<KernelRule>,
-}
 
 impl Datapath {
-    /// Replaces the armed rules. It leaves out those that the active plan does not allow. The caller repeats it while a rule is
-    /// armed, and after each change of the plan.
-    pub fn arm(&self, rules: &[StandbyRule], open_ports: &BTreeSet<u16>) -> Result<()> {
-        self.change_armed(|wanted| (wanted.rules, wanted.open_ports) = (rules.to_vec(), open_ports.clone()))
-    }
-
-    pub(super) fn change_armed(&self, change: impl FnOnce(&mut WantedRules)) -> Result<()> {
-        let mut wanted = self.armed.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut wanted);
-        let WantedRules { rules, open_ports, check } = &*wanted;
-        let maps = [SharedMap::Armed, SharedMap::Exemptions].map(|map| self.pinned.on_demand(map));
-        let ([Some(table), Some(exemptions)], Some(current)) = (maps, &self.current) else { return Ok(()) };
-        let defences = rules.iter().filter_map(|rule| self.kernel_rule(&current.plan, rule));
-        // The last rules are left out of a full table.
-        let rules: Vec<_> = defences.chain(check.iter().cloned()).collect();
-        let maps = ArmedMaps { rules: table.as_fd(), exemptions: exemptions.as_fd() };
-        maps.write(&rules, open_ports, since_boot()? + LEASE).context(|| "arming the standby defences".into())
+    pub fn defences(&self) -> &DefenceHandle {
+        &self.defences
     }
 
     pub fn reply_limits(&self) -> ReplyLimits<'_> {
@@ -109,15 +47,6 @@ impl Datapath {
         }
     }
 
-    fn has_generic_link(&self) -> bool {
-        self.links.values().any(|link| link.mode() == LinkMode::Generic)
-    }
-
-    /// Whether the address is one of the node's own, and no VIP.
-    pub fn is_local(&self, address: IpAddr) -> bool {
-        self.node_maps.site.addresses.contains(&address)
-    }
-
     /// Returns every index that a packet may have as its interface if the protection with this uid samples it.
     pub fn interfaces_of(&self, protection: &str) -> BTreeSet<u32> {
         let mut parts = self.current.iter().flat_map(|current| &current.plan.filters.parts);
@@ -126,51 +55,43 @@ impl Datapath {
         selected.flat_map(|interface| interface.ingress_indexes()).collect()
     }
 
-    fn kernel_rule(&self, plan: &NodePlan, rule: &StandbyRule) -> Option<KernelRule> {
-        let standby = plan.standby.iter().find(|standby| standby.protection == rule.protection)?;
-        let needs_flows = !matches!(rule.action, armed_action::LIMIT | armed_action::CHALLENGE);
-        (standby.armable().any(|defence| defence == rule.defence)
-            && (!needs_flows || self.has_flow_evidence()))
-        .then_some(())?;
-        let counter = SlotKey { policy: rule.protection.clone(), name: rule.defence.counter().to_owned() };
-        let set_bit = |name: &String| self.state.set_places.get(&sets::key(name)).map(|place| 1u64 << place);
-        let is_ipv4 = rule.target.addr().is_ipv4();
-        let family = if is_ipv4 { kind::FAMILY_V4 } else { kind::FAMILY_V6 } as u8;
-        let ((address, length), ports) = (widened(rule.target), [rule.source_port, rule.destination_port]);
-        let [source, destination] = ports.map(Option::unwrap_or_default);
-        let [source_mask, destination_mask] = ports.map(|port| port.map_or(0, |_| u16::MAX));
-        let interval = |per_second: u64| (1_000_000_000 / per_second.max(1)) as u32;
-        let exemptions =
-            standby.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
-        let (share_interval, ceiling_interval) = match rule.action {
-            armed_action::CAPACITY => {
-                (interval(rule.source_share), interval(rule.source_ceiling.max(rule.source_share)))
-            }
-            _ => (rule.passed_lengths.start.into(), rule.passed_lengths.end.into()),
+    /// Gives the holders of [`Datapath::defences`] the current facts.
+    pub(super) fn publish_view(&self) {
+        self.defences.tap().set_slots(&self.state.slots);
+        let attached = attached_interface(&self.links, &self.interfaces);
+        let members = self.interfaces.iter().flat_map(|interface| &interface.members);
+        let settings = self.current.iter().flat_map(|current| &current.plan.standby);
+        let published = self.defences.publish(DefenceView {
+            is_paused: self.is_paused,
+            has_cni_program: !self.later_programs().is_empty(),
+            addresses: self.node_maps.site.addresses.clone(),
+            sampled_interfaces: self.sampled_interfaces(),
+            sets: self.sets.clone(),
+            proofs: self.proofs(),
+            protections: settings.map(|settings| self.protection(settings)).collect(),
+            attached: members.map(|member| (*member, attached(*member))).collect(),
+            has_flow_evidence: self.has_flow_evidence(),
+            flow_table: self.recorders.table(),
+            maps: self.current.as_ref().and_then(|_| ArmedMaps::open(|map| self.pinned.on_demand(map))),
+        });
+        if let Err(error) = published {
+            tracing::error!(%error, "cannot adapt the armed rules to the plan");
+        }
+    }
+
+    fn protection(&self, settings: &Standby) -> Protection {
+        let slot = |defence: StandbyDefence| {
+            let counter = SlotKey { policy: settings.protection.clone(), name: defence.counter().to_owned() };
+            Some((defence, self.state.slots.get(&counter)?))
         };
-        let age = rule.began.elapsed().min(Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT));
-        let began = (since_boot().ok()?.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
-        let generic = if self.has_generic_link() { armed_flags::GENERIC } else { 0 };
-        Some(KernelRule {
-            rule: ArmedRule {
-                destination: halves(address),
-                destination_mask: halves(u128::MAX.checked_shl(128 - length).unwrap_or(0)),
-                signature: packet_signature(family, rule.class, rule.protocol, source, destination),
-                signature_mask: packet_signature(u8::MAX, u8::MAX, u8::MAX, source_mask, destination_mask),
-                interfaces: interface_bits(&self.interfaces_of(&rule.protection)),
-                exempt_sets: standby
-                    .exempt_sets
-                    .iter()
-                    .try_fold(0, |bits, name| Some(bits | set_bit(name)?))?,
-                interval: interval(rule.limit),
-                share_interval,
-                ceiling_interval,
-                slot: self.state.slots.get(&counter)?,
-                action: rule.action,
-                flags: rule.flags | generic | began << armed_flags::BEGAN_SHIFT,
-            },
-            exemptions: exemptions.filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).collect(),
-            listed: rule.listed.clone(),
-        })
+        let add_set =
+            |bits: u64, name: &String| Some(bits | 1 << self.state.set_places.get(&sets::key(name))?);
+        Protection {
+            settings: settings.clone(),
+            interfaces: self.interfaces_of(&settings.protection),
+            slots: settings.armable().filter_map(slot).collect(),
+            set_bits: settings.exempt_sets.iter().try_fold(0, add_set),
+            has_generic_link: self.links.values().any(|link| link.mode() == LinkMode::Generic),
+        }
     }
 }

@@ -47,7 +47,7 @@ impl Datapath {
 
     pub fn set_check_rules(&self, check: Option<CheckRules>) -> Result<()> {
         let rules = check.and_then(|check| self.check_rules(check));
-        self.change_armed(|wanted| wanted.check = rules.into_iter().flatten().collect())
+        self.defences.change_armed(|wanted| wanted.check = rules.into_iter().flatten().collect())
     }
 
     /// Returns a number that grows by one with each drop of the check's rules, or `None` unless they are armed.

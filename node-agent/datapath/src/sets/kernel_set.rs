@@ -1,7 +1,7 @@
 //! Creates and audits the maps of one address set.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use sluice_abi::{MapShape, SET_BLOCKS, SET_FRONT, SET_FRONT_MAP, SET_LARGE_FRONT, SET_LARGE_FRONT_MAP};
 use sluice_address_set::AddressSet;
@@ -10,6 +10,7 @@ use sluice_plan::Hash;
 use super::blocks::Blocks;
 use super::layout::Layout;
 use crate::error::{Context, Result};
+use crate::exempt_networks::ExemptNetworks;
 
 /// An address set in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,7 @@ pub struct KernelSet {
     contents: AddressSet,
     /// The addresses that the node has removed from the hashed contents, because their entries have expired.
     expired: AddressSet,
+    networks: OnceLock<ExemptNetworks>,
     /// IPv4, IPv6, and the small and the large front of IPv4. A set has at most one front.
     pub(super) maps: [Option<Blocks>; 4],
 }
@@ -44,6 +46,7 @@ impl KernelSet {
             maps: [v4?, v6?, front?, large_front?],
             contents,
             expired: AddressSet::default(),
+            networks: OnceLock::new(),
         })
     }
 
@@ -63,6 +66,10 @@ impl KernelSet {
 
     pub fn contents(&self) -> &AddressSet {
         &self.contents
+    }
+
+    pub(crate) fn networks(&self) -> &ExemptNetworks {
+        self.networks.get_or_init(|| ExemptNetworks::of(self.contents.iter()))
     }
 
     /// Returns the kernel memory of the set's maps.
@@ -115,6 +122,7 @@ impl KernelSet {
             hash,
             contents,
             expired: AddressSet::default(),
+            networks: OnceLock::new(),
             maps: [v4?, v6?, front?, large_front?],
         })
     }

@@ -100,10 +100,10 @@ fn a_balancer_is_read_back_and_follows_its_next_hops_in_place() {
         assert_eq!(sample.bytes, frame);
 
         datapath.set_next_hops([(BACKEND.into(), hop())].into()).unwrap();
-        datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
+        datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         wire.send(&frame);
         world::eventually("a transmitted packet", || stat(&datapath, Stat::Transmitted) == 1);
-        let sampled = datapath.flow_samples().unwrap().samples;
+        let sampled = datapath.defences().flow_samples().unwrap().samples;
         let forwarded = sampled.iter().find(|sample| sample.verdict == SampleVerdict::Forward).unwrap();
         assert_eq!(forwarded.bytes, frame, "the sample shows the packet before encapsulation");
         let mut tunnelled = Vec::new();

@@ -147,9 +147,9 @@ fn without_a_recorder_the_protection_warns_and_its_samples_have_no_flow() {
         let applied = datapath.apply(&compile(&[protection(&["eth0"])]), &eth).unwrap();
         let [note] = &applied.policies[0].notes[..] else { panic!("{applied:?}") };
         assert!(note.reason == "NoFlowEvidence" && note.detail.contains("an ingress qdisc"), "{note:?}");
-        datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
+        datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         assert!(passes("eth0", &incoming(1)));
-        assert_eq!(datapath.flow_samples().unwrap().samples[0].flow, None);
+        assert_eq!(datapath.defences().flow_samples().unwrap().samples[0].flow, None);
     });
 }
 
@@ -158,14 +158,15 @@ fn a_sample_reports_the_nodes_reaction() {
     world::run(|world| {
         let (eth, mut datapath) = ([world.veth("eth0")], world.open());
         datapath.apply(&compile(&[protection(&["eth0"])]), &eth).unwrap();
-        datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
+        datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         send_to(1, "eth0");
         assert!((1..=3).all(|peer| passes("eth0", &incoming(peer))));
         send_to(2, "eth0");
         // Each is followed by the marker of `passes`.
-        let samples = datapath.flow_samples().unwrap().samples.into_iter().step_by(2);
-        let reactions: Vec<_> =
-            samples.filter_map(|sample| datapath.reaction(sample.flow?, Duration::ZERO)).collect();
+        let samples = datapath.defences().flow_samples().unwrap().samples.into_iter().step_by(2);
+        let reactions: Vec<_> = samples
+            .filter_map(|sample| datapath.defences().view().reaction(sample.flow?, Duration::ZERO))
+            .collect();
         assert_eq!(reactions, [Reaction::Wanted, Reaction::Answered, Reaction::Unanswered]);
     });
 }
@@ -175,7 +176,7 @@ fn a_trickle_of_sampled_packets_gets_through() {
     world::run(|world| {
         let (eth, mut datapath) = ([world.veth("eth0")], world.open());
         datapath.apply(&plan(&[]), &eth).unwrap();
-        datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
+        datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         let started = Instant::now();
         let passed = (0..200).filter(|_| passes("eth0", &incoming(1))).count() as f64;
         let allowed = 6.0 + started.elapsed().as_secs_f64() * TRICKLE_PER_SECOND as f64;

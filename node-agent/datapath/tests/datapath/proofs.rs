@@ -56,7 +56,7 @@ fn only_the_ack_of_the_nodes_syn_ack_earns_trust() {
                     ..rule
                 },
             ];
-            datapath.arm(&rules[..2 * usize::from(is_armed_first)], &BTreeSet::new()).unwrap();
+            datapath.defences().arm(&rules[..2 * usize::from(is_armed_first)], &BTreeSet::new()).unwrap();
             let (service, client) = ((NODE, 9), |host| ([192, 0, 2, host], 40_000));
             for host in [3, 4] {
                 Wire::on("eth0").send(&segment(service, client(host), 0x12, u32::from(host) << 24));
@@ -65,7 +65,7 @@ fn only_the_ack_of_the_nodes_syn_ack_earns_trust() {
             for (host, number) in [(3, 3 << 24), (3, 3 << 24 | 2), (5, 3 << 24 | 1), (4, 4 << 24 | 1)] {
                 assert!(passes("eth0", &segment(client(host), service, 0x10, number)));
             }
-            datapath.arm(&rules, &BTreeSet::new()).unwrap();
+            datapath.defences().arm(&rules, &BTreeSet::new()).unwrap();
             for host in [3, 4, 5] {
                 assert_eq!(passes("eth0", &segment(client(host), service, 0x02, host.into())), host == 4);
                 let query = udp_from(client(host).0, NODE, 53, &dns_query_for(1, "example", 1));
@@ -73,6 +73,29 @@ fn only_the_ack_of_the_nodes_syn_ack_earns_trust() {
             }
         });
     }
+}
+
+#[test]
+fn resolvers_that_come_back_over_tcp_do_not_use_up_the_replies_to_their_network() {
+    world::run(|world| {
+        let (node, arming) = crate::stateful::armed::load(false, world.veth("eth0").ifindex);
+        let rule = StandbyRule::plain(ipnet::IpNet::default(), 17, packet_class::OTHER, 0);
+        arming.arm(&[truncation(&rule, NODE.into())], &BTreeSet::new()).unwrap();
+        let receive = |frame: Vec<u8>| node.loaded.run_live(&frame, node.ingress).unwrap().0;
+        let answered = [false, true].map(|comes_back| {
+            let is_answered = |host: &u8| {
+                let client = ([198, 18, comes_back.into(), *host], 40_000);
+                let verdict = receive(udp_from(client.0, NODE, 53, &dns_query_for(1, "example", 1)));
+                if comes_back {
+                    node.recorder.run(&segment((NODE, 53), client, 0x12, 7), 1, 0).unwrap();
+                    receive(segment(client, (NODE, 53), 0x10, 8));
+                }
+                verdict == sluice_datapath::test_run::XdpAction::Tx
+            };
+            (1..=250).filter(is_answered).count()
+        });
+        assert_eq!(answered, [100, 250]);
+    });
 }
 
 #[test]
@@ -85,7 +108,7 @@ fn a_source_that_was_served_before_the_flood_passes_a_ban_and_a_later_one_does_n
         std::thread::sleep(Duration::from_millis(100));
         Wire::on("eth0").send(&udp_from(NODE, late, 50_000, b"an answer"));
         let rule = StandbyRule { flags: SPARES_REGULARS, limit: 100, began, passed_lengths: 76..77, ..rule };
-        datapath.arm(&[rule], &BTreeSet::new()).unwrap();
+        datapath.defences().arm(&[rule], &BTreeSet::new()).unwrap();
         assert_eq!([STRANGER, late].map(|source| arrives(source, NODE, 9)), [true, false]);
         assert_eq!(
             [47, 48, 49].map(|size| passes("eth0", &udp_from(late, NODE, 9, &vec![0; size]))),
@@ -132,7 +155,7 @@ fn mutated_queries_get_the_right_truncated_answer_or_none() {
         world::command("ethtool", &["-K", "xeth0", "gro", "on"]);
         world::stay_on_one_cpu();
         let targets: [IpAddr; 2] = [NODE.into(), "2001:db8::1".parse().unwrap()];
-        datapath.arm(&targets.map(|target| truncation(&rule, target)), &BTreeSet::new()).unwrap();
+        datapath.defences().arm(&targets.map(|target| truncation(&rule, target)), &BTreeSet::new()).unwrap();
         let (wire, mut expected, mut replies) = (Wire::on("xeth0"), Vec::new(), Vec::new());
         for number in 0..4_000u16 {
             let ([high, low], family) = (number.to_be_bytes(), usize::from(number % 2));

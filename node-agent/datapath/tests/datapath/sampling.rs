@@ -22,8 +22,8 @@ fn send(interface: &str, frames: impl IntoIterator<Item = Vec<u8>>) {
 }
 
 fn start(datapath: &mut Datapath, rate: u32) {
-    datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(rate)).unwrap();
-    datapath.flow_samples().unwrap();
+    datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(rate)).unwrap();
+    datapath.defences().flow_samples().unwrap();
 }
 
 /// The first filter takes the fast path. A Mark rule for all packets keeps the second off it.
@@ -47,7 +47,7 @@ fn a_sample_has_the_header_the_verdict_and_the_rule() {
             send("eth0", [dropped.clone(), passed.clone()]);
             send("eth1", [passed.clone()]);
 
-            let FlowSamples { samples, lost, packets } = datapath.flow_samples().unwrap();
+            let FlowSamples { samples, lost, packets } = datapath.defences().flow_samples().unwrap();
             assert_eq!(
                 (samples.len() as u64, lost, packets),
                 (2 + MARKERS, 0, 2 + MARKERS),
@@ -83,7 +83,7 @@ fn estimates_of_a_periodic_mix_are_within_three_standard_deviations() {
             datapath.apply(&compile(&[filter, protection(&["eth0"])]), &interfaces).unwrap();
             start(&mut datapath, RATE);
             send("eth0", MIX.iter().cycle().take(PACKETS).map(|port| udp(*port, b"x")));
-            let flows = datapath.flow_samples().unwrap();
+            let flows = datapath.defences().flow_samples().unwrap();
             assert_eq!((flows.lost, flows.packets), (0, PACKETS as u64 + MARKERS));
             for port in [9u16, 7, 5] {
                 let sent = (MIX.iter().filter(|one| **one == port).count() * PACKETS / MIX.len()) as f64;
@@ -109,11 +109,11 @@ fn thinning_keeps_fewer_dropped_samples_and_gives_them_a_higher_rate() {
             )
             .unwrap();
         datapath
-            
+            .defences()
             .set_sampling_rate(sluice_abi::SamplingRate { one_in: 4, drop_thinning: 3 })
             .unwrap();
         send("eth0", (0..8_000).map(|number| udp(if number % 10 == 0 { 7 } else { 9 }, b"x")));
-        let samples = datapath.flow_samples().unwrap().samples;
+        let samples = datapath.defences().flow_samples().unwrap().samples;
         for (verdict, rate, sent) in [(SampleVerdict::Pass, 4, 800), (SampleVerdict::Drop, 32, 7_200)] {
             let rates: Vec<u32> =
                 samples.iter().filter(|sample| sample.verdict == verdict).map(|sample| sample.rate).collect();
@@ -137,12 +137,12 @@ fn a_full_ring_counts_lost_samples_and_slows_the_sampler_down() {
         // A burst would lower the rate before the ring is full.
         let paced = (0..5_000).inspect(|_| std::thread::sleep(Duration::from_micros(100)));
         send("eth0", paced.map(|_| udp(9, b"x")));
-        let flows = datapath.flow_samples().unwrap();
+        let flows = datapath.defences().flow_samples().unwrap();
         assert!((1_000..2_000).contains(&flows.samples.len()), "{} samples", flows.samples.len());
         assert!((1..64).contains(&flows.lost), "{} lost", flows.lost);
 
         start(&mut datapath, 1);
         send("eth0", []);
-        assert_eq!(datapath.flow_samples().unwrap().samples.len() as u64, MARKERS);
+        assert_eq!(datapath.defences().flow_samples().unwrap().samples.len() as u64, MARKERS);
     });
 }

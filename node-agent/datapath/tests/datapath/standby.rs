@@ -77,7 +77,7 @@ fn a_rule_drops_only_its_traffic_and_only_while_it_is_armed() {
         world::run(move |world| {
             let (datapath, rule) = node(world, &more);
             assert!(arrives(STRANGER, NODE, 9));
-            datapath.arm(std::slice::from_ref(&rule), &BTreeSet::new()).unwrap();
+            datapath.defences().arm(std::slice::from_ref(&rule), &BTreeSet::new()).unwrap();
             assert!(!arrives(STRANGER, NODE, 9));
             assert!(arrives(STRANGER, NODE, 10) && arrives(STRANGER, [198, 51, 100, 2], 9));
             for exempt in [2, 17, 33] {
@@ -96,9 +96,9 @@ fn a_rule_drops_only_its_traffic_and_only_while_it_is_armed() {
                 "a filter counts a packet twice: {counters:?}"
             );
 
-            datapath.arm(&[StandbyRule { spared: Vec::new(), ..rule }], &BTreeSet::new()).unwrap();
+            datapath.defences().arm(&[StandbyRule { spared: Vec::new(), ..rule }], &BTreeSet::new()).unwrap();
             assert!(!arrives([192, 0, 2, 2], NODE, 9));
-            datapath.arm(&[], &BTreeSet::new()).unwrap();
+            datapath.defences().arm(&[], &BTreeSet::new()).unwrap();
             assert!(arrives(STRANGER, NODE, 9));
         });
     }
@@ -110,7 +110,7 @@ fn a_rule_for_closed_ports_leaves_out_the_open_ones() {
         let (datapath, rule) = node(world, &[]);
         let closed = StandbyRule { destination_port: None, flags: armed_flags::CLOSED_PORTS, ..rule };
         // The marker of `passes` goes to port 65000.
-        datapath.arm(&[closed], &[64, 65_000].into()).unwrap();
+        datapath.defences().arm(&[closed], &[64, 65_000].into()).unwrap();
         assert_eq!([63, 64, 65].map(|port| arrives(STRANGER, NODE, port)), [false, true, false]);
     });
 }
@@ -120,10 +120,10 @@ fn the_strictest_of_several_rules_decides() {
     world::run(|world| {
         let (datapath, strict) = node(world, &[]);
         let limit = StandbyRule { source_port: Some(40_000), action: armed_action::LIMIT, ..strict.clone() };
-        datapath.arm(std::slice::from_ref(&limit), &BTreeSet::new()).unwrap();
-        datapath.arm(&[limit.clone(), strict], &BTreeSet::new()).unwrap();
+        datapath.defences().arm(std::slice::from_ref(&limit), &BTreeSet::new()).unwrap();
+        datapath.defences().arm(&[limit.clone(), strict], &BTreeSet::new()).unwrap();
         assert!(!arrives(STRANGER, NODE, 9));
-        datapath.arm(&[limit], &BTreeSet::new()).unwrap();
+        datapath.defences().arm(&[limit], &BTreeSet::new()).unwrap();
         assert_eq!([(); 2].map(|()| arrives(STRANGER, NODE, 9)), [true, false]);
     });
 }
@@ -134,7 +134,10 @@ fn a_capacity_limits_each_source_and_keeps_room_for_retries() {
         let (datapath, rule) = node(world, &[]);
         let (defence, action) = (StandbyDefence::Capacity, armed_action::CAPACITY);
         // One flow costs a second. That fills the room of a first packet, and that of a source.
-        datapath.arm(&[StandbyRule { defence, action, limit: 1, ..rule }], &BTreeSet::new()).unwrap();
+        datapath
+            .defences()
+            .arm(&[StandbyRule { defence, action, limit: 1, ..rule }], &BTreeSet::new())
+            .unwrap();
         let (started, other) = (Instant::now(), [192, 0, 2, 3]);
         assert_eq!([STRANGER, STRANGER, other].map(|source| arrives(source, NODE, 9)), [true, false, false]);
         assert!(arrives(other, NODE, 10) && arrives([192, 0, 2, 17], NODE, 9));
@@ -170,7 +173,7 @@ fn a_capacity_limits_a_syn_that_reuses_the_ports_of_an_earlier_connection() {
             Wire::on("eth0").send(&segment(service, client, last_sent));
             let (defence, action) = (StandbyDefence::Capacity, armed_action::CAPACITY);
             let capacity = StandbyRule { defence, action, class: packet_class::SYN, protocol: 6, ..rule };
-            datapath.arm(&[capacity], &BTreeSet::new()).unwrap();
+            datapath.defences().arm(&[capacity], &BTreeSet::new()).unwrap();
             // The first SYN uses up the capacity of one flow per second.
             let passed = [SYN, SYN, ACK].map(|flags| passes("eth0", &segment(client, service, flags)));
             assert_eq!(passed, [true, false, true], "after flags {last_sent:#x}");
@@ -208,7 +211,7 @@ fn a_ban_leaves_other_sources_to_the_other_rules() {
         let limit = StandbyRule { action: armed_action::LIMIT, ..rule.clone() };
         let ban =
             StandbyRule { flags: armed_flags::LISTED_SOURCES, listed: vec![(STRANGER.into(), 0)], ..rule };
-        datapath.arm(&[ban, limit], &BTreeSet::new()).unwrap();
+        datapath.defences().arm(&[ban, limit], &BTreeSet::new()).unwrap();
         assert_eq!([1, 3, 3].map(|host| arrives([192, 0, 2, host], NODE, 9)), [false, true, false]);
     });
 }
@@ -220,6 +223,7 @@ fn each_service_of_a_shared_rule_has_its_own_capacity() {
         let (action, flags) = (armed_action::CAPACITY, armed_flags::LISTED_SERVICES);
         let listed = (100..300).map(|port| (NODE.into(), port)).collect();
         datapath
+            .defences()
             .arm(&[StandbyRule { action, flags, listed, destination_port: None, ..rule }], &BTreeSet::new())
             .unwrap();
         for port in [100, 101, 299, 300] {

@@ -1,5 +1,6 @@
 //! Compares the stateful rules with a simple model, on seeded sequences of packets, with and without the fast path.
 
+pub mod armed;
 mod floods;
 mod model;
 mod node;

@@ -145,12 +145,12 @@ fn samples_have_the_reaction_of_a_translated_port_even_after_a_restart() {
         let mut datapath = world.open_with(state);
         let applied = datapath.adopt(&plan(), &eth).unwrap();
         assert_eq!((warnings(&applied), applied.loaded), (COARSE.into(), 0));
-        datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
+        datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         assert!(is_known(1, 30_081));
-        let flow = datapath.flow_samples().unwrap().samples[0].flow.unwrap();
-        assert_eq!(datapath.reaction(flow, Duration::ZERO), Some(Reaction::Unanswered));
+        let flow = datapath.defences().flow_samples().unwrap().samples[0].flow.unwrap();
+        assert_eq!(datapath.defences().view().reaction(flow, Duration::ZERO), Some(Reaction::Unanswered));
         send_to(1, "eth0");
-        assert_eq!(datapath.reaction(flow, Duration::ZERO), Some(Reaction::Answered));
+        assert_eq!(datapath.defences().view().reaction(flow, Duration::ZERO), Some(Reaction::Answered));
 
         send_for_a_while(&mut datapath, &eth, |peer| send_to(peer, "eth0"));
         assert_eq!(datapath.drift(&eth), []);
@@ -172,9 +172,9 @@ fn mitigations_that_need_flows_pause_while_a_program_translates_the_remote_end()
         let protection = applied.policies.iter().find(|outcome| outcome.policy.is_protection()).unwrap();
         assert!(protection.notes[0].detail.starts_with("interface eth0: cannot verify"));
         assert_eq!(dropped_ports(&mut datapath), [3, 4, 5]);
-        datapath.set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
+        datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         assert!(passes("eth0", &incoming(1)));
-        assert_eq!(datapath.flow_samples().unwrap().samples[0].flow, None);
+        assert_eq!(datapath.defences().flow_samples().unwrap().samples[0].flow, None);
         drop(cni);
         assert_eq!(warnings(&repair(&mut datapath, &eth)), []);
     });

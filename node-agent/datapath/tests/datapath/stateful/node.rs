@@ -20,7 +20,7 @@ const RST: u8 = 4;
 
 pub struct Node {
     pub loaded: Loaded,
-    recorder: Repeatable,
+    pub recorder: Repeatable,
     pub ingress: u32,
     pub now: Duration,
     /// By remote address, local address and port.
@@ -36,16 +36,20 @@ impl Node {
             .map(|(number, (port, rule))| policy_rule(number, *port, *rule))
             .collect();
         let first = if policy.is_mitigation { mitigation(rules) } else { filter("edge", &["eth0"], rules) };
-        let plan = compile(&[first, protection(&["eth0"])]);
+        Node::of_plan(&compile(&[first, protection(&["eth0"])]), without_fast_path, ingress)
+    }
+
+    pub fn of_plan(plan: &sluice_plan::NodePlan, without_fast_path: bool, ingress: u32) -> Node {
         let spec = LoadSpec {
             without_fast_path,
             samples: true,
+            standby_slots: Vec::from_iter((!plan.standby.is_empty()).then_some(63)),
             has_test_clock: true,
             // The model has no hash collisions, and with this seed its packets have none either.
             limit_seed: 3,
-            ..LoadSpec::everything(&plan)
+            ..LoadSpec::everything(plan)
         };
-        let loaded = load(&plan, &spec).unwrap_or_else(|error| panic!("{error}"));
+        let loaded = load(plan, &spec).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(loaded.has_fast_path(), !without_fast_path);
         loaded.record_sent(&[]).unwrap();
         let recorder = Repeatable::flow_recorder(&loaded).unwrap();
@@ -82,9 +86,9 @@ impl Node {
         self.receive(Packet { kind: Kind::Reset(cookie.unwrap_or(0)), ..syn })
     }
 
-    pub fn counters(&self) -> Vec<[Counter; 3]> {
+    pub fn counters(&self) -> Vec<[Counter; 4]> {
         let of = |slot| {
-            [Counted::Drop, Counted::Continue, Counted::Next]
+            [Counted::Drop, Counted::Continue, Counted::Next, Counted::Pass]
                 .map(|counted| self.loaded.live_counter(slot, counted).unwrap())
         };
         (0..self.loaded.config().slots).map(of).collect()

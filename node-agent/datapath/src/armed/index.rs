@@ -1,0 +1,117 @@
+//! Builds and writes the fast path's index of the armed rules. `ebpf/abi/src/armed_index.rs` describes it.
+
+use std::cmp::Reverse;
+use std::io;
+use std::os::fd::BorrowedFd;
+
+use bytemuck::{Zeroable, bytes_of, bytes_of_mut};
+use sluice_abi::armed_action::*;
+use sluice_abi::armed_flags::*;
+use sluice_abi::armed_index::{ArmedIndex, Excluded, IndexedRule, position, step};
+use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED};
+use sluice_abi::packet_class::{LATER_FRAGMENT, OTHER, SYN, of_tcp};
+use sluice_abi::{ArmedRule, ArmedRules, MAX_ARMED, kind};
+use sluice_plan::protocol::{TCP, UDP};
+
+use crate::bpf;
+use crate::exempt_networks::ExemptNetworks;
+
+const KEY: [u8; 4] = [0; 4];
+
+/// Returns the index of a table, without its lease.
+pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
+    // This is the order in which the pipeline applies them.
+    let armed = (0..MAX_ARMED).rev().filter(|number| table.armed >> number & 1 == 1);
+    let mut rules = Vec::from_iter(armed.map(|number| &table.rules[number]));
+    rules.sort_by_key(|rule| (rule.action == CAPACITY, Reverse(rule.action)));
+    let by = |admits: &dyn Fn(&ArmedRule, u8) -> bool| -> Excluded {
+        std::array::from_fn(|byte| {
+            !rules.iter().rev().fold(0, |bits, rule| bits << 1 | u64::from(admits(rule, byte as u8)))
+        })
+    };
+    let admits = |value: u64, mask: u64, byte: u8| byte & mask as u8 == value as u8;
+    let mut index = Box::new(ArmedIndex::zeroed());
+    for (at, family) in [kind::FAMILY_V4 as u8, kind::FAMILY_V6 as u8].into_iter().enumerate() {
+        [index.by_udp_port[at], index.by_tcp_port[at]] = [UDP, TCP].map(|protocol| {
+            by(&|rule, port| {
+                let (own_family, class, own_protocol) = traffic(rule);
+                (own_family, own_protocol) == (family, protocol)
+                    && (protocol == TCP || class == OTHER)
+                    && admits(rule.signature, rule.signature_mask, port)
+            })
+        });
+    }
+    index.by_fragment_protocol =
+        by(&|rule, protocol| traffic(rule) == (kind::FAMILY_V4 as u8, LATER_FRAGMENT, protocol));
+    index.by_address = by(&|rule, byte| admits(rule.destination[1], rule.destination_mask[1], byte));
+    index.by_source_port = by(&|rule, port| admits(rule.signature >> 16, rule.signature_mask >> 16, port));
+    index.by_tcp_flags = by(&|rule, flags| traffic(rule).1 == of_tcp(flags.into()));
+    index.ignores_resets =
+        rules.iter().all(|rule| rule.action != CHALLENGE && rule.action < CHECK_DROP).into();
+    (index.open_ports, index.exempt_networks) = (table.open_ports, *exempt.0);
+    for (bit, rule) in rules.iter().enumerate() {
+        index.generic |= rule.flags & GENERIC;
+        index.rules[position(1 << bit)] = indexed(rule, &rules);
+    }
+    index
+}
+
+/// Returns the family, the class and the protocol. Every rule compares all three.
+fn traffic(rule: &ArmedRule) -> (u8, u8, u8) {
+    let [_, family, class, protocol, ..] = rule.signature.to_be_bytes();
+    (family, class, protocol)
+}
+
+fn indexed(rule: &ArmedRule, all: &[&ArmedRule]) -> IndexedRule {
+    let has_capacity = all.iter().any(|other| {
+        other.action == CAPACITY
+            && (other.signature ^ rule.signature) & other.signature_mask & rule.signature_mask == 0
+    });
+    let (unwanted, request) = handling(rule)
+        .map_or((step::DEFER, 0), |(next, request)| (rule.slot << step::SLOT_SHIFT | next, request));
+    let lengths = [rule.share_interval, rule.ceiling_interval].map(|length| length as u16);
+    IndexedRule {
+        destination: rule.destination,
+        destination_mask: rule.destination_mask,
+        interfaces: rule.interfaces,
+        ports: rule.signature as u32,
+        ports_mask: rule.signature_mask as u32,
+        request,
+        unwanted,
+        wanted: if has_capacity { step::DEFER } else { step::PASS } as u16,
+        flags: (rule.flags & (CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS)) as u16,
+        passed_lengths: if rule.flags & SPARES_REGULARS == 0 { [0; 2] } else { lengths },
+    }
+}
+
+/// Returns the step for an unwanted packet and the flags of its lookup, or `None` if only the pipeline can apply the rule.
+fn handling(rule: &ArmedRule) -> Option<(u32, u32)> {
+    let ((_, class, protocol), has) = (traffic(rule), |flags: u32| rule.flags & flags != 0);
+    let is_datagram = (class, protocol) == (OTHER, UDP);
+    match rule.action {
+        _ if has(LISTED_SOURCES | LISTED_SERVICES | PROBES) => None,
+        _ if has(CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS | TRUNCATES) && !is_datagram => None,
+        CHALLENGE if class == SYN => Some((step::REPLY, 0)),
+        DROP_UNKNOWN if has(TRUNCATES) => has(SPARES_REGULARS).then_some((step::REPLY, 0)),
+        DROP_UNKNOWN => Some((step::DROP, OR_FORWARDED | ADMITS_RETRIES)),
+        DROP_UNREQUESTED if !has(SPARES_REGULARS | TRUNCATES) => Some((step::DROP, OR_FORWARDED)),
+        _ => None,
+    }
+}
+
+/// Writes an index that is valid until this time.
+///
+/// The kernel copies a value while packets read it. A changed index is therefore first invalidated and cleared, and every mix of
+/// two consecutive values leaves the packets to the pipeline.
+pub fn write(map: BorrowedFd, mut index: Box<ArmedIndex>, until: u64) -> io::Result<()> {
+    let mut old = Box::new(ArmedIndex::zeroed());
+    bpf::lookup(map, &KEY, bytes_of_mut(&mut *old))?;
+    (old.until, old.checked_at, index.has_all_flows) = (0, 0, old.has_all_flows);
+    if bytes_of(&*old) != bytes_of(&*index) {
+        for value in [&*old, &ArmedIndex::zeroed(), &*index] {
+            bpf::update(map, &KEY, bytes_of(value))?;
+        }
+    }
+    index.until = until;
+    bpf::update(map, &KEY, bytes_of(&*index))
+}

@@ -1,0 +1,96 @@
+//! Completes the rules that a guard has chosen with the settings of their protection.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use ipnet::IpNet;
+use sluice_abi::proof::Served;
+use sluice_abi::{ArmedRule, armed_action, armed_flags, kind, packet_signature};
+use sluice_plan::{Standby, StandbyDefence};
+
+use crate::armed::{KernelRule, halves, interface_bits, widened};
+use crate::tap::drops::since_boot;
+
+/// A rule to arm. Its protection's settings in the active plan give its interfaces and exemptions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StandbyRule {
+    /// The protection's uid.
+    pub protection: String,
+    pub defence: StandbyDefence,
+    pub target: IpNet,
+    /// One of `sluice_abi::packet_class`.
+    pub class: u8,
+    pub protocol: u8,
+    pub source_port: Option<u16>,
+    pub destination_port: Option<u16>,
+    /// One of `sluice_abi::armed_action`, and bits of `sluice_abi::armed_flags`.
+    pub action: u32,
+    pub flags: u32,
+    /// The packets per second that a limit or a capacity passes, or that regulars may send.
+    pub limit: u64,
+    /// For a capacity, the rate above which one source yields to the others, and the most that it can get.
+    pub source_share: u64,
+    pub source_ceiling: u64,
+    /// Further sources that it leaves alone.
+    pub spared: Vec<IpAddr>,
+    /// The addresses and ports of a rule with one of the flags `LISTED_*`.
+    pub listed: Vec<(IpAddr, u16)>,
+    /// When the flood began. The sources that the node has served earlier are regulars.
+    pub began: Instant,
+    /// The lengths of the IP packets that pass a rule with `SPARES_REGULARS`.
+    pub passed_lengths: Range<u16>,
+}
+
+/// A protection of the active plan, with this node's allocations.
+pub struct Protection {
+    pub settings: Standby,
+    pub interfaces: BTreeSet<u32>,
+    /// The counter slot of each defence that may be armed.
+    pub slots: Vec<(StandbyDefence, u32)>,
+    /// See [`ArmedRule::exempt_sets`]. `None` if a set is missing.
+    pub set_bits: Option<u64>,
+    pub has_generic_link: bool,
+}
+
+impl Protection {
+    /// Returns `None` if the protection does not allow the rule.
+    pub fn kernel_rule(&self, rule: &StandbyRule) -> Option<KernelRule> {
+        let is_ipv4 = rule.target.addr().is_ipv4();
+        let family = if is_ipv4 { kind::FAMILY_V4 } else { kind::FAMILY_V6 } as u8;
+        let ((address, length), ports) = (widened(rule.target), [rule.source_port, rule.destination_port]);
+        let [source, destination] = ports.map(Option::unwrap_or_default);
+        let [source_mask, destination_mask] = ports.map(|port| port.map_or(0, |_| u16::MAX));
+        let interval = |per_second: u64| (1_000_000_000 / per_second.max(1)) as u32;
+        let exemptions =
+            self.settings.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
+        let (share_interval, ceiling_interval) = match rule.action {
+            armed_action::CAPACITY => {
+                (interval(rule.source_share), interval(rule.source_ceiling.max(rule.source_share)))
+            }
+            _ => (rule.passed_lengths.start.into(), rule.passed_lengths.end.into()),
+        };
+        let age = rule.began.elapsed().min(Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT));
+        let began = (since_boot().ok()?.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
+        let generic = if self.has_generic_link { armed_flags::GENERIC } else { 0 };
+        Some(KernelRule {
+            rule: ArmedRule {
+                destination: halves(address),
+                destination_mask: halves(u128::MAX.checked_shl(128 - length).unwrap_or(0)),
+                signature: packet_signature(family, rule.class, rule.protocol, source, destination),
+                signature_mask: packet_signature(u8::MAX, u8::MAX, u8::MAX, source_mask, destination_mask),
+                interfaces: interface_bits(&self.interfaces),
+                exempt_sets: self.set_bits?,
+                interval: interval(rule.limit),
+                share_interval,
+                ceiling_interval,
+                slot: self.slots.iter().find(|(defence, _)| *defence == rule.defence)?.1,
+                action: rule.action,
+                flags: rule.flags | generic | began << armed_flags::BEGAN_SHIFT,
+            },
+            exemptions: exemptions.filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).collect(),
+            listed: rule.listed.clone(),
+        })
+    }
+}

@@ -1,0 +1,39 @@
+//! Does the sampler's slow work on the data plane's thread: it seeds the flow table, and updates the warnings about the defences.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sluice_datapath::{Datapath, Problem};
+use sluice_plan::NodePlan;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
+
+use super::warnings;
+use crate::datapath_thread::DatapathHandle;
+
+/// The data plane seeds the table only when that is due.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs until the plan's sender is dropped. `reapply` makes the engine apply the plan again.
+pub async fn run(
+    datapath: DatapathHandle,
+    mut plans: watch::Receiver<Arc<NodePlan>>,
+    of_guards: watch::Receiver<Vec<(String, Problem)>>,
+    reapply: mpsc::Sender<oneshot::Sender<()>>,
+) -> anyhow::Result<()> {
+    loop {
+        let (plan, mut found) = (plans.borrow_and_update().clone(), of_guards.borrow().clone());
+        let work = move |datapath: &mut Datapath| {
+            datapath.seed_flow_table(Instant::now());
+            found.extend(warnings::of_challenges(datapath, &plan));
+            datapath.set_defence_warnings(found)
+        };
+        if datapath.call(work).await? {
+            // A full queue already has such a request.
+            _ = reapply.try_send(oneshot::channel().0);
+        }
+        if let Ok(Err(_)) = timeout(INTERVAL, plans.changed()).await {
+            return Ok(());
+        }
+    }
+}
