@@ -3,14 +3,27 @@
 //! The calls block, and the data plane must be used by one thread at a time.
 
 use std::path::PathBuf;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use sluice_datapath::{Datapath, State};
 use tokio::sync::oneshot;
 
-type Work = Box<dyn FnOnce(&mut Datapath) + Send>;
+/// How often the thread checks the conditions of [`DatapathHandle::until`].
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+enum Work {
+    Call(Box<dyn FnOnce(&mut Datapath) + Send>),
+    Until(Waiter),
+}
+
+struct Waiter {
+    holds: Box<dyn FnMut(&mut Datapath) -> bool + Send>,
+    /// Dropping it ends the wait.
+    alarm: oneshot::Sender<()>,
+}
 
 /// Runs what it is given, in order. The thread ends with the last clone.
 #[derive(Clone)]
@@ -26,7 +39,7 @@ impl DatapathHandle {
         let body = move || match Datapath::open(bpffs, state) {
             Ok(mut datapath) => {
                 _ = opened.send(Ok(()));
-                queue.into_iter().for_each(|work| work(&mut datapath));
+                serve(&mut datapath, &queue);
                 datapath.leave();
             }
             Err(error) => _ = opened.send(Err(error)),
@@ -44,8 +57,31 @@ impl DatapathHandle {
         work: impl FnOnce(&mut Datapath) -> R + Send + 'static,
     ) -> anyhow::Result<R> {
         let (answer, result) = oneshot::channel();
-        let work: Work = Box::new(move |datapath| _ = answer.send(work(datapath)));
+        let work = Work::Call(Box::new(move |datapath| _ = answer.send(work(datapath))));
         self.work.send(work).ok().context("the datapath thread has stopped")?;
         result.await.context("the datapath thread has stopped")
+    }
+
+    /// Waits for a condition that no kernel event announces, or for the thread's end. One wake-up checks all such conditions.
+    pub async fn until(self, holds: impl FnMut(&mut Datapath) -> bool + Send + 'static) {
+        let (alarm, ended) = oneshot::channel();
+        _ = self.work.send(Work::Until(Waiter { holds: Box::new(holds), alarm }));
+        _ = ended.await;
+    }
+}
+
+fn serve(datapath: &mut Datapath, queue: &mpsc::Receiver<Work>) {
+    let (mut waiters, mut checked_at) = (Vec::new(), Instant::now());
+    loop {
+        match queue.recv_timeout(CHECK_INTERVAL.saturating_sub(checked_at.elapsed())) {
+            Ok(Work::Call(work)) => work(datapath),
+            Ok(Work::Until(waiter)) => waiters.push(waiter),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        if checked_at.elapsed() >= CHECK_INTERVAL {
+            waiters.retain_mut(|waiter| !waiter.alarm.is_closed() && !(waiter.holds)(datapath));
+            checked_at = Instant::now();
+        }
     }
 }

@@ -26,6 +26,7 @@ use anyhow::Context;
 use sluice_client::{AppliedVersion, Dialling};
 use sluice_datapath::Drift;
 use sluice_netdev::{Facts, Netlink, Snapshot};
+use sluice_plan::NodePlan;
 use state::AppliedState;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -33,8 +34,8 @@ use tracing::Span;
 
 use self::owed_turns::OwedTurns;
 use crate::balancer::NodeView;
-use crate::datapath_thread::DatapathHandle;
-use crate::host::{interfaces, node_facts};
+use crate::datapath_thread::{CHECK_INTERVAL, DatapathHandle};
+use crate::host::{interfaces, node_facts, pods};
 use crate::plan::commit_confirm::Confirmation;
 use crate::plan::schedule;
 use crate::report::counters;
@@ -45,8 +46,6 @@ use crate::store::Store;
 
 /// Loss counters of cards move without an event.
 const FACTS_EVERY: Duration = Duration::from_secs(5);
-/// How soon it is noticed that somebody took away a program or a pin: with the repair, within a second.
-const DRIFT_EVERY: Duration = Duration::from_millis(250);
 /// Every byte of each address set is read again within this time.
 const RECHECK_SETS: Duration = Duration::from_secs(60);
 /// What is in force is read back and repaired even if nobody says that it changed.
@@ -63,6 +62,12 @@ pub struct Engine {
     facts: Facts,
     /// The facts could not be read when they may have changed.
     facts_are_stale: bool,
+    /// The programs or the relevant interfaces may have changed since the last check for drift.
+    needs_follow_up: bool,
+    /// The XDP program of each selected interface at that check.
+    seen_programs: Vec<Option<u32>>,
+    /// Pods' interfaces have changed since the facts were read.
+    has_unread_pods: bool,
     /// What others changed, until it is known what came of the repair.
     found_drift: Vec<Drift>,
     /// What the last repair left as it was.
@@ -116,6 +121,9 @@ impl Engine {
             netlink,
             facts,
             facts_are_stale: false,
+            needs_follow_up: false,
+            seen_programs: Vec::new(),
+            has_unread_pods: false,
             found_drift: Vec::new(),
             unrepaired_drift: Vec::new(),
             removed_pod_interfaces: BTreeSet::new(),
@@ -154,7 +162,8 @@ impl Engine {
         self.sample().await?;
         let mut sample = ticks(inputs.report_interval);
         let mut refresh = ticks(FACTS_EVERY);
-        let mut drift = ticks(DRIFT_EVERY);
+        let mut drift = ticks(CHECK_INTERVAL);
+        let mut drift_found = std::pin::pin!(self.datapath.clone().until(drift::is_found));
         let mut verify = ticks(VERIFY_EVERY);
         verify.reset();
         let mut owed_turns = None::<OwedTurns>;
@@ -188,7 +197,11 @@ impl Engine {
                     _ = done.send(());
                 }
                 Ok(()) = inputs.health.changed() => self.health(&inputs.health.borrow_and_update()),
-                _ = drift.tick() => self.repair_drift().await?,
+                () = &mut drift_found => {
+                    self.repair_drift().await?;
+                    drift_found.set(self.datapath.clone().until(drift::is_found));
+                }
+                _ = drift.tick(), if self.is_unsettled() => self.follow_up().await?,
                 _ = sample.tick() => self.sample().await?,
                 _ = refresh.tick() => {
                     self.refresh().await;
@@ -258,8 +271,23 @@ impl Engine {
 
     /// Reads the node's facts again. Keeps the previous ones if that fails.
     async fn refresh(&mut self) {
-        let read = self.netlink.facts_with(&self.default_routes).await;
-        self.facts_are_stale = read.is_err();
+        self.refresh_for(&self.applied.plan.clone()).await;
+    }
+
+    /// Reads the facts again if they lack something that a new plan needs.
+    async fn complete_facts(&mut self, plan: &NodePlan) {
+        let [before, now] = [&*self.applied.plan, plan].map(|plan| pods::ignored(&self.facts, plan));
+        if self.has_unread_pods || !before.is_subset(&now) {
+            self.refresh_for(plan).await;
+        }
+    }
+
+    async fn refresh_for(&mut self, plan: &NodePlan) {
+        let read = self
+            .netlink
+            .facts_with(&self.default_routes, |facts, nic| !pods::is_ignored(nic, facts, plan))
+            .await;
+        (self.facts_are_stale, self.has_unread_pods) = (read.is_err(), false);
         self.replies.fdb = None;
         match read {
             Ok(facts) => self.take_facts(facts),
@@ -290,6 +318,7 @@ impl Engine {
     }
 
     async fn publish(&mut self) {
+        self.needs_follow_up = true;
         self.update_turn_request().await;
         let awaits_confirmation = self.turn.is_some()
             || self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());

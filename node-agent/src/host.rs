@@ -4,5 +4,6 @@ pub mod capabilities;
 pub mod interfaces;
 mod memory;
 pub mod node_facts;
+pub mod pods;
 pub mod reply_sources;
 pub mod stacking;

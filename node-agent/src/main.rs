@@ -59,7 +59,8 @@ async fn run(cli: Cli, mut telemetry: Telemetry) -> anyhow::Result<()> {
             telemetry.open_control_socket(&cli.run.dirs.state);
             let stop = CancellationToken::new();
             stop_on_signal(stop.clone())?;
-            let ended = sluice_agent::run(cli.run.try_into()?, stop).await;
+            // On the main thread, the engine would need a switch of threads for every timer and every netlink message.
+            let ended = tokio::spawn(sluice_agent::run(cli.run.try_into()?, stop)).await?;
             telemetry.end();
             ended
         }

@@ -1,7 +1,6 @@
 //! Pauses all automatic dropping on this node, without the operator. A file in the state directory is the switch.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::Context;
@@ -10,7 +9,6 @@ use tokio::sync::{mpsc, oneshot};
 use crate::datapath_thread::DatapathHandle;
 
 const FILE: &str = "paused";
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Pauses or resumes the agent with this state directory. The setting survives restarts and reboots.
 ///
@@ -53,6 +51,7 @@ pub(crate) async fn follow(
             reapply.send(done).await.ok().context("the engine has stopped")?;
             applied.await.context("the engine has stopped")?;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let path = path.clone();
+        datapath.clone().until(move |_| path.exists() != is_paused).await;
     }
 }

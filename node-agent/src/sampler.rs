@@ -303,7 +303,7 @@ impl Sampler {
 
     async fn export_counters(&mut self) {
         let sampled = &self.kernel.view().sampled_interfaces;
-        match self.netlink.facts_with(&Default::default()).await {
+        match self.netlink.facts_with(&Default::default(), |_, nic| sampled.contains(&nic.index)).await {
             Ok(facts) => {
                 self.exporter.add_counters(facts.nics.iter().filter(|nic| sampled.contains(&nic.index)))
             }

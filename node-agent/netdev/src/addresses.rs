@@ -49,7 +49,7 @@ fn is_preferred(message: &AddressMessage) -> bool {
     !message.header.flags.intersects(flags)
 }
 
-fn node_address(message: &AddressMessage) -> Option<NodeAddr> {
+pub(crate) fn node_address(message: &AddressMessage) -> Option<NodeAddr> {
     // IFA_LOCAL is the local end of a point-to-point address. IPv6 addresses usually have only IFA_ADDRESS.
     let local = message.attributes.iter().find_map(|attribute| match attribute {
         AddressAttribute::Local(address) => Some(*address),

@@ -1,10 +1,8 @@
 //! Reads offloads, channels, rings and link modes over ethtool netlink.
 
-use std::collections::HashMap;
-
 use ethtool::{
     EthtoolAttr, EthtoolChannelAttr, EthtoolError, EthtoolFeatureAttr, EthtoolFeatureBit, EthtoolHandle,
-    EthtoolHeader, EthtoolLinkModeAttr, EthtoolLinkModeDuplex, EthtoolMessage, EthtoolRingAttr,
+    EthtoolLinkModeAttr, EthtoolLinkModeDuplex, EthtoolMessage, EthtoolRingAttr,
 };
 use futures::{Stream, StreamExt};
 use netlink_packet_generic::GenlMessage;
@@ -24,55 +22,36 @@ const OFFLOADS: [&str; 9] = [
     "tx-tcp-segmentation",
 ];
 
-/// Fills in the drivers' answers. A value that a driver does not report stays unset.
-pub(crate) async fn describe(ethtool: &EthtoolHandle, nics: &mut [Nic]) {
+/// Fills in the driver's answers. A value that a driver does not report stays unset.
+pub(crate) async fn describe(ethtool: &EthtoolHandle, nic: &mut Nic) {
     let mut handle = ethtool.clone();
     let (mut features, mut channels, mut modes) = (handle.feature(), handle.channel(), handle.link_mode());
-    let mut by_name: HashMap<String, &mut Nic> = nics.iter_mut().map(|nic| (nic.name.clone(), nic)).collect();
-    if let Ok(answers) = features.get(None).execute().await {
-        each(answers, &mut by_name).await;
+    if let Ok(answers) = features.get(Some(&nic.name)).execute().await {
+        each(answers, nic).await;
     }
-    if let Ok(answers) = channels.get(None).execute().await {
-        each(answers, &mut by_name).await;
+    if let Ok(answers) = channels.get(Some(&nic.name)).execute().await {
+        each(answers, nic).await;
     }
-    if let Ok(answers) = modes.get(None).execute().await {
-        each(answers, &mut by_name).await;
+    if let Ok(answers) = modes.get(Some(&nic.name)).execute().await {
+        each(answers, nic).await;
     }
     let mut rings = handle.ring();
-    if let Ok(answers) = rings.get(None).execute().await {
-        each(answers, &mut by_name).await;
+    if let Ok(answers) = rings.get(Some(&nic.name)).execute().await {
+        each(answers, nic).await;
     }
 }
 
 type Answer = Result<GenlMessage<EthtoolMessage>, EthtoolError>;
 
-async fn each(answers: impl Stream<Item = Answer>, nics: &mut HashMap<String, &mut Nic>) {
+async fn each(answers: impl Stream<Item = Answer>, nic: &mut Nic) {
     let mut answers = std::pin::pin!(answers);
     while let Some(answer) = answers.next().await {
         // Skips the final acknowledgement and any message that does not parse.
         let Ok(message) = answer else { continue };
         let attributes = message.payload.nlas;
-        if let Some(nic) = device(&attributes).and_then(|name| nics.get_mut(&name)) {
-            attributes.iter().for_each(|attribute| apply(nic, attribute));
-            offloads(nic, &attributes);
-        }
+        attributes.iter().for_each(|attribute| apply(nic, attribute));
+        offloads(nic, &attributes);
     }
-}
-
-fn device(attributes: &[EthtoolAttr]) -> Option<String> {
-    attributes.iter().find_map(|attribute| {
-        let (EthtoolAttr::Feature(EthtoolFeatureAttr::Header(header))
-        | EthtoolAttr::Channel(EthtoolChannelAttr::Header(header))
-        | EthtoolAttr::Ring(EthtoolRingAttr::Header(header))
-        | EthtoolAttr::LinkMode(EthtoolLinkModeAttr::Header(header))) = attribute
-        else {
-            return None;
-        };
-        header.iter().find_map(|field| match field {
-            EthtoolHeader::DevName(name) => Some(name.clone()),
-            _ => None,
-        })
-    })
 }
 
 fn apply(nic: &mut Nic, attribute: &EthtoolAttr) {

@@ -26,18 +26,20 @@ impl Facts {
 
 impl Netlink {
     pub async fn facts(&self) -> Result<Facts, NetdevError> {
-        self.facts_with(&self.default_routes().await?).await
+        self.facts_with(&self.default_routes().await?, |_, _| true).await
     }
 
-    /// Reads the facts with known default routes, which avoids a dump of the whole routing table.
-    pub async fn facts_with(&self, default_routes: &BTreeSet<u32>) -> Result<Facts, NetdevError> {
+    /// Reads the facts with known default routes, which avoids a dump of the whole routing table. `is_detailed` chooses the
+    /// interfaces whose offloads, channels and link modes are read. Those take ten times as long as the rest.
+    pub async fn facts_with(
+        &self,
+        default_routes: &BTreeSet<u32>,
+        is_detailed: impl Fn(&Facts, &Nic) -> bool,
+    ) -> Result<Facts, NetdevError> {
         // Addresses come first. Otherwise an interface that is removed in between would appear without its addresses.
         let (addresses, unpreferred) = self.address_sets().await?;
         let mut nics = self.links().await?;
         nics.retain(|nic| !nic.loopback);
-        if let Some(ethtool) = &self.ethtool {
-            ethtool::describe(ethtool, &mut nics).await;
-        }
         let mut features = match &self.generic {
             Some(generic) => xdp_features::read(generic).await,
             None => Default::default(),
@@ -48,9 +50,17 @@ impl Netlink {
             self.describe_sriov(nic).await;
         }
         let on_link = self.on_link_prefixes(&nics, &addresses).await?;
+        let mut facts = Facts { nics, addresses, unpreferred, on_link, softnet: Softnet::read() };
+        for position in 0..facts.nics.len() {
+            if let Some(ethtool) = &self.ethtool
+                && is_detailed(&facts, &facts.nics[position])
+            {
+                ethtool::describe(ethtool, &mut facts.nics[position]).await;
+            }
+        }
         let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
         let mut history = self.error_history.lock().unwrap_or_else(PoisonError::into_inner);
-        history.record(&mut nics, Instant::now(), unix_ms);
-        Ok(Facts { nics, addresses, unpreferred, on_link, softnet: Softnet::read() })
+        history.record(&mut facts.nics, Instant::now(), unix_ms);
+        Ok(facts)
     }
 }

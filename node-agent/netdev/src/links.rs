@@ -25,7 +25,7 @@ impl Netlink {
     }
 }
 
-fn nic(message: LinkMessage) -> Nic {
+pub(crate) fn nic(message: LinkMessage) -> Nic {
     let mut nic = Nic {
         index: message.header.index,
         up: message.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),

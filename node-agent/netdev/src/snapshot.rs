@@ -26,6 +26,15 @@ pub struct LinkState {
     /// Number of carrier changes.
     pub flaps: u64,
     pub xdp: Option<AttachedXdp>,
+    pub driver: Option<String>,
+}
+
+impl From<Nic> for LinkState {
+    fn from(
+        Nic { name, alt_names, mac, mtu, controller, up, link_flaps: flaps, xdp, driver, .. }: Nic,
+    ) -> LinkState {
+        LinkState { name, alt_names, mac, mtu, controller, up, flaps, xdp, driver }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,16 +84,9 @@ pub enum Event {
 
 impl Netlink {
     pub async fn snapshot(&self) -> Result<Snapshot, NetdevError> {
-        self.snapshot_with(self.default_routes().await?).await
-    }
-
-    /// Takes a snapshot with known default routes, which avoids a dump of the whole routing table.
-    pub(crate) async fn snapshot_with(&self, default_routes: BTreeSet<u32>) -> Result<Snapshot, NetdevError> {
+        let default_routes = self.default_routes().await?;
         let links = self.links().await?.into_iter().filter(|nic| !nic.loopback);
-        let state = |nic: Nic| {
-            let Nic { name, alt_names, mac, mtu, controller, up, link_flaps: flaps, xdp, .. } = nic;
-            (nic.index, LinkState { name, alt_names, mac, mtu, controller, up, flaps, xdp })
-        };
+        let state = |nic: Nic| (nic.index, nic.into());
         let (addresses, unpreferred) = self.address_sets().await?;
         Ok(Snapshot { links: links.map(state).collect(), addresses, unpreferred, default_routes })
     }

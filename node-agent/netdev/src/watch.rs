@@ -1,8 +1,10 @@
 //! Watches for network changes. A multicast notification triggers a dump, which is compared with the previous
 //! one.
 //!
-//! Dumps are cheap, and stay correct if the socket has dropped notifications. Attaching or detaching an XDP
-//! program through a bpf_link sends no notification, so a timer also dumps the links.
+//! Dumps stay correct if the socket has dropped notifications. Attaching or detaching an XDP program through a bpf_link sends no
+//! notification, so it shows only with the next one.
+
+mod pods;
 
 use std::time::Duration;
 
@@ -13,17 +15,17 @@ use rtnetlink::MulticastGroup;
 use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
 use rtnetlink::sys::SocketAddr;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::nexthops::{self, Notifications};
 use crate::uplinks::has_default_prefix;
-use crate::{Event, NetdevError, Netlink, Snapshot, VipRoute};
+use crate::{Event, NetdevError, Netlink, Nic, Snapshot, VipRoute};
 
 /// Notifications come in bursts; a new interface causes ten. A pause of this length ends a batch.
 const SETTLE: Duration = Duration::from_millis(20);
 const MAX_BATCH_TIME: Duration = Duration::from_millis(100);
-/// The polling interval, which limits the time to notice a detached program.
-const RECHECK: Duration = Duration::from_millis(500);
+/// The wait after a failed dump.
+const RETRY: Duration = Duration::from_millis(500);
 
 const GROUPS: [MulticastGroup; 6] = [
     MulticastGroup::Link,
@@ -39,12 +41,14 @@ const GROUPS: [MulticastGroup; 6] = [
 pub struct Changes {
     pub events: Vec<Event>,
     pub now: Snapshot,
+    /// The changed interfaces if all may belong to pods, and otherwise empty.
+    pub pods: Vec<Nic>,
 }
 
 /// Watches for changes until the receiver is dropped.
 ///
 /// # Guarantees
-/// Every lasting difference from the returned snapshot is reported within half a second.
+/// Every lasting change that the kernel announces is reported within half a second.
 ///
 /// # Errors
 /// The sockets cannot be opened, or the first dump fails.
@@ -73,9 +77,7 @@ async fn follow(
     mut state: Snapshot,
     sender: mpsc::Sender<Changes>,
 ) {
-    let mut recheck = interval(RECHECK);
-    recheck.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut touched = Touched::default();
+    let mut touched = Touched { now: state.clone(), ..Touched::default() };
     loop {
         tokio::select! {
             message = messages.next() => match message {
@@ -89,38 +91,27 @@ async fn follow(
                 // A routing daemon changes many nexthops at once; one dump covers them all.
                 let end = Instant::now() + MAX_BATCH_TIME;
                 while let Ok(Some(_)) = timeout_at(end, nexthops.next()).await {}
-                (touched.default_routes, touched.paths) = (true, true);
+                (touched.needs_dump, touched.paths) = (true, true);
             }
-            _ = recheck.tick() => touched.links = true,
+            () = sleep(RETRY), if touched.needs_dump => {}
             () = sender.closed() => return,
         }
-        let now = match look(&netlink, &state, touched).await {
-            Ok(now) => now,
-            Err(error) => {
-                // An interface may have been removed during the dump. The next tick retries.
-                tracing::debug!(%error, "cannot read the interfaces");
-                continue;
-            }
-        };
-        let mut events = now.since(&state);
-        if touched.paths {
-            events.push(Event::PathsChanged);
+        if touched.needs_dump {
+            // An interface may be removed during the dump.
+            let read = netlink
+                .snapshot()
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "cannot read the interfaces"));
+            let Ok(now) = read else { continue };
+            (touched.now, touched.pods, touched.needs_dump) = (now, Vec::new(), false);
         }
-        touched = Touched::default();
-        state = now.clone();
-        if !events.is_empty() && sender.send(Changes { events, now }).await.is_err() {
+        let mut events = touched.now.since(&state);
+        events.extend(std::mem::take(&mut touched.paths).then_some(Event::PathsChanged));
+        state.clone_from(&touched.now);
+        let pods = std::mem::take(&mut touched.pods);
+        if !events.is_empty() && sender.send(Changes { events, now: state.clone(), pods }).await.is_err() {
             return;
         }
-    }
-}
-
-/// Dumps only the state that may have changed. On a router, neighbours and routes change constantly and the
-/// routing table is large.
-async fn look(netlink: &Netlink, before: &Snapshot, touched: Touched) -> Result<Snapshot, NetdevError> {
-    match touched {
-        Touched { default_routes: true, .. } => netlink.snapshot().await,
-        Touched { links: true, .. } => netlink.snapshot_with(before.default_routes.clone()).await,
-        _ => Ok(before.clone()),
     }
 }
 
@@ -132,11 +123,14 @@ async fn settle(messages: &mut Messages, touched: &mut Touched) {
     }
 }
 
-/// The kinds of state that a batch of notifications affects.
-#[derive(Clone, Copy, Default)]
+/// The effect of a batch of notifications.
+#[derive(Default)]
 struct Touched {
-    links: bool,
-    default_routes: bool,
+    /// The last snapshot, with the changes of these pods' interfaces.
+    now: Snapshot,
+    pods: Vec<Nic>,
+    /// On a router, neighbours and routes change constantly and the routing table is large, so they need no dump.
+    needs_dump: bool,
     /// Next hops may have changed.
     paths: bool,
 }
@@ -150,12 +144,17 @@ impl Touched {
                 if VipRoute::parse(route).is_some() => {}
             NetlinkPayload::InnerMessage(NewRoute(route) | DelRoute(route)) => {
                 self.paths = true;
-                self.default_routes |= has_default_prefix(route);
+                self.needs_dump |= has_default_prefix(route);
             }
             NetlinkPayload::InnerMessage(NewNeighbour(_) | DelNeighbour(_)) => self.paths = true,
-            // A link or address change can remove routes without a notification. After a socket overrun,
-            // anything may have changed.
-            _ => *self = Touched { links: true, default_routes: true, paths: true },
+            // A link or address change can remove routes without a notification.
+            NetlinkPayload::InnerMessage(other) => {
+                let pod = pods::apply(&mut self.now, other);
+                (self.needs_dump, self.paths) = (self.needs_dump || pod.is_none(), true);
+                self.pods.extend(pod);
+            }
+            // After a socket overrun, anything may have changed.
+            _ => (self.needs_dump, self.paths) = (true, true),
         }
     }
 }

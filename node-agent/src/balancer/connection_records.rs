@@ -40,7 +40,10 @@ pub async fn expire_handshakes(kernel: DatapathHandle) -> anyhow::Result<()> {
     let (mut ages, mut last_failure) = (HandshakeAges::default(), LastFailure::default());
     loop {
         sleep(Duration::from_secs(1)).await;
-        let Some(handshakes) = kernel.call(|datapath| datapath.handshakes()).await? else { continue };
+        let Some(handshakes) = kernel.call(|datapath| datapath.handshakes()).await? else {
+            kernel.clone().until(|datapath| datapath.handshakes().is_some()).await;
+            continue;
+        };
         let expired;
         (expired, ages) =
             spawn_blocking(move || (handshakes.expire(&mut ages, HANDSHAKE_SECONDS), ages)).await?;

@@ -123,6 +123,7 @@ impl Engine {
             return Ok(());
         }
         let HashedPlan { hash, plan } = wanted.schedule.current();
+        self.complete_facts(plan).await;
         let interfaces = interfaces::interfaces(&self.facts, plan);
         if let Some(problem) = lost_interfaces::check(&self.applied.plan, plan, &interfaces) {
             self.reject(provenance.epoch, *hash, &wanted.manifests, problem);
@@ -141,6 +142,7 @@ impl Engine {
         let DesiredPlan { schedule, manifests } = desired.clone();
         let HashedPlan { hash, plan } = schedule.current().clone();
         let epoch = provenance.epoch;
+        self.complete_facts(&plan).await;
         self.sync_addresses(&plan).await?;
         next_hops::prepare(&self.datapath, &self.netlink, &plan).await?;
         let order = ApplyJob {

@@ -1,25 +1,48 @@
 //! Detects, repairs, counts and reports external changes to this node's interfaces, programs, pins and address sets.
 
-use sluice_datapath::{Applied, Drift};
+use sluice_datapath::{Applied, Datapath, Drift, attached};
 use sluice_netdev::{Event, Facts};
-use tokio::time::Instant;
 
 use super::{Engine, RECHECK_SETS};
-use crate::host::{interfaces, node_facts};
+use crate::host::{interfaces, node_facts, pods};
 use crate::report;
 
 /// Somebody took an interface down, or its carrier went; our program is still on it.
 const INTERFACE_DOWN: &str = "interface_down";
 
+/// Checks for the changes that the kernel does not announce, such as a detached program or a removed pin.
+pub(super) fn is_found(datapath: &mut Datapath) -> bool {
+    if let Err(error) = datapath.recheck_sets(RECHECK_SETS, std::time::Instant::now()) {
+        tracing::error!(%error, "cannot read back an address set");
+    }
+    datapath.has_drift()
+}
+
 impl Engine {
-    /// What no event told: a program that was detached or a pin that was removed behind our back, interfaces that could
-    /// not be read when they changed. A repair that did not help is left to the slower looks.
-    pub(super) async fn repair_drift(&mut self) -> anyhow::Result<()> {
-        let reread =
-            self.datapath.call(|datapath| datapath.recheck_sets(RECHECK_SETS, Instant::now().into_std()));
-        if let Err(error) = reread.await? {
-            tracing::error!(%error, "cannot read back an address set");
+    /// Whether the engine must look for changes itself, because [`is_found`] would not show them.
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.needs_follow_up
+            || self.facts_are_stale
+            || !self.unrepaired_drift.is_empty()
+            || self.applied.is_degraded()
+    }
+
+    /// Also notices that an XDP program has come or gone. That changes a driver's features, and may clear the way for this agent's.
+    pub(super) async fn follow_up(&mut self) -> anyhow::Result<()> {
+        self.needs_follow_up = false;
+        let selected = self.applied.applied().map_or(&[][..], |applied| &applied.interfaces);
+        let programs =
+            Vec::from_iter(selected.iter().map(|one| Some(attached(one.ifindex).ok()??.program_id)));
+        if programs != self.seen_programs {
+            self.seen_programs = programs;
+            self.refresh().await;
+            self.retry().await?;
         }
+        self.repair_drift().await
+    }
+
+    /// Reapplies the plan if there is new drift. A repair that did not help is left to the periodic verification.
+    pub(super) async fn repair_drift(&mut self) -> anyhow::Result<()> {
         let found = self.drift().await?;
         let news = !found.is_empty() && found != self.unrepaired_drift;
         if news || self.facts_are_stale {
@@ -48,7 +71,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Remembers which interfaces with a program of ours went with their pods: the new facts do not know them.
+    /// Replaces the facts, and remembers which filtered interfaces were removed with their pods.
     pub(super) fn take_facts(&mut self, now: Facts) {
         let Facts { nics, addresses, .. } = &self.facts;
         let is_there = |index: u32| now.nics.binary_search_by_key(&index, |nic| nic.index).is_ok();
@@ -56,6 +79,8 @@ impl Engine {
         let ended = went.filter(|nic| node_facts::is_of_pod(nic, addresses)).map(|nic| nic.name.clone());
         let ended: Vec<String> = ended.collect();
         self.removed_pod_interfaces.extend(ended);
+        let plan = &self.applied.plan;
+        self.needs_follow_up |= pods::others(&self.facts, plan) != pods::others(&now, plan);
         self.facts = now;
     }
 

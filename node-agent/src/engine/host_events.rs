@@ -7,13 +7,18 @@ use sluice_netdev::{Changes, Event, Snapshot};
 use sluice_plan::NodePlan;
 
 use super::Engine;
-use crate::host::{interfaces, node_facts};
+use crate::host::{interfaces, node_facts, pods};
 use crate::plan::sets;
 use crate::storage::keys::DATAPATH;
 
 impl Engine {
     pub(super) async fn on_host_event(&mut self, changes: Changes) -> anyhow::Result<()> {
-        // Nothing was ever attached to these, so there is nothing to leave there.
+        if pods::are_ignored(&changes.pods, &self.facts, &self.applied.plan) {
+            self.has_unread_pods = true;
+            self.outputs.paths.send_replace(());
+            return Ok(());
+        }
+        // An interface without Ethernet never has a program, so it need not stay an uplink.
         let is_bare =
             |index: &u32| self.facts.nics.iter().any(|nic| nic.index == *index && nic.without_ethernet);
         self.default_routes.retain(|index| !is_bare(index));

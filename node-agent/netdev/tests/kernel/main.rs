@@ -69,6 +69,33 @@ fn watch_reports_link_address_and_route_changes() {
 }
 
 #[test]
+fn a_pod_changes_the_snapshot_without_a_dump() {
+    let Some(sandbox) = Sandbox::new() else { return };
+    sandbox.enter(async {
+        let (netlink, (_, mut changes)) =
+            (Netlink::open().expect("netlink"), watch().await.expect("watching"));
+        let mut without_dump = 0;
+        for command in
+            ["add pod0 type veth peer name pod1", "set pod0 name pod9", "set pod9 mtu 1400", "del pod9"]
+        {
+            run("ip", &Vec::from_iter(["link"].into_iter().chain(command.split(' '))));
+            loop {
+                let found = tokio::time::timeout(std::time::Duration::from_secs(10), changes.recv())
+                    .await
+                    .unwrap()
+                    .unwrap();
+                without_dump += usize::from(!found.pods.is_empty());
+                if found.now.links == netlink.snapshot().await.unwrap().links {
+                    break;
+                }
+            }
+        }
+        // The uplink's own first notifications may share a batch.
+        assert!(without_dump >= 2, "{without_dump}");
+    });
+}
+
+#[test]
 fn next_hop_is_probed_and_resolved() {
     let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
