@@ -201,7 +201,8 @@ agent:
   extraVolumeMounts: []
   resources:
     # On a busy node, the CPU request decides how soon the agent applies a change of backends.
-    requests: {cpu: 250m, memory: 128Mi}
+    # The memory includes the kernel's tables for an XdpProtection.
+    requests: {cpu: 250m, memory: 192Mi}
     limits: {memory: 512Mi}
   podAnnotations: {}
   podLabels: {}

@@ -25,10 +25,11 @@ fn render_with_file(file: &str, content: &str) -> Vec<Value> {
 #[test]
 fn values_of_the_previous_release_render_the_same_pods() {
     let with_values_of = |chart: &str| {
-        // Release 0.5.0 raised the defaults of the agent's requests.
+        // Releases 0.5.0 and 0.6.0 raised the defaults of the agent's requests.
         let values = helm(&["show", "values", chart])
             .unwrap()
-            .replace("cpu: 50m, memory: 64Mi", "cpu: 250m, memory: 128Mi");
+            .replace("cpu: 50m, memory: 64Mi", "cpu: 250m, memory: 128Mi")
+            .replace("cpu: 250m, memory: 128Mi", "cpu: 250m, memory: 192Mi");
         render_with_file("values.yaml", &values)
     };
     let new = with_values_of(&chart());
