@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
+.PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-release
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
@@ -160,6 +160,10 @@ soak: build ## run the longest tests (docs/development/test-suites.md)
 	SLUICE_AUTHORITY=1 $(MAKE) test-upgrade
 	$(MAKE) fuzz PACKETS=1000000
 
+bench-agent: ## measure an idle agent and its time to arm a rule, and update the docs (AGENT=--json)
+	cargo build --release
+	cargo run -q --release --bin bench -- agent $(or $(AGENT),--write docs/performance/agent.md)
+
 bench-bans: ## measure blocking 10,000 addresses, and one more on a full list, and update the docs (BANS=--json)
 	cargo build --release
 	cargo run -q --release --bin bench -- bans $(or $(BANS),--write docs/guides/blocking-addresses.md)
@@ -179,7 +183,7 @@ bench-protection: ## measure how soon floods are dropped, and the detector, and 
 	cargo build --release
 	ulimit -n 20000 && cargo run -q --release --bin bench -- protection $(or $(PROTECTION),--write docs/performance)
 
-bench: $(if $(BENCH),,bench-bans bench-bgp bench-clients bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
+bench: $(if $(BENCH),,bench-agent bench-bans bench-bgp bench-clients bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
 	$(call WITH_FORMER,bench) cargo run -q --release --bin bench -- packets $(or $(BENCH),--write docs/performance)

@@ -2,6 +2,7 @@
 //!
 //! The verdict confirms that the intended code path was measured.
 
+mod armed;
 mod balancer;
 mod defences;
 mod edge;
@@ -36,6 +37,8 @@ pub use xdp_filter::{MISSING, Objects};
 
 /// Rows with flow sampling take one in this many packets.
 const SAMPLING_RATE: u32 = 1000;
+/// After this many packets, the program has measured the rate of a flood.
+const WARM_UP: u32 = 1 << 19;
 
 /// One benchmark case: a program and the frame that it processes.
 pub struct Row {
@@ -47,6 +50,42 @@ pub struct Row {
     pub expected: XdpAction,
     /// Present if the program samples packets.
     pub sampler: Option<Rc<RefCell<Sampler>>>,
+    pub setup: Setup,
+}
+
+/// The state that a row needs before each run.
+#[derive(Default)]
+pub struct Setup {
+    /// Rows with armed rules share their program.
+    arm: Option<Box<dyn Fn() -> anyhow::Result<()>>>,
+    /// The row stands for a lasting flood of first attempts.
+    warms_up: bool,
+    /// The program begins by sampling every packet.
+    is_burst: bool,
+}
+
+impl Row {
+    /// Call it before a series of runs.
+    pub fn prepare(&self, ingress: u32) -> anyhow::Result<()> {
+        self.setup.arm.iter().try_for_each(|arm| arm())?;
+        self.reset_sampler()?;
+        if self.setup.warms_up {
+            crate::uninterrupted(|| Ok(self.program.run(&self.frame, WARM_UP, ingress)?))?;
+        }
+        Ok(())
+    }
+
+    /// Empties the ring and sets the rate, as an agent does.
+    pub fn reset_sampler(&self) -> anyhow::Result<()> {
+        let Some(sampler) = &self.sampler else { return Ok(()) };
+        sampler.borrow_mut().drain();
+        Ok(sampler.borrow().set_rate(if self.setup.is_burst { 1 } else { SAMPLING_RATE })?)
+    }
+
+    /// Whether the samples of a run must stand for its packets. A long burst fills the ring.
+    pub fn keeps_sampling(&self) -> bool {
+        !self.setup.is_burst
+    }
 }
 
 /// A row's description in the report.
@@ -58,13 +97,6 @@ pub struct Label {
     pub bar: Option<Bar>,
 }
 
-impl Label {
-    /// Returns the name of the row in the previous release that this one is compared with.
-    pub fn former_name(&self) -> String {
-        self.name.replace(defences::WITH_MANY_FLOWS, "")
-    }
-}
-
 /// The target that a row's cost must not exceed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Bar {
@@ -74,8 +106,6 @@ pub enum Bar {
     Rows(f64, String),
     /// The named row's cost plus a multiple of the empty program's cost.
     Above(f64, String),
-    /// A multiple of the cost in the previous release.
-    Former(f64),
 }
 
 /// A program and the packets that it is measured with.
@@ -122,6 +152,7 @@ pub fn all() -> anyhow::Result<All> {
     let ingress = live_interface()?;
     let mut all = All { rows: Vec::new(), facts: Vec::new(), missing: Vec::new(), ingress };
     let mut subjects = vec![wrapper()];
+    subjects.extend(armed::floors()?);
     subjects.extend(sluice::subjects()?);
     subjects.extend(balancer::subjects()?);
     subjects.extend(protection::subjects()?);
@@ -137,6 +168,7 @@ pub fn all() -> anyhow::Result<All> {
         let name = subject.name.clone();
         subject.load(ingress, &mut all).context(name)?;
     }
+    armed::add_rows(&mut all)?;
     all.rows.push(sluice::behind_root(ingress)?);
     all.rows.extend(protection::outgoing(false)?.into_iter().chain(protection::outgoing(true)?));
     all.facts.extend(at_tcx()?);
@@ -195,6 +227,7 @@ impl Subject {
                 frame,
                 expected,
                 sampler: sampler.clone(),
+                setup: Setup { warms_up: ours && flows == Flows::Forged, ..Setup::default() },
             });
         }
         Ok(())
@@ -212,10 +245,6 @@ impl Packet {
 
     fn at_most_rows(self, times: f64, row: &str) -> Packet {
         Packet { bar: Some(Bar::Rows(times, row.to_owned())), ..self }
-    }
-
-    fn at_most_former(self, times: f64) -> Packet {
-        Packet { bar: Some(Bar::Former(times)), ..self }
     }
 
     fn at_most_above(self, empties: f64, row: &str) -> Packet {

@@ -56,8 +56,8 @@ impl Scenario {
         let by_rate = [Udp, Syn]
             .into_iter()
             .flat_map(|flood| [Some(100_000), Some(1_000_000), None].map(|rate| (flood, rate)));
-        let others =
-            [UdpFromOnePort, Ack, UdpElsewhere, SynElsewhere, RetriesElsewhere].map(|flood| (flood, None));
+        let others = [UdpFromOnePort, UdpRepeated, Ack, UdpElsewhere, SynElsewhere, RetriesElsewhere]
+            .map(|flood| (flood, None));
         let automatic =
             [Udp, Syn].map(|flood| Scenario { flood, packets_per_second: None, is_automatic: true });
         [(Control, None)].into_iter().chain(by_rate).chain(others).map(filtered).chain(automatic).collect()
@@ -74,13 +74,24 @@ impl Scenario {
         let host = host::connect(&fleet)?;
         let _servers = echo::serve(&fleet.edges[0].netns)?;
         let population = join(host.netns.spawn(Population::before_the_load))?;
-        let load = Load::start(&fleet, self.flood, self.packets_per_second)?;
+        // The clients, the servers and the agent come first, as they would on CPUs of their own.
+        let load = Load::start(&fleet, self.flood, self.packets_per_second, 19)?;
         std::thread::sleep(LEAD);
         let before = load.totals()?;
         let clients = join(host.netns.spawn(|| population.during_the_load()))?;
         let (packets_per_second, share_dropped) = load.totals()?.since(&before);
         load.stop()?;
         Ok(Figures { load: self.name(), packets_per_second, share_dropped, clients })
+    }
+
+    /// Returns the time until a quiet node arms a rule, while the load competes with its agent for every CPU.
+    pub fn time_to_arm(&self) -> anyhow::Result<Duration> {
+        let directory = tempfile::tempdir()?;
+        let fleet = self.start_node(Options::unique("ba", 1, directory.path()))?;
+        std::thread::sleep(crate::idle::SETTLE);
+        let load = Load::start(&fleet, self.flood, self.packets_per_second, 0)?;
+        let time = load.time_to_arm();
+        load.stop().and(time)
     }
 
     fn start_node(&self, options: Options) -> anyhow::Result<Fleet> {

@@ -15,6 +15,7 @@ pub mod edits;
 pub mod end_to_end;
 pub mod floods;
 mod former;
+pub mod idle;
 pub mod latency;
 pub mod overload;
 pub mod programs;

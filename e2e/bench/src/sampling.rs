@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sluice_datapath::bench::Repeatable;
@@ -119,12 +119,15 @@ impl Bench {
     fn row(&self, row: &Row) -> anyhow::Result<f64> {
         // A full ring would lower the sampling rate, and with it the cost.
         let most = row.sampler.as_ref().map_or(MAX_PACKETS, |sampler| sampler.borrow().max_packets());
-        let (cost, packets) =
-            self.sample(most, |repeat| self.time(&row.program, &row.frame, repeat, row.expected))?;
-        if let Some(sampler) = &row.sampler {
+        row.prepare(self.ingress)?;
+        let (cost, packets) = self.sample(most, |repeat| {
+            row.reset_sampler()?;
+            self.time(&row.program, &row.frame, repeat, row.expected).with_context(|| row.label.name.clone())
+        })?;
+        if let Some(sampler) = row.sampler.as_ref().filter(|_| row.keeps_sampling()) {
             let estimate = sampler.borrow_mut().drain();
             ensure!(
-                estimate >= u64::from(packets) / 2,
+                estimate >= u64::from(packets.saturating_sub(TRIAL)) / 2,
                 "the samples stand for {estimate} of {packets} packets"
             );
         }
@@ -133,7 +136,7 @@ impl Bench {
 
     /// Returns `None` if the previous release has no such row.
     fn former(&self, former: &mut Former, row: &Row) -> anyhow::Result<Option<f64>> {
-        let Some((position, most)) = former.row(&row.label.former_name()) else { return Ok(None) };
+        let Some((position, most)) = former.row(&row.label.name) else { return Ok(None) };
         Ok(Some(self.sample(most.min(MAX_PACKETS), |repeat| former.time(position, repeat))?.0))
     }
 

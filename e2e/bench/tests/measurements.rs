@@ -22,6 +22,7 @@ fn every_benchmarked_program_returns_the_expected_verdict() {
     let all = cases::all().unwrap();
     assert_ne!(namespace(), host, "the host's interfaces must not be used");
     for row in &all.rows {
+        row.prepare(all.ingress).unwrap();
         let run =
             |program: &sluice_datapath::bench::Repeatable| program.run(&row.frame, REPEATED, all.ingress);
         assert_eq!(run(&row.program).unwrap(), row.expected, "{}", row.label.name);

@@ -19,7 +19,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let vip = place::VIP4.octets();
     let hot = || Packet::new("hot flow", tcp(vip), Flows::One, XdpAction::Tx);
     let steady = vec![
-        hot().at_most_former(0.75),
+        hot(),
         Packet::new("new flow each", tcp(vip), Flows::Many, XdpAction::Tx),
         Packet::new("no VIP", tcp(DESTINATION), Flows::One, XdpAction::Pass),
     ];

@@ -16,8 +16,6 @@ use super::{Packet, Program, Subject};
 const PORT: u16 = 80;
 const CLIENT_PORT: u16 = 40_000;
 const CLIENTS: u32 = 10_000;
-/// Release 0.4.0 has no such row. It reads a whole bucket for each packet, however full its table is.
-pub const WITH_MANY_FLOWS: &str = " beside 100,000 flows";
 
 pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let subject = |name: &str, node, sent, packets| Subject {
@@ -36,33 +34,28 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let out_of_state = json!({"protocols": ["TCP"], "tcpFlags": {"unset": ["SYN"]}, "connection": "Unknown"});
     let opening = syn(([0; 4], CLIENT_PORT), (DESTINATION, PORT), 0);
     Ok(vec![
-        subject(
-            "SYN challenge",
-            challenging(PORT)?,
-            Vec::new(),
-            vec![forged(opening, XdpAction::Tx).at_most_former(0.6)],
-        ),
+        subject("SYN challenge", challenging(PORT)?, Vec::new(), vec![forged(opening, XdpAction::Tx)]),
         subject(
             "out-of-state TCP",
             defending("Drop", PORT, out_of_state.clone())?,
             sent,
             vec![
-                forged(tcp(DESTINATION), XdpAction::Drop).at_most_former(0.4),
+                forged(tcp(DESTINATION), XdpAction::Drop),
                 wanted("one wanted flow", Flows::One).at_most(2.5),
-                wanted("10,000 wanted flows", Flows::Some(flows)).at_most_former(0.7),
+                wanted("10,000 wanted flows", Flows::Some(flows)),
             ],
         ),
         subject(
-            &format!("out-of-state TCP{WITH_MANY_FLOWS}"),
+            "out-of-state TCP beside 100,000 flows",
             defending("Drop", PORT, out_of_state)?,
             (0..100_000).map(client).map(segment_to).collect::<anyhow::Result<_>>()?,
-            vec![forged(tcp(DESTINATION), XdpAction::Drop).at_most_former(0.4)],
+            vec![forged(tcp(DESTINATION), XdpAction::Drop)],
         ),
         subject(
             "unknown UDP",
             defending("Drop", PORT, json!({"protocols": ["UDP"], "connection": "Unknown"}))?,
             Vec::new(),
-            vec![forged(udp([0; 4], PORT), XdpAction::Drop).at_most_former(0.9)],
+            vec![forged(udp([0; 4], PORT), XdpAction::Drop)],
         ),
     ])
 }
@@ -81,7 +74,7 @@ fn defending(action: &str, port: u16, mut matches: Value) -> anyhow::Result<Node
     mitigating(vec![json!({"name": "defence", "action": action, "match": matches})])
 }
 
-fn segment_to(client: [u8; 4]) -> anyhow::Result<Vec<u8>> {
+pub fn segment_to(client: [u8; 4]) -> anyhow::Result<Vec<u8>> {
     let (header, mut frame) = (PacketBuilder::ethernet2(MAC, MAC).ipv4(DESTINATION, client, 64), Vec::new());
     header.tcp(PORT, CLIENT_PORT, 1, 1024).ack(1).write(&mut frame, &[])?;
     Ok(frame)

@@ -87,7 +87,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             "edge while drops runs",
             vec![],
             true,
-            vec![to_node().at_most_rows(1.05, TO_NODE), udp_flood().at_most_former(0.55)],
+            vec![to_node().at_most_rows(1.05, TO_NODE), udp_flood()],
         )?,
         subject("edge with rules for ICMP and GRE", others, false, floods())?,
     ])

@@ -74,7 +74,15 @@ pub fn outgoing(has_later_program: bool) -> anyhow::Result<Vec<Row>> {
             bar: Some(Bar::Empties(2.0)),
         };
         let (program, empty) = (Repeatable::flow_recorder(&loaded)?, Repeatable::empty()?);
-        Ok(Row { label, frame, program, empty, expected: XdpAction::Pass, sampler: None })
+        Ok(Row {
+            label,
+            frame,
+            program,
+            empty,
+            expected: XdpAction::Pass,
+            sampler: None,
+            setup: super::Setup::default(),
+        })
     };
     let frames = [("TCP", tcp(DESTINATION)), ("UDP", udp(DESTINATION, 53))];
     // A UDP flow counts as lasting from its second second on.

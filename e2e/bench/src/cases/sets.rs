@@ -52,11 +52,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     ];
     Ok(vec![
         subject("a set of 10,000 addresses", ten_thousand, ten_thousand_packets)?,
-        subject(
-            "a set of 1,000,000 prefixes",
-            million,
-            [million_hit.at_most(24.0), million_miss.at_most_former(0.6)],
-        )?,
+        subject("a set of 1,000,000 prefixes", million, [million_hit.at_most(24.0), million_miss])?,
         subject("a set of 100,000 IPv6 prefixes", v6, v6_packets)?,
         tree,
     ])

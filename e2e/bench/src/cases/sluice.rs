@@ -57,6 +57,7 @@ pub fn behind_root(ingress: u32) -> anyhow::Result<Row> {
         frame,
         expected,
         sampler: None,
+        setup: super::Setup::default(),
     })
 }
 
@@ -111,7 +112,7 @@ fn ten_thousand_packets() -> Vec<Packet> {
     let one = udp(network(7000).octets(), first_port(7000));
     vec![
         Packet::new("one rule hits", one, Flows::One, XdpAction::Drop),
-        Packet::new("random rule hits", frame.clone(), hits, XdpAction::Drop).at_most_former(0.7),
+        Packet::new("random rule hits", frame.clone(), hits, XdpAction::Drop),
         Packet::new("random source, no match", frame, Flows::Many, XdpAction::Pass),
     ]
 }

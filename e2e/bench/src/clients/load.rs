@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
-use aya::maps::{Map, MapData, PerCpuArray};
+use anyhow::Context;
+use aya::maps::{Array, Map, MapData, PerCpuArray};
 use etherparse::PacketBuilder;
-use sluice_abi::{Counted, Stat};
+use sluice_abi::{ArmedRules, Counted, Stat};
 use sluice_datapath::bench::{Flow, Flows, Foreign, Repeatable};
 use sluice_e2e::harness::fleet::Fleet;
 use sluice_e2e::packets::typical::{MAC, syn};
 use sluice_e2e::protection::SERVER4;
 use sluice_testkit::netns::Netns;
 use sluice_testkit::netns::index;
+use sluice_testkit::process::run;
 
 use super::echo::{OTHER_PORT, PORT};
 use super::join;
@@ -37,6 +38,8 @@ pub enum Flood {
     Udp,
     /// Its flows repeat by chance, which looks like a retry.
     UdpFromOnePort,
+    /// Every CPU sends the same packets.
+    UdpRepeated,
     Syn,
     Ack,
     UdpElsewhere,
@@ -67,6 +70,7 @@ impl Flood {
             Flood::Control => "control: matches no rule",
             Flood::Udp => "UDP",
             Flood::UdpFromOnePort => "UDP from one port",
+            Flood::UdpRepeated => "UDP, the same from each CPU",
             Flood::Syn => "SYN",
             Flood::Ack => "ACK",
             Flood::UdpElsewhere => "UDP at another port",
@@ -99,6 +103,7 @@ impl Flood {
         };
         match self {
             Flood::RetriesElsewhere => Flows::Some((0..1_000_000).map(flow).collect()),
+            Flood::UdpRepeated => Flows::Random { seed: seed & 0xff, keeps_port: false },
             _ => Flows::Random { seed, keeps_port: self == Flood::UdpFromOnePort },
         }
     }
@@ -109,13 +114,17 @@ impl<'a> Load<'a> {
         fleet: &'a Fleet,
         flood: Flood,
         packets_per_second: Option<u32>,
+        nice: u8,
     ) -> anyhow::Result<Load<'a>> {
         let (node, pins, stop) = (&fleet.edges[0].netns, fleet.bpffs(0), Arc::<AtomicBool>::default());
         let threads =
             if packets_per_second.is_some() { 1 } else { std::thread::available_parallelism()?.get() };
         let start = |number| {
             let (pins, stop) = (pins.clone(), stop.clone());
-            node.spawn(move || drive(&pins, flood, packets_per_second, number, &stop))
+            node.spawn(move || {
+                run("renice", &["-n", &nice.to_string(), "-p", &nix::unistd::gettid().to_string()])?;
+                drive(&pins, flood, packets_per_second, number, &stop)
+            })
         };
         Ok(Load { threads: (0..threads as u64).map(start).collect(), node, pins, stop })
     }
@@ -142,6 +151,23 @@ impl<'a> Load<'a> {
             time: Instant::now(),
             accounted,
         })
+    }
+
+    /// Returns the time from the load's first packets until a rule is armed.
+    pub fn time_to_arm(&self) -> anyhow::Result<Duration> {
+        let open = |pin: &str| anyhow::Ok(Map::from_map_data(MapData::from_pin(self.pins.join(pin))?)?);
+        let rules = Array::<_, [u8; size_of::<ArmedRules>()]>::try_from(open("armed")?)?;
+        let (statistics, mut began) = (PerCpuArray::<_, u64>::try_from(open("stats")?)?, Instant::now());
+        let deadline = began + LONGEST;
+        while rules.get(&0, 0)?[..8] == [0; 8] {
+            let now = Instant::now();
+            anyhow::ensure!(now < deadline, "the node arms no rule");
+            if statistics.get(&(Stat::SamplePool as u32), 0)?.iter().sum::<u64>() < 1_000 {
+                began = now;
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        Ok(began.elapsed())
     }
 
     pub fn stop(mut self) -> anyhow::Result<()> {
@@ -174,11 +200,6 @@ fn drive(
     thread: u64,
     stop: &AtomicBool,
 ) -> anyhow::Result<()> {
-    // The clients, the servers and the agent come first, as they would on CPUs of their own.
-    let renice = std::process::Command::new("renice")
-        .args(["-n", "19", "-p", &nix::unistd::gettid().to_string()])
-        .output()?;
-    ensure!(renice.status.success(), "renice failed");
     let (frame, ingress, started) = (flood.frame()?, index("eth0")?, Instant::now());
     let (mut wrapped, mut sent, mut seeds) = (None, 0, thread << 8..);
     while !stop.load(Ordering::Relaxed) && started.elapsed() < LONGEST {

@@ -9,7 +9,8 @@ use crate::cases::{Bar, Label};
 const COPIES: (&str, &str) = ("1 rule, UDP port, second copy, hit", "1 rule, UDP port, hit");
 
 /// The comparisons that the documentation quotes: a name, Sluice's row and the other row.
-const PAIRS: [(&str, &str, &str); 12] = [
+const PAIRS: [(&str, &str, &str); 13] = [
+    ("armed challenge / the kernel's cookie in XDP", "armed, challenged SYN", "floor, the kernel's cookie"),
     ("one port / a second copy of that program", COPIES.1, COPIES.0),
     ("one port / xdp-filter", "1 rule, UDP port, hit", "xdp-filter, UDP port, hit"),
     ("one address / xdp-filter", "1 rule, source, hit", "xdp-filter, 1 address, hit"),
@@ -107,7 +108,6 @@ impl Costs<'_> {
         let allowed: Vec<f64> = match label.bar.as_ref()? {
             Bar::Empties(times) => vec![*times; costs.len()],
             Bar::Rows(times, other) => self.of(other)?.iter().map(|cost| cost * times).collect(),
-            Bar::Former(times) => find(&self.former, &label.name)?.iter().map(|cost| cost * times).collect(),
             Bar::Above(empties, other) => self.of(other)?.iter().map(|cost| cost + empties).collect(),
         };
         let (ratio, error) = self.ratio(costs, &allowed);
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_lead_is_a_tie_unless_it_exceeds_the_spread_and_the_difference_between_copies() {
-        let [ours, copy, peer] = [COPIES.1, COPIES.0, PAIRS[1].2].map(|name| label(name, None));
+        let [ours, copy, peer] = [COPIES.1, COPIES.0, PAIRS[2].2].map(|name| label(name, None));
         for (copy_costs, peer_costs, expected) in [
             ([1.01; 3], [1.05; 3], Outcome::Lower),
             ([1.01; 3], [0.95; 3], Outcome::Higher),
@@ -174,11 +174,10 @@ mod tests {
             (Bar::Empties(1.7), 1.7, Outcome::Higher),
             (Bar::Rows(1.5, "base".into()), 3.0, Outcome::Lower),
             (Bar::Above(0.5, "base".into()), 2.5, Outcome::Tie),
-            (Bar::Former(0.5), 4.0, Outcome::Lower),
         ] {
             let row = label("row", Some(bar));
             let current = vec![(&base, vec![2.0; 3]), (&row, vec![2.4, 2.55, 2.7])];
-            let target = Costs { current, former: vec![(&row, vec![8.0; 3])] }.target(&row).unwrap();
+            let target = Costs { current, ..Costs::default() }.target(&row).unwrap();
             assert_eq!((target.most, target.outcome), (most, expected));
         }
     }

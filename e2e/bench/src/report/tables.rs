@@ -3,7 +3,6 @@
 use comfy_table::{CellAlignment, ContentArrangement, presets};
 
 use super::{CableRow, Cables, Comparison, Outcome, Report, Row, Spread, Target};
-use crate::cases::Bar;
 use crate::end_to_end::Source;
 use crate::sets::SetTimes;
 
@@ -20,7 +19,10 @@ impl Report {
     pub fn print(&self) {
         println!("Linux {}, {}\n{}\n", self.kernel, self.machine, self.circumstances());
         let raw = self.raw_tables().map(|(_, table)| table);
-        for table in [self.comparisons(), self.against_former()].into_iter().chain(raw).chain(self.updates())
+        for table in [self.armed(), self.comparisons(), self.against_former()]
+            .into_iter()
+            .chain(raw)
+            .chain(self.updates())
         {
             println!("{}\n", table.aligned());
         }
@@ -30,8 +32,9 @@ impl Report {
     /// Returns the generated part of docs/performance/benchmarks.md.
     pub fn markdown(&self) -> String {
         let mut text = format!("Linux {}, {}. {}\n", self.kernel, self.machine, self.circumstances());
-        let tables =
-            [self.comparisons(), self.against_former(), self.edge()].into_iter().chain(self.updates());
+        let tables = [self.armed(), self.comparisons(), self.against_former(), self.edge()]
+            .into_iter()
+            .chain(self.updates());
         tables.for_each(|table| text += &format!("\n{}", table.markdown()));
         self.missing().for_each(|line| text += &format!("\n{line}\n"));
         text
@@ -74,6 +77,35 @@ impl Report {
         ]
     }
 
+    fn armed(&self) -> Table {
+        let cost = |name: String| {
+            let row = self.packets.iter().find(|row| row.label.name == name);
+            row.map_or(String::new(), |row| format!("{:.1}", row.total.median))
+        };
+        let packets =
+            self.packets.iter().filter_map(|row| Some((row.label.name.strip_prefix("armed, ")?, row)));
+        let rows = packets.map(|(packet, row)| {
+            let variants = ["", " 16 times", " beside a balancer", " for IPv6"]
+                .map(|variant| cost(format!("armed{variant}, {packet}")));
+            [packet.to_owned()]
+                .into_iter()
+                .chain(variants)
+                .chain([row.target.map(|target| target.describe()).unwrap_or_default()])
+                .collect()
+        });
+        Table {
+            heads: vec![
+                "packet under armed rules",
+                "1 rule",
+                "16 rules",
+                "with a balancer",
+                "IPv6",
+                "target",
+            ],
+            rows: rows.collect(),
+        }
+    }
+
     fn edge(&self) -> Table {
         let rows = self.packets.iter().filter(|row| row.label.name.starts_with("edge"));
         let row = |Row { label, total, .. }: &Row| {
@@ -89,12 +121,10 @@ impl Report {
         }
     }
 
-    /// Lists the rows that differ from the previous release, or have a target relative to it.
+    /// Lists the rows that differ from the previous release.
     fn against_former(&self) -> Table {
-        let is_listed = |row: &&Row| {
-            matches!(row.label.bar, Some(Bar::Former(_)))
-                || row.of_former.as_ref().is_some_and(|found| found.outcome != Outcome::Tie)
-        };
+        let is_listed =
+            |row: &&Row| row.of_former.as_ref().is_some_and(|found| found.outcome != Outcome::Tie);
         let rows = self.packets.iter().filter(is_listed).flat_map(|row| &row.of_former);
         Table {
             heads: vec!["packet", "share of the previous release's cost", "error", "result"],

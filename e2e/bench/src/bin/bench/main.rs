@@ -1,5 +1,6 @@
 //! Runs one of the benchmarks. `docs/performance/` has their methods and results.
 
+mod agent;
 mod bans;
 mod bgp;
 mod clients;
@@ -31,6 +32,8 @@ Examples:
 enum Benchmark {
     /// Measures the cost of a packet and the latency of a policy update
     Packets(packets::Arguments),
+    /// Measures an idle agent, and how soon it arms a rule while a flood takes every CPU
+    Agent(agent::Arguments),
     /// Measures blocking 10,000 addresses, and one more on a full list
     Bans(bans::Arguments),
     /// Measures announcing 2,000 VIPs to BIRD
@@ -49,6 +52,7 @@ enum Benchmark {
 fn main() -> ExitCode {
     let result = match Benchmark::parse() {
         Benchmark::Packets(arguments) => packets::run(arguments),
+        Benchmark::Agent(arguments) => agent::run(arguments),
         Benchmark::Bans(arguments) => bans::run(arguments),
         Benchmark::Bgp(arguments) => bgp::run(arguments),
         Benchmark::Clients(arguments) => clients::run(arguments),

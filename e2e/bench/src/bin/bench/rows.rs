@@ -26,12 +26,11 @@ pub fn run() -> anyhow::Result<()> {
 }
 
 fn time(row: &Row, packets: u32, ingress: u32) -> anyhow::Result<Duration> {
+    row.prepare(ingress)?;
+    row.reset_sampler()?;
     let start = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)?;
     let action = row.program.run(&row.frame, packets, ingress)?;
     let spent = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)? - start;
     ensure!(action == row.expected, "{}: the program returned {action:?}", row.label.name);
-    if let Some(sampler) = &row.sampler {
-        sampler.borrow_mut().drain();
-    }
     Ok(spent.into())
 }
