@@ -88,6 +88,9 @@ impl Scenario {
     pub fn time_to_arm(&self) -> anyhow::Result<Duration> {
         let directory = tempfile::tempdir()?;
         let fleet = self.start_node(Options::unique("ba", 1, directory.path()))?;
+        // Test runs get no answer, and a node defends TCP only at an address from which it has sent.
+        let (host, _servers) = (host::connect(&fleet)?, echo::serve(&fleet.edges[0].netns)?);
+        let _clients = join(host.netns.spawn(Population::before_the_load))?;
         std::thread::sleep(crate::idle::SETTLE);
         let load = Load::start(&fleet, self.flood, self.packets_per_second, 0)?;
         let time = load.time_to_arm();

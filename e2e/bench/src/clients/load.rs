@@ -158,11 +158,12 @@ impl<'a> Load<'a> {
         let open = |pin: &str| anyhow::Ok(Map::from_map_data(MapData::from_pin(self.pins.join(pin))?)?);
         let rules = Array::<_, [u8; size_of::<ArmedRules>()]>::try_from(open("armed")?)?;
         let (statistics, mut began) = (PerCpuArray::<_, u64>::try_from(open("stats")?)?, Instant::now());
-        let deadline = began + LONGEST;
+        let packets = || anyhow::Ok(statistics.get(&(Stat::SamplePool as u32), 0)?.iter().sum::<u64>());
+        let (before, deadline) = (packets()?, began + LONGEST);
         while rules.get(&0, 0)?[..8] == [0; 8] {
             let now = Instant::now();
             anyhow::ensure!(now < deadline, "the node arms no rule");
-            if statistics.get(&(Stat::SamplePool as u32), 0)?.iter().sum::<u64>() < 1_000 {
+            if packets()? < before + 1_000 {
                 began = now;
             }
             std::thread::sleep(Duration::from_millis(2));
