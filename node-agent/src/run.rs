@@ -158,11 +158,13 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let (are_mitigations_needed, mitigations_port) = watch::channel(false);
     let ((check_steps, steps), (observed, observations)) =
         (mpsc::channel(MAX_STEPS), mpsc::channel(MAX_STEPS));
+    let is_loading_mitigation = watch::Sender::new(false);
     let tunnels = watch::Sender::default();
     Channels {
         checker: TrafficChecker { steps, observed, view: view_port.clone(), tunnels: tunnels.subscribe() },
         sampler: SamplerChannels {
             batches: flows,
+            is_loading_mitigation: is_loading_mitigation.subscribe(),
             traffic_batches: samples,
             stats: sampler_stats,
             link: link_port.clone(),
@@ -185,7 +187,16 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             routed,
             tunnels,
         },
-        outputs: Outputs { applied, verdicts, telemetry, plan, view, paths, network: network.clone() },
+        outputs: Outputs {
+            is_loading_mitigation,
+            applied,
+            verdicts,
+            telemetry,
+            plan,
+            view,
+            paths,
+            network: network.clone(),
+        },
         inputs: Inputs {
             updates,
             dialling,

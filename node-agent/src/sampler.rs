@@ -71,6 +71,7 @@ pub struct SamplerChannels {
     pub batches: mpsc::Sender<FlowBatch>,
     pub traffic_batches: mpsc::Sender<SampleBatch>,
     pub stats: watch::Sender<SamplerStats>,
+    pub is_loading_mitigation: watch::Receiver<bool>,
     pub link: watch::Receiver<LinkState>,
     /// True while the plan's mitigations drop a flood that the node does not want.
     pub are_mitigations_needed: watch::Sender<bool>,
@@ -260,6 +261,7 @@ impl Sampler {
     /// Gives the guards the samples from the last poll until `now`.
     fn defend(&mut self, flows: &FlowSamples, now: Instant) {
         let (before, has_leader) = (std::mem::replace(&mut self.polled_at, now), self.is_connected());
+        self.defences.has_new_mitigation |= *self.channels.is_loading_mitigation.borrow();
         self.defences.tick(&self.kernel, &flows.samples, before.into_std()..now.into_std(), has_leader);
         self.channels.are_mitigations_needed.send_replace(self.defences.are_mitigations_needed);
         self.warnings.send_replace(self.defences.warnings());

@@ -130,7 +130,14 @@ impl Engine {
             return Ok(());
         }
         let confirmation = self.confirmation_for(*hash, plan);
-        self.apply(provenance, wanted, confirmation).await
+        let is_new =
+            |uid: &String| self.applied.plan.filters.parts.iter().all(|part| part.policy.uid != *uid);
+        let adds_mitigation =
+            plan.filters.parts.iter().any(|part| part.spares_flows && is_new(&part.policy.uid));
+        self.outputs.is_loading_mitigation.send_replace(adds_mitigation);
+        let result = self.apply(provenance, wanted, confirmation).await;
+        self.outputs.is_loading_mitigation.send_replace(false);
+        result
     }
 
     pub(super) async fn apply(

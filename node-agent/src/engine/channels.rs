@@ -35,6 +35,8 @@ pub struct Inputs {
 
 /// What it tells.
 pub struct Outputs {
+    /// True while the engine applies a plan with a new mitigation.
+    pub is_loading_mitigation: watch::Sender<bool>,
     pub applied: watch::Sender<AppliedVersion>,
     pub verdicts: watch::Sender<v1::Verdicts>,
     pub telemetry: watch::Sender<Telemetry>,

@@ -28,7 +28,8 @@ pub struct Defences {
     mitigations: BTreeSet<String>,
     /// For each VIP, whether it has TCP port 53.
     vips: BTreeMap<IpAddr, bool>,
-    has_new_mitigation: bool,
+    /// A pattern is new or still loads. The retry test delays clients, so it waits for the effect of that pattern.
+    pub has_new_mitigation: bool,
     leader_rules: LeaderRules,
     /// The mitigations drop a flood, so they outlast their deadline.
     pub are_mitigations_needed: bool,
