@@ -63,7 +63,7 @@ pub struct IndexedRule {
     pub passed_lengths: [u16; 2],
 }
 
-/// What the fast path does with a packet next.
+/// The next action of the fast path for a packet.
 pub mod step {
     pub const DEFER: u32 = 0;
     pub const PASS: u32 = 1;
