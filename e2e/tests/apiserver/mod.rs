@@ -93,7 +93,11 @@ fn authentication_rbac_and_gitops_work_with_the_charts_roles() {
     drop(operator);
     mitigations::leave_stray(&server);
     let operator = server.start_operator();
+    // A restarted operator writes no policy's status while it waits for the agents that it knows.
+    let agent = Agent::at(&operator);
+    let stream = status_writes::connect(&server, &agent, &identity);
     status_causes_no_diff(&server);
+    drop((stream, agent));
     the_chart_is_admitted(&server);
     each_permission_is_used(&server);
     each_permission_is_required(&server, operator);
