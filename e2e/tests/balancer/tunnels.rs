@@ -49,13 +49,16 @@ pub fn oversize_packets_are_dropped_and_counted(shop: &Shop) {
     };
     shop.send(1, 50, move |_| frame(1481));
     shop.expect("oversize packets", 50, |shop| shop.stat("edge-1", "oversize"));
-    let transmitted = shop.stat("edge-1", "transmitted");
+    // The node's totals would include late TCP segments of the earlier steps.
+    let counted = |verdict| -> u64 {
+        let name = |number| format!("{VIP4}:53/UDP>10.80.{number}.2");
+        WEIGHTS.iter().map(|(number, _)| shop.counted("edge-1", &name(*number), verdict)).sum()
+    };
+    let forwarded = counted("pass");
     shop.send(1, 50, move |_| frame(1480));
-    shop.expect("packets that just fit", transmitted + 50, |shop| shop.stat("edge-1", "transmitted"));
+    shop.expect("packets that just fit", forwarded + 50, |_| counted("pass"));
     assert_eq!(shop.stat("edge-1", "oversize"), 50);
-    let name = |number| format!("{VIP4}:53/UDP>10.80.{number}.2");
-    let dropped = WEIGHTS.iter().map(|(number, _)| shop.counted("edge-1", &name(*number), "drop"));
-    assert_eq!(dropped.sum::<u64>(), 50, "drops counted for the chosen backend");
+    assert_eq!(counted("drop"), 50, "drops counted for the chosen backend");
     assert_eq!(
         shop.counted("edge-1", &format!("{VIP4}:53/UDP"), "oversize"),
         50,
