@@ -69,10 +69,12 @@ fn is_read_at_the_start(line: &Permission) -> bool {
 }
 
 /// Waits for the API server's error message, which names the missing permission.
+///
+/// A restarted operator deletes nothing until the agents that it knows have connected or are overdue.
 fn wait_until_reported(line: &Permission, mut said: impl FnMut() -> String) {
     let words = format!("cannot {} resource \"{}\"", line.verb, line.resource);
     // Logs are JSON, in which a quotation mark is escaped.
-    let found = eventually(PATIENCE, || Ok(said().replace('\\', "").contains(&words).then_some(())));
+    let found = eventually(4 * PATIENCE, || Ok(said().replace('\\', "").contains(&words).then_some(())));
     found.unwrap_or_else(|_| panic!("{line}: no message contains '{words}':\n{}", said()));
 }
 
