@@ -36,7 +36,7 @@ pub(super) struct DeferredPlan {
 /// A plan with its address sets.
 #[derive(Clone)]
 pub(super) struct DesiredPlan {
-    schedule: PlanSchedule,
+    pub(super) schedule: PlanSchedule,
     manifests: Arc<Manifests>,
 }
 
@@ -140,6 +140,7 @@ impl Engine {
         result
     }
 
+    /// The caller first completes the facts for the plan.
     pub(super) async fn apply(
         &mut self,
         provenance: Provenance,
@@ -149,7 +150,6 @@ impl Engine {
         let DesiredPlan { schedule, manifests } = desired.clone();
         let HashedPlan { hash, plan } = schedule.current().clone();
         let epoch = provenance.epoch;
-        self.complete_facts(&plan).await;
         self.sync_addresses(&plan).await?;
         next_hops::prepare(&self.datapath, &self.netlink, &plan).await?;
         let order = ApplyJob {

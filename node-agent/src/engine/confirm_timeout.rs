@@ -160,6 +160,7 @@ impl Engine {
         };
         let wanted = DesiredPlan::new(schedule, manifests);
         let hash = wanted.hash();
+        self.complete_facts(&wanted.schedule.current().plan).await;
         self.apply(provenance, wanted, confirmation).await?;
         let is_in_force = self.applied.hash() == Some(hash);
         if is_in_force {

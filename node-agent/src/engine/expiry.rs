@@ -69,6 +69,7 @@ impl Engine {
         }
         tracing::info!(%hash, "a filter has expired; switching to the next plan");
         let wanted = DesiredPlan::of(schedule, self.applied.manifests.clone());
+        self.complete_facts(&wanted.schedule.current().plan).await;
         self.apply(provenance, wanted, self.confirmation.clone()).await?;
         if self.applied.schedule.switches() != turns {
             self.expiry_retry_at = Instant::now() + FACTS_EVERY;
