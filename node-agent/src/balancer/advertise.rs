@@ -32,8 +32,6 @@ use standing::Standing;
 const RECHECK: Duration = Duration::from_millis(500);
 /// For this long after the agent starts, an unusable path may only be waiting for its neighbour.
 const STARTUP_GRACE: Duration = Duration::from_secs(1);
-/// By then, a new agent knows its standing.
-const IDLE_AFTER: Duration = Duration::from_secs(7);
 
 pub struct Advertiser {
     pub view: watch::Receiver<Arc<NodeView>>,
@@ -80,7 +78,7 @@ impl Advertiser {
             last_failure.note(self.routes.converge(&readiness).await);
             self.routed.send_replace(self.routes.routed().clone());
             // The engine publishes a view every few seconds, which is enough for a node without load balancers.
-            let is_idle = view.plan.balancers.parts.is_empty() && started.elapsed() > IDLE_AFTER;
+            let is_idle = view.plan.balancers.parts.is_empty() && standing.has_current_plan();
             tokio::select! {
                 changed = self.view.changed() => if changed.is_err() { return Ok(()) },
                 Ok(()) = self.paths.changed() => {}

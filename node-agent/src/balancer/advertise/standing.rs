@@ -55,6 +55,10 @@ impl Standing {
         }
     }
 
+    pub fn has_current_plan(&self) -> bool {
+        self.has_current_plan
+    }
+
     /// Whether other nodes have probably taken this node's VIPs over, and should keep them.
     pub fn was_cut_off(&self) -> bool {
         self.was_cut_off
