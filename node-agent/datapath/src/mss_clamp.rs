@@ -93,6 +93,18 @@ impl MssClamp {
         self.hook.avoid_tcx();
     }
 
+    /// Lowers the known sizes before a larger tunnel header comes into use. A connection keeps the MSS of its handshake.
+    pub fn lower(&mut self, needs: &Needs) -> Result<()> {
+        let Some((_, map)) = &self.loaded else { return Ok(()) };
+        for (vip, known) in &mut self.sizes {
+            if let Some(size) = needs.sizes.get(vip).filter(|size| **size < *known) {
+                set_size(map, *vip, *size)?;
+                *known = *size;
+            }
+        }
+        Ok(())
+    }
+
     /// `filter_of` returns the link of an interface's egress filter.
     pub fn follow<'a>(
         &mut self,
@@ -105,14 +117,13 @@ impl MssClamp {
             Some(loaded) => loaded,
             missing => missing.insert(load_mss_clamp(&self.root)?),
         };
-        for (vip, _) in self.sizes.extract_if(.., |vip, size| needs.sizes.get(vip) != Some(size)) {
+        for (vip, _) in self.sizes.extract_if(.., |vip, _| !needs.sizes.contains_key(vip)) {
             bpf::delete(map.fd().as_fd(), &address_bytes(vip))
                 .context(|| format!("removing the MSS of {vip}"))?;
         }
         for (vip, size) in &needs.sizes {
-            if !self.sizes.contains_key(vip) {
-                bpf::update(map.fd().as_fd(), &address_bytes(*vip), &size.to_ne_bytes())
-                    .context(|| format!("setting the MSS of {vip}"))?;
+            if self.sizes.get(vip) != Some(size) {
+                set_size(map, *vip, *size)?;
                 self.sizes.insert(*vip, *size);
             }
         }
@@ -129,4 +140,9 @@ impl MssClamp {
         }
         Ok(())
     }
+}
+
+fn set_size(map: &MapData, vip: IpAddr, size: u32) -> Result<()> {
+    bpf::update(map.fd().as_fd(), &address_bytes(vip), &size.to_ne_bytes())
+        .context(|| format!("setting the MSS of {vip}"))
 }

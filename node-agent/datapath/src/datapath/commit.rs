@@ -35,6 +35,11 @@ impl Datapath {
         let read_back = tracing::info_span!("read-back");
         let read_back = looked.and_then(|_| read_back.in_scope(|| self.read_back(&staged)));
         let result = read_back.and_then(|read_back| {
+            self.clamp.lower(&mss_clamp::Needs::of(
+                &staged.plan.balancers,
+                &staged.interfaces,
+                &self.node_maps.site,
+            ))?;
             let outcomes = tracing::info_span!("swap")
                 .in_scope(|| self.with_staged_images(&staged, |this| this.swap_all(&staged)))?;
             Ok((read_back, outcomes))
