@@ -30,6 +30,7 @@ mod mutation;
 mod new_map;
 pub(crate) mod pins;
 pub(crate) mod prog_load;
+mod program_limits;
 pub(crate) mod redirects;
 mod root;
 mod run;
@@ -44,7 +45,6 @@ use sluice_abi::Config;
 use sluice_plan::{Hash, NodePlan};
 
 pub use crate::error::LoadError;
-use crate::program_limits::ProgramLimits;
 
 pub use balancer_image::ImageNeeds;
 pub use capture::CaptureParts;
@@ -63,6 +63,7 @@ pub use mutation::Patch;
 pub(crate) use pins::{COUNTER_CAPACITIES, counters_pin};
 pub use prog_load::ProgramFacts;
 pub(crate) use prog_load::program_facts;
+pub use program_limits::ProgramLimits;
 pub(crate) use root::load_root;
 pub use run::Layout;
 pub(crate) use run::{test_run, test_run_as, test_run_behind_metadata};

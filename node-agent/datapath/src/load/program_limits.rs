@@ -1,7 +1,7 @@
 //! Enforces size limits on loaded programs.
 
+use super::prog_load::ProgramFacts;
 use crate::error::{Error, Result};
-use crate::load::prog_load::ProgramFacts;
 
 /// Limits on a program's size. They are below the kernel's own, so that a plan loads on every supported
 /// kernel.
