@@ -82,9 +82,11 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
     if segment.cookie(period.wrapping_sub((period ^ answer) & 1)) != answer {
         return 0;
     }
-    // Forged SYNs provoke answers too, so an answer does not extend the trust.
-    if let Some(trust) = segment.trust().filter(|trust| !trust.is_confirmed()) {
-        trust.store(false);
+    match segment.trust() {
+        // Forged SYNs provoke answers too, so an answer does not extend the trust. An entry of release 0.5.0 lacks its tag.
+        Some(trust) if trust.is_confirmed() => trust.store_tag(),
+        Some(trust) => trust.store(false),
+        None => {}
     }
     proofs::set(proof::UNANSWERED, 0);
     note_dns_client(packet);

@@ -17,3 +17,22 @@ pub fn set(index: u32, value: u64) {
         unsafe { word.write_volatile(value) };
     }
 }
+
+/// Returns an element of the array of `T` that begins at the word `first`. The size of `T` must divide that of a word.
+#[inline(always)]
+pub fn element<T>(first: u32, number: u32) -> Option<*mut T> {
+    let per_word = (size_of::<u64>() / size_of::<T>()) as u32;
+    Some(
+        PROOFS.get_ptr_mut(first + number / per_word)?.cast::<T>().wrapping_add((number % per_word) as usize),
+    )
+}
+
+/// Like [`set`], for an [`element`].
+#[inline(always)]
+pub fn set_byte(first: u32, number: u32, value: u8) {
+    // SAFETY: a byte of the map.
+    if let Some(byte) = element::<u8>(first, number).filter(|byte| unsafe { byte.read_volatile() } != value) {
+        // SAFETY: as above.
+        unsafe { byte.write_volatile(value) };
+    }
+}

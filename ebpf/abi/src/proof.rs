@@ -23,8 +23,18 @@ const SERVED_BUCKETS: u32 = 1 << 17;
 /// One byte for each hash of a sender, with the time of its last retry.
 pub const RETRIED: u32 = SERVED + SERVED_WAYS * SERVED_BUCKETS;
 pub const RETRIED_WORDS: u32 = 1 << 15;
-/// They take 5.8 MiB.
-pub const WORDS: u32 = RETRIED + RETRIED_WORDS;
+/// The [`short_tag`] of each word of [`SERVED`]. These bytes and the next stay in the CPU's cache, and their tables do not.
+pub const SERVED_TAGS: u32 = RETRIED + RETRIED_WORDS;
+/// The same for each [`TrustedSource`](crate::TrustedSource).
+pub const TRUSTED_TAGS: u32 = SERVED_TAGS + SERVED_WAYS * SERVED_BUCKETS / 8;
+/// They take 6.5 MiB.
+pub const WORDS: u32 = TRUSTED_TAGS + crate::defence::TRUSTED_SLOTS / 8;
+
+/// It is never 0, which marks an unused place.
+#[inline(always)]
+pub const fn short_tag(hash: u64) -> u8 {
+    hash as u8 | 1
+}
 
 /// `ack` is an acknowledgment number in network byte order. The generated fast path repeats this function and the next.
 #[inline(always)]

@@ -59,8 +59,8 @@ fn reply_bucket(headers: Headers) -> Option<SourceBucket> {
 fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
     let (transport, frame) = (headers.transport(), Frame::new(context).by(Access::FirstBuffer));
     let attempt = FastAttempt::begin(segment(headers).attempt(u32::from_be(headers.read(transport + 4))));
-    let (bucket, trust) = (reply_bucket(headers), segment(headers).trust());
-    if trust.is_some_and(Trust::has_answered) || !attempt.is_dropped() {
+    let bucket = reply_bucket(headers);
+    if Trust::may_exist(segment(headers).source_hash()) || !attempt.is_dropped() {
         return UNDECIDED;
     }
     if !may_reply(frame, bucket) {
@@ -79,8 +79,8 @@ fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
 /// A packet that gets no answer takes the retry test.
 #[inline(always)]
 fn truncate(context: *mut xdp_md, headers: Headers, generic: u32) -> u32 {
-    let (bucket, trust) = (reply_bucket(headers), segment(headers).trust());
-    if trust.is_some_and(Trust::has_answered) || may_be_served(&headers.packet()) {
+    let bucket = reply_bucket(headers);
+    if Trust::may_exist(segment(headers).source_hash()) || may_be_served(&headers.packet()) {
         return UNDECIDED;
     }
     let whole = Frame::new(context).by(Access::FirstBuffer);

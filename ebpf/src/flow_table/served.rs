@@ -1,6 +1,6 @@
 //! Remembers for an hour the addresses to which the node has sent UDP. `ebpf/abi/src/proof.rs` describes the table.
 
-use sluice_abi::proof::{SERVED_WAYS, Served};
+use sluice_abi::proof::{SERVED, SERVED_TAGS, SERVED_WAYS, Served, short_tag};
 
 use crate::clock::coarse_ns;
 use crate::proofs;
@@ -20,6 +20,7 @@ pub extern "C" fn note_served(peer: u64, port: u32) -> u32 {
     }
     let index = Served::index(peer) + (best % ways) as u32;
     proofs::set(index, Served(proofs::get(index)).after(peer, now).0);
+    proofs::set_byte(SERVED_TAGS, index - SERVED, short_tag(peer));
     index
 }
 
@@ -31,11 +32,17 @@ pub extern "C" fn served_fitness(peer: u64, way: u32, now: u64) -> u64 {
     Served(proofs::get(Served::index(peer) + way)).fitness(peer, now)
 }
 
-/// Whether the address has an entry, which may have expired. This needs no clock.
+/// Returns false if the address certainly has no entry. It compares the four tags of the bucket at once.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 pub(super) fn has_tag(peer: u64) -> bool {
-    (0..SERVED_WAYS).any(|way| Served(proofs::get(Served::index(peer) + way)).has_tag_of(peer))
+    const EACH_BYTE: u32 = 0x0101_0101;
+    let Some(tags) = proofs::element::<u32>(SERVED_TAGS, (Served::index(peer) - SERVED) / SERVED_WAYS) else {
+        return true;
+    };
+    // SAFETY: an aligned part of the map, which other CPUs may overwrite.
+    let differences = unsafe { tags.read_volatile() } ^ (short_tag(peer) as u32 * EACH_BYTE);
+    differences.wrapping_sub(EACH_BYTE) & !differences & EACH_BYTE << 7 != 0
 }
 
 #[cfg(not(feature = "tc"))]
