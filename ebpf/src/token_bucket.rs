@@ -15,7 +15,8 @@ const MAX_ADDED: u64 = LEFT_OVER / 512;
 /// Returns the time until a bucket is full. A bucket that another rate has left counts as full.
 #[inline(always)]
 pub fn debt(full_at: FullAt, burst: u64, now: u64) -> u64 {
-    let debt = if full_at > now { full_at - now } else { 0 };
+    // For a full bucket, the difference wraps around.
+    let debt = full_at.wrapping_sub(now);
     if debt > burst + LEFT_OVER { 0 } else { debt }
 }
 
