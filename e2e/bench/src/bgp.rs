@@ -13,7 +13,6 @@ use tokio::sync::watch;
 
 use super::report::{Spread, Table};
 
-pub const TARGET_MS: f64 = 2_000.0;
 const VIPS: u32 = 2_000;
 const FIRST_VIP: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 const ROUNDS: usize = 15;

@@ -2,27 +2,14 @@
 //!
 //! Needs root.
 
-use std::path::PathBuf;
-
-use clap::Args;
 use sluice_bench::clients::{Flood, Scenario};
 use sluice_bench::idle::{self, Usage};
-use sluice_bench::report::{Table, conditions, replace_measured};
+use sluice_bench::report::Table;
 
-const MARKS: (&str, &str) =
-    ("<!-- measured: from here on written by `make bench-agent` -->\n", "<!-- measured: to here -->\n");
+use crate::page::Arguments;
+
 const FLOODS: [(&str, Flood); 3] =
     [("UDP at a closed port", Flood::Control), ("SYN", Flood::Syn), ("ACK", Flood::Ack)];
-
-#[derive(Args)]
-pub struct Arguments {
-    /// Print JSON instead of tables.
-    #[arg(long)]
-    json: bool,
-    /// Write the results into this page.
-    #[arg(long)]
-    write: Option<PathBuf>,
-}
 
 pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     eprintln!("an idle agent, for two minutes");
@@ -34,22 +21,11 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
             Scenario { flood, packets_per_second: None, is_automatic: true }.time_to_arm()?.as_secs_f64(),
         ));
     }
-    let (conditions, tables) = (conditions()?, tables(&usage, &times));
-    let text = |render: fn(&Table) -> String| {
-        format!("{conditions}\n\n{}", tables.each_ref().map(render).join("\n"))
-    };
-    if let Some(page) = &arguments.write {
-        replace_measured(page, MARKS, &text(Table::markdown))?;
-    }
-    if arguments.json {
-        println!(
-            "{:#}",
-            serde_json::json!({"conditions": conditions, "idle": usage, "seconds_to_arm": times})
-        );
-    } else {
-        println!("{}", text(|table| table.aligned().to_string()));
-    }
-    Ok(())
+    arguments.publish(
+        "bench-agent",
+        &tables(&usage, &times),
+        serde_json::json!({"idle": usage, "seconds_to_arm": times}),
+    )
 }
 
 fn tables(usage: &[Usage], times: &[(&str, f64)]) -> [Table; 2] {

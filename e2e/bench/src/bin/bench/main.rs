@@ -6,6 +6,7 @@ mod bgp;
 mod clients;
 mod latency;
 mod packets;
+mod page;
 mod protection;
 mod rows;
 mod scale;
@@ -33,11 +34,11 @@ enum Benchmark {
     /// Measures the cost of a packet and the latency of a policy update
     Packets(packets::Arguments),
     /// Measures an idle agent, and how soon it arms a rule while a flood takes every CPU
-    Agent(agent::Arguments),
+    Agent(page::Arguments),
     /// Measures blocking 10,000 addresses, and one more on a full list
-    Bans(bans::Arguments),
+    Bans(page::Arguments),
     /// Measures announcing 2,000 VIPs to BIRD
-    Bgp(bgp::Arguments),
+    Bgp(page::Arguments),
     /// Measures which clients get in at millions of packets per second
     Clients(clients::Arguments),
     Latency(latency::Arguments),
