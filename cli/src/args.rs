@@ -83,9 +83,9 @@ pub enum Command {
     Why(Why),
     /// Drop all packets from some addresses, for a time or for good
     Block(Block),
-    /// Remove addresses that `block` has added
+    /// Remove addresses that `block` has added, and lift the bans of rate limits
     Unblock(Unblock),
-    /// List the addresses that `block` has added, with the time left
+    /// List the addresses that `block` has added or a rate limit has banned, with the time left
     #[command(alias = "blocks")]
     Blocked(Blocked),
     /// List nodes with their agent, kernel, NICs and XDP modes, or diagnose the NICs of one node

@@ -28,6 +28,7 @@ use sluice_proto::v1::AddressReport;
 use crate::args::{Block, BlockChange, Blocked, Connection, MAX_DURATION, Output};
 use crate::connect::{Operator, connect, is_cluster};
 use crate::output::{Head, print_line, print_structured, print_table, table, time_span, wide_table};
+use crate::rate_bans;
 use crate::why::address::Verdict;
 use crate::why::uncovered;
 use entries::Ban;
@@ -162,9 +163,10 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
     let (store, now) = (Store::open(connection, &args.place).await?, Timestamp::now());
     let (expired, mut bans): (Vec<Ban>, Vec<Ban>) =
         list::read(&store).await?.into_iter().partition(|ban| ban.has_expired(now));
+    let operator = connect(connection).await;
     if let Some(latest) = expired.iter().max_by_key(|ban| ban.expires)
         && !is_cluster(connection)
-        && connect(connection).await.is_err()
+        && operator.is_err()
     {
         eprintln!(
             "warning: the operator is unreachable; a node whose agent or `standalone` is stopped still enforces expired blocks, \
@@ -179,11 +181,16 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
         );
     }
     let is_deleted = bans.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
+    let by_rate = rate_bans::unless_unknown(
+        async { rate_bans::list(&mut operator?, &rate_bans::everything()).await }.await,
+    );
+    let (is_known, by_rate) = (by_rate.is_some(), by_rate.unwrap_or_default().bans);
     if is_structured(args.output) {
-        print_structured(&json!({"blocked": structured(&bans)}), args.output)?;
-    } else if is_deleted {
+        let by_rate = is_known.then(|| rate_bans::structured(&by_rate));
+        print_structured(&json!({"blocked": structured(&bans), "rateBans": by_rate}), args.output)?;
+    } else if is_deleted && by_rate.is_empty() {
         print_line("The blocked addresses are unknown.")?;
-    } else if bans.is_empty() {
+    } else if bans.is_empty() && by_rate.is_empty() {
         print_line("No blocked addresses.")?;
     } else {
         let heads = ["ADDRESS", "LEFT", "EXPIRES", "REASON"].map(Head::Text);
@@ -197,6 +204,11 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
                 expires,
                 printable(ban.reason.as_deref().unwrap_or("-")).into_owned(),
             ]);
+        }
+        for ban in &by_rate {
+            let (left, expires) =
+                (time_span(ban.seconds_left.into()), rate_bans::expiry(ban, now).to_string());
+            rows.add_row([ban.prefix.clone(), left, expires, rate_bans::reason(ban)]);
         }
         print_table(&rows)?;
     }
@@ -236,7 +248,7 @@ fn reason_words(ban: &Ban) -> String {
 }
 
 /// Whether the text gives a count instead of a line for each address.
-fn is_summarized(output: Output, addresses: &[IpNet]) -> bool {
+fn is_summarized<T>(output: Output, addresses: &[T]) -> bool {
     const MAX_LINES: usize = 100;
     output == Output::Table && addresses.len() > MAX_LINES
 }

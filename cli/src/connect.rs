@@ -25,6 +25,9 @@ pub use cluster::client as cluster_client;
 pub use directory::ADDRESS_FILE;
 pub use reconnect::{Outage, policies};
 
+/// The operator accepts requests of up to 16 KiB, and an IPv6 prefix takes up to 45 bytes.
+pub const ADDRESSES_PER_REQUEST: usize = 256;
+
 pub type Operator = AdminClient<InterceptedService<Channel, Credentials>>;
 
 /// The default data directories of `standalone` and of an operator in directory mode.

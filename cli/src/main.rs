@@ -26,6 +26,7 @@ mod packet;
 mod pattern;
 mod pcap;
 mod policies;
+mod rate_bans;
 mod recover;
 mod replicas;
 mod revoke;

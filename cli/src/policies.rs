@@ -107,6 +107,10 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     if policies.fleet.restrict_failsafe_ports || policies.filters.iter().any(Filter::allows_cluster) {
         policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
     }
+    if policies.filters.iter().any(Filter::bans) {
+        let trusted = policies.fleet.cluster_prefixes().chain(policies.fleet.admin_prefixes());
+        policies.sets.insert(sluice_plan::NEVER_BANNED.to_owned(), trusted.collect());
+    }
     // A set without contents already has an error, so treat every set as resolved.
     let known = sets.names().map(|name| (name, true)).collect();
     let refused = policies.filters.iter().filter_map(|filter| Some((filter, check_sets(filter, &known)?)));

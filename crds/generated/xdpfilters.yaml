@@ -986,6 +986,19 @@ spec:
                       description: The rate of action RateLimit.
                       nullable: true
                       properties:
+                        banFor:
+                          description: >-
+                            Bans a source that exceeds the rate for this time, from 1s to 720h. The node
+                            then drops the source's packets that match this rule, except those of flows on
+                            which the node sends. The cluster and adminNetworks are never banned. Needs hook Xdp.
+                          maxLength: 16
+                          nullable: true
+                          type: string
+                          x-kubernetes-validations:
+                          - messageExpression: "'\"' + self + '\" is not a time from 1s to 720h: write \"30s\", \"10m\" or \"24h\"'"
+                            rule: >-
+                              self.matches('^([0-9]{1,5}[smh]){1,3}$') && duration(self) >= duration('1s') &&
+                              duration(self) <= duration('720h')
                         burst:
                           description: >-
                             The token bucket size in packets or bytes, at most one hour of traffic. In
@@ -1060,6 +1073,8 @@ spec:
                         rule: "!has(self.bytesPerSecond) || self.burst >= 1518"
                       - message: "prefix applies only to SourcePrefix: write per: SourcePrefix, or remove prefix"
                         rule: "!has(self.prefix) || (has(self.per) && self.per == 'SourcePrefix')"
+                      - message: "banFor needs a limit for each source: write per: Source or per: SourcePrefix, or remove banFor"
+                        rule: "!has(self.banFor) || (has(self.per) && self.per in ['Source', 'SourcePrefix'])"
                     redirect:
                       description: The target of action Redirect.
                       nullable: true

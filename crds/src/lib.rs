@@ -124,7 +124,7 @@ pub use protection::{
 };
 pub use protocol::{Protocol, protocol_name, protocol_names, protocol_number};
 pub use rate_limit::{
-    LimitKey, MAX_BURST_SECONDS, MAX_BYTES_PER_SECOND, MAX_PACKETS_PER_SECOND, MIN_BYTES_BURST,
+    BanTime, LimitKey, MAX_BURST_SECONDS, MAX_BYTES_PER_SECOND, MAX_PACKETS_PER_SECOND, MIN_BYTES_BURST,
     PrefixLengths, RateLimit,
 };
 pub use rollout::{

@@ -2,6 +2,9 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::duration::Duration;
+use crate::text::text_type;
+
 /// 100 million packets, or 100 Gbit.
 pub const MAX_PACKETS_PER_SECOND: u64 = 100_000_000;
 pub const MAX_BYTES_PER_SECOND: u64 = 12_500_000_000;
@@ -9,6 +12,8 @@ pub const MAX_BYTES_PER_SECOND: u64 = 12_500_000_000;
 pub const MAX_BURST_SECONDS: u64 = 3600;
 /// An Ethernet frame with a VLAN tag: with less in the bucket such a frame would never pass.
 pub const MIN_BYTES_BURST: u64 = 1518;
+/// Thirty days.
+const MAX_BAN_SECONDS: u64 = 720 * 3600;
 
 /// The rate limit. It applies to each node, across all of its CPUs.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +35,8 @@ pub const MIN_BYTES_BURST: u64 = 1518;
     .message("burst is smaller than a full-size frame, which would never pass: write at least 1518"))]
 #[x_kube(validation = Rule::new("!has(self.prefix) || (has(self.per) && self.per == 'SourcePrefix')")
     .message("prefix applies only to SourcePrefix: write per: SourcePrefix, or remove prefix"))]
+#[x_kube(validation = Rule::new("!has(self.banFor) || (has(self.per) && self.per in ['Source', 'SourcePrefix'])")
+    .message("banFor needs a limit for each source: write per: Source or per: SourcePrefix, or remove banFor"))]
 pub struct RateLimit {
     /// Packets per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,6 +66,31 @@ pub struct RateLimit {
     /// The prefix lengths of per: SourcePrefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<PrefixLengths>,
+    /// Bans a source that exceeds the rate for this time, from 1s to 720h. The node then drops the source's packets that match this
+    /// rule, except those of flows on which the node sends. The cluster and adminNetworks are never banned. Needs hook Xdp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ban_for: Option<BanTime>,
+}
+
+text_type! {
+    /// A duration from 1s to 720h.
+    BanTime, {
+        "type": "string",
+        "maxLength": 16,
+        "x-kubernetes-validations": [{
+            "rule": "self.matches('^([0-9]{1,5}[smh]){1,3}$') && duration(self) >= duration('1s') && duration(self) <= duration('720h')",
+            "messageExpression": "'\"' + self + '\" is not a time from 1s to 720h: write \"30s\", \"10m\" or \"24h\"'"
+        }]
+    }
+}
+
+impl BanTime {
+    /// Returns `None` unless the text is a whole number of seconds within the limits.
+    pub fn seconds(&self) -> Option<u32> {
+        let time = Duration(self.0.clone()).to_std()?;
+        (time.subsec_nanos() == 0 && (1..=MAX_BAN_SECONDS).contains(&time.as_secs()))
+            .then_some(time.as_secs() as u32)
+    }
 }
 
 /// The key that gets its own rate limit.

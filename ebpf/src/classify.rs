@@ -1,6 +1,9 @@
 //! Finds the first matching entry of all filters. It looks up one bitmap per dimension, ANDs them and takes
 //! the lowest bit.
 
+#[cfg(not(feature = "tc"))]
+pub mod ban;
+mod ban_table;
 mod bitmaps;
 mod checks;
 mod first;

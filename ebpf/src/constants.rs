@@ -4,6 +4,7 @@
 use core::ptr::read_volatile;
 
 use aya_ebpf::Global;
+use sluice_abi::ban::{self, BanRule};
 use sluice_abi::{
     Config, Dimension, FailsafePort, FailsafeSource, Feature, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES,
     MAX_SETS, MAX_STRAIGHT, Origin, Straight, TREES, WORDS, dimension, failsafe_bit, family, table,
@@ -188,6 +189,26 @@ pub fn set_place(set: u32) -> u32 {
     let index = set as usize & (MAX_SETS - 1);
     // SAFETY: the index is within the array.
     unsafe { read_volatile((&raw const (*config()).set_places).cast::<u32>().add(index)) }
+}
+
+#[inline(always)]
+pub fn ban_rule(limit: u32) -> BanRule {
+    let index = opaque(limit.into()) as usize % ban::MAX_RULES;
+    // SAFETY: the index is within the array.
+    unsafe {
+        let rule = (&raw const (*config()).bans).cast::<BanRule>().add(index);
+        BanRule {
+            id: read_volatile(&raw const (*rule).id),
+            seconds: read_volatile(&raw const (*rule).seconds),
+        }
+    }
+}
+
+/// Returns the map slot of the set whose addresses are never banned.
+#[inline(always)]
+pub fn never_banned() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    (unsafe { read_volatile(&raw const (*config()).never_banned) }) as u32
 }
 
 /// Returns a table's last index, which is also its index mask.

@@ -11,7 +11,7 @@ use sluice_abi::{
     MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node,
     NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
     SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample,
-    SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, defence_word,
+    SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, ban, defence_word,
     reply, table,
 };
 
@@ -88,6 +88,8 @@ pub type LimitTable = Array<BucketGroup, { LIMIT_GROUPS as usize }>;
 /// The table of each region whose rule has keys.
 #[btf_map]
 pub static LIMIT_TABLES: ArrayOfMaps<LimitTable, { LIMIT_REGIONS as usize }> = ArrayOfMaps::new();
+#[btf_map]
+pub static BANS: Array<ban::BanGroup, { ban::GROUPS as usize }> = Array::new();
 
 #[btf_map]
 pub static MARKS: Array<Mark, 1> = Array::new();

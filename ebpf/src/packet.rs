@@ -52,6 +52,9 @@ pub mod connection {
     /// A NIC may still complete the checksum of that answer.
     #[cfg(not(feature = "tc"))]
     pub const MAY_BE_OFFLOADED: u32 = 1 << 13;
+    /// The source is neither in the cluster nor an administrator.
+    #[cfg(not(feature = "tc"))]
+    pub const BANNABLE: u32 = 1 << 14;
     /// The packet satisfies the entry flag of the same name and value.
     #[cfg(not(feature = "tc"))]
     pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;

@@ -170,12 +170,18 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             look_up_connection(context, packet);
         }
         #[cfg(not(feature = "tc"))]
-        if enabled(Feature::Balancer) && (sparing_entries() != 0 || enabled(Feature::Connections)) {
+        if enabled(Feature::Balancer)
+            && (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
+        {
             note_forwarding(packet);
         }
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Connections) {
             note_unknown_flow(packet);
+        }
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::Bans) {
+            classify::ban::note_bannable(packet);
         }
         if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
             look_up(context, packet);

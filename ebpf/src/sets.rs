@@ -52,6 +52,18 @@ fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
     found
 }
 
+/// Returns 1 if the packet's source is in the set with this map slot.
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+pub fn has_source(place: u32, packet: &Packet) -> u32 {
+    let [high, low] = packet.source;
+    if packet.is_v6() {
+        is_in_v6(set_place(place, true), high, low)
+    } else {
+        is_in_v4(set_place(place, false), low as u32, NO_FRONT)
+    }
+}
+
 /// Returns 1 if the address is in the set, else 0. The verifier checks a global function once for all sets. The fast path calls
 /// this function and the next by name. `front` is the answer of the set's front.
 #[unsafe(no_mangle)]
@@ -68,7 +80,7 @@ pub extern "C" fn is_in_v6(place: u32, high: u64, low: u64) -> u32 {
 
 #[inline(always)]
 fn bounds_up_to<A: Address>(place: u32, address: A, tests_cells: bool) -> u32 {
-    if !enabled(Feature::Sets) && !enabled(Feature::Standby) {
+    if !enabled(Feature::Sets) && !enabled(Feature::Standby) && !enabled(Feature::Bans) {
         return 0;
     }
     // A set without an address of the family has no blocks.

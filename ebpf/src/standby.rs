@@ -8,9 +8,8 @@ mod fast;
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{
-    ArmedRule, ArmedRules, Counted, Exemption, Feature, MAX_ARMED, MAX_EXEMPT_SETS, NO_FRONT, NO_SLOT,
+    ArmedRule, ArmedRules, Counted, Exemption, Feature, MAX_ARMED, MAX_EXEMPT_SETS, NO_SLOT,
     TRICKLE_PER_SECOND, UNITS_PER_NS, armed_action, armed_flags, kind, packet_class, packet_signature,
-    set_place,
 };
 
 use crate::balance::forwarded::note_forwarding;
@@ -24,7 +23,7 @@ use crate::flow_table::wanted::is_wanted;
 use crate::maps::{ARMED, ARMED_TOKENS, EXEMPTIONS};
 use crate::packet::connection::{RETRY_TESTED, TRICKLED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, SPECIAL, address, protocol};
-use crate::sets::{is_in_v4, is_in_v6};
+use crate::sets::has_source;
 use crate::tap::flows::was_chosen;
 use crate::token_bucket::take;
 
@@ -224,12 +223,7 @@ pub extern "C" fn is_exempt(packet: *const Packet, number: u32) -> u32 {
 pub extern "C" fn is_from_set(packet: *const Packet, sets: u64) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    let ([high, low], place) = (packet.source, lowest(sets));
-    if packet.is_v6() {
-        is_in_v6(set_place(place, true), high, low)
-    } else {
-        is_in_v4(set_place(place, false), low as u32, NO_FRONT)
-    }
+    has_source(lowest(sets), packet)
 }
 
 #[inline(always)]

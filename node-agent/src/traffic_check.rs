@@ -93,6 +93,10 @@ async fn observe(
         Action::TestTunnels => {
             seen.tunnels = tunnels.examine(&view.plan, step.id).await.into_iter().map(finding).collect()
         }
+        Action::RateBans => {
+            let request = step.bans.as_ref().context("the step selects no bans")?;
+            seen.bans = Some(crate::rate_bans::answer(&kernel, request, step.count as usize).await?);
+        }
         _ => bail!("the agent does not know this step: upgrade it"),
     }
     Ok(seen)

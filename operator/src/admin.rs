@@ -12,6 +12,7 @@ mod mitigations;
 mod node_stats;
 mod open_ports;
 mod problems;
+mod rate_bans;
 mod recovery;
 mod responses;
 mod revoke;
@@ -55,7 +56,7 @@ use crate::admin::visibility::Visibility;
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 
-/// To agree on plans of a large fleet takes a while.
+/// The reconciler answers late while it commits a large fleet's plans.
 const ANSWER: Duration = Duration::from_secs(10);
 
 pub struct AdminService {
@@ -64,7 +65,7 @@ pub struct AdminService {
     pub cluster_id: String,
     /// Confirms a held mass deletion.
     pub confirm_deletion: mpsc::Sender<()>,
-    /// Questions to whoever decides.
+    /// Sends the requests of `why` to the leader's reconciler.
     pub diagnose: mpsc::Sender<DiagnoseRequest>,
     pub decide: mpsc::Sender<Decision>,
     pub raft: Raft,
@@ -73,14 +74,14 @@ pub struct AdminService {
     pub captures: Captures,
     pub traffic_checks: TrafficChecks,
     pub history: traffic_history::TrafficHistory,
-    /// Makes join tokens; a cluster's agents have the API server's.
+    /// Issues join tokens. It is `None` in a cluster, whose agents use ServiceAccount tokens.
     pub join: Option<Tokens>,
-    /// None while this replica does not decide.
+    /// `None` unless this replica is the leader.
     pub inbox: watch::Receiver<Option<LeaderInbox>>,
 }
 
 impl AdminService {
-    /// The present view, who asks, and which policies they may see; not one is a refusal.
+    /// Returns the fleet status, the caller and the policies that it may see. Fails if it may see none.
     async fn authorize_read<T>(
         &self,
         request: &Request<T>,
@@ -244,6 +245,23 @@ impl Admin for AdminService {
         let findings = self.traffic_checks.start(self.fleet_status.borrow().clone(), request.get_ref())?;
         tracing::info!(user = %principal, nodes = ?request.get_ref().nodes, "traffic check started");
         Ok(Response::new(findings))
+    }
+
+    async fn rate_bans(
+        &self,
+        request: Request<v1::RateBansRequest>,
+    ) -> Result<Response<v1::RateBansResponse>, Status> {
+        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        for kind in [Kind::XdpFilter, Kind::XdpNode] {
+            principal.require("list", kind).await?;
+        }
+        let (request, fleet_status) = (request.into_inner(), self.fleet_status.borrow().clone());
+        if request.lift {
+            // `unblock` needs the same permission for the block list.
+            principal.require("patch", Kind::XdpAddressSet).await?;
+            tracing::info!(user = %principal, prefixes = ?request.prefixes, "lifting bans");
+        }
+        rate_bans::ask(&self.traffic_checks.steps, &fleet_status, &request).await.map(Response::new)
     }
 
     async fn list_revisions(
@@ -417,7 +435,7 @@ impl Admin for AdminService {
         revoked.map_err(|error| Status::unavailable(error.to_string()))?;
         let joins_by_token = self.join.is_some();
         let inbox = self.inbox.borrow().clone();
-        // In a cluster its agent joins again by itself, and the cluster says which nodes there are.
+        // In a cluster, the Node objects define the members, and a revoked agent enrolls again.
         if let Some(inbox) = inbox.filter(|_| joins_by_token) {
             _ = inbox.events.send(RelayedEvent::Revoked(node.clone())).await;
         }

@@ -10,12 +10,10 @@ use tokio::time::{Instant, sleep};
 
 use super::objects::NAME;
 use super::parts;
-use crate::connect::{Operator, answer};
+use crate::connect::{ADDRESSES_PER_REQUEST, Operator, answer};
 
 /// The pause between queries grows up to this, so that many callers at once do not slow the operator down.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// The operator accepts requests of up to 16 KiB, and an IPv6 prefix takes up to 45 bytes.
-const ADDRESSES_PER_REQUEST: usize = 256;
 
 pub struct Enforcement {
     programmed: u32,

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::json;
 use sluice_address_set::AddressSet;
-use sluice_proto::v1::AddressReport;
+use sluice_proto::v1::{AddressReport, RateBansResponse};
 
 use super::entries::{Ban, Edit, Outcome};
 use super::progress::{Enforcement, is_listed};
@@ -16,6 +16,7 @@ use super::{deleted, input, is_structured, is_summarized, list, reason_words, st
 use crate::args::{Connection, Unblock};
 use crate::connect::connect;
 use crate::output::{print_line, print_structured};
+use crate::rate_bans;
 use crate::why::address::Verdict;
 
 pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<ExitCode> {
@@ -30,6 +31,9 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
         }
     };
     let Outcome { removed, after } = list::edit_all(&store, &edit).await?;
+    let lifted = lift_rate_bans(connection, args, &named).await?;
+    let unbanned: AddressSet =
+        lifted.bans.iter().filter_map(|ban| ban.prefix.parse::<IpNet>().ok()).collect();
     let addresses = if args.all { active_prefixes(&removed, now) } else { named };
     let chosen: HashSet<&IpNet> = addresses.iter().collect();
     let removed: Vec<_> = removed.iter().filter(|ban| chosen.contains(&ban.prefix)).collect();
@@ -57,6 +61,8 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
             format!("{unmatched}is still affected by the block of {}{}", ban.prefix, reason_words(ban))
         } else if is_deleted {
             "may still be blocked".to_owned()
+        } else if !freed.contains(prefix) && unbanned.overlap(*prefix).is_some() {
+            continue;
         } else if !freed.contains(prefix) {
             "was not in the block list".to_owned()
         } else if reports.get(index).is_some_and(has_other_rule) {
@@ -72,19 +78,51 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
     if unlisted > 0 {
         print_line(format_args!("{unlisted} of {} addresses are unblocked{on_nodes}", addresses.len()))?;
     }
-    if addresses.is_empty() && !is_deleted && !is_structured(change.output) {
+    if addresses.is_empty() && lifted.bans.is_empty() && !is_deleted && !is_structured(change.output) {
         print_line("No blocks to remove.")?;
     }
     // With a reason, the caller only asked to remove its own block.
-    let is_complete = !is_deleted && (remaining.bans.is_empty() || args.reason.is_some());
+    let is_complete =
+        !is_deleted && lifted.silent_nodes.is_empty() && (remaining.bans.is_empty() || args.reason.is_some());
     if is_structured(change.output) {
         let nodes = enforcement.as_ref().map(Enforcement::structured);
         print_structured(
-            &json!({"unblocked": structured(removed), "remaining": structured(remaining.bans), "nodes": nodes}),
+            &json!({"unblocked": structured(removed), "remaining": structured(remaining.bans), "nodes": nodes, "rateBans": rate_bans::structured(&lifted.bans)}),
             change.output,
         )?;
     }
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints each lifted ban. A caller with a reason removes only its own blocks.
+async fn lift_rate_bans(
+    connection: &Connection,
+    args: &Unblock,
+    named: &[IpNet],
+) -> anyhow::Result<RateBansResponse> {
+    if args.reason.is_some() {
+        return Ok(RateBansResponse::default());
+    }
+    let prefixes = if args.all { &rate_bans::everything() } else { named };
+    let (lifted, output) = (rate_bans::lift(connect(connection).await, prefixes).await?, args.change.output);
+    if is_structured(output) {
+        return Ok(lifted);
+    }
+    if lifted.omitted > 0 || is_summarized(output, &lifted.bans) {
+        print_line(format_args!(
+            "{} bans of rate limits are lifted",
+            lifted.bans.len() as u64 + lifted.omitted
+        ))?;
+    } else {
+        for ban in &lifted.bans {
+            print_line(format_args!(
+                "{} is no longer banned; it had {}",
+                ban.prefix,
+                rate_bans::reason(ban)
+            ))?;
+        }
+    }
+    Ok(lifted)
 }
 
 /// Ignores exemptions, and the default action of an allow-list, which treats the address like any other.

@@ -16,8 +16,8 @@ use sluice_proto::v1::{
 use crate::args::Output;
 use crate::connect::{Operator, answer};
 use crate::nodes::ports;
-use crate::origin;
 use crate::output::{Tone, print_line, print_structured, style, time_span};
+use crate::{origin, rate_bans};
 
 /// The text names this many of the rules that match every address. Mitigations do not count.
 const MAX_GENERAL_RULES: usize = 5;
@@ -39,7 +39,9 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
         .addresses
         .pop()
         .context("the operator sent no answer")?;
-    let verdict = Verdict::of(&report);
+    let bans = rate_bans::list(operator, &[address.into()]).await?.bans;
+    let is_banned = bans.iter().any(|ban| !ban.audited) && Verdict::of(&report) != Verdict::Blocked;
+    let verdict = if is_banned { Verdict::PartlyBlocked } else { Verdict::of(&report) };
     let policies = answer(operator.list_policies(ListRequest::default()).await)?.policies;
     let nodes = answer(operator.list_nodes(ListRequest::default()).await)?.nodes;
     let is_confirmed = all_nodes_confirm(&policies, &nodes);
@@ -47,12 +49,23 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
         Output::Json | Output::Yaml => {
             let mut value = structured(address, verdict, &report);
             value["confirmed"] = is_confirmed.into();
+            value["rateBans"] = rate_bans::structured(&bans).into();
             print_structured(&value, output)?;
         }
         Output::Table | Output::Wide => {
-            let (words, tone) = verdict.words(is_confirmed);
+            let (words, tone) =
+                if is_banned { ("is banned", Tone::Bad) } else { verdict.words(is_confirmed) };
             let style = style(Some(tone));
             print_line(format_args!("{address} {style}{words}{style:#}"))?;
+            for ban in &bans {
+                let (until, left) =
+                    (rate_bans::expiry(ban, Timestamp::now()), time_span(ban.seconds_left.into()));
+                print_line(format_args!(
+                    "  {} {}: banned until {until} ({left} left)",
+                    ban.prefix,
+                    rate_bans::reason(ban)
+                ))?;
+            }
             let limit = if output == Output::Wide { usize::MAX } else { MAX_GENERAL_RULES };
             lines(&report, limit, Timestamp::now())
                 .iter()

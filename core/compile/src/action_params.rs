@@ -10,6 +10,7 @@ const UNITS_PER_SECOND: u128 = UNITS_PER_NS as u128 * 1_000_000_000;
 #[derive(Default)]
 pub struct Settings {
     pub limits: Vec<Limit>,
+    pub bans: Vec<(u16, u32)>,
     pub marks: Vec<Mark>,
 }
 
@@ -28,6 +29,7 @@ pub fn settings(flat: &mut Flat) -> Settings {
             Action::RateLimit(rate) => {
                 entry.setting = settings.limits.len() as u16;
                 settings.limits.push(limit(rate));
+                settings.bans.extend(rate.ban_seconds.map(|seconds| (entry.setting, seconds)));
             }
             Action::Mark(mark) => {
                 entry.setting = settings.marks.len() as u16;
@@ -46,7 +48,7 @@ pub fn settings(flat: &mut Flat) -> Settings {
     settings
 }
 
-fn limit(RateLimit { rate, burst, per }: &RateLimit) -> Limit {
+fn limit(RateLimit { rate, burst, per, .. }: &RateLimit) -> Limit {
     let earned_in = |amount: u64, digits: u32| {
         let units = (UNITS_PER_SECOND << digits) * u128::from(amount) * u128::from(rate.seconds())
             / u128::from(rate.amount().max(1));

@@ -106,6 +106,7 @@ impl Tables {
             bounds: self.bounds,
             large,
             limits: Vec::new(),
+            bans: Vec::new(),
             marks: Vec::new(),
             patterns: self.patterns,
             programs: MatchPrograms::default(),

@@ -20,7 +20,7 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
     let filters = ordered(filters);
     let split: Vec<Split> = filters.iter().copied().map(Split::new).collect();
     let mut flat = flatten(&split)?;
-    let Settings { limits, marks } = settings(&mut flat);
+    let Settings { limits, bans, marks } = settings(&mut flat);
     let steering = steering(&mut flat, &filters)?;
     let programs = programs(&flat)?;
     let tables = match straight(&flat) {
@@ -28,7 +28,8 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
         None if flat.entries.len() <= MAX_BITS => rows(&flat),
         None => tree::tables(&flat)?,
     };
-    let tables = FilterTables { limits: bytes(&limits), marks: bytes(&marks), programs, steering, ..tables };
+    let tables =
+        FilterTables { limits: bytes(&limits), marks: bytes(&marks), programs, steering, bans, ..tables };
     Ok((Filters { parts: flat.parts, tables }, flat.entries.len()))
 }
 

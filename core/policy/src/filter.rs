@@ -1,6 +1,7 @@
 //! A validated packet filter. Its rules are evaluated in order.
 
 use std::ops::RangeInclusive;
+use std::sync::LazyLock;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
@@ -100,6 +101,9 @@ pub struct RateLimit {
     /// The size of the token bucket, in packets or bytes.
     pub burst: u64,
     pub per: LimitKey,
+    /// A source that exceeds the rate is banned for this long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ban_seconds: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +153,10 @@ pub enum LimitKey {
 }
 
 impl Action {
+    pub fn ban_seconds(self) -> Option<u32> {
+        if let Action::RateLimit(limit) = self { limit.ban_seconds } else { None }
+    }
+
     /// Whether a matching packet can continue to the next rule of the same filter, even in Enforce mode.
     pub fn continues(self) -> bool {
         match self {
@@ -344,10 +352,20 @@ impl Filter {
         self.expires.is_some_and(|at| at <= now)
     }
 
-    /// Returns the names of the address sets that the rules and the standby defences use, with duplicates.
+    /// Whether a rule bans the sources that exceed its rate.
+    pub fn bans(&self) -> bool {
+        self.rules.iter().any(|rule| rule.action.ban_seconds().is_some())
+    }
+
+    /// Returns the names of the address sets that the rules, their bans and the standby defences use, with duplicates.
     pub fn sets(&self) -> impl Iterator<Item = &String> {
+        static NEVER_BANNED: LazyLock<String> = LazyLock::new(|| sluice_plan::NEVER_BANNED.to_owned());
         let exempt = self.standby.iter().flat_map(|standby| &standby.exempt_sets);
-        self.rules.iter().flat_map(|rule| rule.matches.sets()).chain(exempt)
+        self.rules
+            .iter()
+            .flat_map(|rule| rule.matches.sets())
+            .chain(exempt)
+            .chain(self.bans().then(|| &*NEVER_BANNED))
     }
 }
 

@@ -8,7 +8,7 @@ spec:
   rules:
   - name: logins
     action: RateLimit
-    rateLimit: {packetsPerMinute: 5, burst: 5, per: Source}
+    rateLimit: {packetsPerMinute: 5, burst: 5, per: Source, banFor: 1h30m}
     match: {protocols: [TCP], destinationPorts: ["993"], tcpFlags: {set: [SYN], unset: [ACK]}}
   - name: knocks
     action: RateLimit

@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
-use sluice_abi::{HopState, NextHop};
+use sluice_abi::{Feature, HopState, NextHop};
 use sluice_datapath::Site;
 use sluice_datapath::bench::{Flows, Foreign, Repeatable, Sampler};
 use sluice_datapath::load::{LoadSpec, Loaded, load};
@@ -198,6 +198,9 @@ impl Subject {
         let program = match program {
             Program::Plan(node) => {
                 let loaded = loaded(&node, ingress)?;
+                if loaded.config().has(Feature::Bans) {
+                    loaded.record_sent(&[])?;
+                }
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
                 loaded.program_fd().try_clone_to_owned()?
             }

@@ -210,12 +210,12 @@ fn rate_limit(rng: &mut impl Rng) -> RateLimit {
     let many = [LimitKey::Source, LimitKey::Destination, LimitKey::SourceMac];
     if rng.random_bool(0.3) {
         let rate = Rate::BytesPerSecond(10_000_000_000);
-        return RateLimit { rate, burst: 1 << 40, per: many[rng.random_range(0..3)] };
+        return RateLimit { rate, burst: 1 << 40, per: many[rng.random_range(0..3)], ban_seconds: None };
     }
     let per = few[rng.random_range(0..2)];
     if rng.random_bool(0.3) {
         let rate = Rate::BytesPerSecond([1, 1000, 100_000][rng.random_range(0..3)]);
-        return RateLimit { rate, burst: rng.random_range(1518..5000), per };
+        return RateLimit { rate, burst: rng.random_range(1518..5000), per, ban_seconds: None };
     }
     let rates = [
         Rate::PacketsPerMinute(60),
@@ -224,7 +224,7 @@ fn rate_limit(rng: &mut impl Rng) -> RateLimit {
         Rate::PacketsPerSecond(1000),
     ];
     let rate = rates[rng.random_range(0..4)];
-    RateLimit { rate, burst: rng.random_range(1..20), per }
+    RateLimit { rate, burst: rng.random_range(1..20), per, ban_seconds: None }
 }
 
 fn random_match(rng: &mut impl Rng) -> Match {

@@ -4,6 +4,7 @@ mod bulk;
 mod fail2ban;
 mod interfaces;
 mod outage;
+mod rate_bans;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;

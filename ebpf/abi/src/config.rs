@@ -1,5 +1,6 @@
 //! Constants that specialise one loaded program. They are read-only data, so the verifier removes what they turn off.
 
+use crate::ban::{self, BanRule};
 use crate::classify::WORDS;
 use crate::count::MAX_SLOTS;
 use crate::failsafe::{FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES};
@@ -182,6 +183,10 @@ pub struct Config {
     pub set_places: [u32; MAX_SETS],
     /// The index mask of each [`table`](crate::table). Tables are padded with zeros to a power of two.
     pub last: [u32; crate::table::COUNT],
+    /// By rate limit.
+    pub bans: [BanRule; ban::MAX_RULES],
+    /// The map slot of the set whose addresses are never banned.
+    pub never_banned: u64,
 }
 
 impl Config {
@@ -226,6 +231,8 @@ impl Config {
         roots: [[leaf::EMPTY; TREES]; family::COUNT],
         set_places: [0; MAX_SETS],
         last: [0; crate::table::COUNT],
+        bans: [BanRule { id: 0, seconds: 0 }; ban::MAX_RULES],
+        never_banned: 0,
     };
 
     pub fn has(&self, feature: Feature) -> bool {

@@ -87,6 +87,8 @@ features! {
     Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, SourceTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
+    /// Some rate limit bans the sources that exceed it.
+    Bans: Node 1 << 14, Handled, [Bans, Sets, Flows, FlowSummary, Proofs, Defence];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

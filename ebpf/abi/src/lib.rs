@@ -6,6 +6,7 @@
 pub mod armed_index;
 mod attempt_log;
 mod balance;
+pub mod ban;
 mod capture;
 mod checks;
 mod classify;

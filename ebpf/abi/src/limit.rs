@@ -67,6 +67,8 @@ pub mod limit_request {
     pub const IPV4: u32 = 1 << 16;
     /// The packet is a test run, which brings its own time.
     pub const STAGED: u32 = 1 << 17;
+    /// A source that may be banned is not charged, and counts as above the rate.
+    pub const BANS: u32 = 1 << 18;
 }
 
 /// The field that selects a packet's bucket.

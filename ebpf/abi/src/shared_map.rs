@@ -20,7 +20,7 @@ use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
 use crate::tunnel::{
     Claim, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey,
 };
-use crate::{proof, reply};
+use crate::{ban, proof, reply};
 
 macro_rules! shared_maps {
     ($($(#[$doc:meta])* $map:ident: $name:literal, $pin:literal, $pinning:ident, $shape:expr, $private:expr;)*) => {
@@ -103,6 +103,7 @@ shared_maps! {
     ArmedIndex: "ARMED_INDEX", "armed_index", OnDemand, array::<ArmedIndex>(1), Full;
     ArmedTokens: "ARMED_TOKENS", "armed_tokens", OnDemand, array::<FullAt>(ARMED_BUCKETS), Full;
     Exemptions: "EXEMPTIONS", "exemptions", OnDemand, prefixes::<Exemption, u8>(MAX_EXEMPTIONS), Full;
+    Bans: "BANS", "bans", OnDemand, array::<ban::BanGroup>(ban::GROUPS), Full;
 }
 
 /// When the agent creates and pins a map.

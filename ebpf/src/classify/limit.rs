@@ -1,13 +1,14 @@
 //! Charges a packet to the token bucket of its rule and key. `ebpf/abi/src/limit.rs` describes the tables.
 
 use sluice_abi::{
-    BucketGroup, COST_DIGITS, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey, TaggedBucket,
-    UNITS_PER_NS, kind, limit_request,
+    BucketGroup, COST_DIGITS, Feature, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey,
+    TaggedBucket, UNITS_PER_NS, kind, limit_request,
 };
 
+use super::ban_table;
 use crate::barrier::{computed, opaque};
 use crate::clock::{coarse_ns, exact_ns, jiffies_ns};
-use crate::constants::{limit_seed, tick_ns};
+use crate::constants::{enabled, limit_seed, tick_ns};
 use crate::frame::{Access, Context, Frame};
 use crate::hash::{last_word, mix, sum_of_words};
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
@@ -67,8 +68,7 @@ pub extern "C" fn sluice_limit(request: u32, high: u64, low: u64, length: u32) -
 #[inline(always)]
 fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     let limit = LIMITS.get(request & 0xffff)?;
-    let amount = if limit.bytes != 0 { length as u64 } else { 1 };
-    let cost = amount.wrapping_mul(limit.cost) >> COST_DIGITS;
+    let cost = cost(limit, length);
     let now = now(request, limit)?;
     let region = *REGIONS.get(request & 0xffff)?;
     if !limit.has_keys() {
@@ -82,7 +82,13 @@ fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
         ));
     }
     let tag = tag(request, limit, high, low);
-    let group = LIMIT_TABLES.get(region)?.get_ptr_mut((tag >> (u64::BITS - LIMIT_GROUPS.ilog2())) as u32)?;
+    if enabled(Feature::Bans)
+        && request & limit_request::BANS != 0
+        && ban_table::Group::of(tag)?.may_have_source()
+    {
+        return Some(false);
+    }
+    let group = group(region, tag)?;
     let Some(own) = owned(group, tag) else { return Some(admit(group, tag, limit.burst, cost, now)) };
     // SAFETY: aligned words of the map, which other CPUs may overwrite.
     let (own_tag, full_at) = unsafe { (&raw mut (*own).tag, &raw mut (*own).full_at) };
@@ -96,8 +102,52 @@ fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     Some(is_within)
 }
 
+/// Charges a flow of a banned source to a bucket of its own. Returns 1 while the flow alone exceeds the rate.
+///
+/// Dropped packets are charged too, so such a flow gets nothing, and leaves the source's rate to its other flows.
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn floods(setting: u32, flow: u64, length: u32) -> u32 {
+    let Some(limit) = LIMITS.get(setting).filter(|_| enabled(Feature::Bans)) else { return 0 };
+    let (tag, cost) = (computed(flow & !EXCEEDED), computed(cost(limit, length)));
+    let Some(group) = REGIONS.get(setting).and_then(|region| group(*region, tag)) else { return 0 };
+    let Some(now) = now(0, limit) else { return 0 };
+    let Some(own) = owned(group, tag) else { return !admit(group, tag, limit.burst, cost, now) as u32 };
+    // SAFETY: an aligned word of the map. A race forgives one packet.
+    unsafe {
+        let debt = debt((&raw const (*own).full_at).read_volatile(), limit.burst, now) + cost;
+        // The overdraft outlasts a step of the coarse clock.
+        (&raw mut (*own).full_at).write_volatile(now + debt.min(limit.burst + FINE_BELOW));
+        (debt > limit.burst) as u32
+    }
+}
+
+/// Fills the bucket with this tag. The result is unused.
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn refill(setting: u32, tag: u64) -> u32 {
+    let region = REGIONS.get(setting).filter(|_| enabled(Feature::Bans));
+    let Some(own) = region.and_then(|region| owned(group(*region, tag)?, tag)) else { return 0 };
+    // SAFETY: an aligned word of the map.
+    unsafe { (&raw mut (*own).full_at).write_volatile(0) };
+    1
+}
+
 #[inline(always)]
-fn tag(request: u32, limit: &Limit, high: u64, low: u64) -> u64 {
+fn cost(limit: &Limit, length: u32) -> u64 {
+    let amount = if limit.bytes != 0 { length as u64 } else { 1 };
+    amount.wrapping_mul(limit.cost) >> COST_DIGITS
+}
+
+#[inline(always)]
+fn group(region: u32, tag: u64) -> Option<*mut BucketGroup> {
+    LIMIT_TABLES.get(region)?.get_ptr_mut((tag >> (u64::BITS - LIMIT_GROUPS.ilog2())) as u32)
+}
+
+#[inline(always)]
+pub fn tag(request: u32, limit: &Limit, high: u64, low: u64) -> u64 {
     let sum = if request & limit_request::IPV4 != 0 {
         // The addend separates an IPv4 address from every IPv6 address. It is inverted, because the seed of a test run is 0.
         last_word(low & limit.mask_v4).wrapping_add(!limit_seed())

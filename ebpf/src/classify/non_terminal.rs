@@ -208,7 +208,20 @@ impl EvalState {
 
     #[inline(always)]
     fn is_over_limit(&self, entry: &Entry) -> bool {
-        enabled(Feature::Limits) && limit::charge_packet(self.context, self.packet, entry.setting.into()) != 0
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::Bans) && super::ban::ban_drops(self.packet, entry.setting.into()) != 0 {
+            return true;
+        }
+        if !enabled(Feature::Limits)
+            || limit::charge_packet(self.context, self.packet, entry.setting.into()) == 0
+        {
+            return false;
+        }
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::Bans) {
+            super::ban::ban_source(self.packet, entry.setting.into());
+        }
+        true
     }
 
     #[cfg(not(feature = "tc"))]

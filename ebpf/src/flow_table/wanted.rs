@@ -35,7 +35,7 @@ pub(super) fn covers(peer: FlowEntry, ports: u32, request: u32) -> bool {
 
 #[inline(always)]
 pub fn reads_flows() -> bool {
-    enabled(Feature::FlowTable) || enabled(Feature::Connections)
+    enabled(Feature::FlowTable) || enabled(Feature::Connections) || enabled(Feature::Bans)
 }
 
 /// Sets [`QUOTES_WANTED`] for an ICMP packet that needs it. The result is unused.

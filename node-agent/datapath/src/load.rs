@@ -10,6 +10,7 @@
 
 pub(crate) mod assembler;
 mod balancer_image;
+pub(crate) mod ban_rules;
 mod capture;
 mod constants;
 pub mod direct_tables;

@@ -109,6 +109,10 @@ impl MapSnapshot {
             programs: old.programs.clone(),
             // The table holds only hashes of the names. `difference` compares it.
             steering: old.steering.clone(),
+            bans: (0..)
+                .zip(self.config.bans.map(|rule| rule.seconds))
+                .filter(|(_, seconds)| *seconds != 0)
+                .collect(),
         }
     }
 
@@ -240,6 +244,8 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         tick_ns,
         set_places,
         last,
+        bans,
+        never_banned,
     } = expected;
     let same = [
         ("features", found.features == *features),
@@ -266,6 +272,8 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
         ("tick_ns", found.tick_ns == *tick_ns),
         ("set_places", found.set_places == *set_places),
         ("last", found.last == *last),
+        ("bans", found.bans == *bans),
+        ("never_banned", found.never_banned == *never_banned),
     ];
     same.into_iter().find(|(_, same)| !same).map(|(field, _)| Mismatch::Constant { field })
 }

@@ -1,8 +1,8 @@
 //! The rate of a rule that limits one.
 
 use sluice_crds::{
-    LimitKey as ApiKey, MAX_BURST_SECONDS, MAX_BYTES_PER_SECOND, MAX_PACKETS_PER_SECOND, MIN_BYTES_BURST,
-    PrefixLengths, RateLimit as ApiLimit,
+    BanTime, LimitKey as ApiKey, MAX_BURST_SECONDS, MAX_BYTES_PER_SECOND, MAX_PACKETS_PER_SECOND,
+    MIN_BYTES_BURST, PrefixLengths, RateLimit as ApiLimit,
 };
 use sluice_policy::{LimitKey, Rate, RateLimit};
 
@@ -18,6 +18,7 @@ pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> 
         burst,
         per,
         prefix,
+        ban_for,
     } = found;
     let rates = [
         ("packetsPerSecond", packets_per_second.map(Rate::PacketsPerSecond)),
@@ -44,7 +45,26 @@ pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> 
     if rate.amount() != 0 {
         in_range(*burst, 1, most, &format!("{path}.burst"), validator);
     }
-    RateLimit { rate, burst: *burst, per: key(per.unwrap_or_default(), prefix.as_ref(), path, validator) }
+    let per = key(per.unwrap_or_default(), prefix.as_ref(), path, validator);
+    let ban_seconds = ban_for.as_ref().and_then(|time| ban_seconds(time, per, path, validator));
+    RateLimit { rate, burst: *burst, per, ban_seconds }
+}
+
+fn ban_seconds(time: &BanTime, per: LimitKey, path: &str, validator: &mut Validator) -> Option<u32> {
+    match per {
+        LimitKey::Source => {}
+        LimitKey::SourcePrefix { v4, v6 } => validator.require(
+            v4 != 0 && v6 != 0,
+            &format!("{path}.prefix"),
+            "with a prefix length of 0, banFor would ban every address: write a longer prefix, or remove banFor",
+        ),
+        _ => validator.reject(path, "banFor needs a limit for each source: write per: Source or per: SourcePrefix, or remove banFor"),
+    }
+    if time.seconds().is_none() {
+        let message = format!("\"{time}\" is not a time from 1s to 720h: write \"30s\", \"10m\" or \"24h\"");
+        validator.reject(format!("{path}.banFor"), message);
+    }
+    time.seconds()
 }
 
 fn in_range(found: u64, least: u64, most: u64, path: &str, validator: &mut Validator) {

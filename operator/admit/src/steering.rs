@@ -144,6 +144,11 @@ pub(crate) fn check_placement(filter: &Filter, validator: &mut Validator) {
                 "Challenge needs hook Xdp: remove attach.hook, or move the rule to another filter",
             ),
             (
+                rule.action.ban_seconds().is_some() && !is_xdp,
+                "rateLimit.banFor",
+                "banFor needs hook Xdp: remove attach.hook, or move the rule to another filter",
+            ),
+            (
                 rule.matches.patterns.connection.is_some() && !is_xdp,
                 "match.connection",
                 "connection needs hook Xdp: remove attach.hook, or move the rule to another filter",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_crds::{Kind, nearest};
+use sluice_plan::NEVER_BANNED;
 use sluice_policy::{CLUSTER, Feed, Filter, ListRef, Protection, Rule, SetDefinition};
 use sluice_sets::{Contents, ListState, Resolution, resolve};
 
@@ -23,8 +24,8 @@ pub(crate) struct Sets {
     pub resolved: BTreeMap<String, Resolution>,
     pub timetables: Timetables,
     pub feeds: Arc<Feeds>,
-    /// The built-in set as it was committed before a restart.
-    pub restored_cluster: Option<AddressSet>,
+    /// The built-in sets as they were committed before a restart.
+    pub restored: BTreeMap<String, AddressSet>,
     /// The time against which entries expire, in Unix milliseconds.
     pub now: i64,
 }
@@ -40,9 +41,10 @@ pub struct SetReferenceError {
 impl Sets {
     /// Restores the contents that were committed before a restart.
     pub fn restore(mut contents: BTreeMap<String, AddressSet>) -> Sets {
-        let restored_cluster = contents.remove(CLUSTER);
+        let restored =
+            [CLUSTER, NEVER_BANNED].into_iter().filter_map(|name| contents.remove_entry(name)).collect();
         let resolved = contents.into_iter().map(|(name, addresses)| (name, Resolution::in_force(addresses)));
-        Sets { resolved: resolved.collect(), restored_cluster, ..Sets::default() }
+        Sets { resolved: resolved.collect(), restored, ..Sets::default() }
     }
 
     /// Resolves all sets again. Returns true if the contents or the status of any set changed.

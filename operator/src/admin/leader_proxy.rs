@@ -10,8 +10,8 @@ use sluice_proto::v1::{
     JoinResponse, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
     ListReplicasResponse, ListRequest, ListRevisionsResponse, ListTrafficHistoryResponse,
     LookUpAddressesRequest, LookUpAddressesResponse, PauseMitigationsRequest, PauseMitigationsResponse,
-    RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse, VersionResponse, WatchDropsRequest,
-    WhyRequest, WhyResponse,
+    RateBansRequest, RateBansResponse, RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse,
+    VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
 };
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -23,7 +23,7 @@ use crate::admin::drop_watch::DropStream;
 use crate::admin::traffic_check::FindingStream;
 use crate::fleet_status::wait_for_leadership;
 
-/// Set by a replica that asks another for a caller; worth something only beside an operator's certificate.
+/// Marks a forwarded request. The leader accepts it only with an operator's certificate.
 pub const FOR_ADMINISTRATOR: &str = "sluice-for-administrator";
 const FORWARDED: &str = "sluice-forwarded";
 
@@ -174,6 +174,16 @@ impl Admin for LeaderProxy {
         }
     }
 
+    async fn rate_bans(
+        &self,
+        mut request: Request<RateBansRequest>,
+    ) -> Result<Response<RateBansResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.rate_bans(request).await,
+            Target::Leader(mut leader) => leader.rate_bans(request).await,
+        }
+    }
+
     async fn list_mitigations(
         &self,
         mut request: Request<ListRequest>,
@@ -247,7 +257,7 @@ impl Admin for LeaderProxy {
         &self,
         mut request: Request<RecoverRequest>,
     ) -> Result<Response<RecoverResponse>, Status> {
-        // Nobody decides then: whoever is left is asked.
+        // There is no leader without a quorum, so the remaining replica answers.
         if !request.get_ref().lost.is_empty() {
             return self.local.recover(request).await;
         }

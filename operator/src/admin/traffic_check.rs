@@ -24,14 +24,14 @@ use pairs::{Assignment, MAX_NODES, Node};
 use steps::Pair;
 
 const TIME_LIMIT: Duration = Duration::from_secs(110);
-/// The agents that describe themselves at one time.
-const CONCURRENT_AGENTS: usize = 64;
+/// The agents that the leader asks at one time.
+pub(super) const CONCURRENT_AGENTS: usize = 64;
 
 pub type FindingStream = Pin<Box<dyn Stream<Item = Result<TrafficFinding, Status>> + Send>>;
 
 #[derive(Clone)]
 pub struct TrafficChecks {
-    steps: CheckSteps,
+    pub(super) steps: CheckSteps,
     /// An agent has one port for checks, so only one check runs at a time.
     running: Arc<Semaphore>,
 }

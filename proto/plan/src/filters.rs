@@ -7,6 +7,8 @@ use crate::{Hash, MatchPrograms};
 
 /// The [`PolicyRef::kind`] of a filter that stops a flood.
 pub const MITIGATION_KIND: &str = "XdpMitigation";
+/// The built-in address set of a plan with bans. It holds the cluster and `adminNetworks`.
+pub const NEVER_BANNED: &str = "_never-banned";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filters {
@@ -115,6 +117,9 @@ pub struct FilterTables {
     /// Travels in [`Section::Steering`](crate::Section::Steering).
     #[serde(skip)]
     pub steering: Steering,
+    /// The position of each limit that bans, and the ban's seconds. Travels in [`Section::Bans`](crate::Section::Bans).
+    #[serde(skip)]
+    pub bans: Vec<(u16, u32)>,
 }
 
 /// What is there beside the rows where a node has more entries than a row has bits; otherwise all of it is empty.

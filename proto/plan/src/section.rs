@@ -43,6 +43,8 @@ pub enum Section {
     Standby,
     /// Each [`Standby::guard`](crate::Standby::guard) that is not the default, with the protection's position.
     StandbyGuard,
+    /// [`FilterTables::bans`](crate::FilterTables::bans), unless there are none.
+    Bans,
 }
 
 impl Section {
@@ -62,6 +64,7 @@ impl Section {
             Section::Standby => ("standby", 1),
             // Sections are decoded in the order of their names, and this one extends `standby`.
             Section::StandbyGuard => ("standby-guard", 1),
+            Section::Bans => ("bans", 1),
         }
     }
 
@@ -82,15 +85,18 @@ impl Section {
             Section::BgpOptions => "sourceAddress and flowSpec.communities of its peers do not apply",
             Section::Standby => "the node stops only floods that have a pattern, and only with the operator",
             Section::StandbyGuard => "approved defences and lowered thresholds do not apply",
+            Section::Bans => "rules with banFor limit the rate, but ban no source",
         }
     }
 
     /// Whether its omission concerns the policies of this kind.
     pub fn affects(self, part: Part) -> bool {
         match self {
-            Section::FailsafeExceptions | Section::Patterns | Section::Steering | Section::Defences => {
-                part == Part::Filter
-            }
+            Section::FailsafeExceptions
+            | Section::Patterns
+            | Section::Steering
+            | Section::Defences
+            | Section::Bans => part == Part::Filter,
             Section::Sampling | Section::Standby | Section::StandbyGuard => part == Part::Protection,
             Section::Balancing | Section::Services | Section::Advertising => part == Part::Balancer,
             Section::Bgp | Section::BgpOptions => part == Part::BgpPeer,
@@ -111,6 +117,9 @@ impl Section {
                 (!steering.is_empty()).then(|| encode(steering))
             }
             Section::Defences => None,
+            Section::Bans => {
+                (!plan.filters.tables.bans.is_empty()).then(|| encode(&plan.filters.tables.bans))
+            }
             Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
             Section::StandbyGuard => encode_used(plan.standby.iter().map(|standby| &standby.guard)),
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
@@ -129,6 +138,7 @@ impl Section {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Defences => {}
+            Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Standby => plan.standby = decode(bytes)?,
             Section::StandbyGuard => {
                 for (position, guard) in decode::<Vec<(u32, GuardSettings)>>(bytes)? {

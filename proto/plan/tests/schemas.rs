@@ -197,6 +197,7 @@ fn plan() -> NodePlan {
     let tables = FilterTables {
         steering: Default::default(),
         programs: Default::default(),
+        bans: Vec::new(),
         features: 1 << 40 | 5,
         words: 3,
         dimensions: vec![8, 0],
@@ -458,6 +459,18 @@ fn guard_settings_have_a_fixed_encoding_that_release_0_5_0_does_not_get() {
     });
     let contents = [1, 0, 1, 7, 1, 0, 203, 0, 113, 0, 24, 8, 1, 0, 203, 0, 113, 0, 24, 6, 1, b'v', 1, 9];
     assert!(with.encode().ends_with(&[&b"standby-guard"[..], &[1, 24], &contents].concat()));
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+    assert_eq!(
+        with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),
+        without.encode()
+    );
+}
+
+#[test]
+fn bans_have_a_fixed_encoding_that_release_0_5_0_does_not_get() {
+    let [mut with, without] = [(); 2].map(|()| NodePlan { schema: Schema::V4, ..plan() });
+    with.filters.tables.bans = vec![(2, 600)];
+    assert!(with.encode().ends_with(&[&b"bans"[..], &[1, 4], &[1, 2, 0xd8, 4]].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
     assert_eq!(
         with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),

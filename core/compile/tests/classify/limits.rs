@@ -178,6 +178,7 @@ fn a_rule_with_prefixes_and_sets_has_one_rate() {
             rate: Rate::PacketsPerSecond(1000),
             burst: 1000,
             per: LimitKey::Rule,
+            ban_seconds: None,
         });
         rule.matches.sources = Some(PrefixSet {
             v4: vec!["192.0.2.0/24".parse().expect("a prefix")],

@@ -114,7 +114,12 @@ impl Mitigation {
 }
 
 fn limit_to(limit: u64) -> Action {
-    Action::RateLimit(RateLimit { rate: Rate::PacketsPerSecond(limit), burst: limit, per: LimitKey::Rule })
+    Action::RateLimit(RateLimit {
+        rate: Rate::PacketsPerSecond(limit),
+        burst: limit,
+        per: LimitKey::Rule,
+        ban_seconds: None,
+    })
 }
 
 fn exemption(name: String, sources: PrefixSet) -> Rule {

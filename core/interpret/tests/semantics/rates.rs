@@ -9,7 +9,7 @@ use crate::build::*;
 const FRAME: u64 = 46;
 
 fn limited(rate: Rate, burst: u64, per: LimitKey) -> Rule {
-    rule("limit", Action::RateLimit(RateLimit { rate, burst, per }), Match::default())
+    rule("limit", Action::RateLimit(RateLimit { rate, burst, per, ban_seconds: None }), Match::default())
 }
 
 fn packets(per_second: u64, burst: u64, per: LimitKey) -> NodeContext {

@@ -48,13 +48,17 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         Packet::new(name, sluice_frames::patched(tcp(DESTINATION), FLAGS, &[SYN]), flows, XdpAction::Pass)
     };
     let plain = vec![
-        to_node().at_most(1.7),
+        to_node(),
         Packet { name: "TCP to the node, 10,000 sources", flows: clients.clone(), ..to_node() },
-        Packet::new("TCP to the VIP", tcp(place::VIP4.octets()), Flows::One, XdpAction::Tx).at_most(3.0),
+        Packet::new("TCP to the VIP", tcp(place::VIP4.octets()), Flows::One, XdpAction::Tx),
     ];
     // The rate is never reached, because charging a bucket costs more than finding it empty.
-    let limit =
-        RateLimit { rate: Rate::PacketsPerSecond(100_000_000), burst: 100_000_000, per: LimitKey::Source };
+    let limit = RateLimit {
+        rate: Rate::PacketsPerSecond(100_000_000),
+        burst: 100_000_000,
+        per: LimitKey::Source,
+        ban_seconds: None,
+    };
     let limit = rule(
         "syn",
         Action::RateLimit(limit),

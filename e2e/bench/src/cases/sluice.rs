@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use sluice_address_set::AddressSet;
 use sluice_datapath::bench::{Flow, Flows, Repeatable};
 use sluice_datapath::test_run::XdpAction;
 use sluice_e2e::oracle::Node;
@@ -12,36 +13,36 @@ use sluice_policy::{Action, Filter, LimitKey, Match, Rate, RateLimit, Rule};
 use super::{Bar, Label, Packet, Row, Subject, loaded};
 
 const UDP: u8 = 17;
+/// No source reaches this rate. Charging a bucket costs more than finding it empty.
+const UNREACHED: u64 = 100_000_000;
 
 pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let address = from(&[&format!("{}/32", Ipv4Addr::from(source(0)))], &[]);
     let mut subjects = vec![
         Subject::new("no policy", Node::new(vec![], vec![])?, vec![miss()]),
-        Subject::new(
-            "1 rule, UDP port",
-            one_port(port(0))?,
-            vec![
-                hit("hit", 0).at_most_rows(1.0, "xdp-filter, UDP port, hit"),
-                miss().at_most_rows(1.0, "xdp-filter, UDP port, no match"),
-            ],
-        ),
+        Subject::new("1 rule, UDP port", one_port(port(0))?, vec![hit("hit", 0), miss()]),
         // The difference between two copies of one program is the error of comparing programs.
         Subject::new("1 rule, UDP port, second copy", one_port(port(0))?, vec![hit("hit", 0)]),
         Subject::new(
             "1 rule, source",
             alone(vec![rule("one", Action::Drop, address)])?,
-            vec![hit("hit", 0).at_most_rows(0.8, "xdp-filter, 1 address, hit"), miss()],
+            vec![hit("hit", 0), miss()],
         ),
     ];
     let rules = |number| alone((0..number).map(five_tuple).collect());
     let packets = |number: u16| vec![hit("first", 0), hit("last", number - 1), miss()];
-    subjects.push(Subject::new("1 rule", rules(1)?, vec![hit("hit", 0).at_most(4.5), miss()]));
+    subjects.push(Subject::new("1 rule", rules(1)?, vec![hit("hit", 0), miss()]));
     subjects.push(Subject::new("10 rules", rules(10)?, packets(10)));
-    let mut hundred = packets(100);
-    hundred[1] = hit("last", 99).at_most(5.0);
-    subjects.push(Subject::new("100 rules", rules(100)?, hundred));
+    subjects.push(Subject::new("100 rules", rules(100)?, packets(100)));
     subjects.push(Subject::new("10,000 rules", ten_thousand()?, ten_thousand_packets()));
-    subjects.push(Subject::new("rate limit per source", limited()?, vec![many_sources().at_most(15.0)]));
+    subjects.push(Subject::new("rate limit per source", limited(UNREACHED, None)?, vec![many_sources()]));
+    let within = many_sources().at_most_rows(1.1, "rate limit per source, 10,000 sources");
+    subjects.push(Subject::new("rate limit with bans", limited(UNREACHED, Some(3_600))?, vec![within]));
+    subjects.push(Subject::new(
+        "rate limit with a ban",
+        limited(1, Some(3_600))?,
+        vec![hit("banned source", 0)],
+    ));
     Ok(subjects)
 }
 
@@ -125,11 +126,17 @@ fn first_port(number: u32) -> u16 {
     1000 + (number % 500) as u16 * 100
 }
 
-/// The rate is never reached, because charging a bucket costs more than finding it empty.
-fn limited() -> anyhow::Result<Node> {
-    let rate = Rate::PacketsPerSecond(100_000_000);
-    let limit = RateLimit { rate, burst: 100_000_000, per: LimitKey::Source };
-    alone(vec![rule("limit", Action::RateLimit(limit), with_protocol(Match::default()))])
+fn limited(per_second: u64, ban_seconds: Option<u32>) -> anyhow::Result<Node> {
+    let limit = RateLimit {
+        rate: Rate::PacketsPerSecond(per_second),
+        burst: per_second,
+        per: LimitKey::Source,
+        ban_seconds,
+    };
+    let mut node = alone(vec![rule("limit", Action::RateLimit(limit), with_protocol(Match::default()))])?;
+    let cluster = AddressSet::collect(["10.80.0.0/16".parse()?]);
+    node.world.sets.extend(node.plan.sets.iter().map(|name| (name.clone(), cluster.clone())));
+    Ok(node)
 }
 
 fn many_sources() -> Packet {

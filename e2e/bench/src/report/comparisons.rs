@@ -9,7 +9,7 @@ use crate::cases::{Bar, Label};
 const COPIES: (&str, &str) = ("1 rule, UDP port, second copy, hit", "1 rule, UDP port, hit");
 
 /// The comparisons that the documentation quotes: a name, Sluice's row and the other row.
-const PAIRS: [(&str, &str, &str); 13] = [
+const PAIRS: [(&str, &str, &str); 14] = [
     ("armed challenge / the kernel's cookie in XDP", "armed, challenged SYN", "floor, the kernel's cookie"),
     ("one port / a second copy of that program", COPIES.1, COPIES.0),
     ("one port / xdp-filter", "1 rule, UDP port, hit", "xdp-filter, UDP port, hit"),
@@ -31,6 +31,11 @@ const PAIRS: [(&str, &str, &str); 13] = [
     ),
     ("challenged SYN / the kernel's cookies", "SYN, Sluice's challenge", "SYN, the kernel's cookies"),
     ("challenged SYN / SYNPROXY", "SYN, Sluice's challenge", "SYN, nftables' SYNPROXY"),
+    (
+        "rate limit with bans / without",
+        "rate limit with bans, 10,000 sources",
+        "rate limit per source, 10,000 sources",
+    ),
     ("with sampling / without", "1 rule, UDP port, sampling 1:1000, no match", "1 rule, UDP port, no match"),
     ("edge while drops runs / without", "edge while drops runs, TCP to the node", "edge, TCP to the node"),
     (

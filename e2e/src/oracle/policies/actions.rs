@@ -173,13 +173,17 @@ fn steered() -> Vec<Filter> {
 }
 
 fn limited(name: &str, burst: u64, per: LimitKey, matches: Match) -> Rule {
-    rule(name, Action::RateLimit(RateLimit { rate: Rate::PacketsPerSecond(5), burst, per }), matches)
+    rule(
+        name,
+        Action::RateLimit(RateLimit { rate: Rate::PacketsPerSecond(5), burst, per, ban_seconds: None }),
+        matches,
+    )
 }
 
 fn limited_rates() -> Vec<Filter> {
     let prefix = LimitKey::SourcePrefix { v4: 24, v6: 56 };
     let rate = Rate::BytesPerSecond(1000);
-    let bytes = Action::RateLimit(RateLimit { rate, burst: 1518, per: LimitKey::Source });
+    let bytes = Action::RateLimit(RateLimit { rate, burst: 1518, per: LimitKey::Source, ban_seconds: None });
     let rules = vec![
         limited("by-rule", 40, LimitKey::Rule, protocols(&[17])),
         limited("by-source", 4, LimitKey::Source, protocols(&[6])),

@@ -148,6 +148,7 @@ impl Datapath {
         self.keep_running(members)?;
         self.update_capture_coverage();
         self.free_slots(&staged.owners, &staged.limiting)?;
+        self.with_bans(|bans| bans.follow_plan())?;
         self.narrow_peers()?;
         self.remove_unused_pins()?;
         let sets = self.sets.iter().map(|(name, set)| (name.clone(), set.outcome())).collect();

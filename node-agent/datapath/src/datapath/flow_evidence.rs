@@ -10,7 +10,7 @@ use sluice_plan::{FilterPart, NodePlan, PolicyRef};
 
 use super::Datapath;
 use super::flow_recording::{
-    answering_interfaces, egress_filter, matches_connection, parts_with, reads_flows,
+    answering_interfaces, egress_filter, matches_connection, matches_flows, parts_reading_flows, parts_with,
 };
 use crate::egress_hook::has_other_program;
 use crate::error::{Problem, reason};
@@ -36,7 +36,7 @@ impl Datapath {
     /// Inspects the interfaces by which the node would answer under this plan.
     pub(super) fn evidence(&self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Evidence {
         let protections = plan.filters.parts.iter().filter(|part| part.is_sampled());
-        let parts: Vec<&FilterPart> = protections.chain(parts_with(plan, reads_flows)).collect();
+        let parts: Vec<&FilterPart> = protections.chain(parts_reading_flows(plan)).collect();
         let is_selected = |interface: &LocalInterface| {
             parts.iter().any(|part| selects(&part.interfaces, interface))
                 || (!plan.balancers.parts.is_empty() && (interface.default_route || interface.has_subnet))
@@ -52,7 +52,7 @@ impl Datapath {
             let (name, cause) = (&later.interface, self.recorders.audit_failure(later.ifindex)?);
             let detail = format!(
                 "interface {name}: cannot verify the recorded flows ({cause}), so this node skips mitigation rules that depend on \
-                 flows, a filter's `connection` may be wrong, and allowEstablished may miss replies; `bpftool net show dev {name}` lists the programs"
+                 flows, a filter's `connection` and banFor may be wrong, and allowEstablished may miss replies; `bpftool net show dev {name}` lists the programs"
             );
             Some(Problem { reason: reason::NO_FLOW_EVIDENCE.into(), detail })
         });
@@ -96,22 +96,25 @@ impl Evidence {
         if self.gaps.is_empty() && self.later_programs.is_empty() {
             return;
         }
-        let [reading, with_connection] = [reads_flows, matches_connection].map(|test| parts_with(plan, test));
+        let reading = parts_reading_flows(plan);
+        let [matching, with_connection] =
+            [matches_flows, matches_connection].map(|test| parts_with(plan, test));
         for outcome in policies {
-            outcome.notes.extend(self.warnings(&outcome.policy, &reading, &with_connection));
+            if outcome.policy.is_protection()
+                || reading.iter().any(|part| part.policy.uid == outcome.policy.uid)
+            {
+                outcome.notes.extend(self.warnings(&outcome.policy, &matching, &with_connection));
+            }
         }
     }
 
     fn warnings(
         &self,
         policy: &PolicyRef,
-        reading: &[&FilterPart],
+        matching: &[&FilterPart],
         with_connection: &[&FilterPart],
     ) -> Vec<Problem> {
-        let part = reading.iter().find(|part| part.policy.uid == policy.uid);
-        if part.is_none() && !policy.is_protection() {
-            return Vec::new();
-        }
+        let part = matching.iter().find(|part| part.policy.uid == policy.uid);
         let (field, ports) = if with_connection.iter().any(|part| part.policy.uid == policy.uid) {
             ("`connection`", "every UDP port".to_owned())
         } else {

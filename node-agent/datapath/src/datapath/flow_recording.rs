@@ -13,7 +13,7 @@ use super::{Datapath, Drift};
 use crate::egress_hook::Damage;
 use crate::error::Result;
 use crate::link::Link;
-use crate::load::entries;
+use crate::load::{ban_rules, entries};
 use crate::select::{AttachPoint, LocalInterface, selects};
 
 impl Datapath {
@@ -44,10 +44,9 @@ impl Datapath {
 
     fn interfaces_matching_connections(&self) -> Vec<u32> {
         // A challenge needs the node's SYN-ACKs, to recognise completed handshakes.
-        let needs_recorder =
-            |entry: &Entry| reads_flows(entry) || entry.action == EntryAction::Challenge as u8;
-        let parts: Vec<_> =
-            self.current.iter().flat_map(|current| parts_with(&current.plan, needs_recorder)).collect();
+        let challenges = |entry: &Entry| entry.action == EntryAction::Challenge as u8;
+        let recorded = |plan| [parts_reading_flows(plan), parts_with(plan, challenges)].concat();
+        let parts: Vec<_> = self.current.iter().flat_map(|current| recorded(&current.plan)).collect();
         let is_selected =
             |interface: &&LocalInterface| parts.iter().any(|part| selects(&part.interfaces, interface));
         self.interfaces.iter().filter(is_selected).map(|interface| interface.ifindex).collect()
@@ -81,8 +80,12 @@ pub(super) fn answering_interfaces(
     interfaces.iter().filter(is_wanted).collect()
 }
 
+pub(super) fn parts_reading_flows(plan: &NodePlan) -> Vec<&FilterPart> {
+    parts_with(plan, matches_flows).into_iter().chain(ban_rules::all(plan).map(|rule| rule.filter)).collect()
+}
+
 /// Whether the entry matches on `connection` or stands for `allowEstablished`.
-pub(super) fn reads_flows(entry: &Entry) -> bool {
+pub(super) fn matches_flows(entry: &Entry) -> bool {
     matches_connection(entry) || entry.rule == ESTABLISHED_ENTRY
 }
 

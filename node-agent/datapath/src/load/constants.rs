@@ -12,10 +12,10 @@ use sluice_plan::{FilterPart, FilterTables, Hash, Hook, NodePlan};
 use super::balancer_image::ImageNeeds;
 use super::direct_tables::{DirectTable, addressed};
 use super::elements::{Counts, array, element, entries};
-use super::failsafe;
 use super::pins::COUNTER_CAPACITIES;
 use super::spec::LoadSpec;
 use super::tables::{ENTRY, LIMITS};
+use super::{ban_rules, failsafe};
 use crate::balancer::capacity_for;
 use crate::error::LoadError;
 
@@ -68,6 +68,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     }
     failsafe::put(&plan.failsafe, &mut config)?;
     config.set_places = set_places(spec)?;
+    ban_rules::put(plan, &mut config)?;
     for (last, table) in config.last.iter_mut().zip(addressed) {
         *last = table.last();
     }
@@ -97,6 +98,7 @@ fn plan_features(tables: &FilterTables, spec: &LoadSpec, bits: usize, straight: 
 fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
     let has_flow_table = spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled);
     let has_connections = has_xdp_entry(plan, spec, |entry| entry.flags & entry_flags::CONNECTION != 0);
+    let has_bans = spec.hook == Hook::Xdp && !plan.filters.tables.bans.is_empty();
     let has_replies =
         spec.hook != Hook::TcEgress && entries(plan).any(|entry| entry.rule == ESTABLISHED_ENTRY);
     let is_on = |feature: &&Feature| match feature {
@@ -109,7 +111,10 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::FlowTable => has_flow_table,
         Feature::Standby => has_flow_table && !plan.standby.is_empty(),
         Feature::Connections => has_connections,
-        Feature::RemoteEnds => spec.has_later_program && (has_flow_table || has_connections || has_replies),
+        Feature::RemoteEnds => {
+            spec.has_later_program && (has_flow_table || has_connections || has_replies || has_bans)
+        }
+        Feature::Bans => has_bans,
         Feature::Deliveries => spec.has_later_program && image(spec).is_some(),
         Feature::TestClock => spec.has_test_clock,
         Feature::Challenge => has_xdp_entry(plan, spec, |entry| entry.action == EntryAction::Challenge as u8),

@@ -26,7 +26,8 @@ const MARK: u32 = 0x10;
 
 fn rules() -> Vec<Rule> {
     let longer = Match { length: vec![SEGMENT + 1..=u16::MAX], ..to_port() };
-    let limit = RateLimit { rate: Rate::PacketsPerSecond(1), burst: BURST, per: LimitKey::Rule };
+    let limit =
+        RateLimit { rate: Rate::PacketsPerSecond(1), burst: BURST, per: LimitKey::Rule, ban_seconds: None };
     let mark = Action::Mark(Mark { value: MARK, mask: 0xff });
     vec![
         rule("all", Action::Count, to_port()),

@@ -19,7 +19,7 @@ use crate::world;
 
 /// Returns a rate limit whose burst fits one large frame and takes minutes to refill.
 fn slow(name: &str, per: LimitKey) -> Rule {
-    let limit = RateLimit { rate: Rate::BytesPerSecond(1), burst: 1518, per };
+    let limit = RateLimit { rate: Rate::BytesPerSecond(1), burst: 1518, per, ban_seconds: None };
     let port = PortRange { first: 9, last: 9 };
     let matches = Match { destination_ports: vec![port], ..Match::default() };
     rule(name, Action::RateLimit(limit), matches)
@@ -108,7 +108,8 @@ fn all_interfaces_share_a_rate_limit() {
 const BURST: u64 = 10;
 
 fn per_source(burst: u64) -> Loaded {
-    let limit = RateLimit { rate: Rate::PacketsPerHour(burst), burst, per: LimitKey::Source };
+    let limit =
+        RateLimit { rate: Rate::PacketsPerHour(burst), burst, per: LimitKey::Source, ban_seconds: None };
     let plan = plan(vec![Rule { action: Action::RateLimit(limit), ..slow("limit", LimitKey::Source) }]);
     load(&plan, &LoadSpec::everything(&plan)).unwrap()
 }
@@ -219,7 +220,8 @@ fn only_rules_with_keys_hold_a_table() {
 
 #[test]
 fn five_per_minute_earns_a_packet_every_twelve_seconds() {
-    let limit = RateLimit { rate: Rate::PacketsPerMinute(5), burst: 2, per: LimitKey::Source };
+    let limit =
+        RateLimit { rate: Rate::PacketsPerMinute(5), burst: 2, per: LimitKey::Source, ban_seconds: None };
     let plan = plan(vec![Rule { action: Action::RateLimit(limit), ..slow("limit", LimitKey::Source) }]);
     let loaded = load(&plan, &LoadSpec::everything(&plan)).unwrap();
     let passes = |second: &u64| {
@@ -235,7 +237,12 @@ fn cpus_that_race_for_a_bucket_drop_no_packet_within_the_rate() {
     world::run(|world| {
         let ingress = world.veth("eth0").ifindex;
         for per in [LimitKey::Rule, LimitKey::Source] {
-            let limit = RateLimit { rate: Rate::PacketsPerSecond(100_000_000), burst: 100_000_000, per };
+            let limit = RateLimit {
+                rate: Rate::PacketsPerSecond(100_000_000),
+                burst: 100_000_000,
+                per,
+                ban_seconds: None,
+            };
             let plan = plan(vec![rule("limit", Action::RateLimit(limit), Match::default())]);
             let loaded = load(&plan, &LoadSpec::everything(&plan)).unwrap();
             std::thread::scope(|scope| {

@@ -1,6 +1,7 @@
 //! Compares the stateful rules with a simple model, on seeded sequences of packets, with and without the fast path.
 
 pub mod armed;
+mod bans;
 mod floods;
 mod model;
 mod node;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sluice_address_set::AddressSet;
 use sluice_admit::{Taken, grant_claims};
+use sluice_plan::NEVER_BANNED;
 use sluice_policy::{AddressPool, BgpPeer, CLUSTER, Filter};
 use sluice_sets::Contents;
 
@@ -78,7 +80,7 @@ impl Index {
         Snapshot {
             fleet: self.resolved_fleet(),
             cni: self.desired.cni.clone(),
-            sets: unloaded.chain(sets).chain(self.cluster_set(nodes)).collect(),
+            sets: unloaded.chain(sets).chain(self.built_in_sets(nodes)).collect(),
             timetables: self.sets.timetables.encoded(),
             rejected,
             arrivals: written.map(|entry| (entry.uid.clone(), entry.first_seen)).collect(),
@@ -125,20 +127,30 @@ impl Index {
         (peers.into_iter().map(complete).collect(), [of_filters.as_slice(), &self.escalations].concat())
     }
 
-    /// Returns the built-in set if a protection, a filter or the failsafe uses it. Until the source has been read, the committed
-    /// contents stay: without the Node objects the set would lose its pod ranges.
-    fn cluster_set(&self, nodes: &[KnownNode]) -> Option<(String, Arc<Contents>)> {
-        let mut filters = self.state.entries.values().flat_map(IndexEntry::filters);
-        let is_built_in = !self.mitigations.is_empty()
+    /// Returns the built-in sets that a protection, a filter or the failsafe uses. Until the source has been read, the committed
+    /// contents stay: without the Node objects a set would lose its pod ranges.
+    fn built_in_sets(&self, nodes: &[KnownNode]) -> Vec<(String, Arc<Contents>)> {
+        let filters = || self.state.entries.values().flat_map(IndexEntry::filters);
+        let uses_cluster = !self.mitigations.is_empty()
             || self.protections().any(|protection| self.standby(protection).is_some())
-            || self.state.fleet.restrict_failsafe_ports;
-        (is_built_in || filters.any(Filter::allows_cluster)).then(|| {
-            let restored = self.sets.restored_cluster.clone().filter(|_| !self.desired.synced);
-            let addresses = restored
-                .unwrap_or_else(|| cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes));
+            || self.state.fleet.restrict_failsafe_ports
+            || filters().any(Filter::allows_cluster);
+        let set = |name: &str, current: &dyn Fn() -> AddressSet| {
+            let addresses = self
+                .sets
+                .restored
+                .get(name)
+                .filter(|_| !self.desired.synced)
+                .cloned()
+                .unwrap_or_else(current);
             let entries = addresses.len() as u64;
-            (CLUSTER.to_owned(), Arc::new(Contents::new(addresses, entries)))
-        })
+            (name.to_owned(), Arc::new(Contents::new(addresses, entries)))
+        };
+        let cluster = || cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes);
+        let with_admins =
+            || AddressSet::collect(cluster().iter().chain(self.resolved_fleet().admin_prefixes()));
+        let never_banned = filters().any(Filter::bans).then(|| set(NEVER_BANNED, &with_admins));
+        uses_cluster.then(|| set(CLUSTER, &cluster)).into_iter().chain(never_banned).collect()
     }
 
     /// Returns the addresses in the Node objects, including those of nodes without an agent.

@@ -51,6 +51,12 @@ fn translate(
         }
         _ => None,
     };
+    // Such a rule may defer after the retry test, which must not see a packet twice.
+    if has(entry_flags::UNKNOWN)
+        && matches!(exemption, Some(Exemption::WithinRate(Charge { bans: true, .. })))
+    {
+        return None;
+    }
     if has(entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) {
         let continues = matches!(
             action,
@@ -78,6 +84,7 @@ fn translate(
 
 fn charge(tables: &FilterTables, setting: u16, shape: Shape) -> Option<Charge> {
     let limit: Limit = element(&tables.limits, setting.into())?;
+    let bans = tables.bans.iter().any(|(limit, _)| *limit == setting);
     let keys = [(LimitKey::Source, shape.source()), (LimitKey::Destination, shape.destination())];
-    keys.into_iter().find(|(key, _)| *key as u32 == limit.key).map(|(_, key)| Charge { setting, key })
+    keys.into_iter().find(|(key, _)| *key as u32 == limit.key).map(|(_, key)| Charge { setting, key, bans })
 }

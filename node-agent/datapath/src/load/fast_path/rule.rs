@@ -34,6 +34,8 @@ pub enum Exemption {
 pub struct Charge {
     pub setting: u16,
     pub key: Field,
+    /// The pipeline decides the packets of banned sources, and those above the rate.
+    pub bans: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

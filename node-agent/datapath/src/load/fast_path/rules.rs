@@ -113,7 +113,10 @@ impl<'a> RuleWriter<'a, '_> {
             Some(Exemption::WantedFlow(request)) => self.spare(request, rule.slot, next)?,
             None => {}
         }
-        self.act(rule)?;
+        match rule.exemption {
+            Some(Exemption::WithinRate(Charge { bans: true, .. })) => self.defer_at(rule.entry),
+            _ => self.act(rule)?,
+        }
         self.emitter.code.bind(next);
         Some(())
     }
@@ -160,14 +163,15 @@ impl<'a> RuleWriter<'a, '_> {
     }
 
     /// Falls through for a packet above the rate. A test run is within every rate.
-    fn charge(&mut self, Charge { setting, key }: Charge, slot: u32, within: Label) -> Option<()> {
+    fn charge(&mut self, Charge { setting, key, bans }: Charge, slot: u32, within: Label) -> Option<()> {
         self.emitter.jump_if_test_run(within);
         let (above, code) = (self.emitter.code.label(), &mut self.emitter.code);
+        let request = u32::from(setting) | if bans { limit_request::BANS } else { 0 };
         if self.shape.is_v6 {
-            code.compute32(op::MOV, 1, Constant(setting.into()));
+            code.compute32(op::MOV, 1, Constant(request));
             compare::load_address(code, 2, key);
         } else {
-            code.compute32(op::MOV, 1, Constant(u32::from(setting) | limit_request::IPV4));
+            code.compute32(op::MOV, 1, Constant(request | limit_request::IPV4));
             compare::load_address(code, 3, key);
             code.compute(op::MOV, 2, Constant(0));
         }

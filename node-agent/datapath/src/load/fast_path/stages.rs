@@ -79,6 +79,7 @@ impl Stages {
             Feature::Entries
             | Feature::Straight
             | Feature::Limits
+            | Feature::Bans
             | Feature::Marks
             | Feature::Checks
             | Feature::Steering

@@ -96,8 +96,8 @@ pub fn of(feature: Feature) -> Option<Case> {
         Feature::Deliveries => return None,
         // `crate::standby` arms rules in a running node, whose program has the fast path.
         Feature::Standby => return None,
-        // `crate::stateful` sets the clock of every run.
-        Feature::TestClock => return None,
+        // `crate::stateful` sets the clock of every run, and tests bans with and without the fast path.
+        Feature::TestClock | Feature::Bans => return None,
         Feature::Challenge => {
             (node(vec![on_ports(Action::Challenge)]), |seen| seen.counted(Counted::Continue) == REPEATS)
         }
@@ -130,7 +130,12 @@ pub fn from_set(action: Action) -> Rule {
 
 /// Earns too few packets during a test to change a verdict.
 pub fn limit(burst: u64) -> Action {
-    Action::RateLimit(RateLimit { rate: Rate::PacketsPerHour(burst), burst, per: LimitKey::Source })
+    Action::RateLimit(RateLimit {
+        rate: Rate::PacketsPerHour(burst),
+        burst,
+        per: LimitKey::Source,
+        ban_seconds: None,
+    })
 }
 
 fn on_ports(action: Action) -> Rule {

@@ -134,7 +134,15 @@ fn policy_rule(number: usize, port: u16, model: Rule) -> sluice_policy::Rule {
         Rule::Challenge => (Action::Challenge, None),
         Rule::Limit { per_second, burst, is_per_source } => {
             let per = if is_per_source { LimitKey::Source } else { LimitKey::Rule };
-            (Action::RateLimit(RateLimit { rate: Rate::PacketsPerSecond(per_second), burst, per }), None)
+            (
+                Action::RateLimit(RateLimit {
+                    rate: Rate::PacketsPerSecond(per_second),
+                    burst,
+                    per,
+                    ban_seconds: None,
+                }),
+                None,
+            )
         }
     };
     matches.patterns.connection = connection;

@@ -1,0 +1,46 @@
+//! Answers the leader's requests to list or lift the bans of rate limits.
+
+use ipnet::IpNet;
+use sluice_address_set::AddressSet;
+use sluice_datapath::{BannedSource, Datapath};
+use sluice_plan::NEVER_BANNED;
+use sluice_proto::v1::{RateBan, RateBansRequest, RateBansResponse};
+
+use crate::datapath_thread::DatapathHandle;
+
+/// The response names at most `most` bans.
+pub async fn answer(
+    kernel: &DatapathHandle,
+    request: &RateBansRequest,
+    most: usize,
+) -> anyhow::Result<RateBansResponse> {
+    let prefixes: Vec<IpNet> = request.prefixes.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+    let lifts = request.lift;
+    let bans = kernel.call(move |datapath| select(datapath, prefixes, lifts)).await??;
+    let omitted = bans.len().saturating_sub(most) as u64;
+    Ok(RateBansResponse {
+        bans: bans.into_iter().take(most).map(message).collect(),
+        omitted,
+        silent_nodes: Vec::new(),
+    })
+}
+
+/// No ban applies to the cluster or to an administrator, even within a banned prefix.
+fn select(
+    datapath: &Datapath,
+    prefixes: Vec<IpNet>,
+    lifts: bool,
+) -> sluice_datapath::Result<Vec<BannedSource>> {
+    let exempt = datapath.sets().get(NEVER_BANNED);
+    let is_exempt = |prefix: IpNet| {
+        exempt.and_then(|set| set.contents().overlap(prefix)).is_some_and(|net| net.contains(&prefix))
+    };
+    let chosen = AddressSet::collect(prefixes.into_iter().filter(|prefix| !is_exempt(*prefix)));
+    datapath
+        .with_bans(|bans| bans.select(|prefix| chosen.overlap(prefix).is_some() && !is_exempt(prefix), lifts))
+}
+
+fn message(BannedSource { prefix, filter, rule, is_audited, left }: BannedSource) -> RateBan {
+    let seconds_left = left.as_secs_f64().ceil() as u32;
+    RateBan { prefix: prefix.to_string(), filter, rule, audited: is_audited, seconds_left, nodes: Vec::new() }
+}

@@ -1,0 +1,86 @@
+//! Asks the nodes for the bans of their rate limits, and merges the answers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt;
+use ipnet::IpNet;
+use sluice_distribute::CheckSteps;
+use sluice_proto::v1::check_step::Action;
+use sluice_proto::v1::{CheckStep, RateBan, RateBansRequest, RateBansResponse};
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+use super::traffic_check::CONCURRENT_AGENTS;
+use crate::fleet_status::FleetStatus;
+
+/// An agent answers only after it has loaded a pending program.
+const TIME_LIMIT: Duration = Duration::from_secs(8);
+/// The nodes share this many bans in one response. With the longest names, they stay below gRPC's limit of 4 MiB.
+const MAX_LISTED: usize = 10_000;
+
+pub async fn ask(
+    steps: &CheckSteps,
+    fleet: &FleetStatus,
+    request: &RateBansRequest,
+) -> Result<RateBansResponse, Status> {
+    if let Some(text) = request.prefixes.iter().find(|text| text.parse::<IpNet>().is_err()) {
+        return Err(Status::invalid_argument(format!("{text:?} is not a prefix")));
+    }
+    let nodes = banning_nodes(fleet);
+    let (count, deadline) = (MAX_LISTED.div_ceil(nodes.len().max(1)) as u32, Instant::now() + TIME_LIMIT);
+    let ask_node = |(node, is_connected): (String, bool)| async move {
+        let (action, bans) = (Action::RateBans.into(), Some(request.clone()));
+        let step = CheckStep { node: node.clone(), action, count, bans, ..CheckStep::default() };
+        let seen = if is_connected { timeout_at(deadline, steps.run(step)).await.ok() } else { None };
+        (node, seen.and_then(|seen| seen.bans))
+    };
+    let asked: Vec<_> = nodes.into_iter().map(ask_node).collect();
+    Ok(merge(futures::stream::iter(asked).buffer_unordered(CONCURRENT_AGENTS).collect().await))
+}
+
+/// Returns each node that may have bans, and whether it is connected. An agent that takes no steps is too old to ban.
+fn banning_nodes(fleet: &FleetStatus) -> Vec<(String, bool)> {
+    let assigned =
+        fleet.addresses.node_filters.iter().filter(|(_, filters)| filters.iter().any(|filter| filter.bans()));
+    let known = assigned.filter_map(|(name, _)| fleet.nodes.get_key_value(name));
+    let able = known.filter(|(_, node)| node.capabilities.as_ref().is_none_or(|can| can.traffic_check));
+    able.map(|(name, node)| (name.clone(), node.connected)).collect()
+}
+
+fn merge(answers: BTreeMap<String, Option<RateBansResponse>>) -> RateBansResponse {
+    let (mut all, mut bans) = (RateBansResponse::default(), BTreeMap::new());
+    for (node, answer) in answers {
+        let Some(answer) = answer else {
+            all.silent_nodes.push(node);
+            continue;
+        };
+        all.omitted = all.omitted.saturating_add(answer.omitted);
+        for ban in answer.bans {
+            let Ok(prefix) = ban.prefix.parse::<IpNet>() else { continue };
+            let (key, seconds_left) =
+                ((prefix, ban.filter.clone(), ban.rule.clone(), ban.audited), ban.seconds_left);
+            let known = bans.entry(key).or_insert(RateBan { nodes: Vec::new(), ..ban });
+            known.seconds_left = known.seconds_left.max(seconds_left);
+            known.nodes.push(node.clone());
+        }
+    }
+    RateBansResponse { bans: bans.into_values().collect(), ..all }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_that_two_nodes_ban_is_listed_once_with_its_longest_time() {
+        let ban =
+            |seconds_left| RateBan { prefix: "192.0.2.7/32".into(), seconds_left, ..RateBan::default() };
+        let answer = |seconds| {
+            Some(RateBansResponse { bans: vec![ban(seconds)], omitted: 1, silent_nodes: Vec::new() })
+        };
+        let merged = merge([("a".into(), answer(5)), ("b".into(), answer(9)), ("c".into(), None)].into());
+        let bans = vec![RateBan { nodes: vec!["a".into(), "b".into()], ..ban(9) }];
+        assert_eq!(merged, RateBansResponse { bans, omitted: 2, silent_nodes: vec!["c".into()] });
+    }
+}
