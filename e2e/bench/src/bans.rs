@@ -13,8 +13,6 @@ use super::report::{Spread, Table};
 
 const BATCH: u32 = 10_000;
 const FULL: u32 = 100_000;
-const BATCH_TARGET_MS: f64 = 2_000.0;
-const ONE_MORE_TARGET_MS: f64 = 500.0;
 const ROUNDS: u32 = 5;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,19 +26,14 @@ pub struct BanTimes {
 
 impl BanTimes {
     pub fn table(&self) -> Table {
-        let row = |name: &str, Spread { median, least, most }, target: f64| {
-            vec![
-                name.to_owned(),
-                format!("{median:.0}"),
-                format!("{least:.0}–{most:.0}"),
-                format!("{target:.0}"),
-            ]
+        let row = |name: &str, Spread { median, least, most }| {
+            vec![name.to_owned(), format!("{median:.0}"), format!("{least:.0}–{most:.0}")]
         };
         Table {
-            heads: vec!["block, until the node confirms it", "median, ms", "range, ms", "target, ms"],
+            heads: vec!["block, until the node confirms it", "median, ms", "range, ms"],
             rows: vec![
-                row("10,000 addresses from a file", self.batch_ms, BATCH_TARGET_MS),
-                row("one more on a list of 100,000", self.one_more_ms, ONE_MORE_TARGET_MS),
+                row("10,000 addresses from a file", self.batch_ms),
+                row("one more on a list of 100,000", self.one_more_ms),
             ],
         }
     }

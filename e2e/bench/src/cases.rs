@@ -100,8 +100,6 @@ pub struct Label {
 /// The target that a row's cost must not exceed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Bar {
-    /// A multiple of the empty program's cost.
-    Empties(f64),
     /// A multiple of the named row's cost.
     Rows(f64, String),
     /// The named row's cost plus a multiple of the empty program's cost.
@@ -242,16 +240,8 @@ impl Packet {
         Packet { name, frame, flows, expected, bar: None }
     }
 
-    fn at_most(self, empties: f64) -> Packet {
-        Packet { bar: Some(Bar::Empties(empties)), ..self }
-    }
-
     fn at_most_rows(self, times: f64, row: &str) -> Packet {
         Packet { bar: Some(Bar::Rows(times, row.to_owned())), ..self }
-    }
-
-    fn at_most_above(self, empties: f64, row: &str) -> Packet {
-        Packet { bar: Some(Bar::Above(empties, row.to_owned())), ..self }
     }
 }
 

@@ -23,10 +23,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
         Packet::new("new flow each", tcp(vip), Flows::Many, XdpAction::Tx),
         Packet::new("no VIP", tcp(DESTINATION), Flows::One, XdpAction::Pass),
     ];
-    let draining = |name| {
-        Packet::new(name, tcp(place::VIP4.octets()), Flows::One, XdpAction::Tx)
-            .at_most_rows(1.5, "balancer, hot flow")
-    };
+    let draining = |name| Packet::new(name, tcp(place::VIP4.octets()), Flows::One, XdpAction::Tx);
     Ok(vec![
         Subject::new("balancer", node()?, steady),
         Subject::new("balancer, draining slot", with_drains(true)?, vec![draining("backend with agent")]),

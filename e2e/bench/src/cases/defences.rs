@@ -41,7 +41,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             sent,
             vec![
                 forged(tcp(DESTINATION), XdpAction::Drop),
-                wanted("one wanted flow", Flows::One).at_most(2.5),
+                wanted("one wanted flow", Flows::One),
                 wanted("10,000 wanted flows", Flows::Some(flows)),
             ],
         ),

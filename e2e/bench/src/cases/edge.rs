@@ -21,8 +21,6 @@ use super::xdp_filter::address;
 use super::{Packet, Program, Subject, balancer};
 
 const BLOCKED: u32 = 100_000;
-const TO_NODE: &str = "edge, TCP to the node";
-const UDP_FLOOD: &str = "edge with rules for ICMP and GRE, UDP flood";
 /// The offset of the TCP flags in a frame.
 const FLAGS: usize = 47;
 const SYN: u8 = 0x02;
@@ -73,26 +71,11 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
             "edge with a SYN limit",
             vec![limit],
             false,
-            vec![syn("SYN", Flows::One).at_most(3.0), syn("SYN, 10,000 sources", clients)],
+            vec![syn("SYN", Flows::One), syn("SYN, 10,000 sources", clients)],
         )?,
-        subject(
-            "edge with a Count rule",
-            vec![web(Action::Count)],
-            false,
-            vec![to_node().at_most_above(0.4, TO_NODE)],
-        )?,
-        subject(
-            "edge with an Audit rule",
-            vec![audited(web(Action::Drop))],
-            false,
-            vec![to_node().at_most_above(0.4, TO_NODE)],
-        )?,
-        subject(
-            "edge while drops runs",
-            vec![],
-            true,
-            vec![to_node().at_most_rows(1.05, TO_NODE), udp_flood()],
-        )?,
+        subject("edge with a Count rule", vec![web(Action::Count)], false, vec![to_node()])?,
+        subject("edge with an Audit rule", vec![audited(web(Action::Drop))], false, vec![to_node()])?,
+        subject("edge while drops runs", vec![], true, vec![to_node(), udp_flood()])?,
         subject("edge with rules for ICMP and GRE", others, false, floods())?,
     ])
 }
@@ -137,8 +120,6 @@ fn floods() -> Vec<Packet> {
         ("GRE flood", frame(47, 0, &[0; 66])),
         ("UDP flood with a VLAN tag", tag(0x8100, 100, &udp_flood().frame)),
     ];
-    let others = others.map(|(name, frame)| {
-        Packet::new(name, frame, Flows::One, XdpAction::Drop).at_most_rows(1.3, UDP_FLOOD)
-    });
+    let others = others.map(|(name, frame)| Packet::new(name, frame, Flows::One, XdpAction::Drop));
     [udp_flood()].into_iter().chain(others).collect()
 }

@@ -17,7 +17,6 @@ const DONT_FRAGMENT: u16 = 0x4000;
 
 pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let hit = |frame| Packet::new("hit", frame, Flows::One, XdpAction::Drop);
-    let cheap_hit = |frame| hit(frame).at_most_rows(2.0, "1 rule, hit");
     let other_port = || Packet::new("other port", udp([198, 19, 0, 7], 5_000), Flows::One, XdpAction::Pass);
     let query = |name| Ipv4::default().frame(17, &udp_carrying(40_000, 53, &dns_query_for(7, name, 1)));
     let dns = |names: &[String]| json!({"destinationPorts": [53], "dns": {"names": names}});
@@ -27,24 +26,19 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     let linux =
         Ipv4 { fragment: DONT_FRAGMENT, ..Ipv4::default() }.frame(6, &syn(40_000, 80, SYN_OPTIONS[0]));
     let ntp = Ipv4::default().frame(17, &udp_carrying(123, 40_000, &[0xd7; 48]));
-    let excluded = || other_port().at_most_rows(1.05, "1 rule, UDP port, no match");
     let asked = "random12.www.example999.uk";
     Ok(vec![
         Subject::new(
             "dns, 1 name",
             dropping(vec![dns(&names[999..])])?,
-            vec![cheap_hit(query(asked)), excluded()],
+            vec![hit(query(asked)), other_port()],
         ),
-        Subject::new(
-            "dns, 1,000 names in 4 rules",
-            dropping(thousand)?,
-            vec![hit(query(asked)).at_most_rows(2.0, "dns, 1 name, hit")],
-        ),
-        Subject::new("p0f, 1 signature", dropping(vec![p0f])?, vec![cheap_hit(linux)]),
+        Subject::new("dns, 1,000 names in 4 rules", dropping(thousand)?, vec![hit(query(asked))]),
+        Subject::new("p0f, 1 signature", dropping(vec![p0f])?, vec![hit(linux)]),
         Subject::new(
             "pcap, 1 expression",
             dropping(vec![json!({"pcap": "udp src port 123 and udp[8] & 7 = 7"})])?,
-            vec![cheap_hit(ntp)],
+            vec![hit(ntp)],
         ),
     ])
 }

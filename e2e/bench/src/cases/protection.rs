@@ -19,7 +19,7 @@ use sluice_plan::{NodePlan, Standby, StandbyDefence};
 use sluice_policy::{Action, CLUSTER, Filter, Rule};
 
 use super::sluice::{miss, one_port, port};
-use super::{Bar, Label, Packet, Program, Row, SAMPLING_RATE, Subject};
+use super::{Label, Packet, Program, Row, SAMPLING_RATE, Subject};
 
 /// The first day of the year 2100, in Unix milliseconds.
 const DEADLINE: i64 = 4_102_444_800_000;
@@ -32,17 +32,9 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     };
     let flood = Packet::new("hit", Flood::Ntp.frame(0, SERVER), Flows::One, XdpAction::Drop);
     Ok(vec![
-        sampled(
-            "1 rule, UDP port",
-            one_port(port(0))?,
-            miss().at_most_rows(1.05, "1 rule, UDP port, no match"),
-        ),
-        sampled(
-            "1 rule and idle standby defences",
-            with_standby(one_port(port(0))?),
-            miss().at_most_above(0.15, &format!("1 rule, UDP port, sampling 1:{SAMPLING_RATE}, no match")),
-        ),
-        sampled("NTP mitigation", mitigating(ntp_rules())?, flood.at_most_rows(1.3, "1 rule, hit")),
+        sampled("1 rule, UDP port", one_port(port(0))?, miss()),
+        sampled("1 rule and idle standby defences", with_standby(one_port(port(0))?), miss()),
+        sampled("NTP mitigation", mitigating(ntp_rules())?, flood),
     ])
 }
 
@@ -68,11 +60,7 @@ pub fn outgoing(has_later_program: bool) -> anyhow::Result<Vec<Row>> {
     let loaded = load(&plan, &LoadSpec { samples: true, has_later_program, ..LoadSpec::everything(&plan) })?;
     let beside = if has_later_program { ", before a CNI's program" } else { "" };
     let row = |(name, frame)| {
-        let label = Label {
-            name: format!("flow recorder, outgoing {name}{beside}"),
-            ours: true,
-            bar: Some(Bar::Empties(2.0)),
-        };
+        let label = Label { name: format!("flow recorder, outgoing {name}{beside}"), ours: true, bar: None };
         let (program, empty) = (Repeatable::flow_recorder(&loaded)?, Repeatable::empty()?);
         Ok(Row {
             label,

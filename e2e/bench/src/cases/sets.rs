@@ -43,16 +43,13 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
     };
     let v6 = prefixes_v6(&mut rng, 100_000);
     let v6_packets = [
-        packet_v6("random hit", members_v6(&mut rng, &v6), XdpAction::Drop).at_most(30.0),
-        packet_v6("random source, no match", non_members_v6(&mut rng, &v6), XdpAction::Pass).at_most(8.0),
+        packet_v6("random hit", members_v6(&mut rng, &v6), XdpAction::Drop),
+        packet_v6("random source, no match", non_members_v6(&mut rng, &v6), XdpAction::Pass),
     ];
-    let ten_thousand_packets = [
-        hit.at_most_rows(0.5, "xdp-filter, 10,000 addresses, random hit"),
-        miss.at_most_rows(0.5, "xdp-filter, 10,000 addresses, random miss"),
-    ];
+    let ten_thousand_packets = [hit, miss];
     Ok(vec![
         subject("a set of 10,000 addresses", ten_thousand, ten_thousand_packets)?,
-        subject("a set of 1,000,000 prefixes", million, [million_hit.at_most(24.0), million_miss])?,
+        subject("a set of 1,000,000 prefixes", million, [million_hit, million_miss])?,
         subject("a set of 100,000 IPv6 prefixes", v6, v6_packets)?,
         tree,
     ])

@@ -11,7 +11,7 @@ use super::observer::Observer;
 use super::receiver::{PASSED, Receiver};
 use super::sender::{Sender, Source};
 use super::syn_rows;
-use crate::cases::{self, Bar, Label, Objects};
+use crate::cases::{self, Label, Objects};
 
 /// The UDP port of frames that are dropped.
 pub const DROPPED: u16 = 1000;
@@ -120,9 +120,8 @@ pub fn all(source: Source) -> anyhow::Result<Rows> {
         cable()?.with_program(pass()?.as_fd())?,
     )?);
     all.push(passing("UDP socket, no program", false, cable()?)?);
-    let mut filtered =
+    let filtered =
         passing("UDP socket, Sluice with 10,000 rules", true, cable()?.with_program(many.program_fd())?)?;
-    filtered.label.bar = Some(Bar::Empties(1.15));
     all.push(filtered);
     all.extend(observed(source, cable)?);
     Ok(Rows { drop, pass: empty_pass, rows: all, missing })

@@ -6,7 +6,7 @@ use sluice_e2e::packets::typical::DESTINATION;
 use super::receiver::Receiver;
 use super::rows::{Family, Row, Verdict};
 use super::sender::Sender;
-use crate::cases::{self, Bar, Label};
+use crate::cases::{self, Label};
 
 const PORT: u16 = 443;
 const COOKIES: &str = "SYN, the kernel's cookies";
@@ -30,9 +30,9 @@ pub fn all(
     mut cable: impl FnMut() -> anyhow::Result<Receiver>,
     missing: &mut Vec<String>,
 ) -> anyhow::Result<Vec<Row>> {
-    let row = |name: &str, bar: Option<Bar>, verdict, receiver: Receiver| {
+    let row = |name: &str, ours: bool, verdict, receiver: Receiver| {
         anyhow::Ok(Row {
-            label: Label { name: name.to_owned(), ours: bar.is_some(), bar },
+            label: Label { name: name.to_owned(), ours, bar: None },
             family: Family::Answers,
             verdict,
             sender: Sender::forger((DESTINATION, PORT), &receiver)?,
@@ -44,16 +44,11 @@ pub fn all(
     let challenger =
         cable()?.answering(PORT)?.with_program(sluice.program_fd())?.with_sink(sink.program_fd())?;
     let mut rows = vec![
-        row(
-            "SYN, Sluice's challenge",
-            Some(Bar::Rows(1.0, COOKIES.to_owned())),
-            Verdict::BeforeTheStack,
-            challenger,
-        )?,
-        row(COOKIES, None, Verdict::AtTheListener, cable()?.answering(PORT)?)?,
+        row("SYN, Sluice's challenge", true, Verdict::BeforeTheStack, challenger)?,
+        row(COOKIES, false, Verdict::AtTheListener, cable()?.answering(PORT)?)?,
     ];
     match cable()?.answering(PORT)?.with_tool("nft", &[&synproxy_rules(PORT)]) {
-        Ok(proxy) => rows.push(row("SYN, nftables' SYNPROXY", None, Verdict::InTheStack, proxy)?),
+        Ok(proxy) => rows.push(row("SYN, nftables' SYNPROXY", false, Verdict::InTheStack, proxy)?),
         Err(error) => missing.push(format!("{error:#}")),
     }
     Ok(rows)

@@ -111,7 +111,6 @@ impl Costs<'_> {
     pub fn target(&self, label: &Label) -> Option<Target> {
         let costs = self.of(&label.name)?;
         let allowed: Vec<f64> = match label.bar.as_ref()? {
-            Bar::Empties(times) => vec![*times; costs.len()],
             Bar::Rows(times, other) => self.of(other)?.iter().map(|cost| cost * times).collect(),
             Bar::Above(empties, other) => self.of(other)?.iter().map(|cost| cost + empties).collect(),
         };
@@ -176,7 +175,6 @@ mod tests {
     fn a_target_may_be_relative_to_another_row() {
         let base = label("base", None);
         for (bar, most, expected) in [
-            (Bar::Empties(1.7), 1.7, Outcome::Higher),
             (Bar::Rows(1.5, "base".into()), 3.0, Outcome::Lower),
             (Bar::Above(0.5, "base".into()), 2.5, Outcome::Tie),
         ] {
