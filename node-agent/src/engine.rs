@@ -44,14 +44,15 @@ use crate::storage::keys::OPERATORS;
 use crate::storage::shard_store::DiskShardStore;
 use crate::store::Store;
 
-/// Loss counters of cards move without an event.
+/// The interval for polling the NICs, because their drop counters change without an event.
 const FACTS_EVERY: Duration = Duration::from_secs(5);
 /// Every byte of each address set is read again within this time.
 const RECHECK_SETS: Duration = Duration::from_secs(60);
-/// What is in force is read back and repaired even if nobody says that it changed.
+/// The active plan is read back and repaired this often, even if no change was detected.
 const VERIFY_EVERY: Duration = Duration::from_secs(30);
-/// What was on its way when a plan came into force proves nothing of it. Neither does the word of a replica that the plan has
-/// cut off together with this node, until it has missed its leader.
+/// Heartbeats are ignored for this long after a plan is applied. One that was already in flight does not prove
+/// connectivity. A replica that the plan has cut off along with this node also keeps sending them until it detects the
+/// loss of its leader.
 const SETTLE: Duration = Duration::from_secs(3);
 
 pub struct Engine {
@@ -60,7 +61,7 @@ pub struct Engine {
     shards: Arc<DiskShardStore>,
     netlink: Netlink,
     facts: Facts,
-    /// The facts could not be read when they may have changed.
+    /// The last attempt to read the facts failed, so they may be outdated.
     facts_are_stale: bool,
     /// The programs or the relevant interfaces may have changed since the last check for drift.
     needs_follow_up: bool,
@@ -68,40 +69,40 @@ pub struct Engine {
     seen_programs: Vec<Option<u32>>,
     /// Pods' interfaces have changed since the facts were read.
     has_unread_pods: bool,
-    /// What others changed, until it is known what came of the repair.
+    /// Detected drift whose repair has no result yet.
     found_drift: Vec<Drift>,
-    /// What the last repair left as it was.
+    /// Drift that the last repair did not fix.
     unrepaired_drift: Vec<Drift>,
-    /// Interfaces that went with their pods, until drift is noted.
+    /// Interfaces that were removed with their pods. `note_drift` clears the set.
     removed_pod_interfaces: BTreeSet<String>,
     applied: AppliedState,
     deferred: Option<apply::DeferredPlan>,
     confirmation: Option<Confirmation>,
     confirm_timer: confirm_timeout::ConfirmTimer,
-    /// A turn that failed is not tried again before.
+    /// The earliest time to retry a plan switch that failed or was postponed.
     expiry_retry_at: Instant,
     entry_expiry: expiry::EntryExpiry,
-    /// What is heard before that says nothing of the plan in force.
+    /// Heartbeats that arrive before this time do not confirm the active plan.
     settled: Instant,
-    /// The disk still has a plan that was taken back, and its trial, which must not go without it.
+    /// The store still holds a plan that was rolled back. Its commit-confirm state must stay on disk as long as that plan does.
     store_is_stale: bool,
     operators: Vec<SocketAddr>,
-    /// As the data plane was told last.
+    /// The node's addresses, as last passed to the data plane.
     addresses: BTreeSet<IpAddr>,
     /// Interfaces of the default routes.
     default_routes: BTreeSet<u32>,
-    /// Most of all address sets together, as [`Manifest::weight`](sluice_address_set::Manifest::weight) counts them.
+    /// Limit on the total [`Manifest::weight`](sluice_address_set::Manifest::weight) of all address sets.
     set_prefixes: u64,
     outputs: Outputs,
     steering: Steering,
     replies: replies::Replies,
     turn: Option<link_resets::TurnRequest>,
-    /// The step of edits that is being put in force.
+    /// The tracing span of the update that is being applied.
     span: Span,
 }
 
 impl Engine {
-    /// `now` is what the watch on the interfaces starts from.
+    /// `now` is the initial snapshot of the interface watch.
     pub async fn new(
         started: Started,
         shards: Arc<DiskShardStore>,
@@ -151,14 +152,14 @@ impl Engine {
         engine
     }
 
-    /// Until `stop`; what is in force then stays in force.
+    /// Runs until `stop` is cancelled. The active plan stays enforced afterwards.
     ///
     /// # Errors
-    /// When the data plane's thread or the watch on the interfaces ended: the process must start anew.
+    /// The data plane's thread or the interface watch has stopped. The process must then restart.
     pub async fn run(mut self, mut inputs: Inputs, stop: CancellationToken) -> anyhow::Result<()> {
-        // Something may have changed between the first look at the interfaces and the watch on them.
+        // The interfaces may have changed between the first read and the start of the watch.
         self.rescan().await?;
-        // Before the operator is dialled, which takes what the first report does not have for new.
+        // Read the counters before connecting. The operator treats counts that the first report lacks as new traffic.
         self.sample().await?;
         let mut sample = ticks(inputs.report_interval);
         let mut refresh = ticks(FACTS_EVERY);
@@ -218,7 +219,7 @@ impl Engine {
         }
     }
 
-    /// The operator's answers get in before it is dialled; those of a connection that still stands stay let in.
+    /// Adds the operator's addresses to the failsafe before the client connects. Replies on an open connection remain allowed.
     async fn allow_operators(&mut self, dialling: Dialling) -> anyhow::Result<()> {
         if self.operators != dialling.endpoints {
             self.operators.clone_from(&dialling.endpoints);
@@ -232,7 +233,7 @@ impl Engine {
         }
         // Offloaded filters have their own copy of the failsafe.
         self.publish_verdicts().await;
-        // Nobody waits any more if the client gave up.
+        // The receiver is gone if the client has stopped waiting.
         _ = dialling.allowed.send(());
         Ok(())
     }
@@ -261,7 +262,7 @@ impl Engine {
                 false
             }
         };
-        // Its filters have something to say now that they had not.
+        // Reapplying the plan adds a warning to the filters whose packets have begun to go unmarked.
         if unmarked { self.verify().await } else { Ok(()) }
     }
 

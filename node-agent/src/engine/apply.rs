@@ -27,7 +27,7 @@ use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan};
 
 const STATE_NOT_KEPT: &str = "StateNotKept";
 
-/// A plan that the operator wants and this node has no place for yet: on its disk, or on a bpf file system.
+/// A desired plan that the node cannot apply yet, because it cannot write to its disk or has no BPF file system.
 pub(super) struct DeferredPlan {
     provenance: Provenance,
     desired: DesiredPlan,
@@ -46,12 +46,12 @@ impl DesiredPlan {
         DesiredPlan { schedule, manifests }
     }
 
-    /// With the sets that it has already.
+    /// Unlike `new`, keeps all of the manifests.
     pub fn of(schedule: PlanSchedule, manifests: Arc<Manifests>) -> DesiredPlan {
         DesiredPlan { schedule, manifests }
     }
 
-    /// Of the plan whose turn it is.
+    /// Returns the hash of the schedule's current plan.
     pub fn hash(&self) -> Hash {
         self.schedule.current().hash
     }
@@ -89,17 +89,17 @@ impl Engine {
         }
         self.span = Span::none();
         self.publish().await;
-        // An update is answered even if there is nothing new to say: operators of the version before count from one on each
-        // stream, so the answer to the last may read like the one to this.
+        // Answer every update, even if the result is unchanged. Older operators restart their nonces at 1 on each stream,
+        // so this answer may be identical to the previous one.
         self.outputs.verdicts.send_modify(|_| ());
-        // After the answer, which need not wait for it.
+        // Delete unused shards last, so that the answer is not delayed.
         if self.applied.manifests != before {
             self.forget_shards().await?;
         }
         Ok(())
     }
 
-    /// With `is_offered`, the plan came with the update; otherwise there may be nothing to do for the kernel.
+    /// `is_offered` means that the update sets or removes the plan. Otherwise the kernel may need no change.
     async fn want(
         &mut self,
         provenance: Provenance,
@@ -180,7 +180,7 @@ impl Engine {
                 self.store_is_stale = !is_kept;
                 let (took_ms, loaded) = (applied.took.as_millis() as u64, applied.loaded);
                 tracing::info!(%epoch, %hash, took_ms, loaded, "plan applied");
-                // Other address sets and backends may come all the time, and a trial has to end.
+                // Only a policy change restarts the wait. Frequent updates of sets and backends must not prevent confirmation.
                 let is_tried = matches!(confirmation, Some(Confirmation::Pending { .. }));
                 if is_tried && policies_of(&self.applied.plan) != policies_of(&plan) {
                     self.settled = Instant::now() + SETTLE;
@@ -193,7 +193,7 @@ impl Engine {
                 self.outputs.plan.send_replace(plan);
             }
             Err(problem) => {
-                // The former plan stays, and with it its view of the node's addresses.
+                // The previous plan stays active, so restore the node addresses that belong to it.
                 let former = self.applied.plan.clone();
                 self.sync_addresses(&former).await?;
                 if [STATE_NOT_KEPT, reason::BPFFS_MISSING].contains(&problem.reason.as_str()) {
@@ -205,7 +205,7 @@ impl Engine {
         self.note_drift().await
     }
 
-    /// Puts the plan in force for which there was no place, once there is. The kernel is left alone until then.
+    /// Retries the deferred plan. Does not touch the kernel until a test write shows that the plan fits on disk.
     pub(super) async fn retry_deferred(&mut self) -> anyhow::Result<()> {
         let Some(DeferredPlan { provenance, desired }) = self.deferred.take() else { return Ok(()) };
         let room =
@@ -225,7 +225,7 @@ impl Engine {
         self.applied.reject(RejectedPlan { epoch, hash, sets, problem });
     }
 
-    /// The same plan under a new number, or with other successors: proven again, and these kept.
+    /// Handles an unchanged plan with a new epoch or new successors. Reads the plan back again, and persists the changes.
     async fn confirm_again(&mut self, provenance: Provenance, wanted: DesiredPlan) -> anyhow::Result<()> {
         let Some(hash) = self.applied.hash() else { return Ok(()) };
         self.reapply().await?;
@@ -250,7 +250,7 @@ impl Engine {
     }
 }
 
-/// All that the data plane's thread needs to put a plan in force and keep it.
+/// The inputs that the data plane's thread needs to apply and persist a plan.
 struct ApplyJob {
     provenance: Provenance,
     schedule: PlanSchedule,
@@ -264,8 +264,8 @@ struct ApplyJob {
 }
 
 impl ApplyJob {
-    /// In force and on disk, or neither: a plan that would be forgotten by a restart is not confirmed. Only a way back needs no room;
-    /// false if it found none.
+    /// Applies and persists the plan. A plan that cannot be persisted is rejected, because a restart would lose it. Only
+    /// a rollback succeeds without being persisted, and the returned flag is then false.
     fn run(&self, datapath: &mut Datapath) -> Result<(Applied, bool), Problem> {
         let plan = &self.schedule.current().plan;
         sets::check_capacity(plan, &self.manifests, self.set_prefixes)?;
@@ -275,11 +275,11 @@ impl ApplyJob {
         let kept = tracing::info_span!("persist").in_scope(|| self.persist(datapath));
         let Err(error) = kept else { return Ok((applied, true)) };
         if matches!(self.confirmation, Some(Confirmation::RolledBack { .. })) {
-            // The disk has the trial, which takes the plan back once more after a restart.
+            // The store still has the pending confirmation, so a restarted agent rolls the plan back again.
             tracing::warn!(%error, "cannot record the rollback on disk");
             return Ok((applied, false));
         }
-        // With no plan to go back to, this one stays in force: an empty one would open what an earlier agent left filtered.
+        // Without a previous plan, this one stays active. An empty plan would remove the filters that an earlier agent left.
         if let Some(former) = &self.previous {
             datapath.offer_sets(sets_before);
             if let Err(error) = datapath.apply(former, &self.interfaces) {

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::balancer::NodeView;
 
-/// What the engine hears.
 pub struct Inputs {
     pub updates: mpsc::Receiver<Update>,
     pub dialling: mpsc::Receiver<Dialling>,
@@ -22,30 +21,29 @@ pub struct Inputs {
     /// Requests to apply the plan again because a capture or a pause has started or ended. Each is answered afterwards.
     pub reapply: mpsc::Receiver<oneshot::Sender<()>>,
     pub health: watch::Receiver<Vec<Health>>,
-    /// When the operator said something last.
+    /// The time of the operator's last heartbeat.
     pub last_heartbeat: watch::Receiver<Instant>,
     /// The request that the last heartbeat granted. `None` if the operator is too old to give turns.
     pub granted_turn: watch::Receiver<Option<u64>>,
     /// True while the plan's mitigations drop a flood that the node does not want.
     pub are_mitigations_needed: watch::Receiver<bool>,
     pub report_interval: Duration,
-    /// Beats with each turn.
+    /// Reset in each iteration of the event loop.
     pub watchdog: Watchdog,
 }
 
-/// What it tells.
 pub struct Outputs {
     /// True while the engine applies a plan with a new mitigation.
     pub is_loading_mitigation: watch::Sender<bool>,
     pub applied: watch::Sender<AppliedVersion>,
     pub verdicts: watch::Sender<v1::Verdicts>,
     pub telemetry: watch::Sender<Telemetry>,
-    /// In force now.
+    /// The active plan.
     pub plan: watch::Sender<Arc<NodePlan>>,
     /// The active plan with its outcome and the interfaces.
     pub view: watch::Sender<Arc<NodeView>>,
     /// Marked when routes, neighbours or links changed.
     pub paths: watch::Sender<()>,
-    /// Notified when an operator that could not be reached may be reached now.
+    /// Notified when a network change may have made the operator reachable.
     pub network: Arc<Notify>,
 }

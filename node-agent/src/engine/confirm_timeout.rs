@@ -14,22 +14,23 @@ use crate::plan::commit_confirm::{Confirmation, PlanBundle, not_confirmed, persi
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets;
 
-/// Within this an agent that has started reaches an operator that is there, in milliseconds.
+/// The time that a newly started agent needs to connect to a reachable operator, in milliseconds.
 const DIALLED: i64 = 10_000;
 
-/// The end of the present silence, told once: a clock that is set meanwhile neither cuts a trial short nor draws it out.
+/// Converts the confirm deadline to monotonic time once, so that a wall clock change neither shortens nor extends the timeout.
 #[derive(Default)]
 pub(super) struct ConfirmTimer(Option<(i64, Instant)>);
 
 impl ConfirmTimer {
-    /// All but `at` in milliseconds. After a restart the clock may say that the end is far: then it is as far as ever.
+    /// Returns the deadline. All arguments except `at` are in milliseconds. The wait never exceeds `patience`, even if
+    /// the wall clock was set back before a restart.
     fn ends(&mut self, until: i64, patience: i64, now: i64, at: Instant) -> Instant {
         if let Some((known, ends)) = self.0
             && known == until
         {
             return ends;
         }
-        // Time in which no agent ran proves nothing: whoever starts anew has to dial first.
+        // The deadline may have passed while no agent ran. A restarted agent still needs time to connect.
         let left = until.saturating_sub(now).clamp(patience.min(DIALLED), patience.max(0));
         let ends = at + Duration::from_millis(left.unsigned_abs());
         self.0 = Some((until, ends));
@@ -38,28 +39,28 @@ impl ConfirmTimer {
 }
 
 impl Engine {
-    /// What becomes of the trial once this plan is in force.
+    /// Returns the commit-confirm state that results from applying this plan.
     pub(super) fn confirmation_for(&self, hash: Hash, plan: &NodePlan) -> Option<Confirmation> {
         if self.applied.hash() == Some(hash) {
-            // Nothing else is wanted any more.
+            // The operator now wants the active plan, so an earlier rollback no longer matters.
             return self.confirmation.clone().filter(|confirmation| confirmation.rolled_back().is_none());
         }
         if plan.confirm_ms == 0 {
             return None;
         }
         let former = match &self.confirmation {
-            // The plan in force may be the one that must go.
+            // Keep the rollback target, because the active plan is itself unconfirmed.
             Some(Confirmation::Pending { former, .. }) => former.clone(),
-            // Nobody signed what is left when a first plan is taken back, so a restart would not believe it.
+            // Rolling back the first plan leaves an unsigned empty plan, which would fail verification after a restart.
             _ => self.bundle().filter(|bundle| bundle.schedule != PlanSchedule::default()),
         };
         Some(Confirmation::Pending { until: now() + i64::from(plan.confirm_ms), former })
     }
 
-    /// Whether the plan was taken back and is not to be tried again.
+    /// Whether the plan was rolled back and must not be retried.
     ///
-    /// Neither is another that brings the same policies. The operator makes one by itself, when a backend falls ill because
-    /// the plan that was taken back kept everybody from it: the node would be cut off over and over.
+    /// This includes any other plan with the same policies. The operator generates one when the rolled-back plan has made
+    /// a backend fail its health checks. Applying such plans would cut the node off repeatedly.
     pub(super) fn was_rolled_back(&self, offered: &HashedPlan) -> bool {
         let Some(confirmation) = &self.confirmation else { return false };
         let policies = policies_of(&offered.plan);
@@ -68,24 +69,24 @@ impl Engine {
                 && policies_of(&self.applied.plan) != policies
     }
 
-    /// The operator wants something else than what was taken back.
+    /// Clears the rollback state once the operator no longer wants the rolled-back plan.
     pub(super) fn forget_rollback(&mut self) {
         if self.confirmation.as_ref().is_some_and(|confirmation| confirmation.rolled_back().is_some()) {
             self.set_confirmation(None);
         }
     }
 
-    /// When silence has lasted for too long.
+    /// Returns the time at which the confirm timeout expires.
     pub(super) fn confirm_deadline(&mut self) -> Option<Instant> {
         let (until, patience) = (self.confirmation.as_ref()?.until()?, self.confirm_timeout_ms());
         Some(self.confirm_timer.ends(until, patience, now(), Instant::now()))
     }
 
-    /// How long the operator may be silent, in milliseconds.
+    /// Returns how long the agent waits for a heartbeat.
     fn confirm_timeout_ms(&self) -> i64 {
         i64::from(match &self.confirmation {
             Some(Confirmation::RolledBack { undone, .. }) => undone.schedule.first().plan.confirm_ms,
-            // Also once a successor has taken its place.
+            // The first plan's timeout applies even after a successor has replaced it.
             _ => self.applied.schedule.first().plan.confirm_ms,
         })
     }
@@ -117,7 +118,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Puts the former plan back, or the newest once more where that did not help.
+    /// Rolls back to the previous plan. Reapplies the newest plan if a rollback has not restored contact with the operator.
     pub(super) async fn on_confirm_timeout(&mut self) -> anyhow::Result<()> {
         let patience = self.confirm_timeout_ms();
         match (self.confirmation.take(), self.bundle()) {
@@ -146,7 +147,7 @@ impl Engine {
         Ok(())
     }
 
-    /// True if it is in force now.
+    /// Returns true if the target plan is now active.
     async fn switch_to(
         &mut self,
         to: Option<&PlanBundle>,
@@ -155,7 +156,7 @@ impl Engine {
     ) -> anyhow::Result<bool> {
         let (provenance, schedule, manifests) = match to {
             Some(to) => (to.provenance(), to.schedule.clone().at(now()), to.sets.clone()),
-            // It never had any: what is on its disk then proves nothing, and after a restart it asks for a plan.
+            // There is no previous plan. The stored empty plan has no valid signature, so a restarted agent requests a plan.
             None => (newest.provenance(), PlanSchedule::default(), sets::Manifests::new()),
         };
         let wanted = DesiredPlan::new(schedule, manifests);
@@ -169,7 +170,7 @@ impl Engine {
         Ok(is_in_force)
     }
 
-    /// A plan that was taken back is said to be.
+    /// Marks the rolled-back plan, if any, as rejected for the next report.
     pub(super) fn report_rollback(&mut self) {
         if let Some((epoch, hash)) = self.confirmation.as_ref().and_then(Confirmation::rolled_back) {
             self.reject_unconfirmed(epoch, hash);
@@ -180,7 +181,7 @@ impl Engine {
         self.applied.reject(RejectedPlan { epoch, hash, sets: Vec::new(), problem: not_confirmed() });
     }
 
-    /// All shards but those that some plan may need.
+    /// Deletes the shards that no plan may still need.
     pub(super) async fn forget_shards(&self) -> anyhow::Result<()> {
         let mut used: BTreeSet<Hash> = sets::shards(&self.applied.manifests);
         if let Some(other) = self.confirmation.as_ref().and_then(Confirmation::other) {
@@ -212,19 +213,19 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     #[test]
-    fn a_clock_that_is_set_neither_cuts_a_trial_short_nor_draws_it_out() {
+    fn wall_clock_changes_do_not_move_the_confirm_deadline() {
         let (mut silence, begun) = (ConfirmTimer::default(), Instant::now());
         let ends = silence.ends(30_000, 30_000, 0, begun);
         assert_eq!(ends, begun + Duration::from_secs(30));
         for now in [-HOUR, HOUR] {
             assert_eq!(silence.ends(30_000, 30_000, now, begun + Duration::from_secs(5)), ends);
         }
-        // The next trial, and one that is read from disk by a clock that was set back.
+        // A new deadline restarts the timer. A stored deadline is capped if the clock was set back.
         let next = begun + Duration::from_secs(60);
         assert_eq!(silence.ends(90_000, 30_000, 60_000, next), next + Duration::from_secs(30));
         let read = ConfirmTimer::default().ends(30_000, 30_000, -HOUR, begun);
         assert_eq!(read, begun + Duration::from_secs(30));
         let late = ConfirmTimer::default().ends(30_000, 30_000, HOUR, begun);
-        assert_eq!(late, begun + Duration::from_secs(10), "its end passed while no agent ran");
+        assert_eq!(late, begun + Duration::from_secs(10), "the deadline passed while no agent ran");
     }
 }

@@ -7,7 +7,7 @@ use super::{Engine, RECHECK_SETS};
 use crate::host::{interfaces, node_facts, pods};
 use crate::report;
 
-/// Somebody took an interface down, or its carrier went; our program is still on it.
+/// An interface was set down or lost its carrier. The agent's program is still attached.
 const INTERFACE_DOWN: &str = "interface_down";
 
 /// Checks for the changes that the kernel does not announce, such as a detached program or a removed pin.
@@ -27,7 +27,7 @@ impl Engine {
             || self.applied.is_degraded()
     }
 
-    /// Also notices that an XDP program has come or gone. That changes a driver's features, and may clear the way for this agent's.
+    /// Also detects that an XDP program was attached or detached. That changes a driver's features, and may free the hook.
     pub(super) async fn follow_up(&mut self) -> anyhow::Result<()> {
         self.needs_follow_up = false;
         let selected = self.applied.applied().map_or(&[][..], |applied| &applied.interfaces);
@@ -47,7 +47,7 @@ impl Engine {
         let news = !found.is_empty() && found != self.unrepaired_drift;
         if news || self.facts_are_stale {
             self.rescan().await?;
-            // What came meanwhile is for the next look.
+            // Drift that appeared during the repair is left to the next check.
             self.unrepaired_drift = self.drift().await?;
             self.unrepaired_drift.retain(|drift| found.contains(drift));
         } else {
@@ -61,7 +61,7 @@ impl Engine {
         self.datapath.call(move |datapath| datapath.drift(&interfaces)).await
     }
 
-    /// Before whatever may repair it on the way.
+    /// Records the current drift. Call this before any operation that may repair drift as a side effect.
     pub(super) async fn find_drift(&mut self) -> anyhow::Result<()> {
         for drift in self.drift().await? {
             if !self.found_drift.contains(&drift) {
@@ -84,10 +84,10 @@ impl Engine {
         self.facts = now;
     }
 
-    /// Counts what was found, once for as long as it lasts, when it is known what came of the repair.
+    /// Counts the recorded drift with the result of its repair. Drift that persists is counted only once.
     pub(super) async fn note_drift(&mut self) -> anyhow::Result<()> {
         let mut left = self.drift().await?;
-        // What came after it was looked for is still to be repaired, and counted then.
+        // Drift that appeared after the last check is repaired and counted later.
         left.retain(|drift| self.found_drift.contains(drift) || self.unrepaired_drift.contains(drift));
         let known = std::mem::replace(&mut self.unrepaired_drift, left);
         for drift in std::mem::take(&mut self.found_drift).iter().filter(|drift| !known.contains(drift)) {
@@ -102,8 +102,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Counts interfaces of ours that went down, for however short a time. True if what is on one of them is to be proven
-    /// anew.
+    /// Counts the interfaces with the agent's program that went down, however briefly. Returns true if the link state of
+    /// any such interface changed, so that its program must be verified again.
     pub(super) fn note_flaps(&mut self, events: &[Event]) -> bool {
         let mut look = false;
         for event in events {
@@ -123,7 +123,7 @@ impl Engine {
         look
     }
 
-    /// Pods come and go, and their interfaces with them: that is nobody's deed.
+    /// Pod interfaces are created and removed with their pods, which is not drift.
     fn is_of_pod(&self, interface: &str) -> bool {
         let Facts { nics, addresses, .. } = &self.facts;
         self.removed_pod_interfaces.contains(interface)

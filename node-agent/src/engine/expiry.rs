@@ -14,7 +14,7 @@ use crate::plan::schedule::now;
 use crate::plan::sets::Manifests;
 use crate::plan::timetables;
 
-/// The agent notices within this time that the clock has been set.
+/// The agent detects a change of the wall clock within this time.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time at which the next entry of these sets expires, in Unix milliseconds.
@@ -53,7 +53,7 @@ impl Engine {
             EntryExpiry { at: timetables::next_expiry(&self.store, &manifests, after), manifests };
     }
 
-    /// Activates the successor whose time has come, if there is one. Mitigations that still drop a flood outlast their deadline,
+    /// Activates the successor that is due, if there is one. Mitigations that still drop a flood outlast their deadline,
     /// unless another filter expires too.
     async fn switch_plan(&mut self, are_mitigations_needed: bool) -> anyhow::Result<()> {
         let schedule = self.applied.schedule.clone().at(now());

@@ -25,7 +25,7 @@ impl Engine {
         self.default_routes = uplinks(&self.default_routes, &changes.now);
         let ours = node_facts::own_programs(self.applied.applied());
         let matters = |event: &&Event| match event {
-            // What the data plane did itself.
+            // Ignore the changes that the data plane made itself.
             Event::XdpChanged { index, to, .. } => {
                 let was_in_the_way = to.is_none() && self.applied.is_degraded();
                 was_in_the_way || to.map(|to| to.program_id) != ours.get(index).map(|ours| ours.program_id)
@@ -75,12 +75,12 @@ impl Engine {
         self.verify().await
     }
 
-    /// An interface may take tomorrow what it refused today, and nobody says so.
+    /// Reapplies a degraded plan. No event signals that an interface would now accept a program that it rejected.
     pub(super) async fn retry(&mut self) -> anyhow::Result<()> {
         if self.applied.is_degraded() { self.verify().await } else { Ok(()) }
     }
 
-    /// Reads back what is in force, repairs it, and says so.
+    /// Reads the active plan back, repairs drift and publishes the result.
     pub(super) async fn verify(&mut self) -> anyhow::Result<()> {
         self.reapply().await?;
         self.publish().await;
@@ -95,7 +95,7 @@ impl Engine {
         let interfaces = interfaces::interfaces(&self.facts, &plan);
         let outcome = self.datapath.call(move |datapath| -> Result<Applied, Problem> {
             sets::offer(datapath, &store, &plan, &manifests, &manifests)?;
-            // After a start that failed the data plane has no plan yet, or another.
+            // After a failed startup, the data plane has no plan or a different one.
             let applied = match datapath.plan_hash() == Some(hash) {
                 true => datapath.interfaces_changed(&interfaces).transpose(),
                 false => Some(datapath.adopt(&plan, &interfaces)),
@@ -117,7 +117,7 @@ impl Engine {
         self.note_drift().await
     }
 
-    /// The node's own addresses under this plan, if they are others than the data plane knows. Whether they were.
+    /// Passes the node's addresses under this plan to the data plane if they have changed. Returns true if they have.
     pub(super) async fn sync_addresses(&mut self, plan: &NodePlan) -> anyhow::Result<bool> {
         let addresses = interfaces::addresses(&self.facts, plan);
         if addresses == self.addresses {
@@ -133,8 +133,8 @@ impl Engine {
     }
 }
 
-/// Interfaces with a default route, and those that had one: a route that a flood or a pulled cable took away comes back, and packets
-/// come before it does. That others have one says nothing of that.
+/// Returns the interfaces that have or had a default route. A flood or a link failure removes a route only temporarily,
+/// and packets arrive again before it returns. This holds even if other interfaces have a default route.
 fn uplinks(before: &BTreeSet<u32>, now: &Snapshot) -> BTreeSet<u32> {
     let still_there = before.iter().copied().filter(|index| now.links.contains_key(index));
     still_there.chain(now.default_routes.iter().copied()).collect()
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_uplink_stays_one_while_its_route_is_away() {
+    fn an_interface_stays_an_uplink_after_losing_its_default_route() {
         let now = |links: &[u32], routes: &[u32]| Snapshot {
             links: links.iter().map(|index| (*index, LinkState::default())).collect(),
             default_routes: routes.iter().copied().collect(),

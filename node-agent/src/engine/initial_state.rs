@@ -15,7 +15,7 @@ use crate::plan::schedule::PlanSchedule;
 use crate::plan::sets::Manifests;
 use crate::store::Store;
 
-/// What is ready when the operator is dialled.
+/// The state that is ready before the agent connects to the operator.
 pub struct Started {
     pub datapath: DatapathHandle,
     pub store: Arc<Store>,
@@ -28,7 +28,7 @@ pub struct Started {
     pub has_booted: bool,
 }
 
-/// The plan confirmed last, and what became of it now.
+/// The last confirmed plan, and the result of restoring it.
 pub struct RestoredPlan {
     pub provenance: Provenance,
     pub schedule: PlanSchedule,

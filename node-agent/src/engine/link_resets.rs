@@ -8,7 +8,7 @@ use super::{Engine, SETTLE};
 use crate::plan::schedule::now;
 
 pub(super) struct TurnRequest {
-    /// A grant names it, so that an old grant cannot answer a new request.
+    /// A grant carries this id, so that an old grant cannot answer a new request.
     pub id: u64,
     /// `None` until the node has used its turn. It then has the changed interfaces that were up before.
     changed: Option<BTreeSet<u32>>,

@@ -16,26 +16,26 @@ use crate::report::apply_results;
 
 #[derive(Default)]
 pub struct AppliedState {
-    /// Of the confirmed plan; `None` on a node that never had one.
+    /// The origin of the confirmed plan. `None` if the node has never had a plan.
     pub provenance: Option<Provenance>,
     hash: Option<Hash>,
-    /// The confirmed plan, or an empty one. Of `schedule`, the one whose turn it is.
+    /// The current plan of `schedule`. It is empty if no plan is confirmed.
     pub plan: Arc<NodePlan>,
-    /// As it was signed.
+    /// The schedule as the operator signed it.
     pub schedule: PlanSchedule,
-    /// Of the address sets that belong to it.
+    /// The manifests of the plan's address sets.
     pub manifests: Arc<Manifests>,
     outcome: Option<Result<Applied, Problem>>,
     rejected: Option<RejectedPlan>,
-    /// Of the last update.
+    /// The nonce of the last update.
     pub nonce: u64,
 }
 
-/// A plan that was offered after the confirmed one and is not in force.
+/// A plan that was offered after the confirmed one and is not active.
 pub struct RejectedPlan {
     pub epoch: Epoch,
     pub hash: Hash,
-    /// Address sets that came with it, by name.
+    /// The name and hash of each address set that changed with this plan.
     pub sets: Vec<(String, Hash)>,
     pub problem: Problem,
 }
@@ -57,7 +57,7 @@ impl AppliedState {
         }
     }
 
-    /// A plan is confirmed and in force, and so are its sets.
+    /// Records that a plan and its sets are confirmed and active.
     pub fn confirm(
         &mut self,
         provenance: Provenance,
@@ -71,8 +71,8 @@ impl AppliedState {
         *self = AppliedState { provenance, hash, plan, schedule, manifests, outcome, rejected: None, nonce };
     }
 
-    /// The confirmed plan was looked at again. Where only the pins have no place any more it is in force, and held: the
-    /// operator is told what is in the way of it, not that it is to be sent again.
+    /// Records the result of verifying the confirmed plan. If only the BPF file system is missing, the plan still counts
+    /// as active. The operator then gets a report of the problem and does not resend the plan.
     pub fn recheck(&mut self, outcome: Result<Applied, Problem>) {
         match (&mut self.outcome, outcome) {
             (Some(Ok(applied)), Err(problem)) if problem.reason == reason::BPFFS_MISSING => {
@@ -86,7 +86,7 @@ impl AppliedState {
         self.rejected = Some(refused);
     }
 
-    /// The operator wants what is enforced.
+    /// Called when the operator's desired plan is the active one again.
     pub fn clear_rejection(&mut self) {
         self.rejected = None;
     }
@@ -103,7 +103,7 @@ impl AppliedState {
         self.outcome.as_ref()?.as_ref().ok()
     }
 
-    /// The confirmed plan is not in force, or not on every interface that it selects.
+    /// Whether the confirmed plan has failed, either completely or on one of its interfaces.
     pub fn is_degraded(&self) -> bool {
         match &self.outcome {
             Some(Ok(applied)) => applied.interfaces.iter().any(|interface| interface.problem.is_some()),
@@ -112,10 +112,10 @@ impl AppliedState {
         }
     }
 
-    /// A plan that is not in force is not held, so that the operator sends it again, with its sets.
+    /// Omits a plan that is not active, so that the operator resends it with its sets.
     pub fn version(&self) -> AppliedVersion {
         let (mut resources, mut steps) = (BTreeMap::new(), Vec::new());
-        // Nor do its successors follow what is sent in its place.
+        // Skip all successors of an inactive plan, so that they do not carry over to its replacement.
         let mut step = self.schedule.successors().count();
         if let (Some(hash), Some(applied)) = (self.hash, self.applied()) {
             (steps, step) = (self.steps(), self.schedule.switches());
@@ -177,7 +177,7 @@ impl AppliedState {
 
     fn of_plan(&self) -> v1::Verdicts {
         if let Some(RejectedPlan { epoch, hash, sets, problem }) = &self.rejected {
-            // Beside what is in force: whoever comes to decide has heard of nothing yet.
+            // Also report the active plan, because a new leader has no earlier reports.
             let in_force = self.hash.zip(self.applied());
             let mut verdicts = apply_results::rejected(self.nonce, *epoch, *hash, problem);
             if let Some((hash, applied)) = in_force {
@@ -199,7 +199,7 @@ impl AppliedState {
     }
 }
 
-/// Says of all that is in force what is in its way.
+/// Adds the problem to every policy, and to every interface that has none yet.
 fn mark_degraded(applied: &mut Applied, problem: &Problem) {
     for interface in &mut applied.interfaces {
         interface.problem.get_or_insert_with(|| problem.clone());
@@ -250,7 +250,7 @@ mod tests {
         let provenance =
             Provenance { cluster: "store".into(), epoch: epoch(5), signature: PlanSignature::default() };
         let five = HashedPlan { hash: Hash([5; 32]), plan: Arc::default() };
-        let stays = PlanSchedule::read(five, &StoredSuccessors::default()).expect("nothing that is no plan");
+        let stays = PlanSchedule::read(five, &StoredSuccessors::default()).expect("no successors to decode");
         state.confirm(provenance, stays, Arc::default(), applied());
         state
     }
@@ -258,19 +258,19 @@ mod tests {
     fn stage(state: &AppliedState) -> (VerdictStage, Vec<u8>, Option<Epoch>) {
         let verdicts = state.verdicts();
         let resource = verdicts.resources.iter().rfind(|resource| resource.key == PLAN);
-        let resource = resource.expect("a word on the plan");
+        let resource = resource.expect("a result for the plan");
         (resource.stage(), resource.hash.clone(), verdicts.epoch.map(Epoch::from))
     }
 
     #[test]
-    fn a_new_node_has_nothing_to_say() {
+    fn a_new_node_reports_no_resources() {
         let state = AppliedState::default();
         let empty = AppliedVersion { summary: Some(Default::default()), ..AppliedVersion::default() };
         assert_eq!((state.version(), state.verdicts()), (empty, v1::Verdicts::default()));
     }
 
     #[test]
-    fn a_refused_plan_leaves_the_confirmed_one_held() {
+    fn a_rejected_plan_leaves_the_confirmed_one_active() {
         let mut state = confirmed();
         let sets = vec![("scanners".to_owned(), Hash([7; 32]))];
         state.reject(RejectedPlan { epoch: epoch(6), hash: Hash([6; 32]), sets, problem: problem() });
@@ -279,11 +279,11 @@ mod tests {
         assert_eq!(
             (first.stage(), &first.hash),
             (VerdictStage::Programmed, &vec![5; 32]),
-            "and what is in force"
+            "the active plan is reported too"
         );
         assert_eq!(state.version().epoch, Some(epoch(5)));
         assert_eq!(state.version().resources[PLAN], Hash([5; 32]));
-        // An interface that comes and goes meanwhile must not hide the refusal.
+        // A recheck, such as after an interface change, must not hide the rejection.
         state.recheck(Ok(applied()));
         assert_eq!(stage(&state).0, VerdictStage::Rejected);
         state.clear_rejection();
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_that_was_taken_back_is_told_beside_the_one_in_force() {
+    fn a_rolled_back_plan_is_reported_with_the_active_one() {
         let mut state = confirmed();
         let problem = Problem { reason: NOT_CONFIRMED.into(), detail: String::new() };
         state.reject(RejectedPlan { epoch: epoch(6), hash: Hash([6; 32]), sets: vec![], problem });
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_whose_pins_have_no_place_is_held_and_hindered() {
+    fn a_plan_stays_active_but_degraded_without_bpffs() {
         let mut state = confirmed();
         let mut there = applied();
         let (name, attachment, problem) = ("eth0".into(), None, None);
@@ -328,21 +328,21 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_that_the_kernel_lost_is_not_held() {
+    fn a_plan_that_the_kernel_lost_is_not_reported_as_applied() {
         let mut state = confirmed();
         state.recheck(Err(problem()));
         assert_eq!(stage(&state), (VerdictStage::Rejected, vec![5; 32], Some(epoch(5))));
         assert!(state.version().resources.is_empty());
-        assert_eq!(state.version().epoch, Some(epoch(5)), "and yet nothing older is taken");
+        assert_eq!(state.version().epoch, Some(epoch(5)), "older epochs are still rejected");
         assert!(state.verdicts().resources[0].lost);
         state.reject(RejectedPlan { epoch: epoch(6), hash: Hash([6; 32]), sets: vec![], problem: problem() });
-        assert!(state.verdicts().resources[0].lost, "also beside the refusal of another");
+        assert!(state.verdicts().resources[0].lost, "the loss is reported with a later rejection");
         state.recheck(Ok(applied()));
         assert!(state.verdicts().resources.iter().all(|resource| !resource.lost));
     }
 
     #[test]
-    fn a_successor_of_a_plan_that_is_not_held_follows_no_other() {
+    fn successors_of_a_lost_plan_do_not_carry_over() {
         let mut state = confirmed();
         let next = vec![(1_000, NodePlan::default().encode())];
         let stored = StoredSuccessors { turns: 0, next };

@@ -16,23 +16,23 @@ use crate::plan::schedule::PlanSchedule;
 use crate::plan::sets::Manifests;
 use crate::store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
-/// Written together with the plan that is in force.
+/// Written in the same transaction as the active plan.
 pub const CONFIRMATION: Key<Confirmation> = Key::new("confirmation");
 /// The post-expiry plans of the other plan. They are a separate record, like [`SUCCESSORS`](crate::store::SUCCESSORS).
 pub const OTHER_SUCCESSORS: Key<StoredSuccessors> = Key::new("confirmation-successors");
-/// Of a plan that was refused: its policies, which must not come back with another.
+/// The hash of a rejected plan's policies, which must not be applied again as part of another plan.
 pub const REJECTED_POLICIES: Key<Hash> = Key::new("confirmation-refused-policies");
-/// Reason of the verdict on a plan that was taken back.
+/// The reason that is reported for a rolled-back plan.
 pub const NOT_CONFIRMED: &str = "NotConfirmed";
 
 /// Times are Unix milliseconds, because they outlive the process.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Confirmation {
-    /// The plan in force is on trial until then.
+    /// The active plan is rolled back unless a heartbeat confirms it before `until`.
     Pending { until: i64, former: Option<PlanBundle> },
-    /// It was taken back; unless the operator is heard of until then, it was not the cause.
+    /// The plan was rolled back. If no heartbeat arrives before `until`, the plan did not cause the outage.
     RolledBack { until: i64, undone: PlanBundle },
-    /// The operator was heard of without it. `policies` is a record of its own.
+    /// Contact with the operator returned after the rollback. `policies` is stored as a separate record.
     Rejected {
         epoch: Epoch,
         hash: Hash,
@@ -41,20 +41,20 @@ pub enum Confirmation {
     },
 }
 
-/// A plan with all that puts it in force again.
+/// A plan with everything that is needed to apply it again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PlanBundle {
     cluster: String,
     signature: PlanSignature,
     pub plan: StoredPlan,
     pub sets: Manifests,
-    /// The plan and what follows it; read from disk, it is known once the plan is proven.
+    /// The plan and its successors. After a read from disk, signature verification fills this in.
     #[serde(skip)]
     pub schedule: PlanSchedule,
 }
 
-/// Versions of policies and the failsafe, by which what somebody saved is known again in other plans. What the operator finds
-/// out by itself, as the health of backends, is no part of it.
+/// Hashes the policy versions and the failsafe, which identifies a user's configuration across plans. State that the
+/// operator derives itself, such as backend health, is excluded.
 pub fn policies_of(plan: &NodePlan) -> Hash {
     let filters = plan.filters.parts.iter().map(|part| &part.policy);
     let balancers = plan.balancers.parts.iter().map(|part| &part.policy);
@@ -62,7 +62,7 @@ pub fn policies_of(plan: &NodePlan) -> Hash {
     Hash::of(&encode(&(policies, &plan.failsafe)))
 }
 
-/// What [`persist`] wrote. A plan that the operator did not sign is not put in force.
+/// Reads the state that [`persist`] wrote. Discards it if it holds a plan without a valid signature.
 pub fn read(store: &Store, config: &Config) -> crate::store::Result<Option<Confirmation>> {
     let Some(mut found) = store.get(CONFIRMATION)? else { return Ok(None) };
     if let Confirmation::Rejected { policies, .. } = &mut found {
@@ -72,7 +72,7 @@ pub fn read(store: &Store, config: &Config) -> crate::store::Result<Option<Confi
     Ok(found.verified(config, &successors))
 }
 
-/// Writes what is on trial, with what follows the other plan, or that nothing is.
+/// Writes the commit-confirm state and the other plan's successors. `None` removes both.
 pub fn persist(confirmation: Option<&Confirmation>, update: &mut Update<'_>) -> crate::store::Result<()> {
     let Some(confirmation) = confirmation else {
         update.remove(&CONFIRMATION)?;
@@ -94,7 +94,7 @@ impl Confirmation {
         }
     }
 
-    /// The plan that was taken back.
+    /// Returns the epoch and hash of the rolled-back plan.
     pub fn rolled_back(&self) -> Option<(Epoch, Hash)> {
         match self {
             Confirmation::Pending { .. } => None,
@@ -103,7 +103,7 @@ impl Confirmation {
         }
     }
 
-    /// Those of the plan that was taken back.
+    /// Returns the hash of the rolled-back plan's policies.
     pub fn rolled_back_policies(&self) -> Option<Hash> {
         match self {
             Confirmation::Pending { .. } => None,
@@ -112,7 +112,7 @@ impl Confirmation {
         }
     }
 
-    /// The plan that may come into force without the operator.
+    /// Returns the plan that the agent switches to when the timeout expires.
     pub fn other(&self) -> Option<&PlanBundle> {
         match self {
             Confirmation::Pending { former, .. } => former.as_ref(),
@@ -162,7 +162,7 @@ impl PlanBundle {
     }
 }
 
-/// What is said of a plan that was taken back.
+/// Returns the problem that is reported for a rolled-back plan.
 pub fn not_confirmed() -> Problem {
     Problem {
         reason: NOT_CONFIRMED.into(),

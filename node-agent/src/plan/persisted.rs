@@ -13,14 +13,14 @@ use crate::plan::sets::Manifests;
 use crate::storage::keys::CLUSTER;
 use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan, StoredSuccessors};
 
-/// Confirmed before this process began, and proven again.
+/// A plan that an earlier process confirmed, and whose signature has been verified again.
 pub struct PersistedPlan {
     pub provenance: Provenance,
     pub schedule: PlanSchedule,
     pub manifests: Manifests,
 }
 
-/// `None` where there is none that may be loaded: the operator is asked for it, and what is attached goes on meanwhile.
+/// Returns `None` if no valid plan is stored. The agent then requests one, and the attached programs keep running meanwhile.
 ///
 /// # Errors
 /// The store cannot be read.
@@ -43,11 +43,11 @@ pub fn read(config: &Config, store: &Store) -> crate::store::Result<Option<Persi
     }
 }
 
-/// The plan, in the encoding that it was signed in, with what follows it. A version that knows no successors may have left
-/// some that are not this plan's.
+/// Returns the plan and its successors, decoded with the signed schema. Also tries without the successors, because a
+/// release that does not support them may have left those of an earlier plan.
 ///
 /// # Errors
-/// Why it is not what the operator signed.
+/// The CA file is unusable, or the plan does not decode or does not match the operator's signature.
 pub fn verify_signature(
     config: &Config,
     provenance: &Provenance,

@@ -11,20 +11,20 @@ use sluice_proto::{PLAN, moment_of, successor_key};
 
 use crate::store::StoredSuccessors;
 
-/// A plan under the hash that names it.
+/// A plan with the hash that identifies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HashedPlan {
     pub hash: Hash,
     pub plan: Arc<NodePlan>,
 }
 
-/// Plans that follow each other, as the operator signed them together.
+/// A sequence of plans that the operator signed together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlanSchedule {
     first: HashedPlan,
-    /// Each with the moment of its turn, in Unix milliseconds, the first first.
+    /// The successors with their activation times in Unix milliseconds, earliest first.
     next: Vec<(i64, HashedPlan)>,
-    /// How many of `next` have had their turn.
+    /// The number of plans in `next` that have been activated.
     switches: usize,
 }
 
@@ -41,10 +41,10 @@ impl Default for HashedPlan {
 }
 
 impl PlanSchedule {
-    /// As it is on disk, in the plan's encoding.
+    /// Decodes the stored successors with the first plan's schema.
     ///
     /// # Errors
-    /// One of the successors is no plan in this encoding.
+    /// A successor does not decode with that schema.
     pub fn read(first: HashedPlan, stored: &StoredSuccessors) -> Result<PlanSchedule, DecodeError> {
         let schema = first.plan.schema;
         let read = |(at, bytes): &(i64, Vec<u8>)| Ok((*at, hashed(schema, Hash::of(bytes), bytes)?));
@@ -53,10 +53,10 @@ impl PlanSchedule {
         Ok(PlanSchedule { first, next, switches })
     }
 
-    /// What an update makes of it, that goes by what is left after so many turns.
+    /// Returns the schedule after an update. The update is relative to the plans that remain after `update.step` switches.
     ///
     /// # Errors
-    /// One of the plans in it is none.
+    /// A plan in the update does not decode.
     pub fn after(&self, update: &Update) -> Result<PlanSchedule, DecodeError> {
         let mut first = self.plan_after(update.step).clone();
         let mut next: BTreeMap<i64, HashedPlan> = self.next.iter().skip(update.step).cloned().collect();
@@ -77,7 +77,7 @@ impl PlanSchedule {
         Ok(PlanSchedule { first, next: next.into_iter().collect(), switches: 0 })
     }
 
-    /// As it stands at `now`. What has had its turn keeps it, also where the clock is set back.
+    /// Advances the schedule to `now`. Setting the clock back never undoes a switch.
     #[must_use]
     pub fn at(mut self, now: i64) -> PlanSchedule {
         let over = self.next.iter().take_while(|(at, _)| *at <= now).count();
@@ -85,12 +85,11 @@ impl PlanSchedule {
         self
     }
 
-    /// The plan that is to be in force.
+    /// Returns the plan that should be active.
     pub fn current(&self) -> &HashedPlan {
         self.plan_after(self.switches)
     }
 
-    /// The plan that all of it begins with.
     pub fn first(&self) -> &HashedPlan {
         &self.first
     }
@@ -99,17 +98,18 @@ impl PlanSchedule {
         self.switches
     }
 
-    /// When the next takes its turn, in Unix milliseconds.
+    /// Returns the activation time of the next plan, in Unix milliseconds.
     pub fn next_switch(&self) -> Option<i64> {
         self.next.get(self.switches).map(|(at, _)| *at)
     }
 
-    /// Key and hash of each successor, whether it has had its turn or not.
+    /// Returns the key and hash of each successor, including those already activated.
     pub fn successors(&self) -> impl Iterator<Item = (String, Hash)> {
         self.next.iter().map(|(at, next)| (successor_key(*at), next.hash))
     }
 
-    /// After each number of turns, the plan in force and the keys and hashes of what follows it. Empty where nothing does.
+    /// For each number of switches, yields the active plan and the keys and hashes of the remaining successors. Yields
+    /// nothing if the schedule has no successors.
     pub fn steps(&self) -> impl Iterator<Item = (&HashedPlan, impl Iterator<Item = (String, Hash)>)> {
         let steps = if self.next.is_empty() { 0 } else { self.next.len() + 1 };
         (0..steps).map(|turns| (self.plan_after(turns), self.successors().skip(turns)))
@@ -132,7 +132,7 @@ fn hashed(schema: Schema, hash: Hash, bytes: &[u8]) -> Result<HashedPlan, Decode
     Ok(HashedPlan { hash, plan: Arc::new(NodePlan::decode(schema, bytes)?) })
 }
 
-/// Unix milliseconds.
+/// Returns the wall clock time in Unix milliseconds.
 pub fn now() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
@@ -173,7 +173,7 @@ mod tests {
         }
     }
 
-    /// The plan in force and what follows it.
+    /// Formats the active plan and its remaining successors.
     fn words(schedule: &PlanSchedule) -> String {
         let number = |named: &HashedPlan| named.plan.confirm_ms;
         let next = schedule.next.iter().skip(schedule.switches);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_had_its_turn_keeps_it_over_a_clock_that_is_set_back_and_a_restart() {
+    fn a_switch_survives_a_restart_and_setting_the_clock_back() {
         let begun = three();
         assert_eq!((words(&begun), begun.next_switch()), ("1 1000=2 2000=3".to_owned(), Some(1000)));
         assert_eq!(words(&begun.clone().at(999)), "1 1000=2 2000=3");
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn an_update_goes_by_the_turn_that_it_was_made_for() {
+    fn an_update_is_relative_to_its_step() {
         let after = |step, set: &[(&str, u32)], removed: &[&str]| {
             words(&three().at(1000).after(&update(step, set, removed)).expect("plans"))
         };
         assert_eq!(after(1, &[], &[]), "2 2000=3", "nothing is new");
-        assert_eq!(after(2, &[], &["successor/2000"]), "3", "the operator says that it is time");
-        assert_eq!(after(0, &[], &[]), "1 1000=2 2000=3", "or that it is not");
+        assert_eq!(after(2, &[], &["successor/2000"]), "3", "the operator is one step ahead");
+        assert_eq!(after(0, &[], &[]), "1 1000=2 2000=3", "the operator is one step behind");
         assert_eq!(after(1, &[("successor/3000", 4)], &[]), "2 2000=3 3000=4");
         assert_eq!(after(1, &[("plan", 7)], &["successor/2000"]), "7");
         assert_eq!(after(1, &[("plan", 7), ("successor/2000", 8)], &[]), "7 2000=8");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_is_what_is_signed_of_it() {
+    fn each_step_lists_its_plan_and_remaining_successors() {
         let steps = |schedule: &PlanSchedule| -> Vec<(u32, Vec<String>)> {
             let step = |(named, next): (&HashedPlan, _)| {
                 let next: Vec<(String, Hash)> = Iterator::collect(next);
@@ -227,7 +227,7 @@ mod tests {
             (2, keys(&["successor/2000"])),
             (3, keys(&[])),
         ];
-        assert_eq!(steps(&three().at(1000)), all, "whichever it is at");
+        assert_eq!(steps(&three().at(1000)), all, "the current step does not matter");
         assert_eq!(steps(&PlanSchedule::default()), []);
     }
 }

@@ -16,7 +16,7 @@ use crate::store::Store;
 /// Encoded manifest of each address set and each timetable, by name.
 pub type Manifests = BTreeMap<String, Vec<u8>>;
 
-/// Those that are wanted after an update, which names what changed.
+/// Returns the desired manifests after an update, which lists only the changes.
 pub fn after(update: &Update, before: &Manifests) -> Manifests {
     let mut manifests = before.clone();
     for name in update.removed.iter().filter_map(|key| key.strip_prefix(SET)) {
@@ -34,19 +34,19 @@ pub fn of_plan(mut manifests: Manifests, plan: &NodePlan) -> Manifests {
     manifests
 }
 
-/// Name and hash of those that `wanted` has otherwise than `before`.
+/// Returns the name and hash of each manifest in `wanted` that is new or differs from `before`.
 pub fn changed(wanted: &Manifests, before: &Manifests) -> Vec<(String, Hash)> {
     let changed = wanted.iter().filter(|(name, bytes)| before.get(*name) != Some(*bytes));
     changed.map(|(name, bytes)| (name.clone(), Hash::of(bytes))).collect()
 }
 
-/// The shards that they are made of.
+/// Returns the hashes of all shards that the manifests reference.
 pub fn shards(manifests: &Manifests) -> BTreeSet<Hash> {
     let manifests = manifests.values().filter_map(|bytes| Manifest::decode(bytes).ok());
     manifests.flat_map(|manifest| manifest.shards).collect()
 }
 
-/// Refuses sets that together are more than this node takes, before any of them is made.
+/// Rejects sets whose total size exceeds the node's limit, before any of them is built.
 pub fn check_capacity(plan: &NodePlan, manifests: &Manifests, limit: u64) -> Result<(), Problem> {
     let named = plan.sets.iter().filter_map(|name| manifests.get(name));
     let total: u64 = named.filter_map(|bytes| Manifest::decode(bytes).ok()).map(|set| set.weight()).sum();
@@ -90,7 +90,7 @@ pub fn offer(
     Ok(())
 }
 
-/// `former` is what the set is now, with its manifest: then only shards that differ are read.
+/// Builds a set from its shards. If `former` has the set's current contents and manifest, reads only the changed shards.
 fn read(
     store: &Store,
     manifest: &[u8],

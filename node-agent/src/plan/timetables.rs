@@ -6,11 +6,11 @@ use sluice_proto::{TIMETABLE, timetable_of};
 use crate::plan::sets::Manifests;
 use crate::store::Store;
 
-/// The node ends an entry this many milliseconds late. A running operator has sent new contents by then, so the set is rebuilt
-/// only once.
+/// The node expires an entry this many milliseconds late. A running operator has sent new contents by then, so the set is
+/// rebuilt only once.
 const DELAY: i64 = 1_000;
 
-/// Returns the addresses that have left the set at `now`, in Unix milliseconds.
+/// Returns the set's addresses that have expired by `now`, which is in Unix milliseconds.
 pub fn expired(store: &Store, manifests: &Manifests, set: &str, now: i64) -> AddressSet {
     let now = now.saturating_sub(DELAY);
     let Some(manifest) = manifests.get(&timetable_of(set)) else { return AddressSet::default() };
