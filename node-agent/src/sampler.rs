@@ -49,7 +49,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_secs(4);
 /// The sampler sleeps when it has seen no packet of a new flow for this long. That exceeds every wait for the node's reaction.
 const SLEEP_AFTER: Duration = Duration::from_secs(5);
-/// It wakes with the first sample, or after this time.
+/// A sleeping sampler wakes at the first sample, or after this time.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const COUNTERS_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -59,7 +59,7 @@ pub struct SamplerStats {
     /// The current N of 1:N; 0 while nothing is sampled.
     pub rate: u32,
     pub exported: u64,
-    /// Samples that found the kernel's ring full.
+    /// Samples that were lost because the kernel's ring was full.
     pub lost: u64,
     /// Samples that the operator did not get, because the stream was closed or congested.
     pub unsent: u64,
@@ -207,9 +207,9 @@ impl Sampler {
         }
     }
 
-    /// Replays the empty polls that the sleep has left out, so that the guards and the budget see the same as without it.
+    /// Replays the empty polls that were skipped during sleep, so that sleeping does not affect the guards or the budget.
     fn wake(&mut self) {
-        // A longer pause was no sleep, so its samples are still in the ring.
+        // A longer pause was a stall, so its samples are still in the ring.
         if self.polled_at.elapsed() > MAX_SLEEP + 2 * POLL_INTERVAL {
             return self.poll();
         }

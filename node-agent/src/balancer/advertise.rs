@@ -53,7 +53,7 @@ impl Advertiser {
     pub async fn run(mut self) -> anyhow::Result<()> {
         let started = Instant::now();
         let mut last_failure = LastFailure::default();
-        // A restarted agent stays a candidate until it knows otherwise.
+        // A restarted agent stays a candidate until its checks have results.
         let mut served = None;
         let mut standing = Standing::new(&self.view.borrow(), started.into_std());
         loop {
@@ -70,7 +70,7 @@ impl Advertiser {
             if *self.announcements.borrow() != announcements {
                 self.announcements.send_replace(announcements);
             }
-            // A lost operator alone proves nothing, because all nodes may have lost it.
+            // Losing the operator does not by itself make the plan outdated, because all nodes may have lost it.
             let is_outdated = *self.is_behind.borrow() && !is_connected;
             let last_resort = if is_outdated { &serving } else { &readiness.last_resort };
             self.offer_to_bgp(&serving, last_resort, held_back);

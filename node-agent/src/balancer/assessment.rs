@@ -45,8 +45,8 @@ pub struct BalancerState {
     pub own_backend: Option<IpAddr>,
     /// The backends of a Service that have stopped answering pings, and still keep their connections.
     pub silent: Vec<IpAddr>,
-    /// The backends of a Service that answer pings and have or had a detour, with the sets from which their standbys came. The
-    /// operator lets those drain.
+    /// The backends of a Service that answer pings and have or had a detour, with the sets from which their standbys were
+    /// chosen. The operator drains those standbys.
     pub recovered: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
     /// This node has slots.
     pub has_slots: bool,
@@ -70,9 +70,9 @@ pub enum Proxy {
     #[default]
     Unknown,
     Open,
-    /// It takes no new connections, for this reason.
+    /// The proxy takes no new connections, for this reason.
     Closed(String),
-    /// It has never answered or has been removed, so the cluster may use a replacement.
+    /// The proxy has never answered or has been removed, so the cluster may use a replacement.
     Absent(String),
 }
 
@@ -82,7 +82,7 @@ pub struct Findings {
     pub assessment: Assessment,
     /// One result for each backend of each load balancer, for the operator.
     pub votes: Vec<Health>,
-    /// By uid.
+    /// Keyed by load balancer uid.
     pub detours: BTreeMap<String, Detours>,
     /// The flags for this node's pongs.
     pub proxies: u16,
@@ -98,9 +98,9 @@ pub struct Assessor {
     pub has_booted: bool,
     /// The checks that have ever passed.
     passed: BTreeSet<CheckId>,
-    /// Since when each backend in use owes its first pong, although others answer.
+    /// The start of the wait for the first pong of each backend in use. The wait runs only if other backends have answered.
     awaited: BTreeMap<CheckId, Instant>,
-    /// Since when the port of a kube-proxy that has answered is closed.
+    /// The time at which kube-proxy's port closed, if it had answered before.
     proxy_closed_at: Option<Instant>,
     troubles: BTreeMap<Key, Trouble>,
     standby_sets: StandbySets,
@@ -122,7 +122,7 @@ struct Round<'a> {
     proxies: Proxies,
     /// The shared checks that some other node has passed, which shows that the network passes their tunnel.
     working_tunnels: BTreeSet<String>,
-    /// The other nodes may have led around this one.
+    /// The other nodes may have routed around this one.
     was_absent: bool,
     /// Several nodes are silent and none answers, so the fault is probably this node's.
     is_cut_off: bool,
@@ -133,7 +133,7 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Whether this node led around the backend after the previous round.
+    /// Whether this node routed around the backend after the previous round.
     fn avoids(&self, uid: &str, backend: IpAddr) -> bool {
         let detour = self.troubles.get(&(uid.to_owned(), backend)).and_then(|trouble| trouble.detour);
         detour.is_some_and(|detour| !detour.is_over)
@@ -305,7 +305,7 @@ fn recovered(
         .collect()
 }
 
-/// A port that cannot be reached says nothing about pods, because a firewall may be in the way.
+/// An unreachable port does not prove that there are no pods, because a firewall may block it.
 fn has_refused(health: &Health) -> bool {
     !health.healthy && !health.cannot_connect()
 }

@@ -81,7 +81,7 @@ struct Setup {
     telemetry: watch::Sender<Telemetry>,
     /// The VIPs that were on the loopback after the last pass.
     held: BTreeSet<IpAddr>,
-    /// The sysctls that met their need after the last pass.
+    /// The sysctls that had a suitable value after the last pass.
     controlled: SysctlNeeds,
     overrides: Overrides,
     /// The overrides on disk.

@@ -59,7 +59,7 @@ impl Bgp {
                 wanted::of(&self.node, &view, routes.as_deref(), &speaker.borrow(), now(), |key| {
                     passwords.read(key)
                 });
-            // A session with other settings is about to end, and says nothing about the new ones.
+            // A session with the old settings is about to close, so its status does not apply to the new ones.
             known.retain(|name, status| {
                 let config = |wanted: &Wanted| wanted.peers.get(name).map(|peer| peer.config.clone());
                 !status.is_established || config(&wanted) == config(&speaker.borrow())
@@ -93,8 +93,8 @@ impl Bgp {
     }
 }
 
-/// Ends the sessions that the plan marks, and makes the `movable` VIPs last resorts in the others. Graceful restart would otherwise
-/// make routers send traffic to a node that is shutting down, or that misses updates.
+/// Closes the sessions that the plan marks, and lowers the preference of the `movable` VIPs in the others. Graceful
+/// restart would otherwise make routers send traffic to a node that is shutting down, or that misses updates.
 async fn withdraw_on_exit(
     peers: &[BgpPart],
     movable: &BTreeSet<IpAddr>,
@@ -118,7 +118,7 @@ async fn withdraw_on_exit(
     _ = statuses.wait_for(|statuses| !ending.iter().any(|session| statuses.contains_key(session))).await;
 }
 
-/// All Services share the way to a node, so one working tunnel also speaks for a Service whose only backend is this node.
+/// All Services share the path to a node, so one working tunnel also counts for a Service whose only backend is this node.
 pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
     let mut states =
         plan.balancers.parts.iter().filter(uses_tunnel).filter_map(|part| assessment.get(&part.policy.uid));

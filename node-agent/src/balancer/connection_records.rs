@@ -32,7 +32,7 @@ const HANDSHAKE_SECONDS: u32 = 4;
 /// The longest wait for the last scan. The chart gives the agent 10 s to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Forgets the SYNs that no second packet has followed. Runs until the data plane's thread ends.
+/// Expires the records of SYNs that no second packet has followed. Runs until the data plane's thread exits.
 ///
 /// A backend may drop a SYN, and the client's next one may reach another backend. If the slot returned, the first backend would claim
 /// that connection and reset it. This needs no conntrack, which a CNI may bypass and which is slow to read on a busy node.
@@ -80,7 +80,7 @@ impl RecordKeeper {
         }
     }
 
-    /// Records all connections of Services, because another node may fall silent while this one has no agent.
+    /// Records all connections of Services, because another node may become unreachable while this one has no agent.
     pub async fn prepare_exit(&self) {
         if self.has_services()
             && let Err(error) = timeout(EXIT_TIMEOUT, self.record_all()).await.map_err(Into::into).flatten()
@@ -117,7 +117,7 @@ impl RecordKeeper {
     }
 }
 
-/// Waits for a silent backend that `known` lacks, and keeps `known` current.
+/// Waits until a backend that is not in `known` stops answering. Keeps `known` up to date.
 async fn falls_silent(assessment: &mut watch::Receiver<Arc<Assessment>>, known: &mut BTreeSet<IpAddr>) {
     let has_new = |states: &Arc<Assessment>| {
         let before =
@@ -129,9 +129,9 @@ async fn falls_silent(assessment: &mut watch::Receiver<Arc<Assessment>>, known: 
     }
 }
 
-/// Removes the records that conntrack lacks now and lacked `before`, and returns the others that it lacks. Adds the missing records
-/// of the `draining` slots. A closing record does not count, because it may be of an earlier connection with the same ports. A
-/// connection with a socket on this node needs no record.
+/// Removes the records that are missing from conntrack now and were missing `before`. Returns those that are newly
+/// missing. Adds records for the unrecorded connections in the `draining` slots. A closing record does not count, because
+/// it may belong to an earlier connection with the same ports. A connection with a socket on this node needs no record.
 fn sweep(
     records: &ConnectionRecords,
     before: &BTreeSet<u64>,
@@ -164,7 +164,7 @@ mod tests {
     use crate::balancer::node_view::fixtures::{BACKEND, ip};
 
     #[test]
-    fn a_backend_that_falls_silent_again_starts_another_sweep() {
+    fn a_backend_that_stops_answering_again_starts_another_sweep() {
         let states =
             |silent| Arc::new([(String::new(), BalancerState { silent, ..Default::default() })].into());
         let ((sender, mut assessment), mut known) = (watch::channel(states(vec![])), [ip(BACKEND)].into());

@@ -98,7 +98,7 @@ fn standby_sets(backend: IpAddr, sets: &[Vec<IpAddr>]) -> impl Iterator<Item = S
     texts.map(move |standbys| StandbySet { backend: backend.to_string(), standbys })
 }
 
-/// Returns the idle slots by balancer uid. A slot is busy if conntrack or the program's own record says so.
+/// Returns the idle slots by balancer uid. A slot is busy if conntrack or the program's own record shows activity in it.
 fn scan(plan: &NodePlan, states: &Assessment, active: Option<&ActiveSlots>) -> anyhow::Result<Idle> {
     let mut draining = DrainingSlots::of(plan, states);
     if draining.is_empty() {
@@ -106,7 +106,7 @@ fn scan(plan: &NodePlan, states: &Assessment, active: Option<&ActiveSlots>) -> a
     }
     let tracked = sluice_datapath::tracked_connections(|connection| draining.note(&connection));
     match active {
-        // Such a node need not have conntrack.
+        // A node that records its active slots may lack conntrack.
         Some(active) => {
             let slots = active
                 .read()
@@ -174,7 +174,8 @@ impl<'a> DrainingSlots<'a> {
             for drain in part.settings.drains.iter().filter(|drain| drain.previous.contains(&own)) {
                 draining.add(part, drain.vip, size, drain.slots.iter().copied());
             }
-            // The plan does not say which UDP slots drain. A report covers all ports, so it must then consider all of their slots.
+            // The plan does not list the draining UDP slots. A report covers all ports, so it must then consider all of
+            // their slots.
             let needs_all = part.service.drains_udp || wants_all(state);
             for position in (0..part.vips.len() as u32).filter(|_| needs_all) {
                 draining.add(part, position, size, 0..size);

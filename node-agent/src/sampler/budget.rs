@@ -85,8 +85,8 @@ impl Budget {
         SamplingRate { one_in: ((2.0 * of_all) as u32).div_ceil(1 << drop_thinning), drop_thinning }
     }
 
-    /// Samples the samples, so that their rate is about `rate` or lower. It keeps even fewer if there are too many, as there
-    /// are before the rate has adapted. Those that remain get a higher rate, so estimates stay unbiased.
+    /// Subsamples to about `rate` or lower. Keeps even fewer samples if there are too many, which happens before the rate
+    /// has adapted. The remaining samples get a higher weight, so estimates stay unbiased.
     pub fn thin(&mut self, samples: &mut Vec<FlowSample>, rate: SamplingRate) {
         let thinning =
             |sample: &FlowSample| if sample.verdict == SampleVerdict::Drop { rate.drop_thinning } else { 0 };

@@ -28,7 +28,7 @@ impl TrafficLease {
     /// # Errors
     /// The datapath thread or the engine has stopped.
     pub async fn run(mut self, datapath: DatapathHandle) -> anyhow::Result<()> {
-        // The end of the lease, and after that the end of the lingering.
+        // The deadline is first the lease's expiry, and then the end of the linger period.
         let (mut deadline, mut is_loaded) = (Instant::now(), false);
         loop {
             let lease = tokio::select! {

@@ -1,4 +1,4 @@
-//! Holds the samples of new flows until the node has had time to answer, and then notes what it did.
+//! Holds the samples of new flows until the node has had time to answer, and then records its reaction.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ impl Waiting {
                 self.answer_times.add(port, packet.check, now);
             }
             let may_change = packet.port.is_some() && reaction == Some(Reaction::Unanswered);
-            // Answers that overtake the ignored packets would make a right rule look wrong.
+            // Answers that overtake the ignored packets would make a correct rule look wrong.
             let is_held =
                 packet.check < packet.deadline && (may_change || (self.is_mitigating && is_answered));
             if let Some(sample) = packet.sample.take_if(|_| !is_held) {

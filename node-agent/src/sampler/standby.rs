@@ -28,12 +28,12 @@ pub struct Defences {
     mitigations: BTreeSet<String>,
     /// For each VIP, whether it has TCP port 53.
     vips: BTreeMap<IpAddr, bool>,
-    /// A pattern is new or still loads. The retry test delays clients, so it waits for the effect of that pattern.
+    /// A mitigation is new or still loading. The retry test delays clients, so it waits for that mitigation to take effect.
     pub has_new_mitigation: bool,
     leader_rules: LeaderRules,
     /// The mitigations drop a flood, so they outlast their deadline.
     pub are_mitigations_needed: bool,
-    /// The guards have the settings, without their defences if this is true.
+    /// `None` until the guards have the current settings. True if their defences were disabled for a pause.
     configured_as_paused: Option<bool>,
     /// The armed rules as last logged, each with its protection's uid.
     logged: BTreeSet<(String, Rule)>,
@@ -123,7 +123,7 @@ impl Defences {
         match self.treatment(sample) {
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
                 (note.defended, note.no_such_name) = (true, None);
-                // Any other reaction is that to a client's retry.
+                // Any other reaction is a response to a client's retry.
                 if note.reaction() == v1::Reaction::Unanswered {
                     note.set_reaction(v1::Reaction::Unspecified);
                 }
@@ -155,7 +155,7 @@ impl Defences {
         self.started.elapsed().as_millis() as i64
     }
 
-    /// Returns true if the guards have got new settings.
+    /// Returns true if the guards received new settings.
     fn configure(&mut self, view: &DefenceView, now: i64) -> bool {
         let is_paused = view.is_paused;
         if self.configured_as_paused.replace(is_paused) == Some(is_paused) {

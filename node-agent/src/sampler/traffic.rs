@@ -10,7 +10,7 @@ use super::BATCH_DELAY;
 use super::budget::Budget;
 
 const SAMPLES_PER_SECOND: u32 = 50;
-/// Much smaller than a protection's, because all nodes start at the same moment.
+/// Much smaller than a protection's burst, because all nodes start sampling at the same time.
 const BURST: f64 = 100.0;
 
 pub struct TrafficBatcher {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_protections_many_samples_become_few_with_the_same_estimate() {
+    fn thinning_a_protections_samples_keeps_the_estimate() {
         let sample = FlowSample {
             ifindex: 2,
             rate: 10,

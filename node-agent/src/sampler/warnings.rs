@@ -1,4 +1,4 @@
-//! Describes what keeps a node's defences from working.
+//! Describes the problems that keep a node's defences from working.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
     use crate::balancer::node_view::fixtures::{VIP, address, ip, nic, view};
 
-    /// All of them balance, and `names` are selected.
+    /// All interfaces run the load balancer, and the policy selects those in `names`.
     fn chosen(names: &[&str], layer2: Option<bool>, is_on_other_link: bool) -> Vec<u32> {
         let mut view = view(|part| {
             part.interfaces.names = names.iter().map(ToString::to_string).collect();

@@ -20,7 +20,7 @@ pub struct Backends<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fitness {
     Unfit,
-    /// It can only keep open connections alive and refuse new ones.
+    /// The node can only keep open connections alive and refuse new ones.
     LastResort,
     Unknown,
     Fit,
@@ -38,7 +38,7 @@ pub struct Readiness {
 impl Backends<'_> {
     fn state(&self, state: &BalancerState, backend: IpAddr, is_service: bool) -> BackendState {
         match ((self.has_path)(backend), state.backends.get(&backend)) {
-            // The node leads around a backend only after its check has failed.
+            // The node routes around a backend only after its check has failed.
             (_, Some(BackendState::Unknown)) if is_service => BackendState::Unknown,
             (Some(false), _) | (_, Some(BackendState::Dead)) => BackendState::Dead,
             (None, _) => BackendState::Unknown,
@@ -47,7 +47,7 @@ impl Backends<'_> {
         }
     }
 
-    /// `planned` are the VIP's backends that the plan gives slots.
+    /// `planned` holds the VIP's backends that have slots in the plan.
     fn fitness(&self, part: &BalancerPart, planned: &BTreeSet<IpAddr>) -> Fitness {
         let (is_service, unassessed) = (part.settings.is_service, BalancerState::default());
         let state = match self.assessment.get(&part.policy.uid) {

@@ -20,7 +20,7 @@ pub struct RouteKeeper {
     routed: BTreeSet<IpAddr>,
     /// The routes that an earlier agent left in other tables are gone.
     has_cleared_other_tables: bool,
-    /// The last pass wanted no route and left none.
+    /// The last pass needed no routes and left none in the table.
     is_idle: bool,
 }
 

@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 /// The owners of a VIP have settled their claims this long after a partition. A node that still owns it then has its clients'
 /// connections, so it must not give way to a node that returns later or has an older plan.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
-/// The first check of a tunnel has ended by then.
+/// The first check of a tunnel finishes within this time.
 const CHECK_WAIT: Duration = Duration::from_secs(6);
 
 pub struct Standing {
@@ -34,7 +34,7 @@ pub struct Standing {
     connected_at: Option<Instant>,
     has_current_plan: bool,
     has_joined: bool,
-    /// Several backends have fallen silent, and none answered. The fault was then most likely this node's.
+    /// Several backends have stopped answering, and no other one answered. The fault was then most likely this node's.
     was_cut_off: bool,
     has_decided: bool,
 }

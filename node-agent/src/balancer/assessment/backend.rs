@@ -77,7 +77,7 @@ impl Assessor {
         let has_passed = self.passed.contains(&check);
         let owes_pong =
             planned.sends_pings() && will_be_checked && planned.uses(address) && !is_own && !has_passed;
-        // The backend has failed before this agent started, and other nodes have given it connections.
+        // The backend failed before this agent started, and other nodes have sent it connections.
         let is_missed = owes_pong && round.working_tunnels.contains(&check.policy);
         let state = match round.results.get(&check) {
             None if is_missed && self.is_overdue(&check, round) => BackendState::Dead,
@@ -92,7 +92,7 @@ impl Assessor {
         Some(Observed { check, state, will_be_checked, owes_pong, is_silent, is_own, has_connections })
     }
 
-    /// Whether a backend has owed its first pong for too long.
+    /// Whether the wait for a backend's first pong has timed out.
     fn is_overdue(&mut self, id: &CheckId, round: &Round) -> bool {
         let since = round.awaited.get(id).copied().unwrap_or(round.now);
         self.awaited.insert(id.clone(), since);
@@ -110,7 +110,7 @@ impl Assessor {
         health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags))
     }
 
-    /// Stores and returns the backend's trouble, if it has one that affects the load balancer.
+    /// Stores and returns the backend's failure state, if a failure affects the load balancer.
     pub(super) fn update_trouble(
         &mut self,
         planned: &Planned,
@@ -145,7 +145,7 @@ impl Assessor {
 
     /// Returns the time that the operator gets to move a failing backend's slots.
     fn grace(&self, planned: &Planned, backend: &Observed) -> Duration {
-        // The operator leaves a Service its last node, so only this node's own proxy can stand in.
+        // The operator never removes a Service's last node, so only this node's own proxy can take over.
         let is_last = backend.state == BackendState::Closed && planned.with_slots == [backend.check.backend];
         let can_wait = backend.has_connections && !backend.is_silent;
         if can_wait && !self.lacks_operator && !is_last { GRACE } else { Duration::ZERO }

@@ -1,17 +1,17 @@
 //! Estimates when the Service proxy of a node that was cut off has caught up. No I/O.
 //!
-//! The proxy passes its health check while it still has the endpoints from before the outage. Its watch backs off, and so may need as
-//! long again as the outage has lasted.
+//! The proxy passes its health check while it still has the endpoints from before the outage. Its watch backs off, so
+//! catching up may take as long as the outage lasted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use sluice_health::CheckId;
 
-/// The longest backoff of a Kubernetes watch, without its random part.
+/// The longest backoff of a Kubernetes watch, without jitter.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// By ping, which all Services share.
+/// Keyed by the ping check, which all Services share.
 #[derive(Default)]
 pub struct Outages(BTreeMap<CheckId, Outage>);
 

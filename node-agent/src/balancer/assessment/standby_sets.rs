@@ -1,6 +1,6 @@
 //! Remembers from which backends the standbys of a detour were chosen. No I/O.
 //!
-//! The standby of a slot is a hash over those backends. They change with the plan, and the standby's connections stay.
+//! A hash over those backends selects a slot's standby. They change with the plan, but open connections stay on the old standby.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use sluice_datapath::Detours;
 
 use super::Key;
 
-/// A slot cannot ask more standbys than this.
+/// The maximum number of standbys that are queried for one slot.
 const MAX_SETS: usize = sluice_abi::MAX_PREVIOUS;
 
 /// The newest set comes first.
@@ -25,7 +25,7 @@ impl StandbySets {
         sets.truncate(MAX_SETS);
     }
 
-    /// Notes the sets of a balancer's running detours, and gives `detours` those of all.
+    /// Records the standby sets of a balancer's active detours. Then copies the sets of all its detours into `detours`.
     pub fn update(&mut self, uid: &str, with_slots: &[IpAddr], detours: &mut Detours) {
         for (&backend, detour) in &detours.backends {
             let key = (uid.to_owned(), backend);

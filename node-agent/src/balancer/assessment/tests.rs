@@ -121,7 +121,7 @@ fn avoidance(mut node: Node, steps: &[(u64, &str)]) -> String {
 }
 
 #[test]
-fn a_backend_that_was_cut_off_is_avoided_for_as_long_again() {
+fn a_backend_that_was_cut_off_is_avoided_for_the_length_of_its_outage() {
     let short = [(0, "++"), (1, "-+"), (11, "++"), (20, "++"), (21, "++")];
     assert_eq!(avoidance(Node::new(0), &short), ".AAA.");
     assert_eq!(avoidance(Node::new(30_000), &short), ".AAA.", "the policy Local");
@@ -195,7 +195,7 @@ fn a_backend_whose_health_port_has_closed_gets_no_new_connections() {
         assert_eq!(
             findings.assessment[""].recovered.len(),
             usize::from(is_avoided),
-            "the operator must know"
+            "the detour must be reported"
         );
     }
 }
@@ -218,7 +218,7 @@ fn a_rebooted_backend_is_avoided_until_it_has_the_proxies_of_the_others() {
 }
 
 #[test]
-fn a_node_misses_only_the_proxies_that_other_nodes_have() {
+fn a_node_requires_only_the_proxies_that_other_nodes_have() {
     for (others, is_closed) in [(0, false), (KUBE_PROXY, true), (CILIUM, true)] {
         let found = [result(healthz_id(), false), result(cilium_id(), false), pong(OTHER, others | CHECKED)];
         let findings = Node::new(0).assess(0, &found);

@@ -6,10 +6,10 @@ use sluice_datapath::Detour;
 
 use super::BackendState;
 
-/// A node leaves a backend that fails an application's check to the operator for this long, because the operator moves its slots on
-/// all nodes alike. It does not wait for a silent backend, or without an operator.
+/// When a backend fails an application check, the node waits this long for the operator, which moves the slots
+/// consistently on all nodes. The node does not wait if the backend is unreachable or the operator is disconnected.
 pub const GRACE: Duration = Duration::from_secs(5);
-/// A silent backend keeps its connections for this long. After a partition of 30 s, TCP retransmits within about as long again.
+/// An unreachable backend keeps its connections for this long. After a partition of 30 s, TCP retransmits within about 30 s more.
 const SILENCE_LIMIT: Duration = Duration::from_secs(45);
 /// After a detour, the standby keeps its connections for this long.
 const RETURN_TIME: Duration = Duration::from_hours(1);
@@ -17,7 +17,8 @@ const RETURN_TIME: Duration = Duration::from_hours(1);
 /// A backend that fails or has recently failed.
 #[derive(Clone, Copy)]
 pub struct Trouble {
-    /// The start of the failure during the grace period. During the detour, its start or the backend's last answer. Afterwards, its end.
+    /// During the grace period, this is the start of the failure. During the detour, it is the detour's start or the
+    /// backend's last answer. Afterwards, it is the detour's end.
     pub since: Instant,
     /// `None` during the grace period.
     pub detour: Option<Detour>,
@@ -33,7 +34,7 @@ impl Trouble {
     }
 }
 
-/// Returns a backend's next trouble.
+/// Returns a backend's next failure state.
 pub fn follow(
     before: Option<Trouble>,
     state: BackendState,

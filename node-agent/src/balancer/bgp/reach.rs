@@ -28,7 +28,7 @@ pub fn routes(view: &NodeView, status: &SessionStatus) -> BgpRoutes {
     routes
 }
 
-/// Returns the interface that receives the traffic for a next hop. That of a loopback or dummy device can arrive anywhere.
+/// Returns the interface that receives a next hop's traffic. Traffic for a loopback or dummy device can arrive on any interface.
 fn entry_interface(view: &NodeView, next_hop: IpAddr) -> Option<&Nic> {
     let mut holders = view.facts.addresses.iter().filter(|own| own.address == next_hop);
     let nic = view.facts.nic(holders.next()?.index).filter(|_| holders.next().is_none())?;

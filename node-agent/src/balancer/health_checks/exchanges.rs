@@ -35,7 +35,7 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
     checks
 }
 
-/// By backend and VIP.
+/// Groups the destinations by backend and VIP.
 fn destinations(part: &BalancerPart) -> BTreeMap<IpAddr, BTreeMap<IpAddr, Destination<'_>>> {
     let (mut all, port) =
         (BTreeMap::<_, BTreeMap<_, _>>::new(), part.check.as_ref().map_or(0, |check| check.port));

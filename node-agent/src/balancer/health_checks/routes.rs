@@ -15,7 +15,7 @@ use crate::balancer::next_hops::Path;
 
 /// Three failed pings then take at most 800 ms.
 const PING_PACE: Duration = Duration::from_millis(200);
-/// With many nodes, the pace grows by this for each one.
+/// With many nodes, the ping interval grows by this much per node.
 const PACE_PER_PING: Duration = Duration::from_micros(1_500);
 /// The names of the pings that all Services share.
 const IPIP: &str = "IPIP";
@@ -25,7 +25,7 @@ pub fn is_ping(id: &CheckId) -> bool {
     [IPIP, GUE].contains(&id.policy.as_str())
 }
 
-/// Returns the id of a backend's check. Services share the default check, because it concerns only the way to the node.
+/// Returns the id of a backend's check. Services share the default check, because it tests only the path to the node.
 pub fn check_id(part: &BalancerPart, backend: IpAddr) -> CheckId {
     let policy = match (&part.settings.probe, part.service.without_tunnel, part.settings.is_gue) {
         (_, true, _) => "no tunnel",

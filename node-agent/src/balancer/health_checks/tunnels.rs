@@ -1,4 +1,4 @@
-//! Lends the health checks' sessions and paths to a traffic check.
+//! Shares the health checks' sessions and paths with a traffic check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hop_in_the_kernels_form() {
+    fn a_hop_is_converted_to_the_map_layout() {
         let hop = Hop {
             index: 3,
             tag: 0x8100_0064,

@@ -15,7 +15,7 @@ use crate::datapath_thread::DatapathHandle;
 
 /// A plan waits at most this long for the first lookups, however many backends it has.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(400);
-/// It then waits this long for neighbours to answer.
+/// After the first lookups, a plan waits at most this long for neighbours to answer.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_millis(30);
 const NEIGHBOUR_POLL: Duration = Duration::from_millis(2);
 
