@@ -188,7 +188,7 @@ impl TryFrom<RunArgs> for Config {
     }
 }
 
-/// `KEY=VALUE`.
+/// Parses `KEY=VALUE`.
 pub fn label(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -196,7 +196,7 @@ pub fn label(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// A time, as 60s or 2m.
+/// Parses a duration such as 60s or 2m.
 pub fn wait(text: &str) -> Result<Duration, String> {
     let parsed = text.parse::<jiff::SignedDuration>().ok();
     parsed
@@ -239,10 +239,10 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_of_directory_mode() {
+    fn directory_mode_arguments_are_parsed() {
         let line =
             "--node n --operator h:9443 --ca c --token-file t --state s --bpffs b --label a=b --label c=";
-        let cli = parse(&line.split(' ').collect::<Vec<_>>()).expect("a good line");
+        let cli = parse(&line.split(' ').collect::<Vec<_>>()).expect("valid arguments");
         let config = Config::try_from(cli.run).expect("complete");
         assert_eq!((config.node.as_str(), config.operator.as_str()), ("n", "h:9443"));
         assert_eq!(config.labels, [("a", "b"), ("c", "")].map(|(k, v)| (k.to_owned(), v.to_owned())).into());
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_odd_is_named() {
+    fn missing_and_invalid_arguments_are_explained() {
         let error = Config::try_from(parse(&["--node", "n"]).expect("parses").run).expect_err("no operator");
         assert!(error.to_string().contains("--operator"));
         for odd in [
@@ -261,14 +261,14 @@ mod tests {
             ["--route-table", "254"],
             ["--route-table", "main"],
         ] {
-            let error = parse(&odd).expect_err("odd").to_string();
+            let error = parse(&odd).expect_err("an invalid value").to_string();
             assert!(error.contains("write "), "{error}");
         }
     }
 
     #[test]
     fn detach_needs_no_operator() {
-        let cli = parse(&["detach", "--bpffs", "/sys/fs/bpf/x"]).expect("a good line");
+        let cli = parse(&["detach", "--bpffs", "/sys/fs/bpf/x"]).expect("valid arguments");
         assert!(
             matches!(cli.command, Some(Command::Detach(args)) if args.dirs.bpffs.as_os_str() == "/sys/fs/bpf/x")
         );

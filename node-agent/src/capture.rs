@@ -53,7 +53,7 @@ impl Capturer {
                         tracing::info!("the capture has ended, because the operator did not renew it");
                         self.switch(&datapath, None).await?;
                     }
-                    // Without room, the packets stay in the ring. The kernel counts those that do not fit.
+                    // If the queue is full, the packets stay in the ring. The kernel counts those that overflow the ring.
                     if let (Some(run), Ok(room)) = (&mut running, self.batches.try_reserve())
                         && let Some(batch) = run.next_batch(Instant::now())
                     {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use sluice_datapath::TakeTurns;
 
-/// All that an agent must be told.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: String,
@@ -16,16 +15,16 @@ pub struct Config {
     pub operator: String,
     /// Directory with the operator's addresses, used while its name cannot be resolved.
     pub operator_addresses: Option<PathBuf>,
-    /// PEM certificates of the operator's authority.
+    /// File with the operator's CA certificates, in PEM.
     pub ca: PathBuf,
     /// File with the join token.
     pub token: PathBuf,
     pub state: PathBuf,
     pub bpffs: PathBuf,
     pub labels: BTreeMap<String, String>,
-    /// Where metrics and health are served; nowhere if `None`.
+    /// Listen address for metrics and health probes. `None` turns them off.
     pub metrics: Option<SocketAddr>,
-    /// Most prefixes of all address sets together, IPv6 ones counted six times; by its memory if `None`.
+    /// Limit on the prefixes of all address sets. An IPv6 prefix counts as six. `None` derives it from the memory limit.
     pub set_prefixes: Option<u64>,
     pub report_interval: Duration,
     pub take_turns: TakeTurns,

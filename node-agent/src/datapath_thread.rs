@@ -25,7 +25,7 @@ struct Waiter {
     alarm: oneshot::Sender<()>,
 }
 
-/// Runs what it is given, in order. The thread ends with the last clone.
+/// Queues calls for the thread, which runs them in order. The thread exits when the last handle is dropped.
 #[derive(Clone)]
 pub struct DatapathHandle {
     work: mpsc::Sender<Work>,
@@ -51,7 +51,7 @@ impl DatapathHandle {
     }
 
     /// # Errors
-    /// Only when the thread is gone, which is the end of the agent.
+    /// The thread has exited, which is fatal for the agent.
     pub async fn call<R: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Datapath) -> R + Send + 'static,

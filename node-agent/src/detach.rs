@@ -17,7 +17,7 @@ use crate::steering;
 use crate::storage::keys::DATAPATH;
 use crate::store::{Error as StoreError, FILE, PLAN, SEAL, Store};
 
-/// How often an agent that still runs is looked for.
+/// The interval between checks of whether a running agent has exited.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Removes Sluice's programs, pins, VIPs, routes, qdiscs and NIC filters, and restores the sysctls. It also deletes the stored

@@ -25,7 +25,7 @@ use crate::http::metrics::MetricsSnapshot;
 use crate::http::verdict_totals::Totals;
 use crate::sampler::SamplerStats;
 
-/// The agent as seen from outside.
+/// The agent state that the probes and metrics expose.
 #[derive(Clone)]
 pub struct HttpState {
     pub telemetry: watch::Receiver<Telemetry>,
@@ -40,13 +40,13 @@ pub struct HttpState {
     pub announced: watch::Receiver<BTreeSet<IpAddr>>,
     /// The VIPs that have a route for BGP.
     pub routed: watch::Receiver<BTreeSet<IpAddr>>,
-    /// Of the engine.
+    /// The engine's watchdog.
     pub watchdog: Watchdog,
 }
 
-/// Serves until `stop`. `/healthz` answers as long as the engine goes on; `/readyz` while a plan is in force, whether an
-/// operator is connected or not, so that a rollout of agents does not wait for one that is away, and does not go on past
-/// agents that cannot put their plans in force.
+/// Serves until `stop` is cancelled. `/healthz` succeeds unless the engine has stalled. `/readyz` succeeds while a plan
+/// is active, even without an operator. A rolling update of the agents therefore does not wait for an unreachable
+/// operator, but stops at agents that cannot apply their plans.
 pub async fn serve(listener: TcpListener, view: HttpState, stop: CancellationToken) -> std::io::Result<()> {
     let totals = verdict_totals::follow(view.telemetry.clone());
     let router = Router::new()
@@ -75,7 +75,7 @@ async fn readyz(State(view): State<HttpState>) -> impl IntoResponse {
     }
 }
 
-/// A plan that is in force is all that counts; else what keeps it away.
+/// The agent is ready if a plan is active. Otherwise the error explains why there is none.
 fn ready(held: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result<&'static str, String> {
     if !held.resources.is_empty() {
         let is_connected = matches!(link, LinkState::Connected(_));
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_plan_in_force_makes_ready() {
+    fn readiness_requires_only_an_active_plan() {
         let connected = LinkState::Connected(([127, 0, 0, 1], 9443).into());
         let waiting = LinkState::Waiting("refused".to_owned());
         let plan = AppliedVersion {
@@ -136,7 +136,7 @@ mod tests {
         let (none, nothing) = (AppliedVersion::default(), Verdicts::default());
         for (held, verdicts, link, expected) in [
             (&plan, &nothing, &connected, Ok("ok")),
-            // A newer plan that is refused takes nothing from the node.
+            // Rejecting a newer plan leaves the node ready.
             (&plan, &refused, &connected, Ok("ok")),
             (&plan, &nothing, &waiting, Ok("enforcing")),
             (&none, &nothing, &connected, Err("waiting for the first plan")),

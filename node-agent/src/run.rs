@@ -141,7 +141,7 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
     let network = Arc::<Notify>::default();
     let (received, sent) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
     let watchdog = Watchdog::default();
-    // One: while the engine is busy with an update, the stream waits.
+    // A capacity of one makes the stream wait while the engine is busy with an update.
     let (updates_port, updates) = mpsc::channel(1);
     let (dialling_port, dialling) = mpsc::channel(1);
     let (link, link_port) = watch::channel(LinkState::default());

@@ -86,7 +86,7 @@ fn log_problems(applied: &Applied) {
     }
 }
 
-/// However many backends there are, filters do not wait longer for the way to them.
+/// The longest time that next hop resolution may delay the filters, however many backends there are.
 const NEXT_HOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn restore(

@@ -44,7 +44,7 @@ pub struct Steering {
 }
 
 impl Steering {
-    /// Finds what an earlier process left in the kernel.
+    /// Finds the qdiscs and filters that an earlier process left in the kernel.
     pub async fn open(datapath: &DatapathHandle, store: Arc<Store>) -> anyhow::Result<Steering> {
         let maps = datapath.call(|datapath| datapath.redirect_maps()).await?;
         let maps =

@@ -11,12 +11,12 @@ use super::messages;
 
 /// The size at which a batch is full. Reports and heartbeats wait behind a few batches at most.
 const BATCH_BYTES: usize = 256 << 10;
-/// A batch is sent this often even without news, so that the operator learns of lost batches.
+/// A batch is sent this often even if nothing has changed, so that the operator detects lost batches.
 const REPEAT_EVERY: Duration = Duration::from_secs(2);
 
 pub struct Run {
     id: u64,
-    /// Tells this run from an earlier one of the same capture.
+    /// Distinguishes this run from an earlier one of the same capture.
     started: u64,
     /// The error says why the capture could not start or continue.
     capture: Result<Arc<Capture>, String>,

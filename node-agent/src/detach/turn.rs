@@ -1,4 +1,4 @@
-//! Staggers the link resets of an uninstall. The agents are gone by then, so the turns follow the clock.
+//! Staggers the link resets of an uninstall. The agents have exited by then, so each node waits for a fixed delay.
 
 use std::time::Duration;
 

@@ -11,8 +11,8 @@ use sluice_proto::v1::Capabilities;
 
 use crate::host::memory;
 
-/// Memory for each IPv4 prefix of an address set: about 20 bytes in the kernel and a list in the agent, and several times
-/// that while the set changes.
+/// The memory budget for each IPv4 prefix of an address set. A prefix takes about 20 bytes in the kernel and a list entry
+/// in the agent. It takes several times that while the set changes.
 const BYTES_OF_PREFIX: u64 = 128;
 
 /// Directories that show an installed kubelet or control plane. Processes would not, because Sluice starts first at boot.
@@ -37,14 +37,14 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
     }
 }
 
-/// IPv4 prefixes of all address sets together that this process has memory for: a power of two, so that nodes with about
-/// the same memory take the same.
+/// Returns how many IPv4 prefixes fit into this process's memory, across all address sets. The result is a power of two,
+/// so that nodes with similar memory get the same limit.
 pub fn set_prefixes() -> u64 {
     let prefixes = memory::limit(Path::new("/")).unwrap_or(u64::MAX) / BYTES_OF_PREFIX;
     1 << prefixes.max(1).ilog2()
 }
 
-/// Tells a restart of the agent from one of the machine.
+/// Distinguishes an agent restart from a reboot.
 pub fn boot_id() -> String {
     read("/proc/sys/kernel/random/boot_id")
 }

@@ -37,7 +37,8 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
     facts.nics.iter().map(describe).collect()
 }
 
-/// Returns the other interfaces that run this one's XDP program. The interfaces of pods can share a MAC address and a program without that.
+/// Returns the other interfaces that run this one's XDP program. A pod's interface has none, even if it shares its MAC
+/// address and program with others.
 pub fn members<'a>(nic: &Nic, is_of_pod: bool, facts: &'a Facts) -> Vec<&'a Nic> {
     if is_of_pod { Vec::new() } else { delegates(nic, &facts.nics) }
 }
@@ -54,13 +55,14 @@ pub fn with_subnet(facts: &Facts) -> BTreeSet<u32> {
     facts.addresses.iter().filter(|own| own.global && !own.is_single()).map(|own| own.index).collect()
 }
 
-/// The node's own addresses, as many as there is room for. A VIP on the loopback of a backend is none: failsafe must not open it.
+/// Returns the node's own addresses, up to the map's capacity. VIPs on a backend's loopback are excluded, because the
+/// failsafe must not pass their traffic.
 pub fn addresses(facts: &Facts, plan: &NodePlan) -> BTreeSet<IpAddr> {
     let vips: BTreeSet<IpAddr> = vips(plan).collect();
     let own = facts.addresses.iter().filter(|own| !own.vip && !vips.contains(&own.address));
     let mut own: Vec<&NodeAddr> = own.collect();
     let services = of_services(facts);
-    // Pods' interfaces may have thousands of link-local ones, and Services thousands more: what the node is reached by comes first.
+    // Pods' link-local addresses and Service addresses can number thousands, so the node's primary addresses come first.
     own.sort_by_key(|own| (services == Some(own.index), !own.global, own.is_single()));
     own.iter().take(MAX_NODE_SET as usize).map(|own| own.address).collect()
 }
@@ -105,7 +107,7 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
         default_route: nic.default_route,
         without_ethernet: nic.without_ethernet,
         mtu: nic.mtu,
-        // Changes with each program that comes or goes, which is of interest to nobody else.
+        // This changes whenever a program is attached or detached, and only load balancers need it.
         forwards: nic.forwards().filter(|_| balances),
         peer_discards: balances
             && nic.driver.as_deref() == Some("veth")
@@ -172,9 +174,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stripping_trunk_refuses_balancers_only() {
+    fn a_trunk_that_strips_vlan_tags_rejects_only_balancers() {
         let facts = Facts { nics: vec![trunk()], ..Facts::default() };
-        let refusal = interfaces(&facts, &plan(true))[0].rejection.clone().expect("refused");
+        let refusal = interfaces(&facts, &plan(true))[0].rejection.clone().expect("rejected");
         assert_eq!(refusal.reason, "VlanTagsStripped");
         assert!(refusal.detail.contains("`ethtool -K eth0 rxvlan off`"), "{}", refusal.detail);
         assert_eq!(interfaces(&facts, &plan(false))[0].rejection, None);
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_own_address_is_known_among_thousands_of_services() {
+    fn thousands_of_services_do_not_displace_the_node_address() {
         let address = |index, address, prefix_length| NodeAddr {
             index,
             address,
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_the_node_is_reached_by_are_known_first() {
+    fn primary_addresses_take_priority_over_pod_and_service_addresses() {
         let own =
             NodeAddr { index: 2, address: ip("10.128.0.5"), global: true, prefix_length: 32, vip: false };
         let link_local = |host: u32| {
@@ -278,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn vips_are_no_addresses_of_the_node() {
+    fn vips_are_not_node_addresses() {
         let address =
             |text, vip| NodeAddr { index: 1, address: ip(text), global: true, prefix_length: 24, vip };
         let addresses =

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-/// The least of the machine's memory and the limits of the process's control group (version 2) and those above it. `root`
-/// is where `/proc` and `/sys` are. `None` where nothing says so.
+/// Returns the minimum of the machine's memory and the limits of the process's cgroup (v2) and its ancestors, in bytes.
+/// Returns `None` if none of them is known. `root` is the directory that contains `/proc` and `/sys`.
 pub fn limit(root: &Path) -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
     let machine = read(&root.join("proc/meminfo")).lines().find_map(total);
@@ -12,7 +12,7 @@ pub fn limit(root: &Path) -> Option<u64> {
     let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
     let limits = Path::new(own).ancestors().filter_map(|group| {
         let max = read(&root.join("sys/fs/cgroup").join(group).join("memory.max"));
-        // `max` stands for none.
+        // The value `max` means no limit, and does not parse.
         max.trim().parse().ok()
     });
     limits.chain(machine).min()
@@ -31,14 +31,14 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         for (path, text) in files {
             let path = root.path().join(path);
-            fs::create_dir_all(path.parent().expect("it has a name")).expect("made");
+            fs::create_dir_all(path.parent().expect("a parent directory")).expect("created");
             fs::write(path, text).expect("written");
         }
         limit(root.path())
     }
 
     #[test]
-    fn the_least_limit_holds() {
+    fn the_lowest_limit_applies() {
         let machine = ("proc/meminfo", "MemTotal:        1048576 kB\nMemFree:  5 kB\n");
         assert_eq!(limit_of(&[]), None);
         assert_eq!(limit_of(&[machine]), Some(1 << 30));
@@ -47,7 +47,7 @@ mod tests {
         let own = |max| ("sys/fs/cgroup/kubepods/pod7/agent/memory.max", max);
         assert_eq!(limit_of(&[machine, group, own("max\n")]), Some(1 << 30));
         assert_eq!(limit_of(&[machine, group, own("536870912\n"), above]), Some(64 << 20));
-        // As a container sees its own group.
+        // A container sees its own cgroup as the root.
         let inside = [machine, ("proc/self/cgroup", "0::/\n"), ("sys/fs/cgroup/memory.max", "536870912\n")];
         assert_eq!(limit_of(&inside), Some(512 << 20));
     }

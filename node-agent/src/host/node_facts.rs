@@ -9,7 +9,7 @@ use sluice_proto::v1;
 
 mod details;
 
-/// Our own program on an interface.
+/// The agent's own program on an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnProgram {
     pub program_id: u32,
@@ -36,13 +36,14 @@ pub fn node_facts(facts: &Facts, ours: &BTreeMap<u32, OwnProgram>) -> v1::NodeFa
     }
 }
 
-/// The interface where kube-proxy keeps the address of every Service, the same on each node, where it works by IPVS.
+/// Returns the interface that holds every Service address when kube-proxy runs in IPVS mode. All nodes have those addresses.
 pub fn of_services(facts: &Facts) -> Option<u32> {
     facts.nics.iter().find(|nic| nic.name == "kube-ipvs0").map(|nic| nic.index)
 }
 
-/// The node's end of a pod's interface, of which there may be hundreds that come and go: some network plugins give it an
-/// address, but never a network. The uplink of a node that is a container itself is of the same kind.
+/// Whether this is the host end of a pod's interface. A node can have hundreds of these, and they change often. Some CNIs
+/// give them an address, but never a subnet. The driver alone is not enough, because a node in a container has the same
+/// kind of uplink.
 pub fn is_of_pod(nic: &Nic, addresses: &BTreeSet<NodeAddr>) -> bool {
     let has_network = || addresses.iter().any(|own| own.index == nic.index && own.global && !own.is_single());
     may_be_of_pod(nic) && !has_network()
@@ -53,7 +54,7 @@ pub fn may_be_of_pod(nic: &Nic) -> bool {
     matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route
 }
 
-/// Our programs by interface index, as the last apply left them.
+/// Returns the agent's XDP programs by interface index, as of the last apply.
 pub fn own_programs(applied: Option<&Applied>) -> BTreeMap<u32, OwnProgram> {
     let interfaces = applied.iter().flat_map(|applied| &applied.interfaces);
     let attached =
@@ -106,7 +107,8 @@ fn nic(nic: &Nic, ours: Option<&OwnProgram>) -> v1::Nic {
     }
 }
 
-/// Looked at twice: what was read of the card may be older than the last swap, and then names our former program.
+/// Queries the kernel again before reporting a foreign program. The NIC's facts may predate the last swap, and then show
+/// the agent's previous program.
 fn foreign(
     nic: &Nic,
     ours: Option<&OwnProgram>,
@@ -126,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interfaces_of_pods_are_not_the_nodes() {
+    fn pod_interfaces_without_a_program_are_not_reported() {
         let nic = |index, driver: &str| Nic { index, driver: Some(driver.into()), ..Nic::default() };
         let uplink = Nic { default_route: true, ..nic(2, "veth") };
         let xdp = Some(AttachedXdp { mode: XdpMode::Native, program_id: u32::MAX });
@@ -154,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_services_are_not_the_nodes() {
+    fn service_addresses_are_not_reported() {
         let nic = |index, name: &str| Nic { index, name: name.into(), ..Nic::default() };
         let address = |index, text: &str| {
             let address = text.parse().expect("an address");
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn our_former_program_is_nobody_elses() {
+    fn the_agents_previous_program_is_not_foreign() {
         let nic = |program_id| Nic {
             xdp: Some(AttachedXdp { mode: XdpMode::Native, program_id }),
             ..Nic::default()
@@ -178,9 +180,9 @@ mod tests {
             move || Some(Attached { program_id, place: AttachedMode::Native, name: Some("other".into()) })
         };
         let ours = OwnProgram { program_id: 8, mode: "native" };
-        assert_eq!(foreign(&nic(7), Some(&ours), now(8)), None, "the card was read before the swap");
-        assert_eq!(foreign(&nic(7), Some(&ours), || None), None, "it is gone");
-        let found = foreign(&nic(9), Some(&ours), now(9)).expect("another's");
+        assert_eq!(foreign(&nic(7), Some(&ours), now(8)), None, "the NIC was read before the swap");
+        assert_eq!(foreign(&nic(7), Some(&ours), || None), None, "the program was detached");
+        let found = foreign(&nic(9), Some(&ours), now(9)).expect("a foreign program");
         assert_eq!((found.id, found.mode.as_str(), found.name.as_str()), (9, "native", "other"));
         assert!(foreign(&nic(9), None, now(9)).is_some());
     }

@@ -22,7 +22,7 @@ pub fn is_ignored(nic: &Nic, facts: &Facts, plan: &NodePlan) -> bool {
         && nic.controller.is_none_or(is_pod_switch)
 }
 
-/// Whether there are changed interfaces, and each is ignored both as it is now and as the facts have it.
+/// Whether any interfaces have changed, and each is ignored in both its new and its previous state.
 pub fn are_ignored(changed: &[Nic], facts: &Facts, plan: &NodePlan) -> bool {
     let before = changed.iter().filter_map(|nic| facts.nic(nic.index));
     !changed.is_empty() && changed.iter().chain(before).all(|nic| is_ignored(nic, facts, plan))

@@ -15,7 +15,7 @@ pub fn with_upper_devices(facts: &Facts, mut indexes: BTreeSet<u32>) -> BTreeSet
     indexes
 }
 
-/// Returns the bond or bridge that speaks for this interface on its LAN, or the interface itself.
+/// Returns the bond or bridge that represents this interface on its LAN, or the interface itself.
 pub fn top_controller<'a>(facts: &'a Facts, nic: &'a Nic) -> &'a Nic {
     let is_switch = |upper: &&Nic| matches!(upper.driver.as_deref(), Some("bond" | "bridge" | "team"));
     let chain = std::iter::successors(Some(nic), |nic| facts.nic(nic.controller?).filter(is_switch));

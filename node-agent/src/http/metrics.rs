@@ -18,10 +18,10 @@ use super::verdict_totals::Totals;
 use crate::report::drift;
 use crate::sampler::SamplerStats;
 
-/// Rules of this node with series of their own; the others share `rule="_other"`.
+/// The maximum number of rules with their own series. The others share `rule="_other"`.
 const RULE_SERIES: usize = 200;
 
-/// What may be found otherwise than it was left; from 0 on, so that the first time is an increase.
+/// The kinds of drift. Each series starts at 0, so that the first occurrence shows as an increase.
 const DRIFT: [&str; 14] = [
     "program_detached",
     "program_replaced",
@@ -39,18 +39,18 @@ const DRIFT: [&str; 14] = [
     drift::ROUTE_REMOVED,
 ];
 
-/// All that a scrape shows, at one moment.
+/// The values for one scrape.
 #[derive(Clone, Debug)]
 pub struct MetricsSnapshot {
     pub telemetry: Telemetry,
     pub plan: Arc<NodePlan>,
     pub applied: AppliedVersion,
     pub link: LinkState,
-    /// Bytes of the operator's messages.
+    /// Bytes received from the operator.
     pub received: u64,
-    /// Bytes of the messages to it.
+    /// Bytes sent to the operator.
     pub sent: u64,
-    /// The operator's last plan is not in force.
+    /// The operator's latest plan is not active.
     pub rejected: bool,
     pub totals: Totals,
     pub sampler: SamplerStats,
@@ -76,7 +76,7 @@ struct RuleLabels {
     verdict: String,
 }
 
-/// One label with a name of its own.
+/// A label's name and value.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 struct Pair<'a>(&'static str, &'a str);
 
@@ -148,7 +148,7 @@ impl MetricsSnapshot {
         let by_uid: HashMap<&str, &PolicyRef> =
             filters.chain(balancers).map(|policy| (policy.uid.as_str(), policy)).collect();
         let labelled = |sample: &CounterSample| {
-            // A policy that is just being taken away has counters and no name any more.
+            // A policy that was just removed can still have counters, but the plan no longer has its name.
             let policy = by_uid.get(sample.policy_uid.as_str())?;
             let labels = RuleLabels {
                 kind: policy.kind.clone(),
@@ -273,7 +273,7 @@ fn counters<L: EncodeLabelSet>(
     Ok(())
 }
 
-/// Keeps the busiest and adds the others up.
+/// Keeps the series of the busiest rules, and sums the others.
 fn bounded(sums: BTreeMap<RuleLabels, (u64, u64)>) -> BTreeMap<RuleLabels, (u64, u64)> {
     let mut busiest: Vec<_> = sums.into_iter().collect();
     busiest.sort_by(|a, b| b.1.0.cmp(&a.1.0).then_with(|| a.0.cmp(&b.0)));
@@ -357,7 +357,7 @@ mod tests {
         let total: u64 = sums.values().map(|sum| sum.0).sum();
         assert_eq!(total, (0..300).map(|rule| 1000 - rule).sum::<u64>());
         assert!(sums.keys().any(|labels| labels.rule == "_other"));
-        assert!(sums.keys().all(|labels| labels.rule != "rule-200"), "the quietest have none of their own");
+        assert!(sums.keys().all(|labels| labels.rule != "rule-200"), "the quietest rules have no series");
     }
 
     #[test]

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sum_follows_rules_that_come_go_and_restart() {
+    fn totals_survive_added_removed_and_reset_rules() {
         let sample = |(name, packets): &(&str, u64)| CounterSample {
             name: (*name).into(),
             verdict: "drop".into(),

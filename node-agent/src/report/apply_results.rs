@@ -7,9 +7,9 @@ use sluice_proto::{PLAN, set_key};
 
 use crate::plan::commit_confirm::NOT_CONFIRMED;
 
-/// The plan is in force: with the hash that the kernel's bytes have, and what each policy met.
+/// Reports an active plan, with the hash that was read back from the kernel and the result of each policy.
 pub fn programmed(nonce: u64, epoch: Epoch, plan: Hash, applied: &Applied) -> v1::Verdicts {
-    // Where the plan selects no interface nothing is loaded that could be read.
+    // A plan that selects no interface loads no program, so there is nothing to read back.
     let hash = applied.read_back.map_or(plan, |read| read.plan_hash);
     let policies = applied.policies.iter().map(policy).collect();
     let resource = v1::ResourceVerdict {
@@ -32,7 +32,7 @@ fn program_size(facts: ProgramFacts, applied: &Applied) -> v1::ProgramSize {
     }
 }
 
-/// The address sets in force.
+/// Reports the active address sets.
 pub fn sets(applied: &Applied) -> impl Iterator<Item = v1::ResourceVerdict> {
     applied.sets.iter().map(|(name, set)| v1::ResourceVerdict {
         key: set_key(name),
@@ -49,18 +49,18 @@ pub fn persisted((key, hash): (String, Hash)) -> v1::ResourceVerdict {
     v1::ResourceVerdict { key, hash: hash.0.to_vec(), stage, ..v1::ResourceVerdict::default() }
 }
 
-/// The plan with this hash is not in force as a whole, or not with its sets, and what was before stays.
+/// Reports that the plan or its sets could not be applied completely. The previous plan stays active.
 pub fn rejected(nonce: u64, epoch: Epoch, plan: Hash, problem: &Problem) -> v1::Verdicts {
     v1::Verdicts { nonce, epoch: Some(epoch.into()), resources: vec![refused(PLAN.into(), plan, problem)] }
 }
 
-/// These contents of an address set are not in force; they came with a plan that is not.
+/// Reports that this version of an address set is not active, because its plan was rejected.
 pub fn rejected_set(name: &str, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
     refused(set_key(name), hash, problem)
 }
 
 fn refused(key: String, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
-    // What was not confirmed was in force.
+    // An unconfirmed plan was active until its rollback.
     let was_in_force = problem.reason == NOT_CONFIRMED;
     let stage = if was_in_force { VerdictStage::RolledBack } else { VerdictStage::Rejected };
     v1::ResourceVerdict {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn programmed_names_the_hash_of_the_kernels_bytes() {
+    fn programmed_reports_the_read_back_hash() {
         let verdicts = programmed(
             5,
             Epoch::default(),
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn one_interface_in_the_way_rejects_the_policy_and_not_the_plan() {
+    fn a_failed_interface_rejects_the_policy_but_not_the_plan() {
         let problems = vec![problem("ForeignProgram"), problem("InterfaceMissing")];
         let verdicts = programmed(5, Epoch::default(), Hash([1; 32]), &applied(problems, vec![]));
         assert_eq!(verdicts.resources[0].stage(), VerdictStage::Programmed);

@@ -7,7 +7,7 @@ use sluice_datapath::{Counts, SlotKey, Stats};
 use sluice_health::Health;
 use sluice_proto::v1::{BackendHealth, CounterSample};
 
-/// One sample for each verdict that a rule's packets met.
+/// Returns one sample for each rule and verdict with a nonzero count.
 pub fn counters(counts: &BTreeMap<SlotKey, Counts>) -> Vec<CounterSample> {
     let samples = counts.iter().flat_map(|(key, counts)| {
         let Counts { pass, drop, next, audited, oversize, continued } = *counts;

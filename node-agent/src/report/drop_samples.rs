@@ -9,15 +9,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::datapath_thread::DatapathHandle;
 
-/// Between two looks into the kernel's ring, which holds what some thousand packets a second leave in it.
+/// The interval between reads of the kernel's ring. At this interval, the ring can take a few thousand packets per second.
 const EVERY: Duration = Duration::from_millis(100);
-/// Whatever the operator says.
+/// The limit on the sampling duration that the operator can request.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Until the requests end.
+/// Runs until the request channel closes.
 ///
 /// # Errors
-/// When the data plane's thread ended.
+/// The data plane's thread has exited.
 pub async fn follow(
     kernel: DatapathHandle,
     mut requests: watch::Receiver<SampleRequest>,
@@ -26,7 +26,7 @@ pub async fn follow(
     let mut look = interval(EVERY);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut until = None::<Instant>;
-    // Of batches that the stream had no room for.
+    // Counts carried over from batches that did not fit into the stream's queue.
     let (mut lost, mut suppressed) = (0, 0);
     loop {
         tokio::select! {
@@ -58,7 +58,7 @@ pub async fn follow(
     }
 }
 
-/// Returns until when there is something to take.
+/// Starts, extends or stops sampling. Returns the time at which it expires, or `None` if it is off.
 async fn switch(kernel: &DatapathHandle, how_long: Duration) -> anyhow::Result<Option<Instant>> {
     let until = Instant::now() + how_long;
     match kernel.call(move |datapath| datapath.sample_drops(how_long)).await? {

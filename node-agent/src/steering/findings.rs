@@ -17,7 +17,7 @@ pub struct Findings {
 #[derive(Default)]
 struct Filter {
     name: String,
-    /// Each with the interface on which the filter does not work.
+    /// Each problem is paired with the interface on which the filter does not work.
     problems: Vec<(String, Problem)>,
     notes: Vec<Problem>,
     /// The interfaces that an offloaded filter selects.

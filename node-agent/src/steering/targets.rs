@@ -26,7 +26,7 @@ pub fn prepare(maps: &RedirectMaps, node: &Node<'_>) {
 
 pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
     let redirects = &node.steering().redirects;
-    // The facts can be older than a registration, so the kernel has the last word on whether an interface is gone.
+    // The facts can be older than a registration, so ask the kernel before treating an interface as removed.
     let exists = |index| node.facts.nic(index).is_some() || nix::net::if_::if_indextoname(index).is_ok();
     let sockets = maps.sockets(exists).unwrap_or_default();
     let mut interfaces = BTreeMap::new();

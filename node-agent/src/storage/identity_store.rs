@@ -19,7 +19,7 @@ impl IdentityStore for DiskIdentityStore {
         Some(Identity { certificate: kept.certificate, private_key: kept.private_key })
     }
 
-    /// Without it the agent goes on and needs its token once more after a restart.
+    /// If saving fails, the agent keeps running but needs its join token again after a restart.
     fn save(&self, identity: &Identity) {
         let not_after = identity.not_after().unwrap_or(UNIX_EPOCH).duration_since(UNIX_EPOCH);
         let kept = crate::store::Identity {

@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use crate::balancer::backend_setup::overrides::StoredOverrides;
 use crate::store::{Key, StoredPlan};
 
-/// Written together with the plan: counter slots belong to it.
+/// Written in the same transaction as the plan, because the counter slots belong to that plan.
 pub const DATAPATH: Key<sluice_datapath::State> = Key::new("datapath");
-/// Names the operator's store that the plan's epoch comes from.
+/// The id of the operator store that issued the plan's epoch.
 pub const CLUSTER: Key<String> = Key::new("cluster");
-/// Where the operator was: at boot its replies must get in before its name is resolved.
+/// The operator's last known addresses. At boot, the failsafe must pass its replies before its name is resolved.
 pub const OPERATORS: Key<Vec<SocketAddr>> = Key::new("operators");
-/// A plan for which there was no room, while it is found out whether there is now.
+/// A temporary copy of a deferred plan, written to test whether the disk has space again.
 pub const OFFERED: Key<StoredPlan> = Key::new("offered");
 /// The original values of the sysctls that the agent changed for a backend.
 pub const SYSCTLS: Key<StoredOverrides> = Key::new("sysctls");

@@ -11,7 +11,7 @@ use crate::store::{SETS, Store};
 
 pub struct DiskShardStore {
     store: Arc<Store>,
-    /// Of the update that is on its way.
+    /// The shards of the update that is being fetched.
     pending: Mutex<BTreeSet<Hash>>,
 }
 
@@ -20,7 +20,7 @@ impl DiskShardStore {
         DiskShardStore { store, pending: Mutex::default() }
     }
 
-    /// Forgets the shards of sets that are no longer in force. Those of an update that is on its way stay.
+    /// Deletes the shards that are neither in `used` nor part of the pending update.
     pub fn retain(&self, used: BTreeSet<Hash>) {
         let awaited = self.lock();
         let kept = awaited.union(&used).copied().collect();

@@ -22,7 +22,7 @@ fn archived_store(file: &str) -> (TempDir, Store) {
 }
 
 #[test]
-fn the_store_of_release_0_3_0_opens_whole() {
+fn the_store_of_release_0_3_0_decodes_completely() {
     let (_directory, store) = archived_store("0.3.0/stores.tar.xz");
     let stored = store.get(PLAN).unwrap().unwrap();
     let plan = stored.plan(Schema::V4).unwrap();
@@ -35,7 +35,7 @@ fn the_store_of_release_0_3_0_opens_whole() {
 }
 
 #[test]
-fn the_store_of_release_0_4_0_opens_whole() {
+fn the_store_of_release_0_4_0_decodes_completely() {
     let (_directory, store) = archived_store("0.4.0/stores.tar.xz");
     let stored = store.get(PLAN).unwrap().unwrap();
     let plan = stored.plan(Schema::V4).unwrap();
@@ -63,10 +63,10 @@ fn the_cluster_store_of_release_0_4_0_opens_whole() {
 }
 
 #[test]
-fn the_stores_of_release_0_5_0_open_whole() {
+fn the_stores_of_release_0_5_0_decode_completely() {
     for (file, set, new_sections) in [
         ("0.5.0/stores.tar.xz", "geo", &["advertising/1", "bgp-options/1", "standby/1"][..]),
-        // This node has no room for its sets, so it gets no standby defences.
+        // This node's sets exceed its limit, so it gets no standby defences.
         ("0.5.0/cluster-stores.tar.xz", "growing", &["advertising/1"]),
     ] {
         let (_directory, store) = archived_store(file);
@@ -84,7 +84,7 @@ fn the_stores_of_release_0_5_0_open_whole() {
 }
 
 #[test]
-fn the_timetable_of_release_0_5_0_ends_the_timed_blocks() {
+fn the_timetable_of_release_0_5_0_expires_the_timed_blocks() {
     let (_directory, store) = archived_store("0.5.0/stores.tar.xz");
     let manifests = store.get(SETS).unwrap().unwrap();
     let have_expired = |now| {

@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::datapath_thread::DatapathHandle;
 
-/// The port and the rules end after this time, even if the leader is gone.
+/// The port and the rules expire after this time, even if the leader is unreachable.
 const LEASE: Duration = Duration::from_secs(60);
 const WAIT: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(25);
-/// Bounds one poll while strangers flood the port.
+/// Limits the reads of one poll, in case other hosts flood the port.
 const MAX_READS: usize = 1_000;
 const ENDED: &str = "the check has expired, or the agent has restarted";
 
@@ -26,7 +26,7 @@ pub struct Target {
 
 struct Port {
     datagrams: UdpSocket,
-    /// The kernel completes the handshakes, and nobody accepts them.
+    /// The kernel completes the handshakes. The agent never accepts the connections.
     _connections: TcpListener,
     token: [u8; 8],
     /// The source of the datagrams with the token.
