@@ -1,4 +1,4 @@
-//! The bytes of an answer, within bounds.
+//! Reads and decompresses a response body, up to a size limit.
 
 use std::io::Read;
 
@@ -32,10 +32,10 @@ pub async fn read(mut body: Incoming, limit: u64) -> Result<Vec<u8>, FetchError>
     Ok(bytes)
 }
 
-/// What gzip holds. A few packed bytes may be gigabytes: no more of them is made than is allowed.
+/// Decompresses gzip. It stops at `limit`, because a small input can expand to gigabytes.
 ///
 /// # Errors
-/// It is no gzip, or more than `limit` bytes.
+/// The input is not valid gzip, or expands to more than `limit` bytes.
 pub fn unpack(bytes: &[u8], limit: u64) -> Result<Vec<u8>, FetchError> {
     let mut unpacked = Vec::new();
     let read = MultiGzDecoder::new(bytes).take(limit + 1).read_to_end(&mut unpacked);

@@ -1,4 +1,4 @@
-//! What is kept of a feed over a restart.
+//! The feed state that is persisted across restarts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use sluice_sets::{AddressList, ListState};
 use crate::fetch::Validators;
 use crate::state::FeedState;
 
-/// Last good readings from before, by [`CachedFeed::key`].
+/// The last valid downloads from before the restart, by [`CachedFeed::key`].
 #[derive(Debug, Default)]
 pub struct FeedCache(BTreeMap<String, FeedState>);
 
-/// Beside the addresses themselves.
+/// The metadata of a download. Its addresses are stored separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedFeed {
     pub entries: u64,
@@ -35,7 +35,7 @@ pub struct CachedFeed {
 }
 
 impl CachedFeed {
-    /// Names what is kept of a feed, whatever its guards.
+    /// Returns the feed's cache key, which does not depend on its guards.
     pub fn key(feed: &Feed) -> String {
         let format = match feed.format {
             ListFormat::Plain => "plain",

@@ -24,7 +24,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// Trusts the authorities that browsers do, those of the host, and these.
+/// Trusts the browsers' root CAs, the host's CAs and `authorities`.
 pub fn tls(authorities: impl IntoIterator<Item = CertificateDer<'static>>) -> Arc<ClientConfig> {
     let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

@@ -8,7 +8,7 @@ use url::{Url, form_urlencoded};
 
 use crate::error::FetchError;
 
-/// Shorter values of a query are not taken for keys.
+/// Shorter query values are not treated as keys.
 const MIN_KEY_CHARS: usize = 8;
 /// A message may quote the start of a key. A shorter start is not recognised.
 const MIN_QUOTED_CHARS: usize = 4;

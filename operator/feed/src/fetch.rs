@@ -28,7 +28,7 @@ use crate::retry::retry_after;
 use crate::shared::SharedDatabases;
 use crate::ssrf::Targets;
 
-/// By which a server tells whether anything changed.
+/// The HTTP cache validators for a conditional request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Validators {
     pub etag: Option<String>,
@@ -62,7 +62,7 @@ impl Fetcher {
     }
 
     /// # Errors
-    /// Whatever keeps the feed from being had whole, within its bounds, from where it may be had.
+    /// The target is forbidden, or the download fails, is incomplete or exceeds a limit.
     pub(crate) async fn fetch(
         &self,
         feed: &Feed,
@@ -102,7 +102,7 @@ impl Fetcher {
                     let is_whole = says_its_end(response.headers());
                     let mut bytes = body::read(response.into_body(), feed.max_bytes).await?;
                     if is_whole {
-                        // It came whole, and so did its last line.
+                        // The body is complete, so its last line is not truncated.
                         bytes.push(b'\n');
                     }
                     return Ok(Fetched::New { bytes, validators });
@@ -111,7 +111,8 @@ impl Fetcher {
                 status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
                     url = next(&url, &response)?;
                     if let Some(credential) = credential.filter(|credential| !credential.covers(&url)) {
-                        // It stays off, so that another server cannot choose an authenticated request.
+                        // The header is never restored, so that another server cannot redirect to an authenticated request
+                        // of its choice.
                         header = None;
                         credential.remove_from(&mut url)?;
                     }
@@ -178,7 +179,7 @@ fn validators(headers: &HeaderMap) -> Validators {
     Validators { etag: text(headers, ETAG), last_modified: text(headers, LAST_MODIFIED) }
 }
 
-/// Otherwise it ends with the connection, whyever that ends.
+/// Whether the headers delimit the body. Otherwise a broken connection looks like the end of the body.
 fn says_its_end(headers: &HeaderMap) -> bool {
     headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING)
 }

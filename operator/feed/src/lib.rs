@@ -1,9 +1,9 @@
 //! Lists of prefixes over HTTP and HTTPS, for address sets.
 //!
 //! # Guarantees
-//! No connection is made to a [`forbidden`](Targets) address, whatever a name resolves to and wherever a redirect leads.
-//! The address that was checked is the one that is connected to, also through a proxy. A reading that is too large, cut
-//! short, too slow, unreadable or held back by a guard leaves the last good one as it is.
+//! No connection is made to a [`forbidden`](Targets) address, whatever a name resolves to and wherever a redirect leads. The
+//! client connects to the address that it checked, also through a proxy. A download that is too large, truncated, too slow,
+//! unreadable or rejected by a guard never replaces the last valid one.
 
 mod body;
 mod cache;

@@ -1,4 +1,4 @@
-//! Feeds fetched again and again.
+//! Polls each feed at its interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::retry::pause;
 use crate::ssrf::Targets;
 use crate::state::{FeedState, FeedStates};
 
-/// Fetches the `wanted` feeds repeatedly until the returned receiver is dropped. `kept` holds readings from before a restart.
+/// Polls the `wanted` feeds until the returned receiver is dropped. `kept` holds the downloads from before a restart.
 pub fn follow(
     fetcher: Fetcher,
     wanted: watch::Receiver<BTreeSet<Feed>>,
@@ -90,7 +90,7 @@ async fn read(fetcher: &Fetcher, feed: &Feed, bytes: Vec<u8>) -> Result<AddressL
     read.await.map_err(|error| format!("cannot be read: {error}"))?
 }
 
-/// The same list keeps its identity, so that nothing is made anew from it.
+/// An unchanged list keeps its `Arc`, so that the sets that use it are not rebuilt.
 fn take(state: &mut ListState, list: AddressList) {
     if state.good.as_ref().is_none_or(|good| **good != list) {
         state.good = Some(Arc::new(list));
@@ -130,7 +130,7 @@ impl Follower {
     }
 
     fn hear(&mut self, feed: Feed, known: FeedState, sender: &watch::Sender<Arc<FeedStates>>) {
-        // The last words of a task that was ended.
+        // Ignore a late result from an aborted task.
         if !self.tasks.contains_key(&feed) {
             return;
         }
@@ -157,7 +157,7 @@ impl Follower {
         });
         let mut all = FeedStates::new();
         for feed in wanted {
-            // A feed whose guards or interval changed continues from the readings of the same list.
+            // A feed whose guards or interval changed continues from the last download of the same list.
             let of_list = before.iter().filter(|(old, _)| same_list(old, &feed));
             let of_list = of_list.map(|(_, known)| known).reduce(FeedState::more_cautious);
             let known = match before.get(&feed).or(of_list) {
@@ -175,7 +175,7 @@ impl Follower {
             }
         }
         if !self.tasks.is_empty() {
-            // For a feed that comes back later it would be out of date.
+            // The cache would be stale for a feed that is added again later.
             self.kept = FeedCache::default();
         }
         sender.send_replace(Arc::new(all));
@@ -216,8 +216,8 @@ impl Each {
     }
 }
 
-/// Waits until the fleet configuration allows something else; false if nobody will say. Addresses of the fleet itself come and
-/// go all the time, and are hardly ever why a feed cannot be had.
+/// Waits until the allowed targets or the credentials change. Returns false if the sender was dropped. The fleet's own
+/// addresses are ignored, because they change often and rarely cause a download to fail.
 async fn allows_other(targets: &mut watch::Receiver<Targets>, before: &Targets) -> bool {
     targets
         .wait_for(|now| now.allowed != before.allowed || now.credentials != before.credentials)
@@ -236,12 +236,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_service_more_is_no_reason_to_try_again() {
+    async fn a_new_fleet_address_triggers_no_retry() {
         let (sender, before) = (watch::Sender::new(Targets::default()), Targets::default());
         let mut targets = sender.subscribe();
         sender.send_modify(|now| now.own.extend([IpAddr::from([1, 1, 1, 1])]));
         let tries = timeout(Duration::ZERO, allows_other(&mut targets, &before)).await;
-        assert!(tries.is_err(), "it waits on");
+        assert!(tries.is_err(), "the poller keeps waiting");
         let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ..FeedTarget::default() };
         sender.send_modify(|now| now.allowed.push(target));
         assert!(allows_other(&mut targets, &before).await);

@@ -1,4 +1,4 @@
-//! Where feeds may be: an author of sets must not make the operator talk to what is inside.
+//! SSRF protection: the author of an address set must not be able to make the operator connect to internal addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -6,10 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use ipnet::IpNet;
 use sluice_plan::{FeedCredential, FeedTarget, Fleet};
 
-/// What may be connected to.
+/// The settings that determine which servers the operator may connect to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Targets {
-    /// Of the fleet configuration.
+    /// The `feedTargets` of the fleet configuration.
     pub allowed: Vec<FeedTarget>,
     pub credentials: Vec<FeedCredential>,
     /// Addresses of the fleet itself: nodes, Services, pods, the API server.
@@ -29,7 +29,7 @@ impl Targets {
     }
 
     /// # Errors
-    /// What the address is that may not be connected to.
+    /// The address is forbidden. The error describes its kind.
     pub fn check(&self, to: SocketAddr) -> Result<(), &'static str> {
         let named = |target: &FeedTarget| {
             let inside = target.prefix.parse::<IpNet>().is_ok_and(|prefix| prefix.contains(&to.ip()));
@@ -48,7 +48,7 @@ impl Targets {
     }
 }
 
-/// Special-purpose addresses (IANA's registries, RFC 6890), and those that clouds answer their machines at.
+/// Describes the address if it is a special-purpose address (IANA's registries, RFC 6890) or a cloud's metadata address.
 fn forbidden(address: IpAddr) -> Option<&'static str> {
     match address {
         IpAddr::V4(v4) => forbidden_v4(v4),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fleets_own_addresses_are_refused_and_what_is_named_is_not() {
+    fn the_fleets_own_addresses_are_blocked_unless_in_feed_targets() {
         let own = [IpAddr::from([1, 1, 1, 1])].into();
         let target = |prefix: &str, ports: &[u16]| FeedTarget {
             prefix: prefix.to_owned(),

@@ -24,12 +24,12 @@ impl FeedState {
         self.state.good.as_ref().map(|good| good.entries)
     }
 
-    /// Chooses between the readings of two feeds that share a URL but not their guards. The stricter guard stops
-    /// accepting downloads first, so the older reading wins. Of two equally old readings, the longer one wins.
+    /// Chooses between the downloads of two feeds that share a URL but not their guards. The stricter guard stops accepting
+    /// downloads first, so the older download wins. If both are equally old, the longer list wins.
     pub fn more_cautious<'a>(&'a self, other: &'a FeedState) -> &'a FeedState {
         let rank =
             |known: &FeedState| (known.state.good.is_some(), Reverse(known.state.fetched), known.entries());
-        // Equal lists keep the first, or the stored reading would be rewritten after every download.
+        // If the lists are equal, `self` wins. Otherwise the stored record would be rewritten after every download.
         if rank(other) > rank(self) && other.state.good != self.state.good { other } else { self }
     }
 }

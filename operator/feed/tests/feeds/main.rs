@@ -1,4 +1,4 @@
-//! Feeds from a real server on loopback: what is taken, and what leaves the last good reading as it is.
+//! Tests against a real server on loopback that valid downloads are accepted, and that invalid ones replace nothing.
 
 mod credentials;
 mod proxy;
@@ -40,7 +40,7 @@ fn feed(server: &Server, path: &str) -> Feed {
     }
 }
 
-/// As a fleet configuration that names the server, and nothing else that is inside.
+/// Returns targets that allow this server and no other internal address.
 fn only(address: SocketAddr) -> Targets {
     let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ports: vec![address.port()], host: None };
     Targets { allowed: vec![target], ..Targets::default() }
@@ -70,7 +70,7 @@ fn gzip(text: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_feed_is_read_and_asked_for_again_only_if_it_changed() {
+async fn a_feed_is_downloaded_again_only_if_it_changed() {
     let server = Server::http(|head| match head.to_lowercase().contains("if-none-match: \"v1\"") {
         true => status("304 Not Modified", &[]),
         false => ok(LIST, &["etag: \"v1\"", "last-modified: Tue, 24 Nov 2026 12:00:00 GMT"]),
@@ -81,7 +81,7 @@ async fn a_feed_is_read_and_asked_for_again_only_if_it_changed() {
     assert_eq!((entries(&first), fault(&first), first.state.fetched), (Some(4), "none", Some(1_000)));
     let again = fetched(&server, &feed, &first).await;
     let good = |known: &FeedState| known.state.good.clone().expect("good");
-    assert!(Arc::ptr_eq(&good(&first), &good(&again)), "nothing is made anew of it");
+    assert!(Arc::ptr_eq(&good(&first), &good(&again)), "the unchanged list is reused");
     let asked = server.asked.lock().expect("asked").clone();
     assert!(asked[0].starts_with("GET /lists/a.txt?all=1 HTTP/1.1\r\n"), "{asked:?}");
     let second = asked[1].to_lowercase();
@@ -89,7 +89,7 @@ async fn a_feed_is_read_and_asked_for_again_only_if_it_changed() {
 }
 
 #[tokio::test]
-async fn what_is_inside_is_not_asked_unless_the_fleet_names_it() {
+async fn internal_addresses_are_blocked_unless_in_feed_targets() {
     let server = Server::http(|_| ok(LIST, &[])).await;
     let port = server.address.port();
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "2130706433", "0x7f.1"] {
@@ -145,7 +145,7 @@ async fn every_redirect_target_is_checked() {
 }
 
 #[tokio::test]
-async fn a_reading_that_is_broken_leaves_the_last_good_one() {
+async fn an_invalid_download_keeps_the_last_valid_list() {
     let bomb = gzip(&vec![b'\n'; 50 << 20]);
     assert!((bomb.len() as u64) < 100_000);
     let cut = gzip(LIST.as_bytes());
@@ -211,14 +211,14 @@ async fn a_reading_that_is_broken_leaves_the_last_good_one() {
     assert!(fault(&fetched(&server, &shrunk, &known).await).contains("75% fewer exceeds maxShrink 74%"));
     let allowed = Feed { max_shrink: 75, ..shrunk };
     assert_eq!(entries(&fetched(&server, &allowed, &known).await), Some(1));
-    // The memory that a few packed bytes can take is bounded, and so is the time.
+    // A gzip bomb takes limited memory and time.
     let begun = Instant::now();
     fetched(&server, &large(feed(&server, "/bomb")), &known).await;
     assert!(begun.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test]
-async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
+async fn https_verifies_the_certificate_and_rejects_a_redirect_to_http() {
     let plain = Server::http(|_| ok(LIST, &[])).await;
     let downgraded = format!("http://{}/list", plain.address);
     let location = format!("location: {downgraded}");
@@ -245,7 +245,7 @@ async fn a_server_is_who_its_certificate_says_and_never_leads_to_plain_http() {
     assert!(fault(&known).contains("127.0.0.1: cannot connect"), "another name: {}", fault(&known));
 }
 
-/// What is known once this holds.
+/// Waits until the feeds' states satisfy `holds`, and returns them.
 async fn once(
     feeds: &mut watch::Receiver<Arc<FeedStates>>,
     holds: impl Fn(&FeedStates) -> bool,
@@ -254,7 +254,7 @@ async fn once(
     timeout(Duration::from_secs(10), wanted).await.expect("in time").expect("followed").clone()
 }
 
-/// The first state of the one feed for which this holds.
+/// Waits until the state of the only feed satisfies `holds`, and returns it.
 async fn state(
     feeds: &mut watch::Receiver<Arc<FeedStates>>,
     holds: impl Fn(&FeedState) -> bool,
@@ -264,7 +264,7 @@ async fn state(
 }
 
 #[tokio::test]
-async fn a_feed_is_followed_through_faults_new_guards_and_restarts() {
+async fn polling_survives_errors_guard_changes_and_restarts() {
     let turn = Arc::new(AtomicUsize::new(0));
     let turns = turn.clone();
     let server = Server::http(move |_| match turns.load(Ordering::SeqCst) {
@@ -284,12 +284,12 @@ async fn a_feed_is_followed_through_faults_new_guards_and_restarts() {
     turn.store(1, Ordering::SeqCst);
     let broken = state(&mut feeds, |known| known.state.fault.is_some()).await;
     assert_eq!((entries(&broken), broken.validators.etag.as_deref()), (Some(4), Some("\"a\"")));
-    // Its author allows it.
+    // The user relaxes the guards.
     wanted.send_replace([Feed { min_entries: 0, max_shrink: 100, ..first.clone() }].into());
     state(&mut feeds, |known| entries(known) == Some(1)).await;
     drop(feeds);
 
-    // A restart while the server does not answer: what was kept is there at once.
+    // After a restart, the cached list is available although the server does not answer.
     turn.store(2, Ordering::SeqCst);
     let kept: FeedCache = [(sluice_feed::CachedFeed::key(&first), good)].into_iter().collect();
     let wanted = watch::Sender::new([first.clone()].into());
@@ -298,13 +298,13 @@ async fn a_feed_is_followed_through_faults_new_guards_and_restarts() {
     assert_eq!((entries(&known), fault(&known)), (Some(4), "none"));
     wanted.send_replace(Default::default());
     once(&mut feeds, |all| all.is_empty()).await;
-    // It may come back weeks later, when what was kept is no reading to begin with.
+    // The feed may be added again weeks later, so it must not start from the cached list.
     wanted.send_replace([first].into());
     assert_eq!(entries(&state(&mut feeds, |_| true).await), None);
 }
 
 #[tokio::test]
-async fn new_guards_begin_with_the_longest_reading() {
+async fn a_feed_with_new_guards_starts_from_the_more_cautious_download() {
     let is_short = Arc::new(AtomicBool::new(false));
     let short = is_short.clone();
     let server = Server::http(move |_| match short.load(Ordering::SeqCst) {

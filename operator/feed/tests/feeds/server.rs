@@ -1,4 +1,4 @@
-//! A server on loopback that answers each request with the very bytes that a test says.
+//! A server on loopback that answers each request with the exact bytes that the test specifies.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -10,14 +10,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// From the head of a request to the bytes of the answer; `None` keeps the client waiting.
+/// Maps a request head to the response bytes. `None` keeps the client waiting.
 type Answer = dyn Fn(&str) -> Option<Vec<u8>> + Send + Sync;
 
 pub struct Server {
     pub address: SocketAddr,
     /// Heads of the requests so far.
     pub asked: Arc<Mutex<Vec<String>>>,
-    /// Of a server with TLS.
+    /// The CA certificate, if the server uses TLS.
     pub authority: Option<CertificateDer<'static>>,
 }
 
@@ -26,7 +26,7 @@ impl Server {
         Server::start(None, Arc::new(answer)).await
     }
 
-    /// For `localhost`, by an authority of its own.
+    /// Serves a certificate for `localhost` from a new CA.
     pub async fn https(answer: impl Fn(&str) -> Option<Vec<u8>> + Send + Sync + 'static) -> Server {
         let (config, authority) = tls();
         let server = Server::start(Some(TlsAcceptor::from(Arc::new(config))), Arc::new(answer)).await;
@@ -57,7 +57,7 @@ impl Server {
     }
 
     pub fn requests(&self) -> usize {
-        self.asked.lock().expect("no test panics with it").len()
+        self.asked.lock().expect("not poisoned").len()
     }
 }
 
@@ -67,7 +67,7 @@ async fn serve(
     heads: &Mutex<Vec<String>>,
 ) {
     let Some(head) = read_head(&mut stream).await else { return };
-    heads.lock().expect("no test panics with it").push(head.clone());
+    heads.lock().expect("not poisoned").push(head.clone());
     match answer(&head) {
         Some(bytes) => {
             let _ = stream.write_all(&bytes).await;
@@ -105,7 +105,7 @@ fn tls() -> (ServerConfig, CertificateDer<'static>) {
     (config, authority.der().clone())
 }
 
-/// A whole answer with a body, and more headers.
+/// Builds a complete 200 response with a body and additional headers.
 pub fn ok(body: impl AsRef<[u8]>, headers: &[&str]) -> Option<Vec<u8>> {
     let body = body.as_ref();
     let headers: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
