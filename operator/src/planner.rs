@@ -49,21 +49,21 @@ use earlier_sets::EarlierSets;
 use rings::rings_of;
 pub use rings::{AllDrains, AllRings, BackendStates, ServiceBackends, held_backends};
 
-/// What is to be agreed on, and what is left out of it.
+/// The plans to commit, and the objects that were left out of them.
 #[derive(Debug, Default)]
 pub struct FleetPlan {
-    /// What the plans are made of.
+    /// The input from which the plans were compiled.
     pub snapshot: Snapshot,
     pub classes: BTreeMap<ClassKey, Bytes>,
     pub hashes: BTreeMap<ClassKey, Hash>,
-    /// In which encoding each plan is.
+    /// The encoding of each plan.
     pub schemas: Schemas,
-    /// What comes of each plan by itself; these plans are among `classes`, and no node has them.
+    /// The precompiled plans that replace each plan as filters expire. They are in `classes`, but are assigned to no node.
     pub successors: Successors,
     pub node_class: BTreeMap<String, ClassKey>,
     /// Address sets that each class uses.
     pub class_sets: BTreeMap<ClassKey, Vec<String>>,
-    /// What names the contents of each of them, and of those that some node is to have and has no room for.
+    /// The content hash of each set in use, including the sets that exceed the limit of a node that needs them.
     pub set_hashes: BTreeMap<String, Hash>,
     pub rings: AllRings,
     pub drains: AllDrains,
@@ -103,7 +103,7 @@ impl FleetPlan {
         }
     }
 
-    /// None as long as nothing is planned for the node, or where it stays on what the operator has no plan of.
+    /// Returns `None` if the node has no plan yet, or if it keeps a plan that the operator no longer stores.
     pub fn hash_of(&self, node: &str) -> Option<Hash> {
         self.hashes.get(self.node_class.get(node)?).copied()
     }
@@ -113,7 +113,7 @@ impl FleetPlan {
         self.node_class.get(node).and_then(|class| self.omitted.get(class)).copied().unwrap_or_default()
     }
 
-    /// Whether the node is to hold the set: its plan uses it or, where it stays on what it has, a filter that is meant for it.
+    /// Whether the node's plan uses the set. For a node without a stored plan, its assigned filters count instead.
     pub fn holds(&self, node: &str, set: &str) -> bool {
         if let Some(sets) = self.node_class.get(node).and_then(|class| self.class_sets.get(class)) {
             return sets.iter().any(|key| set_name(key) == set);
@@ -164,10 +164,10 @@ impl FleetPlan {
         planned.chain(outgrown).chain(expected).collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// Filters that these plans bring into force, or would, had they not ended.
+    /// Returns the filters that these plans activate, and the expired ones.
     pub fn active_filters(&self) -> impl Iterator<Item = &Filter> {
         let kept = move |filter: &&Filter| match self.rejections.get(&filter.object.uid) {
-            // Of a version whose sets are not there: the one in force is another, and goes on.
+            // The rejection concerns a newer version with missing sets. This earlier version stays active.
             Some((reason, _)) if reason == reason::UNKNOWN_SET => true,
             Some(_) => self.has_a_node(&filter.object, DegradedPlan::of_filter),
             None => true,
@@ -175,7 +175,7 @@ impl FleetPlan {
         self.snapshot.filters.iter().chain(&self.snapshot.expired).map(AsRef::as_ref).filter(kept)
     }
 
-    /// Balancers that these plans bring into force.
+    /// Returns the balancers that these plans activate.
     pub fn active_balancers(&self) -> impl Iterator<Item = &Balancer> {
         let kept = move |balancer: &&Balancer| {
             !self.rejections.contains_key(&balancer.object.uid)
@@ -184,7 +184,7 @@ impl FleetPlan {
         self.snapshot.balancers.iter().map(AsRef::as_ref).filter(kept)
     }
 
-    /// What is refused as too much for some nodes may be in force on others. `withheld` says why a node has it not.
+    /// Whether any node gets the object, although it may exceed the limits of others. `withheld` returns why a node lacks it.
     fn has_a_node(
         &self,
         object: &ObjectRef,
@@ -241,7 +241,7 @@ fn set_hashes(fleet_plan: &FleetPlan, committed: &State) -> BTreeMap<String, Has
     fleet_plan.used_sets().filter_map(hash).collect()
 }
 
-/// As much as one command may well carry.
+/// The target size of the shards in one raft command.
 const PART_BYTES: usize = Command::MAX_BYTES / 4;
 
 /// Returns the uncommitted shards of these sets, in batches for one command each.
@@ -271,7 +271,7 @@ fn batches<'a>(shards: impl Iterator<Item = &'a Shard>, committed: &State) -> Ve
     parts
 }
 
-/// Versions that other objects keep from being in force, by uid.
+/// Returns the reason and the message for each version that is rejected because of other objects, by uid.
 fn rejections(snapshot: &Snapshot) -> BTreeMap<String, (String, String)> {
     let words = |why: &Rejection| (why.reason().to_owned(), why.to_string());
     snapshot.rejected.iter().map(|(uid, why)| (uid.clone(), words(why))).collect()

@@ -13,16 +13,16 @@ use sluice_sets::Contents;
 /// Why a node's plan is not its class's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DegradedPlan {
-    /// What it cannot take, at least one.
+    /// The objects that the node cannot load. Never empty.
     pub missing: Arc<[MissingCapability]>,
-    /// It stays on the filters that it had, since these may have an earlier version of one of them; otherwise it gets a plan
-    /// without them.
+    /// The node keeps its previous filters, because they may include an earlier version of a missing object. Otherwise it
+    /// gets a plan without the missing objects.
     pub keeps_previous: bool,
-    /// It gets the present balancers in any case.
+    /// The node gets the current balancers, even if it keeps its previous filters.
     pub updates_balancers: bool,
 }
 
-/// An object that a node cannot take.
+/// An object that a node cannot load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingCapability {
     pub uid: String,
@@ -31,12 +31,12 @@ pub struct MissingCapability {
 }
 
 impl DegradedPlan {
-    /// Reason and message if this keeps the newest version of a filter from a node that has not got it.
+    /// Returns the reason and the message if the newest version of a filter is withheld from the node.
     pub fn of_filter(&self, uid: &str) -> Option<(String, String)> {
         self.own(uid).or_else(|| self.of_all())
     }
 
-    /// The same of a balancer: also of one that the node has, and whose backends it does not follow.
+    /// Like `of_filter`, for a balancer. It also applies if the node runs the balancer but gets no backend updates.
     pub fn of_balancer(&self, uid: &str) -> Option<(String, String)> {
         self.own(uid).or_else(|| self.of_all().filter(|_| !self.updates_balancers))
     }
@@ -45,7 +45,7 @@ impl DegradedPlan {
         self.missing.iter().find(|missing| missing.uid == uid).map(MissingCapability::to_pair)
     }
 
-    /// The same for whatever is new on a node that stays on what it had.
+    /// Returns the reason and the message that apply to every change if the node keeps its previous plan.
     pub fn of_all(&self) -> Option<(String, String)> {
         self.missing.first().filter(|_| self.keeps_previous).map(MissingCapability::to_pair)
     }
@@ -65,7 +65,7 @@ impl MissingCapability {
     }
 }
 
-/// What goes over a bound that holds on every node.
+/// A compile error means that an object exceeds a limit that applies to every node.
 impl From<&CompileError> for MissingCapability {
     fn from(error: &CompileError) -> MissingCapability {
         MissingCapability {
@@ -79,7 +79,7 @@ impl From<&CompileError> for MissingCapability {
 /// Contents of address sets, by name.
 pub type Sets = BTreeMap<String, Arc<Contents>>;
 
-/// What the sets of these names weigh together.
+/// Returns the total weight of the named sets.
 pub fn weight<'a>(names: impl IntoIterator<Item = &'a String>, sets: &Sets) -> u64 {
     names.into_iter().filter_map(|name| sets.get(name)).map(|contents| contents.addresses.weight()).sum()
 }
@@ -205,7 +205,8 @@ fn required_feature(settings: &BalancerSettings) -> &'static str {
     features.into_iter().find(|(is_used, _)| *is_used).map_or("one of its settings", |(_, name)| name)
 }
 
-/// An agent takes no plan without all of its sets. Contents that no node had when the operator ended have to be read again.
+/// An agent loads a plan only with all of its sets. The contents of unused sets are not committed, so a restarted operator
+/// must read them again.
 fn without_contents(class: &Class, plan: &NodePlan, sets: &Sets) -> Option<MissingCapability> {
     let missing = plan.sets.iter().find(|name| !sets.contains_key(*name))?;
     let filter = class.filters.iter().find(|filter| filter.sets().any(|name| name == missing))?;
@@ -233,7 +234,7 @@ fn needs_tcx(filter: &Filter) -> Option<MissingCapability> {
     Some(MissingCapability { uid: filter.object.uid.clone(), reason, message })
 }
 
-/// What encodings before 3 cannot say.
+/// Plan encodings before 3 cannot represent `rollout.confirmTimeout`.
 fn confirms(filter: &Filter, reads: Schema) -> Option<MissingCapability> {
     if reads >= Schema::V3 {
         return None;
@@ -248,7 +249,7 @@ fn confirms(filter: &Filter, reads: Schema) -> Option<MissingCapability> {
     Some(MissingCapability { uid: filter.object.uid.clone(), reason: reason::UNKNOWN_SCHEMA, message })
 }
 
-/// In the words of the bound that holds on every node.
+/// Uses the compiler's message for the limit that applies to every node.
 fn too_many_rules(plan: &NodePlan, limit: u64) -> Option<MissingCapability> {
     let part = plan.filters.parts.iter().find(|part| u64::from(part.end) > limit)?;
     let total = usize::from(plan.filters.parts.last()?.end);
@@ -259,7 +260,7 @@ fn too_many_rules(plan: &NodePlan, limit: u64) -> Option<MissingCapability> {
     Some(MissingCapability { uid, reason: reason::TOO_MANY_RULES, message: error.to_string() })
 }
 
-/// Of the filter whose sets go over the bound, in the order of evaluation.
+/// Names the first filter, in evaluation order, whose sets bring the node over the limit.
 fn too_many_prefixes(class: &Class, plan: &NodePlan, sets: &Sets, limit: u64) -> Option<MissingCapability> {
     let total = weight(&plan.sets, sets);
     if total <= limit {

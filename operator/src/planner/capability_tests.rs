@@ -13,7 +13,7 @@ use super::tests::{balancer, fleet};
 use super::*;
 use crate::fleet_status::expected::ExpectedState;
 
-/// An operator between two edits: what it holds and what was agreed on.
+/// An operator's index and committed state between two edits.
 #[derive(Default)]
 pub(super) struct Operator {
     pub(super) index: Index,
@@ -24,7 +24,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Nodes with what each takes.
+    /// Returns an operator with these nodes and their capabilities.
     pub(super) fn with(nodes: &[(&str, Capabilities)]) -> Operator {
         let mut operator = Operator::default();
         nodes.iter().for_each(|(name, capabilities)| operator.greet(name, *capabilities));
@@ -35,7 +35,7 @@ impl Operator {
         self.index.set_node(name, Node { capabilities, ..Node::default() });
     }
 
-    /// A directory that holds these now, planned for and agreed on.
+    /// Replaces the source's objects, then plans and commits.
     pub(super) fn save(&mut self, objects: &[Value]) {
         let objects = objects.iter().map(object).collect();
         self.index.update(Arc::new(Desired { synced: true, objects, ..Desired::default() }));
@@ -69,7 +69,7 @@ impl Operator {
 
     pub(super) fn plan_of(&self, node: &str) -> Option<NodePlan> {
         let (_, plan) = self.agreed.plan_of(node)?;
-        let schema = Schema::numbered(self.agreed.schema_of(plan)).expect("one that is written");
+        let schema = Schema::numbered(self.agreed.schema_of(plan)).expect("a supported schema");
         Some(NodePlan::decode(schema, &plan.bytes).expect("a plan"))
     }
 
@@ -80,7 +80,7 @@ impl Operator {
         Some(parts.map(|part| format!("{} {}", part.policy.name, part.policy.generation)).collect())
     }
 
-    /// What is said of the newest version of an object on a node.
+    /// Returns the reason and the message if the filter's newest version is withheld from the node.
     pub(super) fn withheld(&self, node: &str, name: &str) -> Option<(String, String)> {
         let key = ObjectKey::new(Kind::XdpFilter, "", name);
         self.planned.degraded.get(node)?.of_filter(&self.index.state().entries[&key].uid)
@@ -107,7 +107,7 @@ pub(super) fn object(value: &Value) -> (ObjectKey, Arc<Object>) {
     (ObjectKey::new(kind, namespace, name), Arc::new(object))
 }
 
-/// Drops so many ports, a rule for each.
+/// Returns a filter with `rules` rules, each of which drops one port.
 pub(super) fn filter(name: &str, hook: &str, rules: u16) -> Value {
     let rule = |port| json!({"name": format!("r{port}"), "action": "Drop", "match": {"protocols": ["UDP"], "destinationPorts": [format!("{port}")]}});
     json!({
@@ -125,7 +125,7 @@ pub(super) fn uses_set(name: &str, set: &str) -> Value {
     filter
 }
 
-/// A set of so many prefixes of IPv4 and of IPv6.
+/// Returns a set with these numbers of IPv4 and IPv6 prefixes.
 pub(super) fn set(name: &str, v4: u8, v6: u8) -> Value {
     let v4 = (0..v4).map(|number| format!("192.0.2.{}/32", 2 * number));
     let v6 = (0..v6).map(|number| format!("2001:db8:{number}::/64"));
@@ -150,7 +150,7 @@ pub(super) fn names(names: &[&str]) -> Option<Vec<String>> {
 }
 
 #[test]
-fn what_a_node_never_had_is_left_out_there_and_nothing_else() {
+fn a_node_omits_only_the_new_filter_that_it_cannot_load() {
     let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL), ("older", OLD_KERNEL)]);
     operator.save(&[filter("edge", "Xdp", 2), filter("out", "TcEgress", 1)]);
     assert_eq!(operator.has("new"), names(&["edge 1", "out 1"]));
@@ -160,7 +160,7 @@ fn what_a_node_never_had_is_left_out_there_and_nothing_else() {
     let (reason, message) = operator.withheld("old", "out").expect("refused");
     assert_eq!(reason, "HookRefused");
     assert!(message.starts_with("XdpFilter/out: attach.hook TcEgress needs tcx"), "{message}");
-    // The rest goes on.
+    // The other filter still gets updates.
     operator.save(&[filter("edge", "Xdp", 3), filter("out", "TcEgress", 1)]);
     assert_eq!(operator.has("old"), names(&["edge 2"]));
 }
@@ -189,7 +189,7 @@ fn a_node_keeps_the_earlier_version_of_only_the_filter_that_it_cannot_load() {
 }
 
 #[test]
-fn a_backend_that_dies_is_taken_out_also_where_a_filter_stays_what_it_was() {
+fn a_dead_backend_is_removed_on_nodes_that_keep_an_earlier_filter() {
     let before = Capabilities { tcx: false, ..PREVIOUS };
     let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL), ("older", before)]);
     let fleet = Some(fleet());
@@ -206,7 +206,7 @@ fn a_backend_that_dies_is_taken_out_also_where_a_filter_stays_what_it_was() {
     let present = operator.plan_of("new").expect("a plan").balancers;
     assert!(!present.parts[0].targets[0].healthy);
     for node in ["old", "older"] {
-        assert_eq!(operator.has(node), names(&["edge 1"]), "without it the node would be open");
+        assert_eq!(operator.has(node), names(&["edge 1"]), "the node must not be unfiltered");
         assert_eq!(operator.plan_of(node).expect("a plan").balancers, present);
     }
     let meant = ExpectedState::of(&operator.planned, BTreeMap::new()).policy(&uid);
@@ -218,7 +218,7 @@ fn a_backend_that_dies_is_taken_out_also_where_a_filter_stays_what_it_was() {
 }
 
 #[test]
-fn more_rules_than_an_agent_takes_are_refused_with_number_and_bound() {
+fn too_many_rules_are_rejected_with_the_count_and_the_limit() {
     let small = Capabilities { entries: 8, ..ALL };
     let mut operator = Operator::with(&[("large", ALL), ("small", small)]);
     operator.save(&[filter("a", "Xdp", 5)]);
@@ -232,7 +232,7 @@ fn more_rules_than_an_agent_takes_are_refused_with_number_and_bound() {
 }
 
 #[test]
-fn a_set_that_outgrows_a_node_stays_what_it_was_there() {
+fn a_set_that_outgrows_a_node_keeps_its_earlier_contents_there() {
     let small = Capabilities { set_prefixes: 20, ..ALL };
     let mut operator = Operator::with(&[("large", ALL), ("small", small)]);
     let edge = uses_set("edge", "bad");
@@ -258,7 +258,7 @@ fn a_set_that_outgrows_a_node_stays_what_it_was_there() {
 }
 
 #[test]
-fn a_set_that_outgrows_every_node_is_refused_and_not_unused() {
+fn a_set_that_outgrows_every_node_is_reported_as_rejected() {
     let mut operator = Operator::with(&[("small", Capabilities { set_prefixes: 20, ..ALL })]);
     let edge = uses_set("edge", "bad");
     operator.save(&[edge.clone(), set("bad", 8, 2)]);
@@ -272,13 +272,13 @@ fn a_set_that_outgrows_every_node_is_refused_and_not_unused() {
 }
 
 #[test]
-fn a_set_without_contents_costs_a_new_node_its_filter_and_nothing_else() {
+fn a_new_node_omits_only_the_filter_whose_set_has_no_contents() {
     let filters = [uses_set("edge", "bad"), filter("more", "Xdp", 1)];
     let mut unread = set("bad", 0, 0);
     unread["spec"] = json!({"files": ["bad.txt"]});
     let mut operator = Operator::default();
     operator.save(&[&filters[..], &[set("bad", 1, 0)]].concat());
-    // No node has them, so they are not agreed on.
+    // No node uses the set, so its contents are not committed.
     operator.index = Index::restore(operator.index.state().clone());
     operator.greet("new", ALL);
     operator.save(&[&filters[..], &[unread]].concat());
@@ -295,16 +295,16 @@ fn a_set_that_a_node_never_had_room_for_is_left_out_with_its_filter() {
     let all = [uses_set("a", "few"), uses_set("b", "many"), set("few", 4, 0), set("many", 17, 0)];
     operator.save(&all);
     assert_eq!(operator.has("small"), names(&["a 1"]));
-    assert_eq!(operator.planned.set_hashes.keys().collect::<Vec<_>>(), ["few"], "nobody needs the other");
+    assert_eq!(operator.planned.set_hashes.keys().collect::<Vec<_>>(), ["few"], "the other is unused");
 }
 
-/// As many objects as no node holds.
+/// Returns more filters than any node can hold.
 fn sixty_six() -> Vec<Value> {
     (0..66).map(|number| filter(&format!("f-{number:02}"), "Xdp", 1)).collect()
 }
 
 #[test]
-fn what_goes_over_a_bound_is_refused_and_nothing_else() {
+fn only_the_filters_over_the_limit_are_rejected() {
     let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL)]);
     operator.save(&sixty_six());
     for node in ["new", "old"] {
@@ -316,7 +316,7 @@ fn what_goes_over_a_bound_is_refused_and_nothing_else() {
         assert!(message.starts_with("XdpFilter/f-65: brings the node to 65 filters"), "{message}");
     }
     assert_eq!(operator.planned.rejections.len(), 2);
-    // The rest goes on, and what was too much has its place once there is room.
+    // The other filters still get updates, and a rejected filter is added once it fits.
     let mut objects = sixty_six();
     objects[0] = filter("f-00", "Xdp", 2);
     objects.remove(1);
@@ -327,7 +327,7 @@ fn what_goes_over_a_bound_is_refused_and_nothing_else() {
 }
 
 #[test]
-fn what_is_in_force_is_not_pushed_out_by_what_comes_before_it() {
+fn a_new_filter_does_not_displace_an_active_one() {
     let mut operator = Operator::with(&[("new", ALL)]);
     let mut objects = sixty_six();
     objects.truncate(64);
@@ -344,7 +344,7 @@ fn what_is_in_force_is_not_pushed_out_by_what_comes_before_it() {
 }
 
 #[test]
-fn rules_over_the_bound_of_every_node_leave_out_the_filter_that_brings_them() {
+fn the_filter_that_exceeds_the_global_rule_limit_is_left_out() {
     let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL)]);
     let many: Vec<Value> = (0..11).map(|number| filter(&format!("many-{number:02}"), "Xdp", 1000)).collect();
     operator.save(&[&[filter("edge", "Xdp", 1), filter("out", "TcEgress", 1)], &many[..]].concat());
@@ -357,7 +357,7 @@ fn rules_over_the_bound_of_every_node_leave_out_the_filter_that_brings_them() {
 }
 
 #[test]
-fn an_agent_that_does_not_say_is_sent_everything() {
+fn an_agent_that_advertises_no_capabilities_gets_the_full_plan() {
     let mut operator = Operator::with(&[("silent", Capabilities::default())]);
     operator.save(&[filter("out", "TcEgress", 1), uses_set("edge", "bad"), set("bad", 20, 20)]);
     assert_eq!(operator.has("silent"), names(&["edge 1", "out 1"]));
@@ -372,10 +372,10 @@ fn tried(name: &str, rules: u16) -> Value {
 }
 
 #[test]
-fn agents_of_the_version_before_get_the_same_plan_in_their_encoding() {
+fn older_agents_get_the_same_plan_in_their_encoding() {
     let mut operator = Operator::with(&[("new", ALL)]);
     operator.save(&[filter("edge", "Xdp", 1)]);
-    assert_eq!(operator.planned.classes.len(), 1, "nobody needs it in another encoding");
+    assert_eq!(operator.planned.classes.len(), 1, "no agent needs another encoding");
     ["old", "older"].iter().for_each(|node| operator.greet(node, PREVIOUS));
     operator.save(&[filter("edge", "Xdp", 2)]);
     assert_eq!(operator.planned.classes.len(), 2);
@@ -386,15 +386,15 @@ fn agents_of_the_version_before_get_the_same_plan_in_their_encoding() {
     read.schema = Schema::V2;
     assert_eq!(read, written);
     assert_eq!(operator.agreed.plan_of("older").expect("a plan").1.bytes.as_ptr(), old.bytes.as_ptr());
-    assert_eq!(operator.planned.hash_of("old"), Some(old.hash), "by which its status counts");
-    // An agent that is updated is one of the others.
+    assert_eq!(operator.planned.hash_of("old"), Some(old.hash), "the status uses this hash");
+    // An upgraded agent shares the plan of the other nodes.
     ["old", "older"].iter().for_each(|node| operator.greet(node, ALL));
     operator.plan();
     assert_eq!(operator.planned.classes.len(), 1);
 }
 
 #[test]
-fn what_the_encoding_before_cannot_say_is_a_limit_of_its_agents() {
+fn a_filter_that_needs_a_newer_encoding_is_withheld_from_older_agents() {
     let mut operator = Operator::with(&[("new", ALL), ("old", PREVIOUS)]);
     operator.save(&[filter("edge", "Xdp", 1), tried("tried", 1)]);
     assert_eq!(operator.has("new"), names(&["edge 1", "tried 1"]));
@@ -402,7 +402,7 @@ fn what_the_encoding_before_cannot_say_is_a_limit_of_its_agents() {
     let (reason, message) = operator.withheld("old", "tried").expect("refused");
     assert_eq!(reason, "UnknownSchema");
     assert!(message.contains("needs plan encoding 3, and this node's agent reads 2: upgrade"), "{message}");
-    // One that has an earlier version goes on with it.
+    // A node that has an earlier version keeps it.
     operator.save(&[tried("edge", 1), filter("other", "Xdp", 1)]);
     assert_eq!(operator.has("old"), names(&["edge 1", "other 1"]));
     let keeps = operator.agreed.plan_of("old").expect("a plan").1;

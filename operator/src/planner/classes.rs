@@ -16,7 +16,7 @@ use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
 use super::{AllDrains, AllRings, BackendStates, FleetPlan};
 
-/// Of nodes that are sent nothing: no plan has this key.
+/// The class key of nodes that get no update. No plan has this key.
 const UNCHANGED: &str = "as-they-are";
 
 pub struct Planner<'a> {
@@ -111,7 +111,7 @@ impl Planner<'_> {
             capabilities.schema,
             encoded.as_ref().map_or(Sections::NONE, |less| less.omitted),
         );
-        // Where one of them is too much, an earlier version of it goes on.
+        // If a balancer was left out, a node that keeps its previous plan also keeps its previous balancers.
         let has_all = |(less, _): &&(Class, NodePlan)| less.balancers.len() == class.balancers.len();
         let balancers = less.as_ref().filter(has_all).map(|(_, plan)| &plan.balancers);
         let lacks: Arc<[MissingCapability]> = lacks.into();
@@ -211,7 +211,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the node's last good plan may have any version of these. `known` are plans that were asked before.
+    /// Whether the node's committed plan may contain any version of the objects in `lacks`. `known` caches the result by plan.
     fn may_have(&self, node: &str, lacks: &[MissingCapability], known: &mut BTreeMap<Hash, bool>) -> bool {
         let Some(key) = self.committed.node_class.get(node) else { return false };
         let Some(plan) = self.committed.classes.get(key) else { return true };
@@ -286,7 +286,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn compile(&self, class: &Class) -> Result<NodePlan, CompileError> {
-        // Only backends open tunnels, so a node that joins or leaves does not change the plans of all others.
+        // Only backends decapsulate, so a node that joins or leaves does not change the plans of all others.
         let tunnelling = class.balancers.iter().filter(|_| class.has_backends);
         let nodes =
             tunnelling.filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));

@@ -80,7 +80,7 @@ fn a_removed_backend_stays_in_the_plans_until_its_deadline() {
 }
 
 #[test]
-fn a_new_leader_takes_a_draining_backend_for_healthy() {
+fn a_new_leader_treats_a_draining_backend_as_healthy() {
     let mut operator = operator(&[("edge", ALL)], ALL);
     for backend in [ONE, TWO] {
         let mut web = web(backend);

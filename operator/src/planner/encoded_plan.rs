@@ -6,7 +6,7 @@ use sluice_raft::{Bytes, ClassKey, Plan};
 use super::FleetPlan;
 use super::capabilities::unreadable_balancer;
 
-/// A plan with the number of its encoding, and what takes its place, and when, in Unix milliseconds.
+/// A plan with its schema number and its successors. Each successor has its start time in Unix milliseconds.
 #[derive(Clone)]
 pub struct EncodedPlan {
     pub schema: u32,
@@ -56,7 +56,7 @@ impl EncodedPlan {
 }
 
 impl FleetPlan {
-    /// Each of those that follow is of a class of its own, which no node has.
+    /// Adds a plan and its successors. Each successor gets a class of its own, without nodes.
     pub(super) fn put(&mut self, key: &ClassKey, encoded: &EncodedPlan) {
         let EncodedPlan { schema, omitted, plan, successors } = encoded;
         self.put_plan(key.clone(), plan, *schema);

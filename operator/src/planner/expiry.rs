@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use sluice_index::Class;
 use sluice_proto::MAX_SUCCESSORS;
 
-/// The next moments, in Unix milliseconds, each with the class without what has ended by then. What ends later is found by
-/// whoever plans after the first of them.
+/// Returns the next expiry times in Unix milliseconds, each with the class that remains. The leader adds later ones when it
+/// plans again after the first expiry.
 pub fn expiries(class: &Class, now: i64) -> impl Iterator<Item = (i64, Class)> {
     let moments: BTreeSet<i64> = class.filters.iter().filter_map(|filter| filter.expires).collect();
     moments.into_iter().filter(move |at| *at > now).take(MAX_SUCCESSORS).map(|at| {

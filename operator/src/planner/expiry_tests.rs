@@ -7,21 +7,21 @@ use sluice_proto::MAX_SUCCESSORS;
 
 use super::capability_tests::{ALL, OLD_KERNEL, Operator, PREVIOUS, filter, names};
 
-/// Ends at so many seconds.
+/// Makes the filter expire at this Unix time in seconds.
 fn until(second: i64, mut filter: Value) -> Value {
-    let at = jiff::Timestamp::from_second(second).expect("a moment");
+    let at = jiff::Timestamp::from_second(second).expect("a timestamp");
     filter["spec"]["expiresAt"] = json!(at.to_string());
     filter
 }
 
 impl Operator {
-    /// By the clock alone.
+    /// Advances the clock and plans again, without any edit.
     fn comes_to(&mut self, now: i64) {
-        assert!(self.index.set_time(now), "something ends");
+        assert!(self.index.set_time(now), "a filter expires");
         self.plan();
     }
 
-    /// Hash of the node's plan, and of what it comes to, and when.
+    /// Returns the hash of the node's plan, and the start time and hash of each successor.
     fn succession(&self, node: &str, now: i64) -> (Hash, Vec<(i64, Hash)>) {
         let (_, plan) = self.agreed.plan_of(node).expect("a plan");
         let (plan, next) = self.agreed.succession(plan, now);
@@ -30,7 +30,7 @@ impl Operator {
 }
 
 #[test]
-fn a_plan_comes_to_what_is_planned_after_each_moment() {
+fn precompiled_plans_equal_those_compiled_after_each_expiry() {
     let nodes: [(&str, Capabilities); 2] = [("new", ALL), ("older", PREVIOUS)];
     let mut operator = Operator::with(&nodes);
     let [brief, longer] = [until(1, filter("brief", "Xdp", 1)), until(2, filter("longer", "Xdp", 2))];
@@ -47,7 +47,7 @@ fn a_plan_comes_to_what_is_planned_after_each_moment() {
 }
 
 #[test]
-fn a_plan_of_which_nothing_ends_is_what_it_was() {
+fn an_expiry_time_does_not_change_the_current_plan() {
     let plain = filter("edge", "Xdp", 2);
     let plan = |filter: &Value| {
         let mut operator = Operator::with(&[("new", ALL)]);
@@ -59,11 +59,11 @@ fn a_plan_of_which_nothing_ends_is_what_it_was() {
     assert_eq!((plans.len(), none), (1, true));
     let (ending, none) = plan(&until(1, plain));
     assert_eq!((ending.len(), none), (2, false));
-    assert!(ending.contains(&plans[0]), "when it ends is beside the plan");
+    assert!(ending.contains(&plans[0]), "the expiry time is not in the plan");
 }
 
 #[test]
-fn the_first_moments_are_kept_and_the_others_follow() {
+fn only_the_next_expiries_are_precompiled() {
     let mut operator = Operator::with(&[("new", ALL)]);
     let filters: Vec<Value> = (1..=6).map(|at| until(at, filter(&format!("f{at}"), "Xdp", 1))).collect();
     operator.save(&filters);
@@ -77,11 +77,11 @@ fn the_first_moments_are_kept_and_the_others_follow() {
 }
 
 #[test]
-fn a_node_that_is_left_on_its_plan_or_on_less_comes_to_its_successors_too() {
+fn degraded_plans_also_have_successors() {
     let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL)]);
     let (brief, out) = (until(1, filter("brief", "Xdp", 1)), filter("out", "TcEgress", 1));
     operator.save(&[brief.clone(), filter("edge", "Xdp", 1), out.clone()]);
-    assert_eq!(operator.has("old"), names(&["brief 1", "edge 1"]), "less");
+    assert_eq!(operator.has("old"), names(&["brief 1", "edge 1"]), "the reduced plan");
     let (_, next) = operator.succession("old", 0);
     assert_eq!(operator.succession("old", 1000), (next[0].1, vec![]));
     operator.save(&[brief, filter("edge", "TcIngress", 1), out]);
@@ -89,5 +89,5 @@ fn a_node_that_is_left_on_its_plan_or_on_less_comes_to_its_successors_too() {
     assert_eq!(operator.succession("old", 0).1, next);
     operator.comes_to(1000);
     assert_eq!(operator.has("old"), names(&["edge 1"]));
-    assert_eq!(operator.succession("old", 1000), (next[0].1, vec![]), "by itself or by the operator's word");
+    assert_eq!(operator.succession("old", 1000), (next[0].1, vec![]), "it equals the precompiled plan");
 }

@@ -8,7 +8,7 @@ use sluice_index::{Desired, Node};
 use super::capability_tests::{ALL, Operator, filter, names, set, uses_set};
 use super::tests::{balancer, fleet};
 
-/// With the nodes `free` and `full`.
+/// Returns an operator with the nodes `free` and `full`.
 fn operator() -> Operator {
     let mut operator = Operator::with(&[("free", ALL)]);
     let labels = [("role".to_owned(), "full".to_owned())].into();
@@ -22,7 +22,7 @@ fn for_full(mut object: Value) -> Value {
 }
 
 #[test]
-fn a_filter_outlives_its_set_where_it_is_in_force() {
+fn a_filter_that_is_active_on_some_nodes_survives_the_deletion_of_its_set() {
     let mut operator = operator();
     let mut objects: Vec<Value> =
         (0..64).map(|number| for_full(filter(&format!("f-{number:02}"), "Xdp", 1))).collect();
@@ -32,11 +32,11 @@ fn a_filter_outlives_its_set_where_it_is_in_force() {
     assert_eq!(operator.has("free"), names(&["x 1"]));
     objects.pop();
     operator.save(&objects);
-    assert_eq!(operator.has("free"), names(&["x 1"]), "without it the node would be open");
+    assert_eq!(operator.has("free"), names(&["x 1"]), "the node must not be unfiltered");
 }
 
 #[test]
-fn a_balancer_outlives_a_refused_claim_where_it_is_in_force() {
+fn a_balancer_that_is_active_on_some_nodes_survives_a_rejected_claim() {
     let mut operator = operator();
     let fleet = Some(fleet());
     operator.index.update(Arc::new(Desired { synced: true, partial: true, fleet, ..Desired::default() }));

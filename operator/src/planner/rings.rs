@@ -23,10 +23,10 @@ pub type AllRings = BTreeMap<String, Rings>;
 pub struct ServiceBackends {
     /// They get no new connections, and keep their open ones.
     pub closed: BTreeSet<IpAddr>,
-    /// Some node is leading around them, so their standbys have connections.
+    /// Some node is bypassing them, so their standbys have connections.
     pub silent: BTreeSet<IpAddr>,
     pub idle: IdleSlots,
-    /// Some node has led around them, so their standbys may have connections.
+    /// Some node has bypassed them, so their standbys may have connections.
     pub recovered: StandbySets,
 }
 

@@ -39,7 +39,7 @@ fn of(cidrs: &[&str]) -> Value {
     json!({"entries": cidrs.iter().map(|cidr| json!({"cidr": cidr})).collect::<Vec<_>>()})
 }
 
-/// What the reconciler does once a directory holds these.
+/// Replaces the source's objects and plans, as the reconciler does.
 fn save<const N: usize>(index: &mut Index, objects: [(ObjectKey, Arc<Object>); N]) -> FleetPlan {
     index.update(Arc::new(Desired { synced: true, objects: objects.into(), ..Desired::default() }));
     agree(index)
@@ -77,13 +77,13 @@ fn a_set_changes_without_its_plan() {
     let shards: Vec<String> =
         second.shards(&State::default()).into_iter().flat_map(|part| part.into_keys()).collect();
     assert_eq!(shards, [shard_key(second.snapshot.sets["bad"].shards().1[0].hash)]);
-    // One that nobody uses costs nothing.
+    // An unused set is not committed.
     let unused = save(&mut index, [filter(&["bad"]), set("bad", of(&[])), set("more", of(&["10.0.0.0/8"]))]);
     assert_eq!(unused.set_hashes.keys().collect::<Vec<_>>(), ["bad"]);
 }
 
 #[test]
-fn a_version_that_names_an_unknown_set_is_refused_and_the_last_good_one_stays() {
+fn a_version_with_an_unknown_set_is_rejected_and_the_last_valid_one_stays() {
     let mut index = index();
     let scanners = || set("scanners", of(&["192.0.2.0/24"]));
     let first = save(&mut index, [filter(&["scanners"]), scanners()]);
@@ -95,7 +95,7 @@ fn a_version_that_names_an_unknown_set_is_refused_and_the_last_good_one_stays() 
         ]
     );
     assert_eq!(second.classes, first.classes);
-    // The set comes later, of itself.
+    // The set is created later, without another edit of the filter.
     let third = save(&mut index, [filter(&["scanners", "scaners"]), scanners(), set("scaners", of(&[]))]);
     assert_eq!(refused(&third), Vec::<String>::new());
     assert_eq!(in_plan(&third, "scaners").0, ["scaners", "scanners"]);
@@ -106,7 +106,7 @@ fn a_filter_without_an_earlier_version_waits_for_its_set() {
     let mut index = index();
     let fleet_plan = save(&mut index, [filter(&["bad"])]);
     assert!(in_plan(&fleet_plan, "bad").0.is_empty() && fleet_plan.snapshot.filters.is_empty());
-    // There, but its list was never read.
+    // The set exists, but its list was never read.
     let fleet_plan = save(&mut index, [filter(&["bad"]), set("bad", json!({"files": ["a.txt"]}))]);
     assert!(refused(&fleet_plan)[0].contains("has no contents yet"), "{:?}", refused(&fleet_plan));
     assert!(fleet_plan.snapshot.filters.is_empty());
@@ -151,16 +151,16 @@ fn a_set_in_use_does_not_vanish_with_its_object() {
     let warnings = crate::reconciler::lint_cache::LintCache::default().of(&index, &gone.snapshot);
     let said: Vec<String> = warnings.values().flatten().map(ToString::to_string).collect();
     assert!(said[0].starts_with("SetGone: bad uses the set bad, which was deleted"), "{said:?}");
-    // A restart has what was agreed on.
+    // A restart restores the committed contents.
     let contents = (*gone.snapshot.sets["bad"].addresses).clone();
     let mut restarted =
         Index::restore(index.state().clone()).with_contents([("bad".to_owned(), contents)].into());
     assert_eq!(in_plan(&save(&mut restarted, [filter(&["bad"])]), "bad").1, ["192.0.2.0/24"]);
-    // A new version may not name it, and the old one goes on.
+    // A new version may not reference the deleted set, so the old version stays active.
     let edited = save(&mut index, [filter(&["bad", "bad"])]);
     assert!(refused(&edited)[0].contains("there is no XdpAddressSet \"bad\""), "{:?}", refused(&edited));
     assert_eq!(in_plan(&edited, "bad").1, ["192.0.2.0/24"]);
-    // It goes with the last filter that uses it.
+    // The set is removed with the last filter that uses it.
     save(&mut index, []);
     assert!(index.sets().is_empty() && index.state().entries.is_empty());
 }
@@ -192,8 +192,8 @@ fn an_entry_expires_by_the_operators_clock() {
 }
 
 #[test]
-fn entries_of_a_set_without_its_object_end_where_they_can() {
-    // What another set gave it cannot be had without its object.
+fn entries_of_a_deleted_set_expire_unless_it_includes_other_sets() {
+    // A deleted set that included another set cannot be recomputed.
     for (sets, left) in [(json!([]), 1), (json!(["other"]), 3)] {
         let mut index = index();
         index.set_time(0);

@@ -44,7 +44,7 @@ pub(super) fn balancer(namespace: &str, name: &str, address: &str) -> Value {
     })
 }
 
-/// A directory that holds these now.
+/// Replaces the source's objects with these balancers.
 fn save(index: &mut Index, balancers: &[Value]) {
     let object = |value: &Value| {
         let found: sluice_crds::XdpLoadBalancer = serde_json::from_value(value.clone()).expect("a balancer");
@@ -73,13 +73,13 @@ fn reasons(fleet_plan: &FleetPlan) -> Vec<&str> {
 }
 
 #[test]
-fn a_claim_from_no_pool_of_the_namespace_stays_out_of_the_plan() {
+fn a_claim_outside_the_namespaces_pools_is_rejected() {
     let mut index = index();
     save(&mut index, &[balancer("web", "shop", "203.0.113.10"), balancer("mail", "mx", "203.0.113.11")]);
     let planned = planned(&index);
     assert_eq!(in_plan(&planned), ["shop"]);
     assert_eq!(reasons(&planned), ["AddressNotGranted"]);
-    assert_eq!(planned.rings.len(), 1, "no ring is agreed on for what nobody balances");
+    assert_eq!(planned.rings.len(), 1, "a rejected balancer gets no ring");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_node_that_joins_changes_the_plans_of_backends_alone() {
     let before = joins("backend", "192.0.2.11");
     let after = joins("edge-2", "192.0.2.2");
     assert_eq!(after[0], before[0]);
-    assert_ne!(after[1], before[1], "a tunnel from the node is opened there");
+    assert_ne!(after[1], before[1], "the backend accepts the new node's tunnel");
 }
 
 #[test]
@@ -110,11 +110,11 @@ fn a_service_keeps_its_address() {
     assert_eq!((in_plan(&planned), reasons(&planned)), (vec!["b".to_owned()], vec!["AddressInUse"]));
     let (_, why) = planned.rejections.values().next().expect("one");
     assert!(why.contains("203.0.113.7: belongs to Service web/shop"), "{why}");
-    assert_eq!(index.state().services.len(), 1, "what no pool holds is not kept");
+    assert_eq!(index.state().services.len(), 1, "addresses outside the pools are not stored");
 }
 
 #[test]
-fn a_pod_keeps_its_address_as_long_as_it_has_it() {
+fn a_pods_address_cannot_be_claimed_until_it_is_released() {
     let mut index = index();
     save(&mut index, &[balancer("web", "a", "203.0.113.7"), balancer("web", "b", "203.0.113.8")]);
     let mut said = |pods: &[(&str, &str)]| {
@@ -127,12 +127,12 @@ fn a_pod_keeps_its_address_as_long_as_it_has_it() {
     assert_eq!((in_plan(&planned), reasons(&planned)), (vec!["b".to_owned()], vec!["AddressInUse"]));
     let (_, why) = planned.rejections.values().next().expect("one");
     assert!(why.contains("203.0.113.7: belongs to Pod web/shop-0"), "{why}");
-    assert!(!said(&[("203.0.113.7", "Pod web/shop-0")]).0, "nothing is planned anew for the same pods");
+    assert!(!said(&[("203.0.113.7", "Pod web/shop-0")]).0, "unchanged pods cause no new plan");
     assert_eq!(in_plan(&said(&[]).1), ["a", "b"]);
 }
 
 #[test]
-fn before_pods_are_read_again_those_of_before_a_restart_count() {
+fn stored_pod_addresses_apply_until_pods_are_relisted() {
     let mut index = index();
     save(&mut index, &[balancer("web", "a", "203.0.113.7")]);
     let pods = Some([(ip("203.0.113.7"), "Pod web/shop-0".to_owned())].into());
@@ -154,7 +154,7 @@ fn a_node_and_a_control_endpoint_keep_their_addresses() {
 }
 
 #[test]
-fn of_two_claims_the_one_that_was_there_first_stays_in_the_plan() {
+fn the_older_of_two_conflicting_claims_wins() {
     let mut index = index();
     let (old, new) = (balancer("web", "z-old", "203.0.113.10"), balancer("web", "a-new", "203.0.113.10"));
     save(&mut index, std::slice::from_ref(&old));
@@ -164,7 +164,7 @@ fn of_two_claims_the_one_that_was_there_first_stays_in_the_plan() {
     let (reason, message) = planned.rejections.values().next().expect("a refusal");
     assert_eq!(reason, "Conflict");
     assert!(message.contains("XdpLoadBalancer/web/z-old"), "{message}");
-    // The winner goes: the other has its claim.
+    // When the older balancer is deleted, the newer one gets the address.
     save(&mut index, &[new]);
     let planned = self::planned(&index);
     assert_eq!(in_plan(&planned), ["a-new"]);
@@ -172,7 +172,7 @@ fn of_two_claims_the_one_that_was_there_first_stays_in_the_plan() {
 }
 
 #[test]
-fn age_outlives_a_restart() {
+fn the_age_of_a_claim_survives_a_restart() {
     let mut index = index();
     let (old, new) = (balancer("web", "z-old", "203.0.113.10"), balancer("web", "a-new", "203.0.113.10"));
     save(&mut index, std::slice::from_ref(&old));
@@ -181,7 +181,7 @@ fn age_outlives_a_restart() {
     assert_eq!(in_plan(&planned(&restarted)), ["z-old"]);
 }
 
-/// What the reconciler does with a plan.
+/// Plans and records the active versions, as the reconciler does.
 fn agree(index: &mut Index) -> FleetPlan {
     let planned = planned(index);
     index.set_active(planned.active_balancers(), planned.active_filters());
@@ -195,7 +195,7 @@ fn vips(fleet_plan: &FleetPlan) -> Vec<String> {
 }
 
 #[test]
-fn a_refused_claim_leaves_the_last_good_version_in_force() {
+fn a_rejected_claim_leaves_the_last_valid_version_active() {
     let mut index = index();
     save(&mut index, &[balancer("web", "shop", "203.0.113.10")]);
     let first = agree(&mut index);
@@ -211,14 +211,14 @@ fn a_refused_claim_leaves_the_last_good_version_in_force() {
         (vips(&committed), reasons(&committed)),
         (vec!["203.0.113.10".to_owned()], vec!["AddressNotGranted"])
     );
-    // It is in nobody's way any more once a good version follows.
+    // A new valid version releases the old address.
     save(&mut index, &[balancer("web", "shop", "203.0.113.11"), balancer("web", "a-new", "203.0.113.10")]);
     let third = agree(&mut index);
     assert_eq!((vips(&third).len(), reasons(&third).len()), (2, 0));
 }
 
 #[test]
-fn the_last_good_version_goes_with_its_own_address() {
+fn the_last_valid_version_is_removed_if_it_loses_its_address() {
     let mut index = index();
     save(&mut index, &[balancer("web", "shop", "203.0.113.10")]);
     agree(&mut index);
@@ -229,18 +229,18 @@ fn the_last_good_version_goes_with_its_own_address() {
 }
 
 #[test]
-fn a_version_that_never_was_in_force_does_not_come_back() {
+fn a_version_that_was_never_active_is_not_a_fallback() {
     let mut index = index();
     save(&mut index, &[balancer("web", "shop", "203.0.113.200")]);
     assert!(vips(&agree(&mut index)).is_empty());
-    // Good, but the next is there before it was planned for.
+    // This version is valid, but is superseded before it is planned.
     save(&mut index, &[balancer("web", "shop", "203.0.113.10")]);
     save(&mut index, &[balancer("web", "shop", "198.51.100.1")]);
     assert!(vips(&agree(&mut index)).is_empty());
 }
 
 #[test]
-fn before_the_first_plan_after_a_restart_the_refused_are_known() {
+fn rejections_are_known_before_the_first_plan_after_a_restart() {
     let mut index = index();
     save(&mut index, &[balancer("mail", "mx", "203.0.113.10")]);
     let fleet_plan = FleetPlan::committed(index.snapshot(), &State::default());
