@@ -18,30 +18,30 @@ use crate::planner::FleetPlan;
 use trace::begin;
 pub use trace::{ChangeTrace, outcome};
 
-/// Traced at a time; those beyond are not.
+/// The maximum number of changes that are traced at the same time.
 const MAX_TRACED: usize = 16;
-/// Traces that one update continues.
+/// The maximum number of traces that one update carries.
 const MAX_TRACES_PER_CLASS: usize = 4;
-/// What has not come to all nodes after this is traced no more.
+/// A trace ends if its change has not reached all nodes within this time.
 const LONGEST: Duration = Duration::from_secs(600);
 
 /// The version of an object that the index holds, by uid and generation.
 pub type Versions = BTreeMap<ObjectKey, (String, i64)>;
 
-/// Those that are not through.
+/// Tracks the unfinished changes.
 #[derive(Debug, Default)]
 pub struct ChangeTracker {
-    /// Those that no plan has yet, traced or not.
+    /// Changes that are in no committed plan yet, whether traced or not.
     unplanned: Vec<Arc<ChangeTrace>>,
-    /// Traced ones that nodes have not answered yet,
+    /// Traced changes that wait for the nodes' results.
     in_progress: BTreeMap<ObjectKey, Arc<ChangeTrace>>,
-    /// and those whose outcome is known and not written down yet.
+    /// Traced changes whose outcome is known but not yet written to the status.
     settled: Vec<Arc<ChangeTrace>>,
-    /// Nodes of an edit that are traced, about.
+    /// The approximate number of nodes that are traced for each change.
     traced_nodes: usize,
 }
 
-/// Of every object that the index holds.
+/// Returns the version of every object in the index.
 pub fn versions(index: &Index) -> Versions {
     let entries = index.state().entries.iter();
     entries.map(|(key, entry)| (key.clone(), (entry.uid.clone(), entry.generation))).collect()
@@ -52,7 +52,7 @@ impl ChangeTracker {
         ChangeTracker { traced_nodes, ..ChangeTracker::default() }
     }
 
-    /// Takes in what is another version than before.
+    /// Starts tracking each object whose version differs from `before`.
     pub fn begin(&mut self, before: &Versions, index: &Index) {
         for (key, entry) in &index.state().entries {
             let is_known =
@@ -78,7 +78,7 @@ impl ChangeTracker {
         }
     }
 
-    /// What all edits that no plan has yet go through now, until it is dropped.
+    /// Opens a span for each unplanned change. The spans end when they are dropped.
     pub fn step(&self, name: &'static str) -> Vec<Span> {
         let step = |edit: &Arc<ChangeTrace>| {
             edit.resume();
@@ -87,7 +87,7 @@ impl ChangeTracker {
         self.unplanned.iter().map(step).collect()
     }
 
-    /// The plans that have them are agreed on.
+    /// Records that the plans with the pending changes were committed.
     pub fn committed(&mut self, epoch: Epoch) {
         for edit in self.unplanned.drain(..).filter(|edit| !edit.rejected) {
             let ChangeTrace { key, generation, .. } = &*edit;
@@ -95,8 +95,8 @@ impl ChangeTracker {
         }
     }
 
-    /// What is agreed on with these plans, so that updates continue the traces: in place of what was before, and nothing
-    /// where nobody traces.
+    /// Returns the trace contexts to commit with the plans, so that updates continue the traces. They replace the committed
+    /// ones. Returns `None` if there is nothing to store or clear.
     pub fn blob(&self, fleet_plan: &FleetPlan, committed: &State) -> Option<(String, Bytes)> {
         let is_said = committed.blobs.get(Traces::KEY).is_some_and(|traces| !traces.is_empty());
         let traces = self.traces(fleet_plan);
@@ -122,7 +122,7 @@ impl ChangeTracker {
         Some(traces).filter(|traces| !traces.is_empty())
     }
 
-    /// Those whose outcome is in what is shown now, for whoever writes it down.
+    /// Returns the changes whose outcome is in `objects`. The publisher ends their traces after it writes the status.
     pub fn settled(
         &mut self,
         objects: &BTreeMap<ObjectKey, (StatusInput, NodeCounts)>,
@@ -135,7 +135,7 @@ impl ChangeTracker {
             let shown = objects.get(&edit.key).filter(|(input, _)| input.generation == edit.generation);
             shown.is_some_and(|(input, state)| outcome(input, state).is_some())
         };
-        // What waits for its plan is not what is shown.
+        // The status does not reflect an unplanned change yet.
         let is_fresh = |edit: &Arc<ChangeTrace>| self.unplanned.iter().any(|fresh| Arc::ptr_eq(fresh, edit));
         let known = self.in_progress.extract_if(.., |_, edit| !is_fresh(edit) && is_known(edit));
         for (_, edit) in known.collect::<Vec<_>>() {

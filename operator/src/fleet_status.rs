@@ -45,7 +45,7 @@ use counter_names::CounterName;
 
 pub use object_input::ProtectionState;
 
-/// A replica that has just come to decide, or decides on after a moment without a quorum, knows everything by then.
+/// The time within which a replica has a fleet status after it becomes leader or regains its quorum.
 pub const LEADERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn wait_for_leadership(fleet_status: &mut watch::Receiver<Arc<FleetStatus>>) -> bool {
@@ -56,36 +56,36 @@ pub async fn wait_for_leadership(fleet_status: &mut watch::Receiver<Arc<FleetSta
 
 #[derive(Clone, Debug, Default)]
 pub struct FleetStatus {
-    /// By a replica that decides; the others know nothing.
+    /// Only the leader has a fleet status. On followers, all other fields are empty.
     pub is_leader: bool,
     pub epoch: Epoch,
-    /// Every known node was heard of since this process started, or is overdue.
+    /// Every known node has reported to this leader or has timed out.
     pub settled: bool,
-    /// There may be no other nodes: until then nobody can say that a policy is in force on all.
+    /// The leader knows every node. Until then it cannot report a policy as enforced on all nodes.
     pub all_known: bool,
     pub objects: BTreeMap<ObjectKey, (StatusInput, NodeCounts)>,
     pub nodes: BTreeMap<String, Arc<NodeState>>,
-    /// By all nodes together, since this replica decides.
+    /// The counters of all nodes, summed since this replica became leader.
     pub totals: Arc<Counters>,
-    /// Those of the cluster on which no agent was ever heard of, but for those that are to have none.
+    /// The cluster's nodes that should run an agent, but from which none has ever connected.
     pub without_agent: BTreeSet<String>,
-    /// The version of each balancer that has its addresses.
+    /// The version of each balancer that was granted its addresses.
     pub balancers: Vec<Arc<Balancer>>,
     pub pools: Vec<AddressPool>,
     /// The [`sluice_index::Desired::pools_version`] from which `pools` were derived.
     pub pools_version: Hash,
     pub node_class: BTreeMap<String, String>,
-    /// By class, the plan that each of its nodes is to hold.
+    /// The hash of each class's desired plan.
     pub(crate) class_plans: BTreeMap<String, Hash>,
     pub problems: Vec<Problem>,
     /// Set if bans do not cover SSH.
     pub notes: Vec<String>,
-    /// Nodes that enforce what this store never agreed on, with their epochs.
+    /// Nodes that enforce an epoch that this store never committed, with that epoch.
     pub ahead: BTreeMap<String, Epoch>,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
     /// The plans must change if they were made from other states.
     pub backends: BackendStates,
-    /// Whose outcome is shown here, until it is written down.
+    /// The traced changes whose outcome is in this status and has not been written yet.
     pub changes: Vec<Arc<ChangeTrace>>,
     /// The last valid version of each protection, by uid.
     pub protections: BTreeMap<String, Protection>,
@@ -98,7 +98,7 @@ pub struct FleetStatus {
 }
 
 impl FleetStatus {
-    /// The statuses of these objects say what became of their newest versions.
+    /// Ends the traces of the objects whose written status shows the outcome of their newest version.
     pub fn end_traces(&self, is_written: impl Fn(&ObjectKey) -> bool) {
         for edit in self.changes.iter().filter(|edit| is_written(&edit.key)) {
             let outcome = self.objects.get(&edit.key).and_then(|(input, state)| outcome(input, state));
@@ -106,18 +106,18 @@ impl FleetStatus {
         }
     }
 
-    /// The highest of the nodes that are ahead. It counts disasters: one that says billions lies, and would leave no number for the
-    /// next.
+    /// Returns the highest incarnation of the nodes that are ahead of this store. Incarnations grow only with disaster
+    /// recoveries, so values of 2^32 and above are ignored. A faulty agent could otherwise exhaust the counter.
     pub fn lost_incarnation(&self) -> Option<u64> {
         self.ahead.values().map(|epoch| epoch.incarnation).filter(|number| *number < 1 << 32).max()
     }
 
-    /// Under what the object counts, in its own order.
+    /// Returns the names of the object's counters, in policy order.
     pub fn counter_names(&self, key: &ObjectKey) -> &[CounterName] {
         self.counter_names.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// The plan that a node is to hold; none before one is agreed on.
+    /// Returns the hash of the node's desired plan, or `None` until one is committed.
     pub fn expected_plan(&self, node: &str) -> Option<Hash> {
         self.class_plans.get(self.node_class.get(node)?).copied()
     }
@@ -209,7 +209,7 @@ pub fn build(
     }
 }
 
-/// Those of the source. Objects that vanished have no status that anybody reads.
+/// Lists the source's problems. Held deletions are included, because a deleted object has no status that users can read.
 fn problems(index: &Index) -> impl Iterator<Item = Problem> {
     let blocked = index.state().mass_deletion.map(|gone| Problem {
         place: format!("the deletion of {gone} objects that disappeared at once"),
@@ -241,9 +241,9 @@ mod tests {
     use super::*;
     use crate::http::metrics;
 
-    /// The bound is far above what it takes, so that a busy machine does not fail it, and a look at every rule of every node does.
+    /// The time limit is generous, so that a busy machine passes. Visiting every rule of every node would still exceed it.
     #[test]
-    fn a_scrape_costs_no_more_than_there_are_rules() {
+    fn a_scrape_does_not_visit_every_rule_of_every_node() {
         let key = ObjectKey::new(Kind::XdpFilter, "", "edge");
         let nodes: Vec<String> = (0..5_000).map(|node| format!("node-{node:04}")).collect();
         let expected = |name: &String| Expected { node: name.as_str().into(), ..Expected::default() };
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn no_node_has_a_recovery_use_up_all_incarnations() {
+    fn an_implausible_incarnation_is_ignored_for_recovery() {
         let node = |incarnation: u64| (incarnation.to_string(), Epoch { incarnation, ..Epoch::default() });
         let fleet_status =
             FleetStatus { ahead: [2, 3, u64::MAX - 1].map(node).into(), ..FleetStatus::default() };

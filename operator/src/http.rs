@@ -18,14 +18,14 @@ use tokio::sync::watch;
 
 use crate::fleet_status::FleetStatus;
 
-/// What has to be there before this replica counts as ready.
+/// The state behind the readiness and liveness probes.
 #[derive(Clone)]
 pub struct Readiness {
     desired: watch::Receiver<Arc<Desired>>,
     raft: Arc<OnceLock<Raft>>,
-    /// Once the others could do without any other replica than this one.
+    /// Set once this replica has caught up with the leader, so that the cluster can tolerate the loss of another replica.
     caught_up: Arc<AtomicBool>,
-    /// Of what decides, as long as it does so here.
+    /// The reconciler's watchdog, which is active only on the leader.
     pulse: Watchdog,
 }
 
@@ -34,7 +34,7 @@ impl Readiness {
         Readiness { desired, raft: Arc::default(), caught_up: Arc::default(), pulse: watchdog }
     }
 
-    /// From now on the port is served.
+    /// Records that the store is open and that the replica starts serving.
     pub fn opened(&self, raft: Raft) {
         let (raft, caught_up) = (self.raft.get_or_init(|| raft).clone(), self.caught_up.clone());
         tokio::spawn(async move {
@@ -43,7 +43,7 @@ impl Readiness {
         });
     }
 
-    /// What is missing.
+    /// Returns the reason why the replica is not ready, if there is one.
     fn check(&self) -> Result<(), &'static str> {
         let raft = self.raft.get().ok_or("the store is waiting for the other replicas")?;
         if !raft.votes() || !self.caught_up.load(Ordering::Relaxed) {
@@ -62,8 +62,8 @@ struct Shared {
     readiness: Readiness,
 }
 
-/// Serves until it is dropped. `/healthz` answers as long as what decides here goes on, `/readyz` once the source was read,
-/// agents are served and some replica decides.
+/// Serves until it is dropped. `/healthz` succeeds unless the reconciler is stalled. `/readyz` succeeds once the source was
+/// read, agents are served and there is a leader.
 pub async fn serve(
     listener: TcpListener,
     fleet_status: watch::Receiver<Arc<FleetStatus>>,

@@ -25,28 +25,28 @@ use cache::{StatusCache, StatusUpdate};
 use round_robin::{interleave, starting_after};
 
 const ROUND: Duration = Duration::from_millis(200);
-/// Writes in any second: a budget that an API server does not feel.
+/// The maximum number of writes per second, which is a negligible load for an API server.
 const PER_SECOND: usize = 50;
-/// To look at a view takes at most one part in so many of the time.
+/// Each round waits this multiple of the time that the last comparison took, which limits comparisons to about 5% of the time.
 const SHARE: u32 = 20;
 
 pub struct Publisher {
     writer: Arc<StatusSink>,
     fleet_status: watch::Receiver<Arc<FleetStatus>>,
     desired: watch::Receiver<Arc<Desired>>,
-    /// Takes the names of the nodes that have a status already.
+    /// Sends the reconciler the names of the nodes that already have a status.
     known_nodes: mpsc::Sender<BTreeSet<String>>,
-    /// After how many outages of the source the statuses that are there were read, if they were.
+    /// The source's outage count when the existing statuses were last read. `None` before the first read.
     found_after: Option<u64>,
-    /// By whoever decided before, until this replica has others.
+    /// The last written statuses, initially those of the previous leader.
     cache: StatusCache,
     rate_limit: WriteRateLimiter,
     events: EventQueue,
-    /// By name, what is written of a node as it stands.
+    /// The node states whose written status is up to date, by name.
     settled: BTreeMap<String, Arc<NodeState>>,
-    /// The policy and the node whose turn it was last.
+    /// The policy and the node that were written last, for the round-robin order.
     last: (Option<ObjectKey>, Option<String>),
-    /// By name, how often each kind of drift on a node was told of.
+    /// By node name, the count of each kind of drift that Events have reported.
     reported_drift: BTreeMap<String, BTreeMap<String, u64>>,
     problems: Vec<String>,
 }
@@ -74,9 +74,9 @@ impl Publisher {
         }
     }
 
-    /// Runs until the view ends. It can be dropped at any time and run again.
+    /// Runs until the fleet status channel closes. It can be cancelled at any time and run again.
     pub async fn run(&mut self) {
-        // All of it is written.
+        // The last fleet status that was written completely.
         let mut done: Option<Arc<FleetStatus>> = None;
         let mut pause = ROUND;
         loop {
@@ -91,7 +91,7 @@ impl Publisher {
             }
             self.emit_events().await;
             let fleet_status = self.fleet_status.borrow().clone();
-            // After a restart nobody was heard of yet: what was written before is nearer to the truth.
+            // Until the agents have reconnected after a restart, the written statuses are more accurate.
             if !fleet_status.settled || done.as_ref().is_some_and(|done| Arc::ptr_eq(done, &fleet_status)) {
                 continue;
             }
@@ -109,7 +109,8 @@ impl Publisher {
         }
     }
 
-    /// Another replica may have written, or a store was put back: what is there and is true needs no word.
+    /// Reloads the cache, because another replica may have written or a backup may have been restored. A correct status then
+    /// needs no write.
     async fn find_written(&mut self) {
         let found = loop {
             match self.writer.existing().await {
@@ -122,7 +123,7 @@ impl Publisher {
         self.settled.clear();
         if self.found_after.is_none() {
             let nodes = self.cache.keys().filter(|key| key.kind == Kind::XdpNode);
-            // Nobody waits for it where this replica decides no more.
+            // The receiver is gone if this replica is no longer the leader.
             _ = self.known_nodes.send(nodes.map(|key| key.name.clone()).collect()).await;
         }
     }
@@ -142,11 +143,11 @@ impl Publisher {
                     fleet_status.end_traces(|key| *key == said.key);
                     self.wrote(said, uid);
                 }
-                // The next round makes it anew.
+                // The next round recreates the object.
                 Ok(None) => self.cache.remove(&said.key),
                 Err(error) => {
                     tracing::warn!(object = %said.key, %error, "cannot write a status; retrying");
-                    // It may be the API server that is away, for all of them.
+                    // If the API server is down, the other writes would fail too.
                     return;
                 }
             }
@@ -178,7 +179,7 @@ impl Publisher {
         self.cache.insert(key, uid, &status);
     }
 
-    /// Those whose statuses were not written yet, or otherwise.
+    /// Returns the updates for the policies whose status is missing or out of date.
     fn policies(&self, fleet_status: &FleetStatus) -> Vec<StatusUpdate> {
         let now = jiff::Timestamp::now();
         let policies = starting_after(&fleet_status.objects, self.last.0.as_ref());
@@ -186,7 +187,7 @@ impl Publisher {
         policies.filter(|said| said.diff != StatusDiff::None).collect()
     }
 
-    /// The next of them, likewise: no more of those that are due than a second has room for.
+    /// Returns the next updates for nodes. It stops when the due ones fill one second of the rate limit.
     fn nodes(&mut self, fleet_status: &FleetStatus) -> Vec<StatusUpdate> {
         let (now, monotonic) = (jiff::Timestamp::now(), monotonic_ms());
         let (mut unwritten, mut due, last) = (Vec::new(), 0, self.last.1.clone());
@@ -224,7 +225,7 @@ impl Publisher {
         }
     }
 
-    /// A node that the cluster has may yet be heard of.
+    /// A node that is still in the cluster is not gone, because its agent may yet connect.
     fn is_gone(&self, key: &ObjectKey, fleet_status: &FleetStatus) -> bool {
         if key.kind != Kind::XdpNode {
             return !fleet_status.objects.contains_key(key);
@@ -233,7 +234,7 @@ impl Publisher {
         !fleet_status.nodes.contains_key(&key.name) && !exists
     }
 
-    /// Once the node has an object that it can be told of.
+    /// Queues Events for new drift, once the node has an XdpNode to attach them to.
     fn note_drift(&mut self, fleet_status: &FleetStatus) {
         let drifting = fleet_status.nodes.iter().filter(|(_, node)| !node.drift.is_empty());
         for (name, node) in drifting {

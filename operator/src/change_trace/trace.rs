@@ -17,17 +17,17 @@ pub struct ChangeTrace {
     pub key: ObjectKey,
     pub uid: String,
     pub generation: i64,
-    /// By the checks that need no other object.
+    /// The version failed the validation that needs no other object.
     pub rejected: bool,
     pub started: Instant,
-    /// None where nothing is traced.
+    /// `None` if the change is not traced.
     pub root: Option<Root>,
-    /// The step that is open while nobody works at it.
+    /// The span that is open while the change waits between two steps.
     waiting: Mutex<Option<Span>>,
     ended: AtomicBool,
 }
 
-/// What came of the newest version of an object, once that is known.
+/// Returns the outcome of an object's newest version, once it is known.
 pub fn outcome(input: &StatusInput, state: &NodeCounts) -> Option<Result<(), String>> {
     if let Some((why, message)) = input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION) {
         return Some(Err(format!("{why}: {message}")));
@@ -54,7 +54,7 @@ impl ChangeTrace {
         }
     }
 
-    /// Whether nodes of the class are to have its object.
+    /// Whether the changed object is assigned to the class.
     pub fn is_in(&self, class: &Class) -> bool {
         match self.key.kind {
             Kind::XdpFilter | Kind::XdpProtection | Kind::XdpMitigation => {
@@ -73,7 +73,7 @@ impl ChangeTrace {
         self.root.as_ref().map_or_else(Span::none, |root| root.step(name))
     }
 
-    /// Opens a step that is over when the edit goes on.
+    /// Opens a span that ends when the change resumes.
     pub fn wait(&self, name: &'static str) {
         self.set_wait(Some(self.step(name)));
     }
@@ -87,7 +87,7 @@ impl ChangeTrace {
         *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = step;
     }
 
-    /// With the reason why it came to nothing, if it did.
+    /// Ends the trace. `failure` is the reason if the change failed.
     pub fn end(&self, failure: Option<&str>) {
         self.resume();
         if !self.ended.swap(true, Ordering::Relaxed)
@@ -102,7 +102,7 @@ impl ChangeTrace {
     }
 }
 
-/// The trace of an edit; none where nothing is traced.
+/// Starts the trace of a change. Returns `None` if tracing is disabled.
 pub fn begin(key: &ObjectKey, entry: &IndexEntry, object: Option<&Object>) -> Option<Root> {
     let attributes = vec![
         Root::attribute("sluice.object", key),
@@ -110,12 +110,12 @@ pub fn begin(key: &ObjectKey, entry: &IndexEntry, object: Option<&Object>) -> Op
         Root::attribute("sluice.generation", entry.generation),
     ];
     let now = SystemTime::now();
-    // The API server's clock is another machine's.
+    // The API server's clock may be ahead of this machine's.
     let since = object.and_then(edited_at).filter(|since| *since < now).unwrap_or(now);
     Root::begin(since, attributes)
 }
 
-/// When its spec was edited last, as the API server noted; a directory notes nothing.
+/// Returns the time of the spec's last edit, as the API server recorded it. Directory mode has no such record.
 fn edited_at(object: &Object) -> Option<SystemTime> {
     let metadata = match object {
         Object::Filter(filter) => &filter.metadata,
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_edit_began_when_its_spec_was_written_and_not_its_status() {
+    fn the_edit_time_ignores_status_writes() {
         let written = |subresource: &str, time: &str| json!({"manager": "m", "operation": "Apply", "subresource": subresource, "time": time});
         let mut of_spec = written("", "2026-03-01T12:00:05Z");
         of_spec.as_object_mut().expect("an entry").remove("subresource");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_is_known_once_all_nodes_have_said_theirs() {
+    fn an_outcome_is_known_once_all_nodes_have_reported() {
         let input = StatusInput::default();
         let state = |desired, programmed, rejected| {
             let failing = vec![("a".to_owned(), "Why".to_owned(), "because".to_owned()); rejected as usize];
@@ -158,13 +158,13 @@ mod tests {
         assert_eq!(outcome(&input, &state(2, 1, 0)), None);
         assert_eq!(outcome(&input, &state(2, 0, 1)), None);
         assert_eq!(outcome(&input, &state(2, 2, 0)), Some(Ok(())));
-        assert_eq!(outcome(&input, &state(0, 0, 0)), Some(Ok(())), "no node is to have it");
+        assert_eq!(outcome(&input, &state(0, 0, 0)), Some(Ok(())), "it selects no node");
         assert_eq!(outcome(&input, &state(2, 1, 1)), Some(Err("a: Why: because".to_owned())));
         let refused = |why: &str| StatusInput {
             rejection: Some((why.to_owned(), "x".to_owned())),
             ..StatusInput::default()
         };
         assert_eq!(outcome(&refused("Invalid"), &state(2, 2, 0)), Some(Err("Invalid: x".to_owned())));
-        assert_eq!(outcome(&refused(reason::MASS_DELETION), &state(2, 2, 0)), Some(Ok(())), "it is in force");
+        assert_eq!(outcome(&refused(reason::MASS_DELETION), &state(2, 2, 0)), Some(Ok(())), "it is enforced");
     }
 }

@@ -26,7 +26,7 @@ pub struct AddressFacts {
     pub contents: BTreeMap<String, Arc<Contents>>,
     pub definitions: BTreeMap<String, SetDefinition>,
     pub lists: BTreeMap<ListRef, Arc<AddressList>>,
-    /// Those of all sets, in the order of their precedence in lookups.
+    /// The databases of all sets, in the order of their precedence in lookups.
     pub databases: Vec<Arc<Database>>,
     /// Has the comments of the sets' entries.
     pub desired: Arc<Desired>,

@@ -76,9 +76,9 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
 /// By balancer uid, backends that take no connections.
 pub type Unhealthy = BTreeMap<String, BTreeSet<IpAddr>>;
 
-/// What the nodes that check a backend say of it. Words about what is no longer checked, or from nodes that no longer
-/// balance, do not count; those of unreachable nodes count while nobody else has any, so that a dead backend does not come
-/// back with the agent that found it dead.
+/// The nodes' health check results for each backend. Votes on removed checks and votes from nodes that no longer balance are
+/// ignored. Votes from unreachable nodes count only if there are no others, so that a dead backend does not return to
+/// service when the agent that reported it disconnects.
 #[derive(Debug, Default)]
 pub struct HealthVotes {
     /// By balancer uid.
@@ -103,7 +103,7 @@ impl HealthVotes {
                     .entry(uid)
                     .or_insert_with(|| (balancer, all_backends(snapshot, balancer).collect()));
                 for node in class.nodes.iter().filter_map(|name| registry.nodes().get(name)) {
-                    // A node that has not reconnected yet most likely still holds its last opinion.
+                    // The last vote of a node that has not reconnected yet is most likely still correct.
                     let counts = node.connected || (!node.greeted && !node.is_unreachable(now));
                     let reports = if counts { &mut reports } else { &mut last_words };
                     add(reports.entry(uid.clone()).or_default(), uid, backends, node);

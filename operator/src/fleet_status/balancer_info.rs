@@ -65,7 +65,7 @@ pub fn balancer_info(
     };
     // A node that cannot use the tunnel hands a Service's packets to its own kube-proxy, or leaves the VIP to other nodes.
     let needs_tunnel = !is_service || balancer.health_check.is_some();
-    // A load balancer that was refused its addresses must not show the announcements of their owner.
+    // A load balancer whose address claim was rejected must not show the announcements of the addresses' owner.
     let vips = if fleet_plan.rings.contains_key(uid) { &balancer.addresses[..] } else { &[] };
     let mut failing = votes.failing_in_use(balancer);
     let lacks_tunnel = failing.take_if(|_| !needs_tunnel);
@@ -113,7 +113,8 @@ pub fn balancer_info(
     }
 }
 
-/// If no node has a pod of every Local Service on the VIP, a router uses all nodes that have any. Returns one without this one's.
+/// If no node has a pod of every Local Service on the VIP, a router uses all nodes that have any. Returns such a node that
+/// has no pod of this Service.
 fn stranded_by_bgp(vip: IpAddr, balancer: &Balancer, fleet_plan: &FleetPlan) -> Option<(IpAddr, String)> {
     let snapshot = &fleet_plan.snapshot;
     snapshot.bgp_peers.iter().find(|peer| peer.settings.covers(vip))?;

@@ -18,7 +18,7 @@ pub struct Counter<'v> {
     pub total: Total,
 }
 
-/// Of every policy that the node enforces, and what still counts of a policy that it no longer does.
+/// Returns the counters of the node's policies, including the remaining counters of policies that no longer select it.
 pub fn of_node<'v>(fleet_status: &'v FleetStatus, node: &str) -> Vec<Counter<'v>> {
     let Some(state) = fleet_status.nodes.get(node) else { return Vec::new() };
     of_policies(fleet_status, &state.counters, |input| {
@@ -26,7 +26,7 @@ pub fn of_node<'v>(fleet_status: &'v FleetStatus, node: &str) -> Vec<Counter<'v>
     })
 }
 
-/// The same of all nodes together, since this replica decides.
+/// Returns the counters of all nodes, summed since this replica became leader.
 pub fn of_fleet(fleet_status: &FleetStatus) -> Vec<Counter<'_>> {
     of_policies(fleet_status, &fleet_status.totals, |input| !input.nodes.is_empty())
 }
@@ -53,7 +53,7 @@ fn of_policies<'v>(
     counters
 }
 
-/// What counted for one policy, by name.
+/// Groups one policy's counters by name.
 fn counted<'v>(uid: &str, all: &'v Counters) -> BTreeMap<&'v str, Vec<(&'v str, Total)>> {
     let mut counted: BTreeMap<&str, Vec<(&str, Total)>> = BTreeMap::new();
     for (name, verdict, total) in counters_of(all, uid) {

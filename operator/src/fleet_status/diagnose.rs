@@ -12,25 +12,25 @@ use tokio::sync::oneshot;
 use crate::clock::{monotonic_ms, now};
 use crate::fleet_status::{FleetStatus, StatusSources, lost};
 
-/// A question to whoever decides; none is the answer where there is no such node.
+/// A request to the reconciler. The reply is `None` if the node or the object does not exist.
 pub struct DiagnoseRequest {
     pub key: ObjectKey,
     pub node: String,
     pub reply: oneshot::Sender<Option<Diagnosis>>,
 }
 
-/// All of one moment.
+/// A diagnosis and its context, all read at the same time.
 pub struct Diagnosis {
     pub why: NodeDiagnosis,
     /// Newest generation of the object.
     pub generation: i64,
     pub uid: String,
-    /// None of a node whose agent was never heard of.
+    /// `None` if the node's agent has never connected.
     pub node: Option<Arc<NodeState>>,
 }
 
 impl StatusSources<'_> {
-    /// None if there is no such node, or no such object any more.
+    /// Returns `None` if the node or the object does not exist.
     pub fn diagnose(&self, fleet_status: &FleetStatus, key: &ObjectKey, name: &str) -> Option<Diagnosis> {
         let node = self.registry.nodes().get(name);
         if node.is_none() && self.index.labels(name).is_none() && !self.ahead.contains_key(name) {
@@ -61,13 +61,13 @@ impl StatusSources<'_> {
         let wave = entry.rollout.as_ref().and_then(|rolling| rolling.wave_of(&entry.uid, heard, name));
         let node = self.registry.nodes().get(name).map(AsRef::as_ref);
         let found = diagnose(&DiagnoseInput { input, name, node, mismatch, wave, now: now_steady });
-        // People read the machine's clock.
+        // Convert monotonic time to wall-clock time for display.
         let shown = |at: i64| now() - (now_steady - at);
         NodeDiagnosis { enforced: found.enforced.map(|(generation, at)| (generation, shown(at))), ..found }
     }
 }
 
-/// Of the newest sound version; a set has none.
+/// Returns the node selector of the last valid version. Sets and pools are not assigned by a selector.
 fn selector(entry: &IndexEntry) -> Option<&sluice_policy::NodeSelector> {
     match entry.last_valid.as_ref()? {
         Policy::Filter(filter) => Some(&filter.nodes),
@@ -78,7 +78,7 @@ fn selector(entry: &IndexEntry) -> Option<&sluice_policy::NodeSelector> {
     }
 }
 
-/// Whose word it is, for the wire.
+/// Returns the admin API's name for the component that reported the result.
 pub fn said_by(by: ReportedBy) -> &'static str {
     match by {
         ReportedBy::Operator => "operator",

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 /// The operator's facts about one backend of one Service.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
-    /// The node gets new connections now. It then stays while an answer is on its way.
+    /// The node gets new connections now. It keeps them while its report is pending.
     pub is_in_use: bool,
     /// No node has had a chance to confirm the Service.
     pub is_new_service: bool,
     /// Half of the nodes get no answer to their pings.
     pub is_silent: bool,
     pub is_agent_unreachable: bool,
-    /// Whether the node has loaded the Service's current VIPs and ports. `None` while its answer is on its way.
+    /// Whether the node has loaded the Service's current VIPs and ports. `None` while its report is pending.
     pub has_confirmed: Option<bool>,
     /// The result of the node's check of its Service proxy. `None` while it has none.
     pub proxy: Option<Result<(), String>>,

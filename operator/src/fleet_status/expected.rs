@@ -17,7 +17,7 @@ use crate::planner::{DegradedPlan, FleetPlan};
 pub struct ExpectedState {
     /// By uid, the nodes that a policy selects and the plan that each must hold.
     policies: BTreeMap<String, Arc<[Expected]>>,
-    /// By name, the nodes that are to hold a set and the contents that each must hold.
+    /// By name, the nodes that need a set and the contents that each must hold.
     sets: BTreeMap<String, Arc<[Expected]>>,
     pub rollouts: RolloutTargets,
     /// Lint warnings, by filter uid.

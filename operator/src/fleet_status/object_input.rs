@@ -23,7 +23,7 @@ use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
 
-/// What the reconciler knows about protections beside the index.
+/// The reconciler's state for protections that is not in the index.
 #[derive(Clone, Copy)]
 pub struct ProtectionState<'a> {
     pub records: &'a [Arc<Mitigation>],
@@ -291,7 +291,7 @@ fn rejection(entry: &IndexEntry, fleet_plan: &FleetPlan, in_force: Option<i64>) 
     if in_force.is_some() {
         invalid.or(unplanned)
     } else {
-        // Without its addresses nothing of it is in force, whatever else is wrong with its newest generation.
+        // No generation is active. The cause of that, such as a rejected address, takes precedence over validation errors.
         unplanned.or(invalid)
     }
 }

@@ -12,7 +12,7 @@ use crate::planner::{DegradedPlan, FleetPlan};
 
 pub use unreachable::cut_off;
 
-/// By uid of each filter that is on its way, what every node is to have of it.
+/// The desired version on each node, by the uid of each filter that is rolling out.
 #[derive(Debug, Default)]
 pub struct RolloutTargets(BTreeMap<String, Vec<(Expected, Assigned)>>);
 
@@ -46,7 +46,7 @@ impl RolloutTargets {
         for (uid, nodes) in &self.0 {
             let said = nodes.iter().filter_map(|(expected, assigned)| {
                 let node = registry.nodes().get(&*expected.node)?;
-                // It may have had it for longer than others of the wave.
+                // This node may have applied the version earlier than the rest of its wave.
                 let newest = assigned.newest.map(|newest| {
                     let entry =
                         [newest.held, programmed_since(uid, expected, node)].into_iter().flatten().min();
@@ -60,14 +60,14 @@ impl RolloutTargets {
     }
 }
 
-/// What each node says, and by what a newest version there is told from others.
+/// Each node's observation, with the rollout's details if the newest version is assigned to the node.
 type Reports<'a> = Vec<(NodeObservation<'a>, Option<Newest>)>;
 
-/// By node, newest versions that may be why it refuses its plan, each with its uid.
+/// By node, the new versions that may have caused it to reject its plan, each with its uid.
 type Suspects<'a> = BTreeMap<&'a str, Vec<(&'a str, Newest)>>;
 
-/// What a node refuses is held against as few as possible of the versions that are new there; the others wait. So it is with its
-/// silence.
+/// Attributes a node's rejection to as few of its new versions as possible. The other versions wait. An unreachable node is
+/// treated in the same way.
 fn attribute_rejections<'a>(all: BTreeMap<&str, Reports<'a>>) -> BTreeMap<String, Vec<NodeObservation<'a>>> {
     let (mut refusing, last_came) = (Suspects::new(), unreachable::last_applied(&all));
     for (uid, said) in &all {
@@ -96,12 +96,12 @@ fn at<'a>(suspects: &'a Suspects, node: &str) -> &'a [(&'a str, Newest)] {
     suspects.get(node).map_or(&[][..], Vec::as_slice)
 }
 
-/// Whether a version was in force wherever it had come to when the other came.
+/// Whether `one` was enforced on all nodes that it had reached before the wave of `other` began.
 fn was_there_before(one: &Newest, other: &Newest) -> bool {
     one.held.is_some_and(|entry| entry < other.since)
 }
 
-/// What a node's word on a version comes to where it refuses these.
+/// Returns the node's phase for one version, given all suspects for the node's rejection.
 fn attribute(uid: &str, word: NodePhase, suspects: &[(&str, Newest)]) -> NodePhase {
     let Some((_, own)) = suspects.iter().find(|(one, _)| *one == uid) else { return word };
     let may_be_why = |(one, other): &(&str, Newest)| *one != uid && !was_there_before(other, own);
@@ -112,10 +112,11 @@ fn attribute(uid: &str, word: NodePhase, suspects: &[(&str, Newest)]) -> NodePha
     }
 }
 
-/// Whether a version is the first to be taken for why a node refuses all of these. Of those that can be taken back it is the one
-/// that came last: what the node makes of the others says more. One that comes again has no third try, so all others that were not
-/// in force step aside before it. Whoever came after one that was refused and stands is not to blame; where nothing can be taken
-/// back, all others are.
+/// Whether this version is the first suspect for a node's rejection.
+///
+/// Of the versions that can be rolled back, the latest is blamed. The node's result without it then narrows down the cause.
+/// A retried version gets no third attempt, so the other versions that were never enforced are blamed before it. A version
+/// that began after a halted one is not blamed. If that leaves none, all versions without automatic rollback are blamed.
 fn is_blamed(uid: &str, suspects: &[(&str, Newest)]) -> bool {
     let stands_before =
         |one: &Newest| suspects.iter().any(|(_, other)| other.halted && other.since < one.since);
@@ -126,7 +127,7 @@ fn is_blamed(uid: &str, suspects: &[(&str, Newest)]) -> bool {
     }
 }
 
-/// For the status of an object, at this moment.
+/// Returns the current rollout information for an object's status.
 pub fn info(
     entry: &IndexEntry,
     seen: &[NodeObservation],

@@ -25,9 +25,9 @@ pub struct ServiceReports<'a> {
     /// Some node has kube-proxy. Otherwise the cluster uses a replacement.
     expects_kube_proxy: bool,
     expects_cilium: bool,
-    /// By balancer uid and backend, the number of nodes that report it as silent.
+    /// By balancer uid and backend, the number of nodes whose pings it does not answer.
     silences: BTreeMap<&'a str, BTreeMap<IpAddr, usize>>,
-    /// By balancer uid, the backends that any node has recently led around.
+    /// By balancer uid, the backends that any node has recently bypassed.
     recovered: BTreeMap<&'a str, StandbySets>,
     /// By balancer uid, the number of connected nodes that balance it.
     voters: BTreeMap<&'a str, usize>,
@@ -183,7 +183,7 @@ fn has_tunnel(node: &NodeState, balancer: &Balancer, own: IpAddr) -> bool {
     balancer.options.tunnel != Tunnel::None && votes.map(|vote| vote.healthy).max().unwrap_or(true)
 }
 
-/// A connected node that has not rejected its plan is about to confirm it. So is one that a new leader has not heard from yet.
+/// A connected node that has not rejected its plan is about to confirm it. So is one that has yet to connect to a new leader.
 fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool> {
     let generation = node.policies.get(&balancer.object.uid).map(|result| result.generation);
     if generation == Some(balancer.object.generation) {

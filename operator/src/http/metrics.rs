@@ -50,7 +50,7 @@ struct RolloutLabels {
 #[derive(Clone, Debug)]
 struct Snapshot {
     fleet_status: Arc<FleetStatus>,
-    /// None until there is a store.
+    /// `None` until the store is open.
     replica: Option<Report>,
 }
 
@@ -73,7 +73,7 @@ impl Collector for Snapshot {
             encode_replica(replica, &mut encoder)?;
         }
         let fleet_status = &self.fleet_status;
-        // The others know nothing of the fleet, and a 0 would say that there is none.
+        // Followers have no fleet status, and zeros would suggest an empty fleet.
         if !fleet_status.is_leader {
             return Ok(());
         }
@@ -153,8 +153,8 @@ fn encode_objects(
     Ok(())
 }
 
-/// Objects that the source takes for sound and the operator does not. Those that vanished are in force, and their deletion is a
-/// problem of the source.
+/// Counts the objects that the source accepted and the operator rejected. Objects of a held mass deletion are excluded: they
+/// are still enforced, and their deletion already counts as a problem of the source.
 fn rejected(fleet_status: &FleetStatus) -> usize {
     let is_refused = |(input, _): &&(StatusInput, NodeCounts)| {
         input.rejection.as_ref().is_some_and(|(why, _)| why != reason::MASS_DELETION)
@@ -240,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a line is there of a fleet with this filter alone.
+    /// Whether the metrics of a fleet with only this filter contain `line`.
     fn says(input: StatusInput, line: &str) -> bool {
         let mut fleet_status = FleetStatus::default();
         fleet_status.is_leader = true;
@@ -250,18 +250,18 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_the_operator_refuses_is_a_problem() {
+    fn a_rejected_object_counts_as_a_source_problem() {
         let refused = |why: &str| StatusInput {
             rejection: Some((why.to_owned(), String::new())),
             ..StatusInput::default()
         };
         assert!(says(refused(reason::UNKNOWN_SET), "sluice_source_problems 1"));
-        assert!(says(refused(reason::MASS_DELETION), "sluice_source_problems 0"), "it is in force");
+        assert!(says(refused(reason::MASS_DELETION), "sluice_source_problems 0"), "it is enforced");
         assert!(says(StatusInput::default(), "sluice_source_problems 0"));
     }
 
     #[test]
-    fn a_rollout_holds_for_as_long_as_it_is_told_to() {
+    fn the_holding_gauge_is_set_only_during_the_configured_hold() {
         let rolling = |until| {
             let (phase, message) = (Phase::Holding { since: 0 }, String::new());
             let summary = RolloutSummary { phase, wave: (1, 2), updated: (1, 10), message, until };
@@ -274,7 +274,7 @@ mod tests {
         };
         let series = r#"sluice_policy_holding{kind="XdpFilter",namespace="",policy="edge"}"#;
         assert!(says(rolling(Some(600_000)), &format!("{series} 1")));
-        assert!(says(rolling(None), &format!("{series} 0")), "what it waits for now was not asked for");
+        assert!(says(rolling(None), &format!("{series} 0")), "this wait is not a configured hold");
     }
 
     #[test]
@@ -292,6 +292,6 @@ mod tests {
         let quiet = (0..100).sum::<u64>();
         assert_eq!(kept[&labels("_other".to_owned())], (quiet, quiet * 60));
         assert_eq!(kept.values().map(|sum| sum.0).sum::<u64>(), (0..300).sum::<u64>());
-        assert_eq!(bounded(rules(200).collect()).len(), 200, "nothing is added up that need not be");
+        assert_eq!(bounded(rules(200).collect()).len(), 200, "rules within the limit are not merged");
     }
 }

@@ -12,7 +12,7 @@ use sluice_status::writer::ExistingStatus;
 use sluice_status::{NodeCounts, NodeState, StatusDiff, StatusInput, object_status};
 use tokio::time::Instant;
 
-/// Counters alone move a status no more often than this.
+/// The minimum interval between two writes if only counters have changed.
 const COUNTERS_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub struct StatusCache(BTreeMap<ObjectKey, CachedStatus>);
 
 struct CachedStatus {
     uid: String,
-    /// JSON: there are thousands, and hardly one is looked into.
+    /// JSON text saves memory: there are thousands of statuses, and few are ever parsed.
     status: String,
     conditions: Vec<Condition>,
     at: Instant,
@@ -37,13 +37,13 @@ impl CachedStatus {
     }
 }
 
-/// What is to be said of an object.
+/// The status to write for an object.
 pub struct StatusUpdate {
     pub key: ObjectKey,
     /// Empty for an object that the operator creates.
     pub uid: String,
     pub status: Value,
-    /// From what is written.
+    /// The difference from the written status.
     pub diff: StatusDiff,
 }
 
@@ -58,7 +58,7 @@ impl StatusCache {
         self.0.keys()
     }
 
-    /// Of the object with this uid; empty where that is not known.
+    /// Returns the written status of the object with this uid. An empty uid matches any.
     pub fn get(&self, key: &ObjectKey, uid: &str) -> Option<Value> {
         self.written(key, uid).map(CachedStatus::status)
     }
@@ -67,7 +67,7 @@ impl StatusCache {
         self.0.get(key).map(|written| written.uid.as_str())
     }
 
-    /// It was written just now.
+    /// Records a status that was just written.
     pub fn insert(&mut self, key: ObjectKey, uid: String, status: &Value) {
         self.0.insert(key, CachedStatus::new(uid, status));
     }
@@ -76,7 +76,7 @@ impl StatusCache {
         self.0.remove(key);
     }
 
-    /// Only counters moved, and that was written not long ago.
+    /// Whether only counters have changed and the last write was recent.
     pub fn is_throttled(&self, said: &StatusUpdate) -> bool {
         let age = self.0.get(&said.key).map(|written| written.at.elapsed());
         said.diff == StatusDiff::Counters && age.is_some_and(|age| age < COUNTERS_EVERY)
@@ -105,7 +105,7 @@ impl StatusCache {
         let status = node_status(node, self.previous(&key, ""), now, monotonic);
         let mut status = serde_json::to_value(status).expect("a status has string keys only");
         if let Some(written) = self.0.get(&key).filter(|_| !node.greeted) {
-            // Nothing is known of the node itself since this replica decides.
+            // The node has not connected to this leader, so only its conditions are updated.
             let conditions = status["conditions"].take();
             status = written.status();
             status["conditions"] = conditions;
@@ -117,7 +117,7 @@ impl StatusCache {
         let text = status.to_string();
         let diff = match self.written(&key, &uid) {
             None => StatusDiff::Significant,
-            // Nearly always, and quicker found.
+            // The common case needs no parsing.
             Some(written) if written.status == text => StatusDiff::None,
             Some(written) => StatusDiff::between(&written.status(), &status),
         };
@@ -129,7 +129,7 @@ impl StatusCache {
         self.written(key, uid).map_or(&[], |written| &written.conditions)
     }
 
-    /// An object that was made anew has no status, whatever the one of its name before had.
+    /// A recreated object has a new uid, and does not inherit the status of its predecessor.
     fn written(&self, key: &ObjectKey, uid: &str) -> Option<&CachedStatus> {
         let is_its = |written: &&CachedStatus| uid.is_empty() || written.uid.is_empty() || written.uid == uid;
         self.0.get(key).filter(is_its)
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_made_anew_gets_a_status_although_it_says_the_same() {
+    fn recreated_object_gets_status_even_if_unchanged() {
         let key = ObjectKey::new(Kind::XdpFilter, "", "edge");
         let said = |statuses: &StatusCache, uid: &str| {
             let input = StatusInput { uid: uid.to_owned(), generation: 1, ..StatusInput::default() };

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// All of `map`, beginning behind the key that was written last: whoever changes all the time, or cannot be written, holds up
-/// nobody.
+/// Iterates over all of `map`, starting after `last`. An object that changes constantly or cannot be written thus starves no other.
 pub fn starting_after<'a, K: Ord, V>(
     map: &'a BTreeMap<K, V>,
     last: Option<&K>,
@@ -13,8 +12,7 @@ pub fn starting_after<'a, K: Ord, V>(
     next.chain(last.into_iter().flat_map(|last| map.range((Unbounded, Included(last)))))
 }
 
-/// Policies and nodes take turns: a fleet that joins keeps no policy from saying how it stands, and policies that change all the
-/// time no node.
+/// Alternates between policies and nodes, so that neither a joining fleet nor constantly changing policies starve the other kind.
 pub fn interleave<T>(policies: Vec<T>, nodes: Vec<T>) -> impl Iterator<Item = T> {
     let (mut policies, mut nodes) = (policies.into_iter(), nodes.into_iter());
     let mut is_node = true;
@@ -33,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_last_is_last() {
+    fn round_robin_resumes_after_last_written_key() {
         let map = BTreeMap::from([(1, ()), (2, ()), (3, ())]);
         let order =
             |last: Option<i32>| starting_after(&map, last.as_ref()).map(|(key, ())| *key).collect::<Vec<_>>();
@@ -44,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_waits_for_all_of_the_other() {
+    fn policies_and_nodes_alternate() {
         let taken =
             |policies: &[u8], nodes: &[u8]| interleave(policies.to_vec(), nodes.to_vec()).collect::<Vec<_>>();
         assert_eq!(taken(&[1, 2], &[11, 12, 13, 14]), [1, 11, 2, 12, 13, 14]);

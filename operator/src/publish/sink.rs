@@ -17,7 +17,6 @@ pub enum StatusSink {
 }
 
 impl StatusSink {
-    /// The statuses that are there.
     pub async fn existing(&self) -> anyhow::Result<BTreeMap<ObjectKey, ExistingStatus>> {
         Ok(match self {
             StatusSink::Directory(writer) => writer.existing()?,
@@ -55,7 +54,7 @@ impl StatusSink {
         }
     }
 
-    /// As an Event, or where there is no API server in the log.
+    /// Writes a Kubernetes Event, or a log line in directory mode.
     pub async fn emit(&self, notice: &Event) -> anyhow::Result<()> {
         match self {
             StatusSink::Kubernetes(writer) => Ok(writer.emit(notice).await?),
@@ -75,7 +74,8 @@ impl StatusSink {
         }
     }
 
-    /// Another replica decides: what this one's files say is not true for long. An API server's statuses are that one's.
+    /// Removes the status files after a loss of leadership, because they would go stale. In a cluster, the new leader takes
+    /// over the statuses.
     pub fn retire(&self) {
         if let StatusSink::Directory(writer) = self
             && let Err(error) = writer.clear()

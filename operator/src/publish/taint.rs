@@ -29,17 +29,17 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use crate::fleet_status::FleetStatus;
 
 pub const KEY: &str = "sluice.dev/agent-not-ready";
-/// Those of the cluster itself, on a node that its kubelet says nothing good of, or nothing at all.
+/// The taints that Kubernetes sets on a node whose kubelet is not ready or does not report.
 const LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 const ROUND: Duration = Duration::from_millis(500);
 /// Writes in one round.
 const BUDGET: usize = 20;
 const CALL: Duration = Duration::from_secs(5);
 
-/// Whether a node should have the taint; `None` where it stays as it is, `expected` is the plan that it should hold.
+/// Whether a node should have the taint. `None` leaves it unchanged. `expected` is the hash of the node's desired plan.
 fn is_wanted(node: &Node, agent: &NodeState, expected: Option<Hash>) -> Option<bool> {
     let boot = node.status.as_ref().and_then(|status| status.node_info.as_ref()).map(|info| &info.boot_id);
-    // Empty where one of them does not say.
+    // A boot id is empty if the kubelet or the agent does not report it.
     let booted =
         boot.is_some_and(|boot| !boot.is_empty() && !agent.boot_id.is_empty() && *boot != agent.boot_id);
     let lost = taints(node).iter().any(|taint| LOST.contains(&taint.key.as_str()));
@@ -64,7 +64,7 @@ fn taints(node: &Node) -> &[Taint] {
 pub struct Settings {
     pub key: String,
     pub watching: Client,
-    /// Keeps its connections: thousands of nodes may come at once.
+    /// Reuses its connections, because thousands of nodes may join at once.
     pub writing: Client,
 }
 
@@ -78,7 +78,7 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
     let mut watched = pin!(watched.modify(slim).reflect(writer));
     let mut rounds = interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // By node, the version that was written over: its watch has not told of that yet.
+    // By node, the resource version that was last patched. The node is skipped until the watch delivers a newer one.
     let mut written: BTreeMap<String, String> = BTreeMap::new();
     loop {
         tokio::select! {
@@ -91,11 +91,11 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
                     let (name, version) = (node.name_any(), node.resource_version().unwrap_or_default());
                     match set(&api, &key, &node, tainted).await {
                         Ok(()) => tracing::info!(node = name, tainted, taint = key, "taint set"),
-                        // Somebody else wrote the node meanwhile; its watch tells.
+                        // Another client has changed the node. The watch will deliver the new version.
                         Err(error) if is_conflict(&error) => {}
                         Err(error) => {
                             tracing::warn!(node = name, error = format!("{error:#}"), "cannot set the taint; retrying");
-                            // It may be the API server that is away, for all of them.
+                            // If the API server is down, the other writes would fail too.
                             break;
                         }
                     }
@@ -112,7 +112,7 @@ fn due(
     fleet_status: &FleetStatus,
     written: &BTreeMap<String, String>,
 ) -> Vec<(Arc<Node>, bool)> {
-    // Balancers are their namespaces', who must not keep everybody's pods from a node.
+    // Only filters count. Balancers belong to tenants, who must not be able to keep all pods off a node.
     let enforces =
         |input: &StatusInput| input.filter().is_some_and(|filter| filter.mode == Some(Mode::Enforce));
     let enforcing = fleet_status.objects.values().filter(|(input, _)| enforces(input));
@@ -147,7 +147,7 @@ fn is_conflict(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.is_conflict())
 }
 
-/// What is looked at, and no images, addresses and heartbeats of thousands of nodes.
+/// Drops unused fields, so that the cache does not hold the images, addresses and heartbeats of thousands of nodes.
 fn slim(node: &mut Node) {
     node.metadata.managed_fields = None;
     node.metadata.annotations = None;
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_when_the_kernel_holds_what_is_meant_and_not_before() {
+    fn the_taint_is_removed_only_once_the_desired_plan_is_programmed() {
         let new = node(KEY, "first");
         assert_eq!(is_wanted(&new, &agent(true, Some(PLAN)), Some(PLAN)), Some(false));
         assert_eq!(is_wanted(&new, &agent(true, Some(PLAN)), Some(Hash([8; 32]))), None, "an older plan");
@@ -191,11 +191,11 @@ mod tests {
         assert_eq!(is_wanted(&new, &agent(true, Some(PLAN)), None), None, "nothing is planned yet");
         let accepted = NodeState { plan: Some((PLAN, VerdictStage::Accepted)), ..agent(true, None) };
         assert_eq!(is_wanted(&new, &accepted, Some(PLAN)), None);
-        assert_eq!(is_wanted(&new, &agent(false, Some(PLAN)), Some(PLAN)), None, "nobody says so now");
+        assert_eq!(is_wanted(&new, &agent(false, Some(PLAN)), Some(PLAN)), None, "it is disconnected");
     }
 
     #[test]
-    fn it_stays_while_something_is_in_the_way_of_a_filter() {
+    fn the_taint_stays_while_an_enforcing_filter_is_rejected() {
         use VerdictStage::{Programmed, Rejected};
         let filter = |mode| Detail::Filter(FilterInfo { mode: Some(mode), ..FilterInfo::default() });
         for (kind, detail, stage, goes) in [
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back_with_a_boot_and_with_a_lost_node_and_not_with_an_agent_that_is_away() {
+    fn a_reboot_or_a_lost_node_restores_the_taint_but_a_disconnect_does_not() {
         let away = agent(false, Some(PLAN));
         assert_eq!(is_wanted(&node("else", "first"), &away, Some(PLAN)), None);
         for lost in LOST {
@@ -239,15 +239,15 @@ mod tests {
             assert_eq!(
                 is_wanted(&node(lost, "first"), &answers, Some(PLAN)),
                 Some(false),
-                "its kubelet is away"
+                "its kubelet is down"
             );
         }
         assert_eq!(is_wanted(&node("else", "second"), &away, Some(PLAN)), Some(true));
-        assert_eq!(is_wanted(&node("else", ""), &away, Some(PLAN)), None, "the cluster does not say");
+        assert_eq!(is_wanted(&node("else", ""), &away, Some(PLAN)), None, "the Node has no boot id");
     }
 
     #[test]
-    fn only_what_differs_is_written_and_once() {
+    fn a_taint_change_is_written_once_per_resource_version() {
         let mut lost = node(LOST[0], "first");
         lost.metadata.name = Some("edge-1".to_owned());
         lost.metadata.resource_version = Some("5".to_owned());
@@ -260,7 +260,7 @@ mod tests {
             let written = written.iter().map(|(node, version)| ((*node).to_owned(), (*version).to_owned()));
             due(KEY, &nodes, &fleet_status, &written.collect()).len()
         };
-        assert_eq!(due(&[]), 1, "a node without an agent is nobody's to taint");
+        assert_eq!(due(&[]), 1, "a node without an agent is not tainted");
         assert_eq!((due(&[("edge-1", "5")]), due(&[("edge-1", "4")])), (0, 1));
     }
 }

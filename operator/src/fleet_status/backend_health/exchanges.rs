@@ -49,7 +49,7 @@ pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Exchan
     exchanges
 }
 
-/// A node's results stand while its agent restarts.
+/// A node's results stay valid while its agent restarts.
 fn reports_exchanges(node: &NodeState, now: i64) -> bool {
     !node.is_unreachable(now) && node.capabilities.as_ref().is_some_and(|capabilities| capabilities.exchanges)
 }

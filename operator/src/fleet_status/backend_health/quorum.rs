@@ -8,14 +8,14 @@ use std::net::IpAddr;
 use sluice_compile::balance::Rings;
 use sluice_policy::{Backend, Balancer};
 
-/// By backend, what the nodes that check it say.
+/// The nodes' votes, by backend.
 pub type BackendVotes = BTreeMap<IpAddr, Vote>;
 
 #[derive(Debug, Default)]
 pub struct Vote {
     pub down: usize,
     pub all: usize,
-    /// What the first failed check found.
+    /// The error of the first failed check.
     pub reason: String,
 }
 

@@ -46,7 +46,7 @@ pub fn balancer(checked: bool) -> Balancer {
     }
 }
 
-/// These nodes balance, or only have a backend.
+/// Returns a snapshot of one class. If `balances` is false, its nodes only host a backend.
 fn snapshot(balancer: Balancer, balances: bool, nodes: &[&str]) -> Snapshot {
     let chosen = ClassBalancer { balancer: Arc::new(balancer), balances, hands_over: false };
     let nodes: BTreeSet<String> = nodes.iter().map(|node| (*node).to_owned()).collect();
@@ -69,7 +69,7 @@ fn say(registry: &mut NodeRegistry, node: &str, words: &[BackendHealth], now: i6
     registry.report(node, &Report { backends: words.to_vec(), ..Report::default() }, now);
 }
 
-/// What each node said of one backend; the other is healthy.
+/// Returns a registry with each node's vote on the backend `ONE`. All nodes report `OTHER` as healthy.
 fn book(words: &[(&str, bool)]) -> NodeRegistry {
     let mut registry = NodeRegistry::default();
     for (node, healthy) in words {
@@ -82,7 +82,7 @@ fn unhealthy(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Vec<IpAd
     unhealthy_beside(&AllRings::new(), snapshot, registry, now)
 }
 
-/// With these rings in force.
+/// Returns the unhealthy backends, given these committed rings.
 fn unhealthy_beside(rings: &AllRings, snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Vec<IpAddr> {
     HealthVotes::count(snapshot, rings, registry, now).unhealthy.into_values().flatten().collect()
 }
@@ -101,7 +101,7 @@ fn half_of_the_checking_nodes_take_a_backend_out() {
 }
 
 #[test]
-fn a_node_that_lost_its_way_takes_no_backend_from_the_others() {
+fn a_node_that_reaches_no_backend_does_not_remove_any() {
     let snapshot = snapshot(balancer(true), true, &["lost", "edge"]);
     let all = |healthy| [ONE, OTHER, V6].map(|backend| word(backend, healthy));
     let mut registry = NodeRegistry::default();
@@ -109,9 +109,9 @@ fn a_node_that_lost_its_way_takes_no_backend_from_the_others() {
     say(&mut registry, "edge", &all(true), 0);
     assert!(unhealthy(&snapshot, &registry, 0).is_empty());
     say(&mut registry, "edge", &[word(ONE, false)], 0);
-    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE)], "nobody reaches it");
+    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE)], "no node reaches it");
     say(&mut registry, "edge", &[word(OTHER, false)], 0);
-    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE), ip(OTHER)], "each family for itself");
+    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE), ip(OTHER)], "families are separate");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_backend_that_is_added_waits_for_its_first_passed_check_while_another_is_hea
     assert!(out(&added, &[word(OTHER, true), word(ONE, true)]).is_empty());
     assert_eq!(out(&added, &[word(OTHER, false)]), [ip(OTHER)], "nothing else is left to try");
     for known in [rings(&[]), AllRings::new()] {
-        assert!(out(&known, &[word(OTHER, true)]).is_empty(), "in force, or the balancer is new");
+        assert!(out(&known, &[word(OTHER, true)]).is_empty(), "in use, or the balancer is new");
     }
     let mut registry = NodeRegistry::default();
     say(&mut registry, "a", &[word(OTHER, true)], 0);
@@ -139,9 +139,9 @@ fn a_backend_that_is_added_waits_for_its_first_passed_check_while_another_is_hea
     assert_eq!(said, Some((false, "no node has reached it yet".to_owned())));
 }
 
-/// It may never have checked that backend: it refuses the plan that has it.
+/// The node may never have checked that backend, because it rejected the plan that contains it.
 #[test]
-fn what_was_recalled_of_a_node_and_it_does_not_repeat_is_gone() {
+fn a_restored_vote_is_dropped_unless_the_node_repeats_it() {
     let mut registry = NodeRegistry::default();
     registry.await_reconnect("a", None, 0);
     registry.restore_backend_health("a", &[BackendHealth { detail: String::new(), ..word(ONE, false) }]);
@@ -165,7 +165,7 @@ fn an_address_is_served_by_weighted_backends_of_its_family() {
 }
 
 #[test]
-fn a_check_that_is_gone_keeps_nobody_out() {
+fn a_removed_check_marks_no_backend_unhealthy() {
     let (snapshot, book) = (snapshot(balancer(false), true, &["a"]), book(&[("a", false)]));
     let votes = HealthVotes::count(&snapshot, &AllRings::new(), &book, 0);
     assert!(votes.unhealthy.is_empty());
@@ -173,7 +173,7 @@ fn a_check_that_is_gone_keeps_nobody_out() {
 }
 
 #[test]
-fn a_check_that_begins_again_knows_nothing_of_what_it_found_before() {
+fn a_check_that_is_added_again_starts_without_old_votes() {
     let mut book = book(&[("a", false)]);
     let with_check = snapshot(balancer(true), true, &["a"]);
     let mut confirm = |snapshot: &Snapshot, plan: &[u8]| {
@@ -204,9 +204,9 @@ fn a_node_that_no_longer_balances_has_no_vote() {
     assert!(unhealthy(&snapshot, &book(&[("a", false)]), 0).is_empty());
 }
 
-/// One that is cut off itself may be the first to speak.
+/// The first node to report may be one that is partitioned itself.
 #[test]
-fn who_comes_to_decide_goes_on_from_what_was_agreed_on() {
+fn a_new_leader_starts_from_the_committed_backend_health() {
     let snapshot = snapshot(balancer(true), true, &["a", "b", "c"]);
     for was_healthy in [true, false] {
         let mut registry = NodeRegistry::default();
@@ -219,16 +219,16 @@ fn who_comes_to_decide_goes_on_from_what_was_agreed_on() {
         assert_eq!(is_out(&registry), !was_healthy);
         say(&mut registry, "a", &[word(ONE, !was_healthy)], 1);
         assert_eq!(is_out(&registry), !was_healthy, "one of three is not enough");
-        assert_eq!(is_out_at(&registry, 60_000), was_healthy, "the other replicas are not coming back");
+        assert_eq!(is_out_at(&registry, 60_000), was_healthy, "the other nodes have not reconnected");
     }
 }
 
 #[test]
-fn an_unreachable_node_is_heard_only_while_nobody_else_is() {
+fn an_unreachable_nodes_vote_counts_only_without_other_votes() {
     let snapshot = snapshot(balancer(true), true, &["a", "b"]);
     let mut silent = book(&[("a", false)]);
     silent.disconnected("a", 1);
-    assert_eq!(unhealthy(&snapshot, &silent, 1), [ip(ONE)], "its last word stands");
+    assert_eq!(unhealthy(&snapshot, &silent, 1), [ip(ONE)], "its last vote counts");
     let mut one_silent = book(&[("a", false), ("b", true)]);
     one_silent.disconnected("a", 1);
     assert!(unhealthy(&snapshot, &one_silent, 1).is_empty());

@@ -33,21 +33,21 @@ fn halted(since: i64) -> Newest {
 }
 
 #[test]
-fn a_refusal_is_held_against_as_few_as_may_be_why() {
-    // What it is to a, and to b: its own (!), in doubt (?), or nothing yet (-).
+fn a_rejection_is_attributed_to_as_few_versions_as_possible() {
+    // The expected result for a and for b: blamed (!), ambiguous (?) or pending (-).
     let cases = [
-        ("the last that can be taken back", vec![back(1), back(2)], "-?"),
-        ("one of two that came together", vec![back(1), back(1)], "-?"),
-        ("not one that would stand", vec![back(1), stays(2)], "?-"),
-        ("nor a removal or another that came with it and stands", vec![back(1), halted(1)], "?-"),
-        ("the one that stood refused before the other came", vec![halted(1), back(2)], "?-"),
-        ("all that stand, where nothing can be taken back", vec![stays(1), halted(2)], "??"),
-        ("not what was in force before that came", vec![back(2), held(1)], "!-"),
-        ("nor what was in force since, though that is less certain", vec![back(1), held(2)], "?-"),
-        ("the last of these", vec![held(1), held(2)], "-!"),
-        ("not one that has no other try, as long as another has", vec![again(2), back(1)], "-?"),
-        ("unless that was in force before", vec![again(2), held(1)], "!-"),
-        ("the last that has no other try", vec![again(1), again(2)], "-?"),
+        ("the latest that can be rolled back", vec![back(1), back(2)], "-?"),
+        ("one of two that began together", vec![back(1), back(1)], "-?"),
+        ("not one without automatic rollback", vec![back(1), stays(2)], "?-"),
+        ("not a removal or a halted one that began with it", vec![back(1), halted(1)], "?-"),
+        ("the one that was halted before the other began", vec![halted(1), back(2)], "?-"),
+        ("all, if none can be rolled back", vec![stays(1), halted(2)], "??"),
+        ("not one that was enforced before the other began", vec![back(2), held(1)], "!-"),
+        ("not one that was enforced later, but that is ambiguous", vec![back(1), held(2)], "?-"),
+        ("the latest, if all were enforced", vec![held(1), held(2)], "-!"),
+        ("not a retried one, if another can still be retried", vec![again(2), back(1)], "-?"),
+        ("a retried one, if the other was enforced before", vec![again(2), held(1)], "!-"),
+        ("the latest, if all were retried", vec![again(1), again(2)], "-?"),
         ("the only one", vec![back(1)], "!"),
     ];
     for (why, versions, expected) in cases {
@@ -63,9 +63,9 @@ fn a_refusal_is_held_against_as_few_as_may_be_why() {
     }
 }
 
-/// As an interface that does not take a program in the mode that one of them asks for.
+/// For example, the interface does not support the attach mode that one of the policies requests.
 #[test]
-fn what_is_in_the_way_of_all_policies_of_an_interface_is_held_against_the_newest() {
+fn a_rejection_of_all_policies_on_an_interface_is_attributed_to_the_newest() {
     let plan = Hash::of(b"plan");
     let rejected = |uid: &str| PolicyVerdict {
         uid: uid.to_owned(),
@@ -103,7 +103,7 @@ fn what_is_in_the_way_of_all_policies_of_an_interface_is_held_against_the_newest
         "it was another plan"
     );
     let bears = Newest { max_rejects: 1, ..back(3) };
-    assert_eq!(words(plan, [back(2), bears]), [refuses.clone(), refuses], "b may be refused");
+    assert_eq!(words(plan, [back(2), bears]), [refuses.clone(), refuses], "b tolerates a rejection");
 }
 
 const NODES: [&str; 4] = ["edge-1", "edge-2", "edge-3", "edge-4"];
@@ -126,13 +126,13 @@ fn desired() -> Arc<Desired> {
     Arc::new(Desired { synced: true, objects: FILTERS.map(object).into(), ..Desired::default() })
 }
 
-/// The filters that a node is to have, by uid.
+/// Returns the uids of the filters that are assigned to a node.
 fn plan_of(snapshot: &Snapshot, node: &str) -> BTreeSet<String> {
     let class = &snapshot.classes[&snapshot.node_class[node]];
     class.filters.iter().map(|filter| filter.object.uid.clone()).collect()
 }
 
-/// What becomes of filters that begin in one moment, where nodes refuse every plan that has one of these. The first node
+/// Returns the final phases of rollouts that begin together, if nodes reject every plan with a `bad` filter. The first node
 /// answers at once, and each of the others takes longer.
 fn phases(bad: &BTreeSet<&str>) -> Vec<Phase> {
     let mut index = Index::default();
@@ -176,7 +176,7 @@ fn phases(bad: &BTreeSet<&str>) -> Vec<Phase> {
 }
 
 #[test]
-fn of_filters_that_begin_together_those_go_back_that_nodes_refuse() {
+fn concurrent_rollouts_roll_back_only_the_rejected_filters() {
     for chosen in 0..1 << FILTERS.len() {
         let is_bad = |at: usize| (chosen >> at) & 1 == 1;
         let bad = (0..FILTERS.len()).filter(|at| is_bad(*at)).map(|at| FILTERS[at]).collect();

@@ -9,7 +9,7 @@ use sluice_index::rollout::{NodeObservation, NodePhase};
 
 use super::Reports;
 
-/// By node that fell silent, when the last version before that came to it, in Unix milliseconds.
+/// Returns when each unreachable node last got a new version before it lost contact, in Unix milliseconds.
 pub fn last_applied<'a>(all: &BTreeMap<&str, Reports<'a>>) -> BTreeMap<&'a str, i64> {
     let mut nodes = BTreeMap::new();
     for (seen, newest) in all.values().flatten() {
@@ -21,22 +21,22 @@ pub fn last_applied<'a>(all: &BTreeMap<&str, Reports<'a>>) -> BTreeMap<&'a str, 
     nodes
 }
 
-/// Whether a version may be why a node fell silent. One that was in force there when the last one came is not.
+/// Whether a version may have made the node unreachable. A version that was already enforced when the last one arrived is excluded.
 pub fn may_be_cause(seen: &NodeObservation, newest: &Newest, last_came: &BTreeMap<&str, i64>) -> bool {
     let was_there_before = newest.held.zip(last_came.get(seen.name)).is_some_and(|(held, last)| held < *last);
     applied_at(seen, newest).is_some() && !was_there_before
 }
 
-/// When a version came to a node that fell silent after that.
+/// Returns when the version reached the node, if the node became unreachable afterwards.
 fn applied_at(seen: &NodeObservation, newest: &Newest) -> Option<i64> {
     let NodePhase::Unreachable(Some(last)) = seen.state else { return None };
-    // Its wave may have begun later: other nodes were drawn in.
+    // The current wave may have begun later, when the rollout added other nodes.
     let at = newest.held.map_or(newest.since, |entry| entry.min(newest.since));
     (at <= last).then_some(at)
 }
 
-/// By node that is silent, uids of what that is held against. It has to be kept: once such a version has gone on or back, or there is
-/// a newer one, nothing else tells that the others are not to blame.
+/// Returns the uids of the filters that are blamed for each unreachable node. The caller must retain them: once such a
+/// version completes, is rolled back or is superseded, nothing else shows that the other filters are not the cause.
 pub fn cut_off<'a>(seen: &BTreeMap<String, Vec<NodeObservation<'a>>>) -> BTreeMap<&'a str, BTreeSet<String>> {
     let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
     for (uid, said) in seen {
@@ -60,7 +60,7 @@ mod tests {
 
     const NODE: &str = "edge-1";
 
-    /// The node says at these moments that it has a policy, too, and is cut off at 25,000.
+    /// The node reports one more policy at each of these times, and disconnects at 25,000 ms.
     fn heard(said: &[(&str, i64)]) -> NodeRegistry {
         let mut registry = NodeRegistry::default();
         registry.connected(NODE, &Hello::default(), 0);
@@ -84,7 +84,7 @@ mod tests {
         registry
     }
 
-    /// Of a wave that began then, and has held since then.
+    /// Returns a version whose wave began at `since`, and whose hold began at `entry`.
     fn newest(since: i64, entry: Option<i64>) -> Newest {
         Newest { since, again: false, goes_back: true, halted: false, held: entry, max_rejects: 0 }
     }
@@ -103,20 +103,20 @@ mod tests {
         RolloutTargets(due.collect())
     }
 
-    /// What the silence is held against at 31,000, in one word.
+    /// Returns the concatenated uids of the filters that are blamed at 31,000 ms.
     fn blamed(registry: &NodeRegistry, versions: &[(&str, Newest)]) -> String {
         let due = due(versions);
         cut_off(&due.observations(registry, 31_000)).into_values().flatten().collect()
     }
 
     #[test]
-    fn silence_is_held_against_what_came_when_the_others_were_in_force() {
+    fn an_unreachable_node_is_attributed_to_its_latest_versions() {
         let b = ("b", newest(20_000, None));
         let cases = [
             ("a held", vec![], vec![("a", newest(9_000, Some(10_000))), b], "b"),
             ("a was paused", vec![("a", 10_000)], vec![("a", newest(9_000, None)), b], "b"),
             (
-                "a is in a later wave, and b was in force before that",
+                "a is in a later wave, and b was enforced before that",
                 vec![("a", 10_000), ("b", 21_000)],
                 vec![("a", newest(22_000, None)), b],
                 "b",
@@ -128,7 +128,7 @@ mod tests {
                 vec![("a", newest(9_000, None)), ("b", newest(26_000, None))],
                 "a",
             ),
-            ("a came by a clock that was ahead", vec![], vec![("a", newest(24_000, Some(10_000)))], "a"),
+            ("a began on a clock that was ahead", vec![], vec![("a", newest(24_000, Some(10_000)))], "a"),
         ];
         for (why, said, versions, expected) in cases {
             assert_eq!(blamed(&heard(&said), &versions), expected, "{why}");
@@ -136,16 +136,16 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_to_blame_is_not_later() {
+    fn a_cleared_version_is_not_blamed_later() {
         let (a, b) = (("a", newest(9_000, None)), ("b", newest(20_000, None)));
         let mut registry = heard(&[("a", 10_000)]);
         let both = due(&[a, b]);
         let seen = both.observations(&registry, 31_000);
         cut_off(&seen).into_iter().for_each(|(node, by)| registry.cut_off(node, by));
         assert_eq!(blamed(&registry, &[a, b]), "b");
-        assert_eq!(blamed(&registry, &[a]), "", "b is on all nodes, or goes out anew");
+        assert_eq!(blamed(&registry, &[a]), "", "b has completed or was superseded");
         registry.connected(NODE, &Hello::default(), 25_500);
         registry.disconnected(NODE, 25_500);
-        assert_eq!(blamed(&registry, &[a]), "a", "it was back");
+        assert_eq!(blamed(&registry, &[a]), "a", "the node reconnected");
     }
 }
