@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use tokio::time::Instant;
 
-/// What both say at one moment, in Unix milliseconds.
+/// Simultaneous readings of both clocks, in Unix milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Timestamps {
     pub monotonic: i64,
@@ -17,10 +17,10 @@ impl Timestamps {
     }
 }
 
-/// When this process began.
+/// The origin of the monotonic clock, and the wall-clock time at that instant.
 static STARTED: LazyLock<(Instant, i64)> = LazyLock::new(|| (Instant::now(), wall()));
 
-/// Unix milliseconds, as the machine has them now: for the times that objects name.
+/// Returns the wall-clock time in Unix milliseconds. Use it for the timestamps in objects.
 pub fn now() -> i64 {
     #[cfg(test)]
     if let Some(simulated) = crate::simulation::clock() {
@@ -29,8 +29,8 @@ pub fn now() -> i64 {
     wall()
 }
 
-/// Unix milliseconds, as if nobody had set the clock since this process began: for how long a node has been silent, or a wave
-/// has held.
+/// Returns Unix milliseconds that are unaffected by changes of the system clock. Use it for durations, such as node timeouts
+/// and the hold time of a wave.
 pub fn monotonic_ms() -> i64 {
     #[cfg(test)]
     if let Some(simulated) = crate::simulation::steady() {

@@ -1,4 +1,4 @@
-//! Resolves the host names of address sets and `adminNetworks` again whenever their TTL ends.
+//! Resolves the host names of address sets and `adminNetworks` again whenever their TTL expires.
 
 mod dns;
 

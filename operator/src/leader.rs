@@ -29,7 +29,7 @@ use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::publish::taint;
 use crate::services::ServiceController;
 
-/// What agents say that may wait for the reconciler.
+/// The number of agent events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 1024;
 
 pub struct LeaderLoop {
@@ -41,19 +41,19 @@ pub struct LeaderLoop {
     pub captures: Captures,
     pub check_steps: CheckSteps,
     pub desired: watch::Receiver<Arc<Desired>>,
-    /// Has the source list its objects anew.
+    /// Requests a relist from the source.
     pub relist: watch::Sender<u64>,
     pub confirm_deletion: mpsc::Receiver<()>,
     pub diagnose_requests: mpsc::Receiver<DiagnoseRequest>,
     pub decisions: mpsc::Receiver<Decision>,
-    /// Beats while this replica decides.
+    /// The watchdog that the reconciler resets while this replica is leader.
     pub pulse: Watchdog,
-    /// Of an edit, about.
+    /// The approximate number of nodes that are traced for each change.
     pub traced_nodes: usize,
     pub inbox: watch::Sender<Option<LeaderInbox>>,
     pub fleet_status: watch::Sender<Arc<FleetStatus>>,
     pub writer: Arc<StatusSink>,
-    /// Where nodes wait for their agents by a taint, the API that has them.
+    /// `None` unless the readiness taint is enabled.
     pub taint: Option<taint::Settings>,
     /// `None` in directory mode.
     pub services: Option<ServiceController>,
@@ -62,10 +62,10 @@ pub struct LeaderLoop {
 }
 
 impl LeaderLoop {
-    /// Runs for ever.
+    /// Alternates between the follower and leader roles until an error occurs.
     ///
     /// # Errors
-    /// The store failed: nothing can be agreed any more. Or the authority certifies no key for plans.
+    /// The store failed, or the CA cannot certify a plan signing key.
     pub async fn run(mut self) -> anyhow::Result<Infallible> {
         loop {
             let leadership = tokio::select! {
@@ -77,7 +77,7 @@ impl LeaderLoop {
             let outcome = self.lead(&leadership).await;
             self.pulse.rest();
             self.inbox.send_replace(None);
-            // What this replica knew is not the truth any more.
+            // This replica's fleet status is now stale.
             self.fleet_status.send_replace(Arc::default());
             self.writer.retire();
             if let Err(error) = outcome
@@ -89,8 +89,8 @@ impl LeaderLoop {
         }
     }
 
-    /// Until this replica leads no more. While no quorum confirms that it does, all of it stands still: a busy machine costs a
-    /// moment, and not what the agents have said.
+    /// Runs until this replica loses its leadership. All leader tasks pause while the lease is expired, so an overloaded
+    /// machine causes a short delay but loses no agent reports.
     async fn lead(&mut self, leadership: &Leadership) -> anyhow::Result<()> {
         let fleet_status = self.fleet_status.clone();
         let (former, former_nodes) = mpsc::channel(1);
@@ -102,10 +102,10 @@ impl LeaderLoop {
                 biased;
                 () = leadership.lapsed() => {}
                 outcome = &mut deciding => return outcome,
-                // A write that hangs ends with the lead: it must not arrive when another replica has written.
+                // A hanging write is cancelled when the lease expires, so that it cannot overwrite a new leader's status.
                 () = publisher.run() => return Ok(()),
             }
-            // Another may decide, and know better.
+            // Another replica may be leader now, with a newer status.
             let shown = fleet_status.send_replace(Arc::default());
             if !leadership.renewed().await {
                 return Ok(());

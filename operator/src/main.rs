@@ -8,7 +8,7 @@ use sluice_telemetry::{Service, Telemetry, give};
 use tikv_jemallocator::Jemalloc;
 use tokio_util::sync::CancellationToken;
 
-/// Thousands of connections come at once and stay: see docs/performance/scaling.md for what each takes.
+/// Thousands of long-lived connections arrive at once. See docs/performance/scaling.md for the memory that each needs.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
@@ -19,7 +19,7 @@ async fn main() -> ExitCode {
     match execute(Cli::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // The words and their causes; a backtrace says nothing to who has to mend it.
+            // Print the error and its causes. A backtrace would not help the user to fix it.
             eprintln!("Error: {error:#}");
             ExitCode::FAILURE
         }

@@ -59,35 +59,35 @@ use known_nodes::KnownNodes;
 use rejected_edits::RejectedEdits;
 use turns::TurnQueue;
 
-/// The view follows what agents say, but not sooner than this after the last,
+/// The minimum interval between two rebuilds of the fleet status.
 const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(5);
-/// and so that making it takes at most one part in so many of the time, however large the fleet.
+/// The next rebuild waits this multiple of the last one's duration, which limits rebuilds to about 10% of the time in any fleet.
 const STATUS_BACKOFF_FACTOR: u32 = 10;
-/// Where nobody says anything it is made anew when the passing of time changes it, and this often in any case.
+/// Without events, the status is rebuilt at its next deadline, and at least this often.
 const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(30);
 /// With more objects than this, the status keeps its usual interval instead of following each plan at once.
 const MANY_OBJECTS: usize = 500;
-/// Several causes within this become one plan,
+/// Changes within this time are combined into one plan.
 const PLAN_DEBOUNCE: Duration = Duration::from_millis(5);
-/// and nodes that join wait until so many times as long as the last plan took has passed: a fleet is planned for in few steps.
+/// Joining nodes wait this multiple of the last plan's duration, so that a whole fleet joins in a few plans.
 const JOIN_BACKOFF_FACTOR: u32 = 3;
-/// They wait for this for each node that is connected, too: every stream looks whether an epoch is news to its node.
+/// Joining nodes also wait at least this long per connected node, because every stream checks each new epoch for changes.
 const JOIN_DELAY_PER_NODE: Duration = Duration::from_micros(20);
 /// After a plan, edits wait for this fraction of its duration, so that a stream of them leaves time for agent events.
 const EDIT_PAUSE_DIVISOR: u32 = 4;
 
 pub struct Reconciler {
     leadership: Leadership,
-    /// For how long nobody decided before, as far as it is known.
+    /// The time for which the cluster had no leader before this one, if known.
     leaderless_for: Option<Duration>,
-    /// How much of what the lead had lapsed the book knows of.
+    /// The total time without a valid lease by which the registry's deadlines were already extended.
     lapses: Duration,
     index: Index,
     registry: NodeRegistry,
     sessions: AgentSessions,
-    /// Nodes that the cluster has; `None` where nodes are whoever joins.
+    /// The cluster's nodes. `None` in directory mode, where every enrolled agent is a node.
     existing: Option<BTreeSet<String>>,
-    /// Nodes that enforce what this store never agreed on.
+    /// Nodes that enforce an epoch that this store never committed.
     ahead: BTreeMap<String, Epoch>,
     fleet_plan: FleetPlan,
     /// Derived from `fleet_plan`.
@@ -99,22 +99,22 @@ pub struct Reconciler {
     lints: LintCache,
     machine_warnings: MachineWarnings,
     published_at: Instant,
-    /// What the last view took to make.
+    /// The duration of the last rebuild of the fleet status.
     publish_took: Duration,
-    /// When it will be another although nobody said anything.
+    /// The monotonic time at which the fleet status next changes without an event.
     next_deadline: Option<i64>,
     /// When the next drain ends, in Unix milliseconds. `None` once the plan for that moment is scheduled.
     drain_deadline: Option<i64>,
-    /// No plan is made before for nodes that join.
+    /// The earliest time at which a joining node triggers a plan.
     join_not_before: Instant,
     fleet_status: watch::Sender<Arc<FleetStatus>>,
     /// The latest state of the source, even if it is unfit for planning.
     source: Arc<Desired>,
     /// The source was read.
     synced: bool,
-    /// And planned for: before, selectors may be held against labels that nobody said yet.
+    /// This leader has committed a plan. Until then, the snapshot may lack the node labels that selectors need.
     has_planned: bool,
-    /// Nodes that had an agent, though this store may never have heard of them.
+    /// Tracks whether all nodes that had an agent are known, including those that this store lacks.
     known_nodes: KnownNodes,
     rejected_edits: RejectedEdits,
     handovers: Handovers,
@@ -125,13 +125,13 @@ pub struct Reconciler {
     changes: ChangeTracker,
 }
 
-/// What reaches the reconciler.
+/// The reconciler's input channels.
 pub struct Inputs<'a> {
     pub desired: &'a mut watch::Receiver<Arc<Desired>>,
-    /// Come once: those that have a status.
+    /// Delivers the names of the nodes that already have a status, once.
     pub known_nodes: mpsc::Receiver<BTreeSet<String>>,
     pub agents: mpsc::Receiver<RelayedEvent>,
-    /// Confirmations that a mass deletion was meant.
+    /// Users' confirmations of a mass deletion.
     pub confirm_deletion: &'a mut mpsc::Receiver<()>,
     pub diagnose_requests: &'a mut mpsc::Receiver<DiagnoseRequest>,
     pub decisions: &'a mut mpsc::Receiver<Decision>,
@@ -200,7 +200,7 @@ impl Reconciler {
     /// Runs until it is dropped.
     ///
     /// # Errors
-    /// The store failed, or another replica may decide: nothing can be agreed any more.
+    /// The store failed, or this replica is no longer the leader.
     pub async fn run(mut self, mut inputs: Inputs<'_>) -> Result<Infallible, ProposeError> {
         self.index.set_time(now());
         let mut fed = self.feeds.open(&self.leadership.raft().state().borrow());
@@ -263,7 +263,7 @@ impl Reconciler {
                     shown = self.published_at >= begun;
                     is_due_again
                 }
-                // What waits to be planned is not shown: the plans in force are not its plans.
+                // The status waits for a pending plan, because the committed plans do not match the index.
                 () = sleep_until(self.next_publish(is_news)), if plan_at.is_none() => {
                     shown = true;
                     self.publish_status()
@@ -273,9 +273,9 @@ impl Reconciler {
                     self.on_agent_event(heard)
                 }
             };
-            // What changes no plan may still be told: a refusal, or when a feed was fetched.
+            // An event that changes no plan may still change the status, such as a rejection or a feed's fetch time.
             is_news = !shown;
-            // Before the source has spoken the agreed plans stay as they are.
+            // The committed plans stay unchanged until the source has been read.
             if changed && self.synced {
                 let gathered = Instant::now() + PLAN_DEBOUNCE;
                 let due = if joins { gathered.max(self.join_not_before) } else { gathered };
@@ -291,7 +291,7 @@ impl Reconciler {
     ) -> bool {
         let desired = desired.borrow_and_update().clone();
         self.source = desired.clone();
-        // Half a list of objects is no list: what was agreed before stays.
+        // An incomplete or stale list must not replace the committed state.
         if !desired.synced || self.index.is_stale(&desired) {
             return false;
         }
@@ -395,10 +395,10 @@ impl Reconciler {
         self.index.snapshot()
     }
 
-    /// By what was shown last: what waits to be planned is not known of any node yet.
+    /// Answers from the last published status, because no node has a result for an unplanned change.
     fn diagnose(&self, question: DiagnoseRequest) {
         let answer = self.sources().diagnose(&self.fleet_status.borrow(), &question.key, &question.node);
-        // Who asked may have hung up.
+        // The caller may have disconnected.
         _ = question.reply.send(answer);
     }
 
@@ -475,7 +475,7 @@ async fn changed_after<T>(
     receiver.changed().await
 }
 
-/// What is left until `at`.
+/// Returns the time that remains until `at`.
 fn left(at: i64, now: i64) -> Duration {
     Duration::from_millis((at - now).max(0).unsigned_abs())
 }

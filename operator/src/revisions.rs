@@ -9,19 +9,19 @@ use serde_json::Value;
 use sluice_index::{Index, IndexEntry, Object, ObjectKey};
 use sluice_raft::{Bytes, State};
 
-/// Of each filter.
+/// The limit for each filter.
 const MAX_REVISIONS: usize = 10;
 const PREFIX: &str = "revision/";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Revision {
     pub generation: i64,
-    /// When it was first planned for, in Unix milliseconds.
+    /// The time of its first plan, in Unix milliseconds.
     pub at: i64,
     pub spec: Value,
 }
 
-/// Those that go out and are not agreed on yet.
+/// Returns the revisions that are rolling out and are not committed yet.
 pub fn new(index: &Index, committed: &State, now: i64) -> BTreeMap<String, Bytes> {
     let going = index.state().entries.iter().filter_map(|(key, entry)| {
         let blob = format!("{PREFIX}{}/{:020}", entry.uid, entry.rollout.as_ref()?.target?);
@@ -32,7 +32,7 @@ pub fn new(index: &Index, committed: &State, now: i64) -> BTreeMap<String, Bytes
     new.map(|(blob, revision)| (blob, Bytes::from(encoded(&revision)))).collect()
 }
 
-/// Keys of those that there are too many of, or whose filter is gone.
+/// Returns the keys of the revisions that exceed the limit, or whose filter was deleted.
 pub fn outdated(index: &Index, committed: &State) -> Vec<String> {
     let uids: BTreeSet<&str> = index.state().entries.values().map(|entry| entry.uid.as_str()).collect();
     let mut by_uid: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
@@ -49,7 +49,7 @@ pub fn outdated(index: &Index, committed: &State) -> Vec<String> {
     outdated.collect()
 }
 
-/// The oldest first.
+/// Returns a filter's revisions, the oldest first.
 pub fn of(committed: &State, uid: &str) -> Vec<Revision> {
     let first = format!("{PREFIX}{uid}/");
     let of_filter = beginning_with(committed, &first);
@@ -63,7 +63,7 @@ fn beginning_with<'a>(committed: &'a State, first: &'a str) -> impl Iterator<Ite
 fn revision(index: &Index, key: &ObjectKey, entry: &IndexEntry, at: i64) -> Option<Revision> {
     let generation = entry.rollout.as_ref()?.target?;
     let Object::Filter(filter) = index.object(key)? else { return None };
-    // What is written now may be a later version that is refused.
+    // The source may already hold a later version that was rejected.
     if entry.generation != generation || !entry.errors.is_empty() {
         return None;
     }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_ten_that_went_out_are_kept_as_long_as_their_filter() {
+    fn the_last_ten_revisions_are_retained_until_the_filter_is_deleted() {
         let (mut index, mut committed) = (Index::default(), State::default());
         for generation in 1..=12 {
             save(&mut index, generation, &format!("192.0.2.{generation}/32"));

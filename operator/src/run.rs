@@ -52,11 +52,12 @@ use crate::services::ServiceController;
 /// The file in the data directory that keeps the guards of the policy files across restarts.
 const POLICY_HISTORY_FILE: &str = "policy-history.json";
 
-/// Events of all agents that may wait to be passed on.
+/// The capacity of the queue for all agents' events.
 const EVENTS: usize = 1024;
 
 const FAILURE_GRACE: Duration = Duration::from_secs(1);
-/// Age and grace of a connection to a replica without a store. It serves once all of these have ended, which no client may hold up.
+/// The maximum age and the grace period of a connection during bootstrap. The replica serves only after all of these
+/// connections have closed, and no client may delay that.
 const BOOTSTRAP_CONNECTION_AGE: Duration = Duration::from_secs(4);
 
 /// The parts that differ between a cluster and a directory.
@@ -72,7 +73,7 @@ struct ModeParts {
     own_address: Option<OwnAddress>,
 }
 
-/// Who this replica is to agents, to the CLI and to the others.
+/// This replica's listener, TLS identity and connections to the other replicas.
 struct Endpoints {
     listener: TcpListener,
     tls: Arc<ServerConfig>,
@@ -80,11 +81,11 @@ struct Endpoints {
     peers: Option<Peers>,
 }
 
-/// By which it is seen what is decided here, and that it is.
+/// The handles through which the leader loop exposes its fleet status and its liveness.
 struct LeaderHandles {
     fleet_status: watch::Sender<Arc<FleetStatus>>,
     watchdog: Watchdog,
-    /// Of an edit, about.
+    /// The approximate number of nodes that are traced for each change.
     traced_nodes: usize,
 }
 
@@ -136,7 +137,7 @@ pub async fn run(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
     }
 }
 
-/// Whoever uses the store may hear that it stopped before it has said why.
+/// A caller can see that the store has stopped before the store reports the reason.
 fn is_stopped(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(ProposeError::Stopped(_)))
 }
@@ -167,7 +168,7 @@ fn peers(args: &RunArgs, channels: &Channels) -> anyhow::Result<Option<Peers>> {
     Ok(Some(Peers { own, all: args.replicas.clone(), transport: Arc::new(channels.clone()) }))
 }
 
-/// Sees to it that there is a store. Meanwhile the others are told that there is none yet.
+/// Bootstraps or joins the cluster if this replica has no store. Meanwhile it tells the other replicas that it has none.
 async fn bootstrap(dir: &Path, endpoints: &Endpoints) -> anyhow::Result<()> {
     let Some(peers) = &endpoints.peers else { return Ok(()) };
     if has_store(dir, &peers.own)? {
@@ -187,7 +188,7 @@ async fn bootstrap(dir: &Path, endpoints: &Endpoints) -> anyhow::Result<()> {
     );
     let founded = async {
         let founded = bootstrap_or_join(dir, peers).await;
-        // Connections that were opened to this answer must not outlive it.
+        // Open connections must close, or they would keep answering that there is no store.
         is_founded.cancel();
         founded
     };
@@ -276,7 +277,7 @@ async fn serve(
     };
     tracing::info!(listen = ?listener.local_addr(), replica = %raft.identity(), "serving");
     tokio::select! {
-        // Goes on while agents drain, so that their last words are heard.
+        // The leader loop keeps running while the streams drain, so that the agents' final reports are processed.
         done = duty.run() => match done? {},
         distributed = distributor.serve(listener, tls, routes, restart.clone()) => distributed?,
     }
@@ -300,7 +301,7 @@ async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModePart
         .with_context(|| note.display().to_string())?;
     let writer = DirectoryWriter::new(args.data.join("status")).context("status directory")?;
     if args.replica.is_some() {
-        // Another of them may decide now.
+        // Another replica may be leader now, so these files may be stale.
         writer.clear().context("status directory")?;
     }
     let remote_port = (!args.listen.ip().is_loopback()).then_some(args.listen.port());
@@ -365,13 +366,13 @@ fn bind(address: std::net::SocketAddr) -> anyhow::Result<TcpListener> {
     })
 }
 
-/// A join token for a node, in directory mode, where no operator runs yet that could be asked for it.
+/// Creates a join token for a node in directory mode, without a running operator.
 pub fn token(node: &str, data: &Path) -> anyhow::Result<String> {
     let pki = Directory::open(data, SystemTime::now())?;
     Ok(pki.tokens.token(&NodeName::parse(node)?, SystemTime::now() + Tokens::VALIDITY))
 }
 
-/// A new store whose epochs are above those of the lost one.
+/// Creates a new store whose epochs are above those of the lost one.
 pub async fn recover(data: &Path, seen_incarnation: u64) -> anyhow::Result<()> {
     let raft = Raft::recover(&data.join("raft"), seen_incarnation, Options::new(|_| {})).await?;
     println!("new store; epochs start at {}", raft.state().borrow().epoch);

@@ -28,18 +28,18 @@ use world::World;
 
 const REPLICAS: usize = 3;
 const AGENTS: usize = 4;
-/// Faults come in this time;
+/// The period during which faults are injected.
 const TROUBLE: Duration = Duration::from_secs(45);
-/// and in this time all is well again.
+/// The time limit for convergence after all faults are repaired.
 const PEACE: Duration = Duration::from_secs(40);
 const TICK: Duration = Duration::from_millis(5);
 
-/// Unix milliseconds in a simulation.
+/// Returns the simulated wall clock in Unix milliseconds, or `None` outside a simulation.
 pub fn clock() -> Option<i64> {
     Some(steady()? + world::jumped())
 }
 
-/// The same, as if nobody had set a clock.
+/// Returns the simulated monotonic clock, which ignores clock jumps.
 pub fn steady() -> Option<i64> {
     let elapsed = turmoil::sim_elapsed()?;
     Some(world::BEGINNING + i64::try_from(elapsed.as_millis()).expect("a simulation is short"))
@@ -80,7 +80,7 @@ fn run(seed: u64) {
             Some(missing) => missing,
         };
     }
-    panic!("seed {seed}: after {PEACE:?} of peace {missing}\nit had happened: {}", chaos.told());
+    panic!("seed {seed}: after {PEACE:?} without faults, {missing}\nfault history: {}", chaos.told());
 }
 
 fn seeds() -> Vec<u64> {
@@ -92,11 +92,11 @@ fn seeds() -> Vec<u64> {
 }
 
 #[test]
-fn whatever_fails_nothing_forks_and_all_come_together_again() {
+fn replicas_and_agents_stay_consistent_and_converge_after_faults() {
     let seeds = Mutex::new(seeds().into_iter());
     let next = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
     let one_by_one = || std::iter::from_fn(next).for_each(run);
-    // Each has its own clocks and its own draws: all that a run is made of belongs to its thread.
+    // Runs are independent, because their clocks and random number generators are thread-local.
     std::thread::scope(|threads| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             threads.spawn(one_by_one);

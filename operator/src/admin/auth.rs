@@ -54,7 +54,7 @@ pub enum Authorizer {
     AccessReview { client: Client, authority: Arc<CertificateAuthority> },
 }
 
-/// A caller that was recognised.
+/// An authenticated caller.
 pub enum Principal {
     Administrator,
     User { client: Client, user: Box<UserInfo> },
@@ -106,7 +106,7 @@ impl Principal {
     /// Returns whether the API server would allow the caller this request. No namespace means all namespaces.
     ///
     /// # Errors
-    /// The API server cannot be asked.
+    /// The access review failed.
     pub async fn may(&self, verb: &str, kind: Kind, namespace: Option<&str>) -> Result<bool, Status> {
         match self {
             Principal::Administrator => Ok(true),
@@ -124,7 +124,7 @@ impl Principal {
     }
 
     /// # Errors
-    /// It may not do so in every namespace, or the API server cannot be asked.
+    /// The caller lacks the cluster-wide RBAC permission, or the access review failed.
     pub async fn require(&self, verb: &str, kind: Kind) -> Result<(), Status> {
         if self.may(verb, kind, None).await? {
             return Ok(());
@@ -135,7 +135,7 @@ impl Principal {
     /// Requires permission to create `xdpnodes/capture` on all nodes, or on each of `nodes` by name.
     ///
     /// # Errors
-    /// The permission is missing, or the API server cannot be asked.
+    /// The RBAC permission is missing, or the access review failed.
     pub async fn require_capture(&self, nodes: &[String]) -> Result<(), Status> {
         let Principal::User { client, user } = self else { return Ok(()) };
         let resource = Kind::XdpNode.plural();

@@ -246,7 +246,7 @@ mod tests {
         let tenant = Visibility::of_namespaces(["web"]);
         assert_eq!(names(&tenant, everything()), ["shop/v>b"]);
         let other = WatchDropsRequest { policy: "edge".into(), ..everything() };
-        assert!(names(&tenant, other).is_empty(), "asking for it by name helps nobody");
+        assert!(names(&tenant, other).is_empty(), "naming a policy does not bypass RBAC");
     }
 
     #[test]
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_and_rule_narrow_it_down() {
+    fn drops_are_filtered_by_policy_and_rule() {
         let ask = |policy: &str, rule: &str| {
             let wanted = WatchDropsRequest { policy: policy.into(), rule: rule.into(), ..Default::default() };
             names(&Visibility::all(), wanted)
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_watches_a_replica_that_decides_no_more_is_told() {
+    async fn a_drop_stream_ends_when_the_replica_loses_leadership() {
         let mut decides = view();
         decides.is_leader = true;
         let (decides, drops) = (Arc::new(decides), Drops::default());
@@ -317,7 +317,7 @@ mod tests {
             "a quorum may be back in a moment"
         );
         views.send_replace(decides);
-        assert!(timeout(2 * LEADERSHIP_TIMEOUT, stream.next()).await.is_err(), "it decides on");
+        assert!(timeout(2 * LEADERSHIP_TIMEOUT, stream.next()).await.is_err(), "it is still the leader");
         views.send_replace(Arc::default());
         let last = stream.next().await.unwrap();
         assert_eq!(last.unwrap_err().code(), Code::Unavailable);

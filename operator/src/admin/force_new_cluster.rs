@@ -11,15 +11,15 @@ use tonic::Status;
 pub struct ForceNewCluster {
     /// The store's directory.
     pub dir: PathBuf,
-    /// Ends the operator once it is to start anew.
+    /// Stops the operator so that it can be restarted.
     pub restart: CancellationToken,
 }
 
 impl ForceNewCluster {
-    /// Returns once it is on disk; the operator ends then.
+    /// Returns once the request is on disk. The operator then exits.
     ///
     /// # Errors
-    /// The others are not all named, or not all gone.
+    /// `lost` does not name all other replicas, or one of them is still reachable.
     pub async fn run(&self, raft: &Raft, lost: &[String]) -> Result<(), Status> {
         raft.stands_alone(lost).await.map_err(|error| Status::failed_precondition(error.to_string()))?;
         force_new_cluster(&self.dir, raft.identity()).map_err(|error| Status::internal(error.to_string()))?;

@@ -18,7 +18,7 @@ use crate::fleet_status::diagnose::{Diagnosis, said_by};
 
 const MAX_UNHEALTHY_BACKENDS: usize = 100;
 
-/// The one object that a question is about.
+/// Finds the object that the request names. Exactly one must match.
 pub fn requested_object(
     fleet_status: &FleetStatus,
     visibility: &Visibility,
@@ -67,7 +67,7 @@ pub fn why(key: ObjectKey, name: String, answer: Diagnosis) -> WhyResponse {
     }
 }
 
-/// What a node's rules counted, as far as the caller may see them.
+/// Returns the node's rule counters that the caller may see.
 pub fn counters(
     fleet_status: &FleetStatus,
     visibility: &Visibility,
@@ -221,7 +221,7 @@ fn set(info: &SetInfo, state: &NodeCounts) -> SetStatus {
     }
 }
 
-/// Nothing is known of it.
+/// Returns the error for an unknown node.
 pub fn no_node(node: &str) -> Status {
     Status::not_found(format!(
         "there is no node {node}: `kubectl sluice nodes` lists the nodes that have an agent"

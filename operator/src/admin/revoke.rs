@@ -4,11 +4,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use sluice_raft::{ProposeError, Raft, Revocation};
 
-/// Has every replica refuse the certificates that `node` has, for good: one that is cut off and has not heard of this goes
-/// on renewing them, so nobody knows when the last ends.
+/// Makes every replica reject the current certificates of `node`. The revocation never expires: a partitioned replica that
+/// has not received it keeps renewing the certificates, so their last expiry time is unknown.
 ///
 /// # Errors
-/// It could not be agreed on.
+/// The revocation could not be committed.
 pub async fn revoke(raft: &Raft, node: &str, now: SystemTime) -> Result<(), ProposeError> {
     let before = raft.state().borrow().series(node);
     let revocation = Revocation { series: unix(now).max(before + 1), until: u64::MAX };
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn each_revocation_is_above_the_last_and_has_no_end() {
+    async fn each_revocation_raises_the_series_and_never_expires() {
         let dir = tempfile::tempdir().unwrap();
         let raft = Raft::open(dir.path(), Options::new(|reason| panic!("{reason}"))).await.unwrap();
         let _lead = raft.lead().await.unwrap();
@@ -38,7 +38,7 @@ mod tests {
         let now = SystemTime::now();
         revoke(&raft, "edge-1", now).await.unwrap();
         let first = series("edge-1");
-        // Twice within a second, and by a clock that is behind.
+        // Revoke again within a second, with a clock that is behind.
         revoke(&raft, "edge-1", now - Duration::from_secs(900)).await.unwrap();
         assert!(series("edge-1") > first && first > 0);
         assert!(raft.state().borrow().revocations().all(|(_, revocation)| revocation.until == u64::MAX));

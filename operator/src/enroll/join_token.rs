@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::enroll::token_review::ReviewedTokens;
 
-/// What lets an agent in that has no certificate.
+/// The method that authenticates an agent without a certificate.
 pub enum EnrollmentMode {
     /// Directory mode.
     Tokens(Tokens),
@@ -22,7 +22,7 @@ pub enum EnrollmentMode {
 }
 
 impl EnrollmentMode {
-    /// What makes tokens, if something does; what judges them; the limits of those that they let in.
+    /// Returns the token issuer (if any), the token validator, and the limits for enrolled agents.
     pub fn parts(self, raft: &Raft) -> (Option<Tokens>, Arc<dyn TokenCheck>, Limits) {
         match self {
             EnrollmentMode::Reviewed(tokens) => (None, Arc::new(tokens), Limits::default()),
@@ -34,14 +34,15 @@ impl EnrollmentMode {
     }
 }
 
-/// Where no API server vouches for a node again, one that was away for longer has to be given a new token.
+/// The certificate lifetime in directory mode. No API server can authenticate a node again, so a node that was offline for
+/// longer needs a new token.
 const CERTIFICATE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// Longer than an election takes.
 const CATCH_UP: Duration = Duration::from_secs(5);
-/// However long somebody wants one to be good.
+/// The maximum lifetime of a join token.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A token for the node, and when it ends.
+/// Issues a join token for the node, and returns it with its expiry time.
 pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<JoinResponse, Status> {
     let node = NodeName::parse(&request.node).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let valid = match request.valid_seconds {
@@ -57,8 +58,8 @@ pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<
     Ok(JoinResponse { token, until: i64::try_from(unix(until)).unwrap_or(i64::MAX) })
 }
 
-/// Lets a token in once over all replicas: its use is agreed on before it counts. It is for one certificate request, which an
-/// agent that heard no answer sends again.
+/// Accepts each token once across all replicas, by committing its use first. The use is bound to one certificate request, so
+/// an agent that got no response can retry.
 struct SingleUseTokens {
     tokens: Tokens,
     raft: Raft,
@@ -70,14 +71,14 @@ impl TokenCheck for SingleUseTokens {
         let now = SystemTime::now();
         let denied = |error: PkiError| TokenRefused::Denied(error.to_string());
         let JoinTokenClaims { node, number, until } = self.tokens.check(token, now).map_err(denied)?;
-        // A certificate of a series that was revoked meanwhile, elsewhere, would be refused, and the token be gone.
+        // A lagging replica could issue a certificate of a revoked series, which would waste the token.
         let caught_up = timeout(CATCH_UP, self.raft.caught_up()).await;
         caught_up.map_err(|_| TokenRefused::Unavailable("there is no leader".to_owned()))?;
         let series = || self.raft.state().borrow().series(node.as_str());
-        // After a revocation the same request is another: its key is what was revoked.
+        // After a revocation, the same request must not count as a retry, because its key was revoked.
         let before = series();
         let by = match before {
-            // As replicas of the version before have it.
+            // Replicas of the previous release compute this hash.
             0 => Hash::of(request),
             series => Hash::of(&[request, &series.to_be_bytes()].concat()),
         };

@@ -1,4 +1,4 @@
-//! Asks the name servers of `/etc/resolv.conf` for a name's addresses. The C library's resolver would not return the TTL.
+//! Queries the DNS servers of `/etc/resolv.conf` for a name's addresses. The C library's resolver would not return the TTL.
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::time::Duration;

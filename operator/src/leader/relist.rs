@@ -12,19 +12,18 @@ use sluice_index::Desired;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Where the objects are not listed anew within this, all else goes on without them: backends die also while no API server
-/// answers.
+/// If the relist takes longer, the leader continues without the objects, because backends also fail during an API server outage.
 const RELIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct RelistBarrier {
     source: watch::Receiver<Arc<Desired>>,
-    /// The request to list the objects anew.
+    /// The sequence number of the relist request.
     requested: u64,
     sender: watch::Sender<Arc<Desired>>,
 }
 
 impl RelistBarrier {
-    /// Has the objects listed anew. Until they are, the receiver has nothing that was read.
+    /// Requests a relist. The returned receiver is not synced until the relist completes or times out.
     pub fn request(
         source: watch::Receiver<Arc<Desired>>,
         ask: &watch::Sender<u64>,
@@ -36,7 +35,7 @@ impl RelistBarrier {
         (fresh, receiver)
     }
 
-    /// Hands on what follows the request.
+    /// Forwards the states that were listed after the request.
     pub async fn follow(mut self) -> Infallible {
         let mut patience = pin!(sleep(RELIST_TIMEOUT));
         let mut is_patient = true;
@@ -77,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_read_before_the_request_is_not_taken_for_the_newest() {
+    async fn objects_from_before_the_relist_are_not_forwarded() {
         let (source, ask) = (watch::Sender::new(read(0, "old")), watch::Sender::new(0));
         let (fresh, mut known) = RelistBarrier::request(source.subscribe(), &ask);
         tokio::spawn(fresh.follow());
@@ -93,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_source_that_is_never_behind_needs_no_moment() {
+    async fn a_source_that_needs_no_relist_is_forwarded_at_once() {
         let (source, ask) = (watch::Sender::new(read(u64::MAX, "")), watch::Sender::new(0));
         let (_fresh, known) = RelistBarrier::request(source.subscribe(), &ask);
         assert!(known.borrow().synced);

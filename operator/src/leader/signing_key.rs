@@ -12,13 +12,13 @@ use sluice_raft::{Command, Leadership, SIGNER};
 use sluice_seal::Signer;
 use tokio::time::sleep;
 
-/// A clock that was set is noticed after this.
+/// The longest time until a change of the wall clock is noticed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// As long as this replica leads.
+/// Rotates the key for as long as this replica is leader.
 ///
 /// # Errors
-/// The store failed, another replica may decide, or the authority issues no certificate.
+/// The store failed, this replica is no longer the leader, or the CA cannot issue the certificate.
 pub async fn rotate(leadership: &Leadership, authority: &CertificateAuthority) -> anyhow::Result<Infallible> {
     let trust = authority.trust()?;
     let raft = leadership.raft();
@@ -60,7 +60,7 @@ mod tests {
         Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0)
     }
 
-    /// The first key that `authority` certified for this store, kept by a task that ends with this.
+    /// Runs the rotation until the store has a key that `authority` certified, and returns that key.
     async fn kept(raft: &Raft, authority: &Arc<CertificateAuthority>) -> Signer {
         let (led, vouches) = (raft.clone(), authority.clone());
         let keeping = tokio::spawn(async move { rotate(&led.lead().await.unwrap(), &vouches).await });
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_store_has_a_key_and_keeps_it_as_long_as_it_is_good() {
+    async fn the_signing_key_survives_a_restart_and_rotates_with_the_ca() {
         let dir = tempfile::tempdir().unwrap();
         let raft = open(dir.path()).await;
         let old = authority();
@@ -86,7 +86,7 @@ mod tests {
 
         let raft = open(dir.path()).await;
         assert_eq!(kept(&raft, &old).await.id(), first, "after a restart");
-        // While nodes believe both: once they do not, nothing that the old key signed is loaded from their disks.
+        // The key must rotate while nodes trust both CAs. Afterwards they cannot load stored plans that the old key signed.
         let (_, new) = CertificateAuthority::generate(SystemTime::now()).unwrap();
         let both = CertificateAuthority::from_pem(&(new.certificate + old.pem()), &new.key).unwrap();
         assert_ne!(kept(&raft, &Arc::new(both)).await.id(), first);

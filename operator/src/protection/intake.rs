@@ -13,7 +13,7 @@ use super::sender_clock::SenderClocks;
 
 /// Samples per second from one node or switch. An agent stays within twice the largest budget.
 const SENDER_LIMIT: u32 = 20_000;
-/// Larger values come from a broken or lying sender.
+/// Larger values come from a faulty or malicious sender.
 const MAX_SAMPLING_RATE: u32 = 1 << 24;
 const MAX_FRAME_LENGTH: u32 = 1 << 19;
 

@@ -22,7 +22,7 @@ const TICK: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// An escalation waits for a report while its flood fills the uplink.
 const UPLINK_REPORT_INTERVAL: Duration = Duration::from_millis(200);
-/// Analyses that run at one time. A suspect that finds no room is analysed at its next turn.
+/// The maximum number of concurrent analyses. Further suspects wait until they are due again.
 const MAX_ANALYSES: usize = 4;
 
 pub enum MonitorEvent {

@@ -1,4 +1,4 @@
-//! Explains with the nodes' warnings about a protection why a flood passes.
+//! Uses the nodes' warnings about a protection to explain why a flood is not dropped.
 
 use sluice_crds::reason;
 use sluice_flood::detect::{Finding, Witness};

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_leader_reads_them_and_only_a_large_change_is_written() {
+    fn only_large_changes_of_usual_rates_are_stored_for_the_next_leader() {
         let (mut committed, mut writes) = (State::default(), Vec::new());
         let mut kept = KeptRates::read(&committed, 0);
         for (second, packets) in [(1, 10_000), (60, 10_000), (70, 50_000), (200, 12_000), (300, 50_000)] {

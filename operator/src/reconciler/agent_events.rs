@@ -21,12 +21,12 @@ use crate::planner::BackendStates;
 use crate::reconciler::agent_sessions::SessionId;
 
 impl Reconciler {
-    /// A node that the cluster no longer has is not waited for once its agent is gone too. True if there was one.
+    /// Forgets the nodes that were deleted from the cluster and whose agent is disconnected. Returns true if there were any.
     pub fn forget_deleted_nodes(&mut self) -> bool {
         let Some(nodes) = &self.existing else { return false };
         let absent = self.index.state().nodes.keys().filter(|name| !nodes.contains(*name));
         let absent: Vec<String> = absent.cloned().collect();
-        // Every one of them, not the first alone.
+        // `any` would stop after the first node.
         absent.iter().filter(|name| self.forget_if_deleted(name)).count() > 0
     }
 
@@ -48,7 +48,7 @@ impl Reconciler {
         self.registry.nodes().get(name).is_some_and(|node| node.connected)
     }
 
-    /// Nodes that had an agent are waited for, also where the store that knew them is lost. True if there are new ones.
+    /// Waits for the nodes that had an agent, even if the store that knew them is lost. Returns true if the index lacked any.
     pub fn await_known_nodes(&mut self, names: &BTreeSet<String>) -> bool {
         let lost = names.iter().filter(|name| !self.index.state().nodes.contains_key(*name));
         let lost: Vec<String> = lost.cloned().collect();
@@ -60,15 +60,15 @@ impl Reconciler {
         !lost.is_empty()
     }
 
-    /// Whether this store is new in the place of one that was lost: most nodes enforce what it never agreed on, or it was numbered
-    /// above that before its first plan. A single node may come from elsewhere, and says nothing of the others.
+    /// Whether this store replaces a lost one: most nodes are ahead of it, or it was recovered and has no plan yet. A single
+    /// node that is ahead may come from another fleet, so it proves nothing about the others.
     pub fn follows_lost_store(&self, committed: &State) -> bool {
         let is_recovered = committed.epoch.incarnation > State::default().epoch.incarnation;
         let is_first = !committed.blobs.contains_key(INDEX);
         self.ahead.len() > self.following() || (is_recovered && is_first)
     }
 
-    /// Nodes that are not ahead of this store: those that it knew before may just not be back yet.
+    /// Counts the nodes that are not ahead of this store. Stored nodes count even if they have not reconnected yet.
     fn following(&self) -> usize {
         if self.known_nodes.is_stored() {
             self.registry.nodes().values().filter(|node| node.ahead.is_none()).count()
@@ -77,14 +77,14 @@ impl Reconciler {
         }
     }
 
-    /// A node that has been in the cluster long enough to have had its agent is no newcomer when that comes.
+    /// Ends the joining period of a node that has been in the cluster long enough to have an agent.
     fn note_overdue(&mut self, name: &str) {
         if self.index.due_since(name).is_some_and(|since| since + JOINING_MS <= clock::now()) {
             self.registry.overdue(name);
         }
     }
 
-    /// The cluster's nodes are known from now on: also of those whose agents were there before.
+    /// Call it once the cluster's nodes are known, to cover the agents that connected earlier.
     pub fn note_all_overdue(&mut self) {
         let names: Vec<String> = self.registry.nodes().keys().cloned().collect();
         names.iter().for_each(|name| self.note_overdue(name));
@@ -101,7 +101,7 @@ impl Reconciler {
                 }
                 self.forget_deleted_nodes()
             }
-            // A live one goes on with what it has, and backends have to go on taking its tunnels.
+            // A live node keeps running its plan, so backends must keep accepting its tunnel packets.
             RelayedEvent::Revoked(name) => {
                 let is_live =
                     self.registry.nodes().get(&name).is_some_and(|node| !node.is_unreachable(monotonic_ms()));
@@ -134,7 +134,7 @@ impl Reconciler {
                 }
                 self.forget_if_deleted(&name)
             }
-            // A replica that was behind may say so after another has greeted the agent.
+            // A lagging replica may send this event after another replica has accepted the agent.
             AgentEventKind::Ahead { hello, .. }
                 if self.sessions.is_late(&name, &hello) || !self.exists(&name) =>
             {
@@ -149,7 +149,7 @@ impl Reconciler {
                 self.registry.ahead(&name, lost((&name, &epoch)).message, now);
                 self.registry.set_lost_plan(&name, hello.enforced.clone());
                 let is_news = self.ahead.insert(name.clone(), epoch).is_none();
-                // A replica of the version before does not say what the node is.
+                // A replica of the previous release does not relay the node's details.
                 let is_placeholder = hello.node.is_empty();
                 let known = is_placeholder && self.index.state().nodes.contains_key(&name);
                 let moved = !known && self.index.set_node(&name, Node { is_placeholder, ..node(&hello) });
@@ -160,7 +160,7 @@ impl Reconciler {
             }
             AgentEventKind::Verdicts(verdicts) => {
                 self.registry.verdicts(&name, &verdicts, now);
-                // Before, selectors are held against labels that nobody said yet.
+                // Until the first plan, the snapshot lacks the nodes' labels.
                 if self.has_planned {
                     backend_health::forget_removed_checks(&mut self.registry, &self.fleet_plan, &name);
                 }
@@ -170,7 +170,7 @@ impl Reconciler {
             AgentEventKind::Report(report) => {
                 let moved = report.facts.as_ref().is_some_and(|facts| self.take_facts(&name, facts));
                 let judges_anew = self.registry.report(&name, &report, now);
-                // The whole fleet's votes are not counted for each of thousands that come back and think as before.
+                // Recount only if the node's results changed, because thousands of nodes may reconnect with the same ones.
                 moved || (judges_anew && self.backend_states(&self.fleet_plan.snapshot) != self.backends)
             }
         }
@@ -220,7 +220,7 @@ fn node(hello: &Hello) -> Node {
 
 fn capabilities(hello: &Hello) -> Capabilities {
     let bound = |number: u64| if number == 0 { u64::MAX } else { number };
-    // One that reads none of ours is sent nothing.
+    // An agent that supports none of this release's schemas gets no plan.
     let schema = Schema::newest_of(&hello.plan_schemas).unwrap_or_default();
     let sections = Sections::from_ids(&hello.plan_sections);
     let Some(v1::Capabilities {

@@ -14,7 +14,7 @@ struct AgentSession {
     dialled: u64,
 }
 
-/// A stream, by the relay that its replica speaks over (0 = this replica) and its number there.
+/// Identifies a stream by its replica's relay (0 for this replica) and its number on that replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionId {
     pub replica: u64,
@@ -22,10 +22,10 @@ pub struct SessionId {
 }
 
 impl AgentSessions {
-    /// Whether this is the newest stream of the node. A replica that lost sight of an agent may speak of its stream after
-    /// another has greeted it.
+    /// Records the stream and returns true if it is the node's newest. A replica that lost contact with an agent may report
+    /// its stream after another replica has accepted a newer one.
     pub fn opened(&mut self, node: &str, at: SessionId, hello: &Hello) -> bool {
-        // A replica numbers its streams, whatever clock the agent has: a machine that goes back to a snapshot takes it along.
+        // A replica's stream numbers take precedence over the agent's clock, which a restored VM snapshot sets back.
         let follows = |known: &AgentSession| known.at.replica == at.replica && known.at.session < at.session;
         let is_late = self.is_late(node, hello) && !self.0.get(node).is_some_and(follows);
         if !is_late {
@@ -35,14 +35,14 @@ impl AgentSessions {
         !is_late
     }
 
-    /// Whether the node has a stream that its agent opened after it said this.
+    /// Whether the agent opened its current stream after it sent this `Hello`.
     pub fn is_late(&self, node: &str, hello: &Hello) -> bool {
         self.0.get(node).is_some_and(|known| {
             known.boot_id == hello.boot_id && hello.dialled != 0 && hello.dialled < known.dialled
         })
     }
 
-    /// How many there are.
+    /// Returns the number of open sessions.
     pub fn open(&self) -> u32 {
         u32::try_from(self.0.len()).unwrap_or(u32::MAX)
     }
@@ -51,7 +51,7 @@ impl AgentSessions {
         self.0.get(node).is_some_and(|stream| stream.at == at)
     }
 
-    /// Whether the node has no stream any more.
+    /// Removes the session and returns true if it was the node's current one.
     pub fn closed(&mut self, node: &str, at: SessionId) -> bool {
         let counted = self.counts(node, at);
         if counted {
@@ -60,7 +60,7 @@ impl AgentSessions {
         counted
     }
 
-    /// The nodes that were heard of over a relay.
+    /// Removes the sessions of a relay, and returns their nodes.
     pub fn relay_ended(&mut self, replica: u64) -> Vec<String> {
         let (gone, kept) =
             std::mem::take(&mut self.0).into_iter().partition(|(_, stream)| stream.at.replica == replica);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stream_that_was_opened_last_counts_whichever_replica_speaks_first() {
+    fn the_newest_stream_wins_whichever_replica_reports_first() {
         let mut streams = AgentSessions::default();
         assert!(streams.opened("a", at(1, 9), &hello("boot", 100)));
         assert!(streams.opened("a", at(2, 4), &hello("boot", 200)));
@@ -97,14 +97,14 @@ mod tests {
     }
 
     #[test]
-    fn after_a_boot_the_count_begins_anew() {
+    fn a_stream_after_a_reboot_is_accepted_despite_an_earlier_dial_time() {
         let mut streams = AgentSessions::default();
         streams.opened("a", at(0, 1), &hello("before", 900));
         assert!(streams.opened("a", at(1, 1), &hello("after", 5)));
     }
 
     #[test]
-    fn a_machine_that_went_back_to_a_snapshot_is_heard() {
+    fn a_stream_from_a_restored_vm_snapshot_is_accepted() {
         let mut streams = AgentSessions::default();
         streams.opened("a", at(0, 1), &hello("boot", 900));
         assert!(streams.opened("a", at(0, 2), &hello("boot", 5)));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_relay_its_streams_are_gone_and_no_others() {
+    fn a_closed_relay_removes_only_its_own_streams() {
         let mut streams = AgentSessions::default();
         for (node, replica) in [("a", 1), ("b", 2), ("c", 1)] {
             streams.opened(node, at(replica, 1), &hello("boot", 1));

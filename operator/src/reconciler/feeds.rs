@@ -16,30 +16,30 @@ use tokio::sync::watch;
 
 use crate::planner::missing_shards;
 
-/// Before what is kept of a feed beside its addresses.
+/// The key prefix of a feed's metadata in the raft store.
 const FEED: &str = "feed/";
-/// A restart knows to within so many milliseconds when a feed was fetched last.
+/// The maximum lag of a feed's stored fetch time, in milliseconds.
 const FETCHED: i64 = 60 * 60 * 1000;
 
 #[derive(Default)]
 pub struct FeedManager {
     wanted: watch::Sender<BTreeSet<Feed>>,
     targets: watch::Sender<Targets>,
-    /// The source has spoken: what is not wanted is wanted no more.
+    /// The source has been read, so stored feeds that are not in `wanted` can be deleted.
     synced: bool,
-    /// Readings that are kept, by the keys of their feeds.
+    /// The committed downloads, by cache key.
     stored: BTreeMap<String, FeedState>,
 }
 
 impl FeedManager {
-    /// Begins to follow feeds, with what was kept of them.
+    /// Starts the poller from the committed downloads.
     pub fn open(&mut self, committed: &State) -> watch::Receiver<Arc<FeedStates>> {
         self.stored = stored_feeds(committed);
         let kept: FeedCache = self.stored.clone().into_iter().collect();
         follow(Fetcher::default(), self.wanted.subscribe(), self.targets.subscribe(), kept)
     }
 
-    /// Follows what the sets draw from now.
+    /// Tells the poller which feeds the sets use now.
     pub fn want(&mut self, index: &Index) {
         self.synced = true;
         let targets = Targets::new(&index.state().fleet, index.own_addresses());
@@ -47,7 +47,7 @@ impl FeedManager {
         set(&self.wanted, index.feeds());
     }
 
-    /// What the index takes of it: what was kept of a feed stands in until it is followed.
+    /// Returns the feed states for the index. The stored download is used until the poller has a state for the feed.
     pub fn states(&self, index: &Index, known: &FeedStates) -> Arc<Feeds> {
         let state = |feed: Feed| {
             let found = known.get(&feed).or_else(|| self.stored.get(&CachedFeed::key(&feed)));
@@ -56,11 +56,10 @@ impl FeedManager {
         Arc::new(index.feeds().into_iter().filter_map(state).collect())
     }
 
-    /// Agrees on readings that are new or confirmed, so that a restart without the network has them; forgets those of feeds
-    /// that nobody draws from.
+    /// Commits new and revalidated downloads, so that they survive a restart without network access. Deletes those of unused feeds.
     ///
     /// # Errors
-    /// The store failed, or another replica may decide.
+    /// The store failed, or this replica is no longer the leader.
     pub async fn persist(&mut self, leadership: &Leadership, feeds: &FeedStates) -> Result<(), ProposeError> {
         for (key, known) in readings(feeds) {
             let Some(list) = &known.state.good else { continue };
@@ -95,7 +94,7 @@ impl FeedManager {
     }
 }
 
-/// Returns the reading to store for each list. Feeds that differ only in their guards share one.
+/// Returns the download to store for each list. Feeds that differ only in their guards share one.
 fn readings(feeds: &FeedStates) -> BTreeMap<String, &FeedState> {
     let mut readings = BTreeMap::new();
     for (feed, known) in feeds {
@@ -105,18 +104,17 @@ fn readings(feeds: &FeedStates) -> BTreeMap<String, &FeedState> {
     readings
 }
 
-/// Whether a restart may have the older of two readings.
+/// Whether `old` is still good enough for a restart, so that `new` need not be committed.
 fn is_recent_enough(old: &FeedState, new: &FeedState) -> bool {
     let fetched = |known: &FeedState| known.state.fetched.unwrap_or_default();
     is_same_list(old, new) && fetched(new) - fetched(old) < FETCHED
 }
 
-/// Whether the newer reading found the list as it was.
 fn is_same_list(old: &FeedState, new: &FeedState) -> bool {
     matches!((&old.state.good, &new.state.good), (Some(old), Some(new)) if Arc::ptr_eq(old, new))
 }
 
-/// The manifest of a list's addresses, whose shards are agreed on then.
+/// Commits the shards of a list's addresses, and returns their manifest.
 async fn persist_addresses(
     leadership: &Leadership,
     list: &AddressList,
@@ -141,7 +139,7 @@ fn stored_set(key: &str) -> String {
     format!("{KEPT_SET}feed-{key}")
 }
 
-/// The contents of the sets that are agreed on, by name.
+/// Returns the contents of the committed sets, by name.
 pub fn contents(committed: &State) -> BTreeMap<String, AddressSet> {
     let read = |(name, set): (&String, &sluice_raft::SetManifest)| {
         addresses(committed, &set.bytes).map(|addresses| (name.clone(), addresses))
@@ -181,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reading_of_the_stricter_guard_is_stored() {
+    fn the_download_of_the_stricter_guard_is_stored() {
         let feed = |min_entries| Feed {
             url: "https://feeds.example/drop.txt".to_owned(),
             format: ListFormat::Plain,
@@ -212,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reading_is_kept_again_when_it_changed_or_was_confirmed_long_after() {
+    fn a_download_is_stored_again_if_it_changed_or_the_fetch_time_is_stale() {
         let old = read(7, 0);
         let confirmed = |fetched| {
             let state = ListState { fetched: Some(fetched), ..old.state.clone() };

@@ -2,15 +2,15 @@
 
 use sluice_status::RECONNECT_MS;
 
-/// The store knows them, or the API's statuses do. Where both are lost, a node that comes with a plan of another store shows that
-/// there was a fleet, and the others of it may take as long as any node takes to come back.
+/// The nodes are known from the store or from the existing statuses. If both are lost, a node with a plan from another store
+/// shows that there was a fleet. The leader then gives the other nodes the usual time to reconnect.
 #[derive(Debug)]
 pub struct KnownNodes {
-    /// Since when somebody is there for them, by the clock of the book.
+    /// The time at which this leader started, in monotonic milliseconds.
     started: i64,
-    /// By the store.
+    /// Whether the store has any node.
     stored: bool,
-    /// By the API, once it was asked.
+    /// Whether any node has a status. `None` until the statuses are listed.
     listed: Option<bool>,
     foreign_node_seen: bool,
 }
@@ -25,13 +25,13 @@ impl KnownNodes {
         self.stored
     }
 
-    /// The API was asked, and knows some or none.
+    /// Records whether the listed statuses include any node.
     pub fn set_listed(&mut self, some: bool) {
         self.listed = Some(some);
     }
 
-    /// A node came with a plan of another store. One that is ahead of the store does not count before it follows it: until then its
-    /// status must say what to do, and nothing reads as ready on it.
+    /// Records that a node connected with a plan from another store. A node that is ahead does not count until it follows
+    /// this store: its status must show the fix without delay, and no policy is Ready on it anyway.
     pub fn saw_foreign_node(&mut self) {
         self.foreign_node_seen = true;
     }
@@ -45,7 +45,7 @@ impl KnownNodes {
             .is_some_and(|some| some || self.stored || !self.foreign_node_seen || now >= self.deadline())
     }
 
-    /// When all are known at the latest.
+    /// Returns the time at which the leader stops waiting for unknown nodes.
     pub fn deadline(&self) -> i64 {
         self.started + RECONNECT_MS
     }
@@ -56,8 +56,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_not_known_is_waited_for_where_there_was_a_fleet() {
-        // The store knows some, the API does, a node came with a plan; from when on all are known.
+    fn the_leader_waits_for_unknown_nodes_only_if_a_fleet_existed() {
+        // Columns: the store has nodes, the statuses have nodes, a foreign node connected, the time when all nodes are known.
         let begun = 1_000;
         let cases = [
             (false, false, false, begun),
@@ -70,7 +70,7 @@ mod tests {
             if came {
                 former.saw_foreign_node();
             }
-            assert!(!former.all_known(at), "the API may know of some");
+            assert!(!former.all_known(at), "the statuses are not listed yet");
             former.set_listed(told);
             assert!(former.all_known(at), "{former:?}");
             assert!(at == begun || !former.all_known(at - 1), "{former:?}");

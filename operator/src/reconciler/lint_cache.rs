@@ -24,14 +24,14 @@ pub struct LintCache {
 /// Uid and generation of a filter.
 type Version = (String, i64);
 
-/// All that warnings follow from.
+/// All inputs that a filter's warnings depend on.
 #[derive(Debug, PartialEq)]
 struct LintInputs {
     generation: i64,
     failsafe: Failsafe,
-    /// Of which only drops at named destinations take notice.
+    /// Empty unless the filter may drop packets to specific destinations.
     node_addresses: Arc<[IpAddr]>,
-    /// Uid and generation of the filters before it, of which only an allow-list takes notice.
+    /// The uid and generation of the preceding filters. Empty unless the filter is an allow-list.
     before: Vec<Version>,
 }
 
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_changes_the_warnings_of_those_that_it_concerns() {
+    fn an_edit_updates_the_warnings_of_dependent_filters() {
         let (mut index, mut lints) = (Index::default(), LintCache::default());
         let closed = filter("closed", json!({"defaultAction": "Drop"}), json!([]));
         let open = json!([{"name": "all", "action": "Pass"}]);
@@ -181,14 +181,14 @@ mod tests {
             assert_eq!(
                 warnings,
                 LintCache::default().of(&index, &index.snapshot()),
-                "what is kept is what is made anew"
+                "cached warnings equal recomputed ones"
             );
             let said: Vec<Reason> = warnings.values().flatten().map(|warning| warning.reason).collect();
             assert_eq!(said == [Reason::AllowListIncomplete], warned, "{warnings:?}");
         }
         save(&mut index, &[]);
         index.confirm_mass_deletion();
-        assert!(lints.of(&index, &index.snapshot()).is_empty(), "nothing is kept of what is gone");
+        assert!(lints.of(&index, &index.snapshot()).is_empty(), "deleted filters leave the cache");
     }
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_address_concerns_drops_at_named_destinations_alone() {
+    fn node_addresses_affect_only_filters_that_drop_by_destination() {
         let cause = |matches: &Value, node: &str| {
             let (mut index, mut lints) = (Index::default(), LintCache::default());
             let addresses = [node.parse::<IpAddr>().expect("an address")].into();

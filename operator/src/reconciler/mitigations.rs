@@ -51,7 +51,7 @@ pub struct Mitigations {
     lowered: BTreeMap<String, Vec<(IpNet, u32)>>,
     usual: KeptRates,
     pause: Pause,
-    /// What the plan that is being committed contains.
+    /// The changes in the plan that is being committed.
     committing: Changes,
     replies: Vec<(DecisionReply, MitigationPhase)>,
     pause_replies: Vec<oneshot::Sender<()>>,
@@ -288,7 +288,7 @@ fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     }
 }
 
-/// A node that is pending or unreachable has not recovered. After a leader change, all nodes are so for a moment.
+/// A node that is pending or unreachable has not recovered. After a leader change, that briefly applies to all nodes.
 fn is_conclusive(counts: &NodeCounts) -> bool {
     counts.rejected > 0 || (counts.desired > 0 && counts.programmed == counts.desired)
 }

@@ -14,7 +14,7 @@ use super::*;
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
-/// A filter that comes to one node first, by a label that the cluster's nodes have.
+/// Returns a filter that selects all nodes by a label, and rolls out to one node first.
 fn desired() -> Arc<Desired> {
     let filter = json!({
         "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "edge"},
@@ -55,7 +55,7 @@ fn read_source(operator: &mut Reconciler) {
     read(operator, desired());
 }
 
-/// True if the plans have to follow.
+/// Returns true if the plans must change.
 fn read(operator: &mut Reconciler, desired: Arc<Desired>) -> bool {
     let fed = operator.feeds.open(&operator.leadership.raft().state().borrow());
     operator.take_desired(&mut watch::channel(desired).1, &fed)
@@ -66,7 +66,7 @@ fn progress(operator: &Reconciler) -> Progress {
     entry.rollout.as_ref().expect("its rollout").progress.clone()
 }
 
-/// True if the plans have to follow.
+/// Returns true if the plans must change.
 fn hear(operator: &mut Reconciler, node: &str, kind: AgentEventKind) -> bool {
     operator.on_agent_event(RelayedEvent::Agent {
         replica: 0,
@@ -74,7 +74,7 @@ fn hear(operator: &mut Reconciler, node: &str, kind: AgentEventKind) -> bool {
     })
 }
 
-/// Whoever decided before had begun to bring the filter to the nodes.
+/// Stores the state of a previous leader that had begun to roll out the filter.
 async fn begin(raft: &Raft) {
     let mut index = Index::default();
     NODES.iter().for_each(|name| _ = index.set_node(name, Node::default()));
@@ -90,9 +90,9 @@ fn ahead() -> AgentEventKind {
     AgentEventKind::Ahead { epoch: Epoch::default(), hello: Box::default() }
 }
 
-/// Without the labels of the cluster's nodes no selector finds any, and a wave without nodes is over.
+/// Without the nodes' labels, selectors match nothing, and a wave without nodes would count as complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollout_waits_for_the_first_plan_of_who_comes_to_decide() {
+async fn a_rollout_waits_for_a_new_leaders_first_plan() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     begin(&raft).await;
@@ -111,7 +111,7 @@ async fn waves_take_no_filter_off_nodes_that_have_it_from_a_lost_store() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     let mut operator = decides(&raft).await;
-    // Their statuses tell of them.
+    // The nodes are known from their statuses.
     operator.await_known_nodes(&NODES.map(str::to_owned).into());
     read_source(&mut operator);
     operator.plan().await.unwrap();
@@ -127,7 +127,7 @@ async fn waves_take_no_filter_off_nodes_that_have_it_from_a_lost_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nor_does_an_order_to_go_back_to_what_was_lost_with_it() {
+async fn a_stale_abort_removes_no_filter_after_a_store_loss() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     let mut operator = decides(&raft).await;
@@ -170,9 +170,9 @@ async fn a_node_from_a_lost_store_gets_no_plan_until_its_labels_are_known() {
     raft.shutdown().await;
 }
 
-/// It may be the first to dial after a restart.
+/// Such a node may be the first to connect after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_from_elsewhere_brings_no_filter_to_all_nodes() {
+async fn one_node_from_another_fleet_does_not_complete_a_rollout() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     begin(&raft).await;
@@ -184,9 +184,9 @@ async fn a_node_from_elsewhere_brings_no_filter_to_all_nodes() {
     raft.shutdown().await;
 }
 
-/// `sluice-operator recover`: no node is ahead of such a store.
+/// No node is ahead of a store that `sluice-operator recover` created.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nor_does_the_first_plan_of_a_store_that_is_numbered_above_a_lost_one() {
+async fn the_first_plan_of_a_recovered_store_skips_the_waves() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     raft.raise(1).await.unwrap();
@@ -199,7 +199,7 @@ async fn nor_does_the_first_plan_of_a_store_that_is_numbered_above_a_lost_one() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_its_source_it_plans_by_no_other_labels_than_were_agreed_on() {
+async fn without_a_relist_the_leader_plans_only_with_the_committed_labels() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     begin(&raft).await;
@@ -208,7 +208,7 @@ async fn without_its_source_it_plans_by_no_other_labels_than_were_agreed_on() {
     other.nodes.as_mut().unwrap().get_mut("a").unwrap().labels.clear();
     assert!(!read(&mut operator, Arc::new(other.without_objects())) && !operator.synced);
     assert!(read(&mut operator, Arc::new(desired().without_objects())));
-    assert!(read(&mut operator, Arc::new(other)), "listed anew");
+    assert!(read(&mut operator, Arc::new(other)), "after the relist");
     raft.shutdown().await;
 }
 

@@ -67,7 +67,7 @@ async fn session(world: &World, index: usize, to: usize) -> Option<()> {
     None
 }
 
-/// Every third is an agent of the version before, which says unasked what it has.
+/// Every third agent acts as the previous release, which sends its resource versions without a request.
 fn is_previous(index: usize) -> bool {
     index % 3 == 2
 }
@@ -105,7 +105,7 @@ fn take(world: &World, index: usize, update: &Update) {
         wrong("got an encoding that it does not read");
     }
     if update.set.iter().any(|resource| Hash::of(&resource.bytes).0 != *resource.hash) {
-        wrong("got other bytes than it was told");
+        wrong("got bytes that do not match their hash");
     }
     let schema =
         plan.map_or(node.applied.schema, |plan| Schema::numbered(plan.schema).expect("a known schema"));
@@ -128,7 +128,7 @@ fn take(world: &World, index: usize, update: &Update) {
     };
     node.apply(&unverified, plan.map(|plan| policies_of(schema, &plan.bytes)));
     if node.applied.fleet_hash().0.as_slice() != update.fleet_hash {
-        wrong("has another whole than was meant");
+        wrong("has a different fleet hash than the update");
     }
     world.record.taken(index, before, epoch, node.applied.fleet_hash());
 }

@@ -14,9 +14,9 @@ pub struct FaultInjector {
     random: SmallRng,
     world: World,
     next: Duration,
-    /// What is put right again, and when.
+    /// The active faults, each with the time of its repair.
     later: VecDeque<(Duration, Fault)>,
-    /// When a replica sees what of the source.
+    /// The pending edits, each with its delivery time and its replica.
     seen_later: Vec<(Duration, usize, Edited)>,
     told: Vec<String>,
 }
@@ -24,16 +24,16 @@ pub struct FaultInjector {
 #[derive(Clone, Debug)]
 enum Fault {
     Crash(usize),
-    /// With its disk, which another takes the place of.
+    /// A replica crashes, and its disk is replaced with an empty one.
     Loss(usize),
     CrashAgent(usize),
-    /// Nothing comes through between these.
+    /// A network partition between two hosts.
     Cut(String, String),
-    /// Everything comes through late, and all at once.
+    /// Messages between two hosts are held, and later delivered all at once.
     Hold(String, String),
     Slow(usize, Duration),
     Full(usize),
-    /// A replica's watch of the source hears nothing, and nobody tells it.
+    /// A replica's watch of the source stalls without an error.
     Deaf(usize),
     Clock(i64),
     Edit,
@@ -79,7 +79,7 @@ impl FaultInjector {
         let other = (one + self.random.random_range(1..REPLICAS)) % REPLICAS;
         match self.random.random_range(0..20) {
             0..2 => Fault::Crash(one),
-            // A majority that loses its disks is lost.
+            // The cluster cannot survive the loss of a majority of its disks.
             2 if self.later.iter().all(|(_, fault)| !matches!(fault, Fault::Loss(_))) => Fault::Loss(one),
             3 => Fault::CrashAgent(self.random.random_range(0..AGENTS)),
             4..7 => Fault::Cut(replica(one), replica(other)),
@@ -97,7 +97,7 @@ impl FaultInjector {
         match &fault {
             Fault::Crash(index) => self.crash(sim, *index),
             Fault::Loss(index) => {
-                // As long as it was missing nobody may count on it.
+                // The cluster tolerates the loss of a disk only while no other replica is missing.
                 if !self.all_run() {
                     return;
                 }
@@ -169,7 +169,7 @@ impl FaultInjector {
         }
     }
 
-    /// A process whose store failed ends and is started by whoever looks after it.
+    /// Restarts each replica whose store failed, as a supervisor would.
     fn restart_failed(&mut self, sim: &mut Sim) {
         for index in 0..REPLICAS {
             let failed = self.world.running()[index].as_ref().is_some_and(|running| running.failed);
@@ -182,7 +182,7 @@ impl FaultInjector {
     }
 
     fn crash(&self, sim: &mut Sim, index: usize) {
-        // Before the process goes: it must not tidy up.
+        // Reboot the disk first, so that the process cannot shut down cleanly.
         self.world.disks[index].reboot();
         sim.crash(replica(index).as_str());
         self.world.running()[index] = None;
@@ -197,7 +197,7 @@ impl FaultInjector {
     fn all_run(&self) -> bool {
         let running = self.world.running();
         let rafts: Vec<_> = running.iter().flatten().map(|one| &one.raft).collect();
-        // One that was replaced may vote yet: then the next loss is that of a majority.
+        // A replaced replica may still be a voter. Another loss would then destroy the majority.
         let ids = rafts.iter().map(|raft| raft.identity().node_id).collect();
         rafts.len() == REPLICAS && rafts.iter().all(|raft| raft.voters() == ids)
     }

@@ -17,20 +17,20 @@ pub struct Invariants(Mutex<Observed>);
 
 #[derive(Default)]
 struct Observed {
-    /// What each node is to enforce in an epoch.
+    /// By epoch, the hash of each node's desired state.
     committed: BTreeMap<Epoch, Vec<Option<Hash>>>,
     /// By uid, the generation of each policy in the newest epoch that has it.
     newest: BTreeMap<String, (Epoch, i64)>,
     /// When each wave of a filter's version began, by uid, generation and the wave's number.
     waves: BTreeMap<(String, i64, usize), i64>,
-    /// The newest that each replica showed.
+    /// The newest epoch that each replica has published.
     shown: BTreeMap<usize, Epoch>,
-    /// What must never be: told here, because a panic of a simulated process ends that alone.
+    /// Violations are collected here, because a panic would end only the simulated process.
     violations: Vec<String>,
 }
 
 impl Invariants {
-    /// A replica shows this state.
+    /// Records a state that a replica has published.
     pub fn shown(&self, index: usize, state: &State) {
         let mut seen = self.seen();
         let epoch = state.epoch;
@@ -39,7 +39,7 @@ impl Invariants {
             seen.decided(state);
         }
         if *seen.committed.entry(epoch).or_insert_with(|| content.clone()) != content {
-            seen.violations.push(format!("epoch {epoch} is two things"));
+            seen.violations.push(format!("epoch {epoch} has two different contents"));
         }
         let before = seen.shown.insert(index, epoch).unwrap_or_default();
         if before > epoch {
@@ -52,7 +52,7 @@ impl Invariants {
         self.seen().shown.remove(&index);
     }
 
-    /// An agent took an update.
+    /// Records that an agent has applied an update.
     pub fn taken(&self, index: usize, before: Option<Epoch>, epoch: Epoch, fleet: Hash) {
         let mut seen = self.seen();
         let node = agent(index);
@@ -60,7 +60,7 @@ impl Invariants {
             seen.violations.push(format!("{node} went from {before:?} to {epoch}"));
         }
         if seen.committed.get(&epoch).and_then(|nodes| nodes[index]) != Some(fleet) {
-            seen.violations.push(format!("{node} was sent under {epoch} what was not agreed on"));
+            seen.violations.push(format!("{node} was sent uncommitted content under {epoch}"));
         }
     }
 
@@ -68,7 +68,7 @@ impl Invariants {
         self.seen().violations.push(what);
     }
 
-    /// At this moment.
+    /// Panics if there are several leaders now, or if a violation was recorded.
     pub fn check(&self, world: &World, seed: u64) {
         let running = world.running();
         let decide = running.iter().enumerate().filter(|(_, one)| {
@@ -77,7 +77,7 @@ impl Invariants {
             })
         });
         let decide: Vec<usize> = decide.map(|(index, _)| index).collect();
-        assert!(decide.len() <= 1, "seed {seed}: replicas {decide:?} decide at once");
+        assert!(decide.len() <= 1, "seed {seed}: replicas {decide:?} are all leaders");
         let wrong = self.seen().violations.join("; ");
         assert!(wrong.is_empty(), "seed {seed}: {wrong}");
     }
@@ -88,12 +88,12 @@ impl Invariants {
 }
 
 impl Observed {
-    /// Who comes to decide goes on where the one before was: with no older version, and no wave begins a second time.
+    /// Checks that a new leader continues from its predecessor's state: no generation decreases, and no wave starts twice.
     fn decided(&mut self, state: &State) {
         let entries = index_store::read(state).entries;
         for entry in entries.values() {
             let newest = self.newest.entry(entry.uid.clone()).or_default();
-            // A replica may show an epoch after another has shown the next.
+            // A replica may publish an epoch after another has published the next.
             if newest.0 < state.epoch {
                 let (uid, before, now) = (&entry.uid, newest.1, entry.generation);
                 if now < before {
@@ -107,7 +107,7 @@ impl Observed {
             else {
                 continue;
             };
-            // Whoever took it back noted when.
+            // A rollback overwrites `since` with its own time.
             if matches!(progress.phase, Phase::Done | Phase::RolledBack(_)) {
                 continue;
             }

@@ -23,7 +23,7 @@ use crate::fleet_status::FleetStatus;
 use crate::leader::LeaderLoop;
 use crate::publish::StatusSink;
 
-/// Nobody joins here: connections say who they are.
+/// Rejects every token. Simulated connections state their identity, so agents do not enroll.
 struct NoEnrollment;
 
 #[tonic::async_trait]
@@ -33,7 +33,7 @@ impl TokenCheck for NoEnrollment {
     }
 }
 
-/// What connections are answered by, once there is a store.
+/// The services that handle connections once the store is open.
 struct Open {
     raft: Raft,
     replication: ReplicationService,
@@ -53,7 +53,7 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
     let (raft, failed) = loop {
         match begin(&world, index, peers.clone()).await {
             Ok(begun) => break begun,
-            // A full disk: a process that ends is started again.
+            // The disk is full. A real process would exit and be restarted.
             Err(_) => sleep(Duration::from_millis(500)).await,
         }
     };
@@ -67,7 +67,7 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
         _ = failed => {}
         _ = duty.run() => {}
     }
-    // As a process that ends: whoever looks after it starts it anew.
+    // Simulate a process exit. The fault injector restarts the replica.
     if let Some(running) = &mut world.running()[index] {
         running.failed = true;
     }
@@ -120,7 +120,7 @@ fn put_together(
         replication: ReplicationService::new(RaftHandler::Replica(raft.clone()), inbox),
         streams: distributor.streams(&CancellationToken::new()),
     };
-    assert!(served.set(open).is_ok(), "a process puts itself together once");
+    assert!(served.set(open).is_ok(), "a replica is assembled only once");
     let relist = watch::Sender::new(world.desired[index].borrow().listed);
     tokio::spawn(list(world.clone(), index, relist.subscribe()));
     LeaderLoop {
@@ -147,7 +147,7 @@ fn put_together(
     }
 }
 
-/// Lists the source anew whenever that is asked for, as soon as it answers.
+/// Handles each relist request, and retries until the source answers.
 async fn list(world: World, index: usize, mut asked: watch::Receiver<u64>) {
     while asked.changed().await.is_ok() {
         let request = *asked.borrow_and_update();
@@ -158,7 +158,7 @@ async fn list(world: World, index: usize, mut asked: watch::Receiver<u64>) {
     }
 }
 
-/// Each state that this replica shows.
+/// Records each state that this replica publishes.
 async fn watched(world: World, index: usize, raft: Raft) {
     let mut states = raft.state();
     loop {

@@ -18,15 +18,15 @@ use turmoil::net::TcpStream;
 pub const PORT: u16 = 9443;
 pub type Wire = Framed<TcpStream, LengthDelimitedCodec>;
 
-/// What a connection is for: its first frame.
+/// The first frame of a connection states its purpose.
 pub const CALL: &[u8] = b"call";
 pub const RELAY: &[u8] = b"relay";
 pub const STREAM: &[u8] = b"stream ";
 
-/// Both ends send an empty frame as often, and hang up after as long a silence: what keepalives do otherwise.
+/// Simulates keepalives: both ends send an empty frame at this interval, and disconnect after `SILENCE` without a frame.
 const PING: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_millis(2500);
-/// A call that was lost on the way ends after this, as its connection would at the latest.
+/// The timeout for a lost call. A real connection would have closed by then.
 const UNANSWERED: Duration = Duration::from_secs(9);
 
 pub fn frames(stream: TcpStream) -> Wire {
@@ -41,7 +41,7 @@ pub async fn dial(address: &str, purpose: &[u8]) -> io::Result<Wire> {
     Ok(wire)
 }
 
-/// The other replicas.
+/// The transport between replicas.
 pub struct SimulatedTransport;
 
 impl Transport for SimulatedTransport {
@@ -77,7 +77,7 @@ impl RelayTransport for SimulatedTransport {
     }
 }
 
-/// Says what comes out of `said`, and gives what is heard until one of them ends.
+/// Sends the messages of `said` and returns the received ones, until either stream ends.
 pub fn talk<O, I>(wire: Wire, said: BoxStream<'static, O>) -> BoxStream<'static, Result<I, Status>>
 where
     O: prost::Message + 'static,

@@ -23,7 +23,7 @@ use crate::fleet_status::FleetStatus;
 pub struct World {
     pub seed: u64,
     pub disks: Vec<Disk>,
-    /// What each replica reads of the source.
+    /// Each replica's view of the source.
     pub desired: Vec<watch::Sender<Arc<Desired>>>,
     pub held: Vec<Arc<Mutex<OnDisk>>>,
     pub authority: Arc<CertificateAuthority>,
@@ -33,20 +33,20 @@ pub struct World {
     source: Arc<Mutex<Source>>,
 }
 
-/// What the policies are, and who knows.
+/// The current policies, and the state of each replica's watch.
 #[derive(Default)]
 struct Source {
     newest: Edited,
     /// How many edits each replica has seen.
     seen: [u64; REPLICAS],
-    /// Replicas that it does not answer, without a word.
+    /// The replicas whose watch has stalled without an error.
     silent: BTreeSet<usize>,
 }
 
-/// Of all edits until one, how many these were and what came of them.
+/// The number of edits so far, and the resulting desired state.
 pub type Edited = (u64, Arc<Desired>);
 
-/// What an agent has on its disk.
+/// An agent's persistent state.
 #[derive(Clone, Default)]
 pub struct OnDisk {
     pub node: FakeNode,
@@ -58,7 +58,7 @@ pub struct OnDisk {
 pub struct Running {
     pub raft: Raft,
     pub view: watch::Receiver<Arc<FleetStatus>>,
-    /// Its store failed: it is to be started anew.
+    /// The store has failed, so the replica must be restarted.
     pub failed: bool,
 }
 
@@ -74,15 +74,15 @@ thread_local! {
     static JUMPED: Cell<i64> = const { Cell::new(0) };
 }
 
-/// What clocks show at the beginning.
+/// The initial time of all clocks, in Unix milliseconds.
 pub const BEGINNING: i64 = 1_900_000_000_000;
 
-/// What they were set by since.
+/// Returns the sum of all clock jumps, in milliseconds.
 pub fn jumped() -> i64 {
     JUMPED.get()
 }
 
-/// Sets all clocks.
+/// Shifts the wall clock of all hosts.
 pub fn jump(milliseconds: i64) {
     JUMPED.set(JUMPED.get() + milliseconds);
 }
@@ -107,7 +107,7 @@ impl World {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A policy's next version, as a source shows it from now on; none deletes it.
+    /// Writes a policy's next version to the source. A `port` of `None` deletes the policy.
     pub fn edit(&self, name: &str, port: Option<u16>, in_waves: bool) -> Edited {
         let (mut newest, mut source) = (self.newest.lock().unwrap(), self.source.lock().unwrap());
         let mut next = Desired::clone(&source.newest.1);
@@ -125,7 +125,7 @@ impl World {
         source.newest.clone()
     }
 
-    /// A replica hears of an edit, unless it knows of a later one.
+    /// Delivers an edit to a replica, unless its watch has stalled or it has a later edit.
     pub fn show(&self, index: usize, (edit, desired): &Edited) {
         let mut source = self.source.lock().unwrap();
         if source.silent.contains(&index) || *edit < source.seen[index] {
@@ -136,7 +136,7 @@ impl World {
         self.desired[index].send_replace(Arc::new(Desired { listed, ..Desired::clone(desired) }));
     }
 
-    /// A replica lists everything anew; false if nothing answers.
+    /// Relists the source for a replica. Returns false if the source does not answer.
     pub fn list(&self, index: usize, request: u64) -> bool {
         let newest = self.source.lock().unwrap().newest.clone();
         self.show(index, &newest);
@@ -147,7 +147,7 @@ impl World {
         answers
     }
 
-    /// The source answers a replica no more, or again.
+    /// Stalls or resumes a replica's watch of the source.
     pub fn silence(&self, index: usize, is_silent: bool) {
         let newest = {
             let mut source = self.source.lock().unwrap();
@@ -161,7 +161,7 @@ impl World {
         self.show(index, &newest);
     }
 
-    /// What is not as it should be in the end.
+    /// Describes why the system has not converged, or returns `None` if it has.
     pub fn missing(&self) -> Option<String> {
         let running = self.running();
         let open: Vec<&Running> = running.iter().flatten().filter(|one| !one.failed).collect();
@@ -169,7 +169,7 @@ impl World {
             return Some(format!("{} of {REPLICAS} replicas run", open.len()));
         }
         let decide = open.iter().filter(|one| one.view.borrow().is_leader).collect::<Vec<_>>();
-        let [decides] = decide[..] else { return Some(format!("{} replicas decide", decide.len())) };
+        let [decides] = decide[..] else { return Some(format!("{} replicas lead", decide.len())) };
         let states: Vec<_> = open.iter().map(|one| one.raft.state().borrow().clone()).collect();
         if states.iter().any(|state| state != &states[0]) {
             let epochs = states.iter().map(|state| state.epoch.to_string()).collect::<Vec<_>>();
@@ -184,7 +184,7 @@ impl World {
             };
             let rolling = input.rollout().map(|rolling| &rolling.summary);
             let wanted = filter.metadata.generation.unwrap_or_default();
-            // Agents that crash fall silent, and a gate takes back what they were sent: that is an end, too.
+            // Crashed agents are unreachable, so a gate may roll their version back. That is also a valid final state.
             let taken_back =
                 rolling.is_some_and(|rolling| matches!(rolling.phase, Phase::RolledBack(Some(_))));
             if input.generation == wanted && taken_back {
@@ -202,7 +202,7 @@ impl World {
         self.held.iter().enumerate().find_map(|(index, disk)| {
             let applied = disk.lock().unwrap().node.applied.fleet_hash();
             (wanted_of(&states[0], &agent(index)) != Some(applied))
-                .then(|| format!("{} does not enforce what was agreed on last", agent(index)))
+                .then(|| format!("{} does not enforce the last committed plan", agent(index)))
         })
     }
 }

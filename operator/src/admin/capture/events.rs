@@ -37,7 +37,7 @@ impl Events {
         self.remaining == 0
     }
 
-    /// Returns `None` if the batch has no news.
+    /// Returns `None` if the batch has nothing new.
     pub fn of_batch(
         &mut self,
         fleet: &FleetStatus,

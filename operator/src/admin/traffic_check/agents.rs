@@ -1,4 +1,4 @@
-//! Asks the agents of one traffic check, and gives up on those that fall silent.
+//! Sends the steps of one traffic check to the agents, and gives up on agents that time out.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,7 +41,7 @@ impl Agents {
         action: Action,
         step: CheckStep,
     ) -> Result<CheckObservation, StepError> {
-        // A silent agent may still get the order to close its port.
+        // An agent that timed out may still receive the request to close its port.
         let is_silent = self.silent.lock().await.contains(node);
         let step = CheckStep {
             node: node.to_owned(),

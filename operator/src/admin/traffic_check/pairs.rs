@@ -52,7 +52,7 @@ pub fn kernel(state: &NodeState) -> String {
     state.capabilities.as_ref().map(|capabilities| capabilities.kernel.clone()).unwrap_or_default()
 }
 
-/// Returns the positions of the nodes to check, and one name for each kind that finds no room.
+/// Returns the positions of the nodes to check, and one name for each kind that `MAX_NODES` leaves out.
 pub fn choose<'a>(nodes: &'a [Node], wanted: &[String]) -> (Vec<usize>, Vec<&'a str>) {
     let mut kinds = BTreeSet::new();
     let (first, others): (Vec<usize>, Vec<usize>) = (0..nodes.len())

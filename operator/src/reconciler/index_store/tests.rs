@@ -355,7 +355,7 @@ async fn data_of_a_later_release_is_written_back_and_costs_no_other_entry() {
 }
 
 #[test]
-fn an_index_that_is_no_json_is_kept() {
+fn an_index_with_invalid_json_is_preserved() {
     let (index, problems) = IndexState::decode(b"\x01\xff");
     assert_eq!(problems.len(), 1);
     assert_eq!(as_json(&index.encode())["unreadable"], "01ff");
