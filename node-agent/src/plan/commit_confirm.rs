@@ -133,7 +133,7 @@ impl Confirmation {
         match self.other_mut().map_or(Ok(()), |bundle| bundle.verify_signature(config, successors)) {
             Ok(()) => Some(self),
             Err(reason) => {
-                tracing::error!("cannot store the plan to roll back to: {reason}");
+                tracing::error!("cannot verify the stored plan to roll back to: {reason}");
                 None
             }
         }
