@@ -217,8 +217,10 @@ impl Publisher {
             match self.writer.remove(&key).await {
                 Ok(()) => {
                     self.cache.remove(&key);
-                    self.settled.remove(&key.name);
-                    self.reported_drift.remove(&key.name);
+                    if key.kind == Kind::XdpNode {
+                        self.settled.remove(&key.name);
+                        self.reported_drift.remove(&key.name);
+                    }
                 }
                 Err(error) => tracing::warn!(object = %key, %error, "cannot remove a status; retrying"),
             }
