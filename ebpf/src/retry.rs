@@ -166,6 +166,8 @@ impl Attempt {
         Log::of(self).into_iter().for_each(Log::prefetch);
         if self.service.is_udp() {
             Slot::prefetch(self.hash);
+        } else if self.service.is_challenged() {
+            recent::prefetch(self.hash);
         }
     }
 

@@ -30,6 +30,12 @@ pub fn has(hash: u64) -> bool {
 }
 
 #[inline(always)]
+pub fn prefetch(hash: u64) {
+    // SAFETY: a byte of the map.
+    place(hash).into_iter().for_each(|place| unsafe { crate::barrier::prefetch(place) });
+}
+
+#[inline(always)]
 fn place(hash: u64) -> Option<*mut u8> {
     let word = PROOFS.get_ptr_mut(RETRIED + (hash >> 32) as u32 % RETRIED_WORDS)?;
     Some(word.cast::<u8>().wrapping_add((hash >> 61) as usize))
