@@ -193,8 +193,10 @@ fn refresh_flow(flow: Flow, [key, peer]: [FlowKey; 2], now: u64, state: u64) -> 
 /// Returns whether the entry needed an update. Most packets belong to a flow that has already been recorded in this second.
 #[inline(always)]
 fn refresh(index: u32, packet: FlowEntry) -> bool {
-    let current = if packet.state() == SENT { packet.with_state(CONVERSING) } else { packet };
-    let is_stale = Bucket::at(index).is_some_and(|bucket| bucket.find(|entry| entry == current).is_none());
+    // A datagram changes neither of these two states, which differ in one bit.
+    let ignored = if packet.state() == SENT { SENT ^ CONVERSING } else { 0 };
+    let is_stale = Bucket::at(index)
+        .is_some_and(|bucket| bucket.find(|entry| entry.0 | ignored == packet.0 | ignored).is_none());
     if is_stale {
         update_flow(index, packet.0);
     }
