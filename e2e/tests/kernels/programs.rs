@@ -19,9 +19,9 @@ use sluice_e2e::oracle::{
 use sluice_e2e::packets::typical::{DESTINATION, syn, udp};
 use sluice_e2e::packets::{Ipv4, corpus, tcp};
 use sluice_frames::patched;
-use sluice_plan::{Standby, StandbyDefence};
+use sluice_plan::{NEVER_BANNED, Standby, StandbyDefence};
 use sluice_policy::pattern::Connection;
-use sluice_policy::{Action, CLUSTER, Filter, Hook, Match, Rule};
+use sluice_policy::{Action, CLUSTER, Filter, Hook, LimitKey, Match, Rate, RateLimit, Rule};
 use sluice_testkit::process::program;
 
 /// Bits for the parts of a program that `features` does not name.
@@ -168,9 +168,12 @@ fn the_defences_load_and_decide_live_packets() {
         rule("challenge", Action::Challenge, Match { protocols: vec![6], ..Match::default() }),
     ];
     let rules = first.into_iter().chain((53..58).map(unknown)).collect();
+    let limit =
+        RateLimit { rate: Rate::PacketsPerSecond(9), burst: 9, per: LimitKey::Source, ban_seconds: Some(60) };
     let mut filters = vec![
         as_mitigation(filter("flood", Action::Next, rules)),
         filter("protection", Action::Next, Vec::new()),
+        filter("bans", Action::Next, vec![rule("all", Action::RateLimit(limit), Match::default())]),
     ];
     filters[1].object.kind = "XdpProtection".to_owned();
     filters[1].standby = Some(Box::new(Standby {
@@ -179,8 +182,9 @@ fn the_defences_load_and_decide_live_packets() {
         exempt_sets: vec![CLUSTER.to_owned()],
         ..Standby::default()
     }));
-    let sets =
-        [(CLUSTER.to_owned(), ["10.80.0.0/16".parse::<ipnet::IpNet>().unwrap()].into_iter().collect())];
+    let sets = [CLUSTER, NEVER_BANNED].map(|name| {
+        (name.to_owned(), ["10.80.0.0/16".parse::<ipnet::IpNet>().unwrap()].into_iter().collect())
+    });
     let with_balancer =
         hand_made().unwrap().into_iter().find(|(_, node)| !node.world.services.is_empty()).unwrap().1;
     let (frames, ingress) = (
