@@ -31,7 +31,9 @@ pub struct Ban {
     /// A [`BanRule::id`].
     pub rule: u32,
     /// The seconds from the start of the ban to the source's last packet.
-    pub persistence: u32,
+    pub persistence: u16,
+    /// The destination port of the packet that began the ban.
+    pub port: u16,
 }
 
 #[repr(C)]

@@ -102,23 +102,25 @@ fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     Some(is_within)
 }
 
-/// Charges a flow of a banned source to a bucket of its own. Returns 1 while the flow alone exceeds the rate.
+/// Charges the bucket with this hash. Returns 1 if the packet exceeds the rate.
 ///
-/// Dropped packets are charged too, so such a flow gets nothing, and leaves the source's rate to its other flows.
+/// With `charges_excess`, dropped packets are charged too. A sender then gets nothing until it slows down.
 #[cfg(not(feature = "tc"))]
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn floods(setting: u32, flow: u64, length: u32) -> u32 {
+pub extern "C" fn exceeds(setting: u32, hash: u64, length: u32, charges_excess: u32) -> u32 {
     let Some(limit) = LIMITS.get(setting).filter(|_| enabled(Feature::Bans)) else { return 0 };
-    let (tag, cost) = (computed(flow & !EXCEEDED), computed(cost(limit, length)));
+    let (tag, cost) = (computed(hash & !EXCEEDED), computed(cost(limit, length)));
     let Some(group) = REGIONS.get(setting).and_then(|region| group(*region, tag)) else { return 0 };
     let Some(now) = now(0, limit) else { return 0 };
     let Some(own) = owned(group, tag) else { return !admit(group, tag, limit.burst, cost, now) as u32 };
     // SAFETY: an aligned word of the map. A race forgives one packet.
     unsafe {
         let debt = debt((&raw const (*own).full_at).read_volatile(), limit.burst, now) + cost;
-        // The overdraft outlasts a step of the coarse clock.
-        (&raw mut (*own).full_at).write_volatile(now + debt.min(limit.burst + FINE_BELOW));
+        if debt <= limit.burst || charges_excess != 0 {
+            // The overdraft outlasts a step of the coarse clock.
+            (&raw mut (*own).full_at).write_volatile(now + debt.min(limit.burst + FINE_BELOW));
+        }
         (debt > limit.burst) as u32
     }
 }
@@ -128,11 +130,23 @@ pub extern "C" fn floods(setting: u32, flow: u64, length: u32) -> u32 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn refill(setting: u32, tag: u64) -> u32 {
-    let region = REGIONS.get(setting).filter(|_| enabled(Feature::Bans));
-    let Some(own) = region.and_then(|region| owned(group(*region, tag)?, tag)) else { return 0 };
+    let Some(own) = find(setting, tag) else { return 0 };
     // SAFETY: an aligned word of the map.
     unsafe { (&raw mut (*own).full_at).write_volatile(0) };
     1
+}
+
+#[cfg(not(feature = "tc"))]
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn has_bucket(setting: u32, hash: u64) -> u32 {
+    find(setting, hash & !EXCEEDED).is_some() as u32
+}
+
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+fn find(setting: u32, tag: u64) -> Option<*mut TaggedBucket> {
+    owned(group(*REGIONS.get(setting).filter(|_| enabled(Feature::Bans))?, tag)?, tag)
 }
 
 #[inline(always)]

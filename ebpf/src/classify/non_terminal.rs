@@ -209,8 +209,11 @@ impl EvalState {
     #[inline(always)]
     fn is_over_limit(&self, entry: &Entry) -> bool {
         #[cfg(not(feature = "tc"))]
-        if enabled(Feature::Bans) && super::ban::ban_drops(self.packet, entry.setting.into()) != 0 {
-            return true;
+        if enabled(Feature::Bans) {
+            match super::ban::apply_ban(self.packet, entry.setting.into()) {
+                super::ban::UNDECIDED => {}
+                verdict => return verdict == super::ban::DROP,
+            }
         }
         if !enabled(Feature::Limits)
             || limit::charge_packet(self.context, self.packet, entry.setting.into()) == 0

@@ -1,9 +1,10 @@
 //! Looks up whether the node wants an incoming packet.
 
 use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, SYN, TCP_FLAGS_SHIFT};
-use sluice_abi::{Feature, FlowEntry, SampledFlow, kind};
+use sluice_abi::flow_state::CONVERSING;
+use sluice_abi::{Feature, FlowEntry, FlowKey, SampledFlow, kind};
 
-use super::lookup::{has_flow, has_remote_end, live_peer};
+use super::lookup::{find, has_flow, has_remote_end, live_peer};
 use super::{Flow, now, remote_end};
 use crate::barrier::opaque;
 use crate::constants::enabled;
@@ -71,6 +72,22 @@ pub fn is_wanted(packet: &Packet, more: u32) -> bool {
     is_wanted_flow(ports, high, low, request_of(packet) | more) != 0
 }
 
+/// Returns 1 if the node has sent on a datagram's flow in different seconds.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_conversation(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Bans)) else { return 0 };
+    let key = recorded_key(Flow::incoming(packet));
+    find(key.flow_bucket(), key).is_some_and(|(_, entry)| entry.state_at(now()) == CONVERSING) as u32
+}
+
+#[inline(always)]
+fn recorded_key(flow: Flow) -> FlowKey {
+    let [own, peer] = flow.keys();
+    if enabled(Feature::RemoteEnds) { remote_end(peer, flow.protocol, flow.ports) } else { own }
+}
+
 /// Returns the packet's protocol and its own `flow_request` flags.
 #[inline(always)]
 pub fn request_of(packet: &Packet) -> u32 {
@@ -87,9 +104,7 @@ pub fn sampled_flow(packet: &Packet) -> u64 {
         return 0;
     }
     let was_wanted = is_wanted(packet, 0);
-    let flow = Flow::incoming(packet);
-    let [own, peer] = flow.keys();
-    let key = if enabled(Feature::RemoteEnds) { remote_end(peer, flow.protocol, flow.ports) } else { own };
+    let key = recorded_key(Flow::incoming(packet));
     SampledFlow::new(key, now(), was_wanted, packet.decapsulated != 0)
         .trickled(packet.connection & TRICKLED != 0)
         .to_word()

@@ -158,6 +158,31 @@ fn a_forged_flood_leaves_the_real_sources_flows_their_rate() {
 }
 
 #[test]
+fn many_answered_forged_flows_take_nothing_from_a_conversation() {
+    with_servers(banning(LimitKey::Source, 60), |server| {
+        let real = server.datagram(1);
+        for _ in 0..2 {
+            server.node.send(real);
+            server.node.wait(2 * SECOND);
+        }
+        let (forged, mut answered) =
+            (Vec::from_iter((1..30).map(|remote_port| Packet { remote_port, ..real })), 0);
+        forged.iter().for_each(|packet| server.node.send(*packet));
+        for step in 0..50 {
+            for packet in forged.iter().cycle().skip(step * BURST).take(forged.len()) {
+                if server.passed(*packet, 1) == 1 {
+                    server.node.send(*packet);
+                    answered += 1;
+                }
+            }
+            assert!(server.serves(1), "step {step}");
+            server.node.wait(SECOND / 5);
+        }
+        assert!(answered <= 100 + BURST, "{answered}");
+    });
+}
+
+#[test]
 fn forged_offenders_neither_end_earlier_bans_nor_prevent_new_ones() {
     with_servers(banning(LimitKey::Source, 3_600), |server| {
         (1..100).for_each(|host| server.offend(host));
