@@ -191,7 +191,7 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
     } else if is_deleted && by_rate.is_empty() {
         print_line("The blocked addresses are unknown.")?;
     } else if bans.is_empty() && by_rate.is_empty() {
-        print_line("No blocked addresses.")?;
+        print_line(if is_known { "No blocked addresses." } else { "The block list is empty." })?;
     } else {
         let heads = ["ADDRESS", "LEFT", "EXPIRES", "REASON"].map(Head::Text);
         let mut rows = if args.output == Output::Wide { wide_table(&heads) } else { table(&heads) };

@@ -35,12 +35,16 @@ pub enum Verdict {
 pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> anyhow::Result<ExitCode> {
     let request =
         LookUpAddressesRequest { prefixes: vec![IpNet::from(address).to_string()], all_rules: true };
-    let report = answer(operator.look_up_addresses(request).await)?
+    let mut report = answer(operator.look_up_addresses(request).await)?
         .addresses
         .pop()
         .context("the operator sent no answer")?;
     let bans = rate_bans::list(operator, &[address.into()]).await?.bans;
     let is_banned = bans.iter().any(|ban| !ban.audited) && Verdict::of(&report) != Verdict::Blocked;
+    if is_banned {
+        // The operator derives these ports from the rules alone.
+        report.reachable.clear();
+    }
     let verdict = if is_banned { Verdict::PartlyBlocked } else { Verdict::of(&report) };
     let policies = answer(operator.list_policies(ListRequest::default()).await)?.policies;
     let nodes = answer(operator.list_nodes(ListRequest::default()).await)?.nodes;
@@ -58,10 +62,11 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
             let style = style(Some(tone));
             print_line(format_args!("{address} {style}{words}{style:#}"))?;
             for ban in &bans {
+                let state = if ban.audited { "would be banned" } else { "banned" };
                 let (until, left) =
                     (rate_bans::expiry(ban, Timestamp::now()), time_span(ban.seconds_left.into()));
                 print_line(format_args!(
-                    "  {} {}: banned until {until} ({left} left)",
+                    "  {} {}: {state} until {until} ({left} left)",
                     ban.prefix,
                     rate_bans::reason(ban)
                 ))?;
