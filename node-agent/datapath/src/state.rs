@@ -1,6 +1,7 @@
 //! Data plane state that the agent persists so that it can trust the kernel's objects after a restart.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 use sluice_plan::{Hash, Hook};
@@ -64,6 +65,8 @@ impl ProgramIdentity {
     }
 }
 
+/// The object files take megabytes, and each verification of the plan needs their hashes.
 fn object_hash(hook: Hook) -> Hash {
-    Hash::of(object(hook))
+    static HASHES: [OnceLock<Hash>; 2] = [const { OnceLock::new() }; 2];
+    *HASHES[usize::from(hook != Hook::Xdp)].get_or_init(|| Hash::of(object(hook)))
 }
