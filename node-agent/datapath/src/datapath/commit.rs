@@ -34,19 +34,16 @@ impl Datapath {
         self.defences.tap().set_slots(&staged.slots);
         let read_back = tracing::info_span!("read-back");
         let read_back = looked.and_then(|_| read_back.in_scope(|| self.read_back(&staged)));
+        let needs = mss_clamp::Needs::of(&staged.plan.balancers, &staged.interfaces, &self.node_maps.site);
         let result = read_back.and_then(|read_back| {
-            self.clamp.lower(&mss_clamp::Needs::of(
-                &staged.plan.balancers,
-                &staged.interfaces,
-                &self.node_maps.site,
-            ))?;
+            self.clamp.lower(&needs)?;
             let outcomes = tracing::info_span!("swap")
                 .in_scope(|| self.with_staged_images(&staged, |this| this.swap_all(&staged)))?;
             Ok((read_back, outcomes))
         });
         let result = match result {
             Ok((read_back, outcomes)) => {
-                tracing::info_span!("retire").in_scope(|| self.finish(staged, read_back, outcomes))
+                tracing::info_span!("retire").in_scope(|| self.finish(staged, &needs, read_back, outcomes))
             }
             Err(error) => {
                 drop(staged);
@@ -98,12 +95,12 @@ impl Datapath {
     fn finish(
         &mut self,
         staged: Staged,
+        needs: &mss_clamp::Needs,
         read_back: Option<ReadBack>,
         mut outcomes: Vec<InterfaceOutcome>,
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
         self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
-        let needs = mss_clamp::Needs::of(&staged.plan.balancers, &staged.interfaces, &self.node_maps.site);
         let mut policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.site.next_hops)?;
         interface_warnings::add(&staged.plan, &staged.interfaces, &mut policies);
         let members: Vec<_> = staged.selections.iter().map(|(_, member)| member.clone()).collect();
@@ -135,7 +132,7 @@ impl Datapath {
         self.retire_links(&keep, &mut outcomes)?;
         self.marks.retain(&marking)?;
         // The recorder must run first, so it attaches last.
-        if let Err(error) = self.clamp.follow(&needs, egress_filter(&self.links)) {
+        if let Err(error) = self.clamp.follow(needs, egress_filter(&self.links)) {
             tracing::warn!(%error, "cannot clamp the MSS, so uploads to VIPs depend on ICMP");
         }
         self.attach_recorders()?;
