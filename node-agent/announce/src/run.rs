@@ -3,10 +3,10 @@
 use std::io;
 use std::time::{Duration, Instant, SystemTime};
 
+use sluice_election::Announcer;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::announcer::Announcer;
 use crate::sockets::Sockets;
 use crate::{Announcements, Conflict, Outcome, format_mac};
 

@@ -5,12 +5,12 @@ use std::io;
 use std::net::IpAddr;
 
 use sluice_datapath::PacketSocket;
+use sluice_election::frames::{
+    ETHER_TYPE_ARP, ETHER_TYPE_HEARTBEAT, ETHER_TYPE_IPV6, HEARTBEAT_MAC, solicited_node_group,
+};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use crate::frames::{
-    ETHER_TYPE_ARP, ETHER_TYPE_HEARTBEAT, ETHER_TYPE_IPV6, HEARTBEAT_MAC, solicited_node_group,
-};
 use crate::groups::Groups;
 use crate::{Announcements, Binding};
 
