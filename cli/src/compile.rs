@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use sluice_abi::{Entry, Pattern, Row, Straight, dimension, features};
-use sluice_compile::balance::Rings;
+use sluice_balance::rings::Rings;
 use sluice_plan::NodePlan;
 
 use crate::args::{Compile, Output};
@@ -97,7 +97,7 @@ pub fn plan(policies: &Policies) -> anyhow::Result<NodePlan> {
 
 /// Returns the rings of each load balancer, assuming that all backends are healthy.
 pub fn rings(policies: &Policies) -> Vec<Rings> {
-    let ring = |balancer| sluice_compile::balance::repair_all(&Rings::new(), balancer, &BTreeSet::new());
+    let ring = |balancer| sluice_balance::rings::repair_all(&Rings::new(), balancer, &BTreeSet::new());
     policies.balancers.iter().map(ring).collect()
 }
 

@@ -1,25 +1,22 @@
 //! The load balancer's user space tasks.
 //!
-//! * On a node that balances, `next_hops` resolves the paths to backends, `health_checks` checks the backends, `assessment` plans
-//!   detours around failed ones, and `advertise` attracts the traffic of the VIPs that the node can serve. `fragments` handles fragmented datagrams.
-//! * On a backend, `backend_setup` holds the VIPs and sets the sysctls that they need. `service_states` reports on kube-proxy
-//!   and on draining connections.
+//! * `driver` runs the state machine of `sluice_balance`, which makes the decisions, with its health checks and scans of conntrack.
+//! * On a node that balances, `next_hops` resolves the paths to backends, and `advertise` attracts the traffic of the VIPs.
+//!   `fragments` handles fragmented datagrams.
+//! * On a backend, `backend_setup` holds the VIPs and sets the sysctls that they need.
 
 mod advertise;
-mod assessment;
 pub mod backend_setup;
 mod bgp;
 mod connection_records;
+mod driver;
 mod empty_services;
 mod fragments;
-mod health_checks;
 mod last_failure;
 pub mod next_hops;
 mod node_view;
-mod scan_pause;
-mod service_states;
 mod tasks;
 
-pub use health_checks::Tunnels;
+pub use driver::Tunnels;
 pub use node_view::NodeView;
 pub use tasks::BalancerTasks;

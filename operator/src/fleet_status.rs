@@ -6,11 +6,9 @@ mod balancer_info;
 mod counter_names;
 pub mod counters;
 pub mod diagnose;
-mod eligibility;
 pub mod expected;
 pub mod machines;
 mod object_input;
-pub mod pod_losses;
 mod pool_info;
 mod replacements;
 pub mod rollout_progress;
@@ -20,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_balance::leader::PodLosses;
 use sluice_crds::Kind;
 use sluice_index::rollout::NodeObservation;
 use sluice_index::{Desired, Index, ObjectKey, Problem};
@@ -37,12 +36,10 @@ use crate::fleet_status::address_facts::AddressFacts;
 use crate::fleet_status::backend_health::HealthVotes;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::object_input::InputBuilder;
-use crate::fleet_status::pod_losses::PodLosses;
 use crate::fleet_status::service_reports::ServiceReports;
 use crate::planner::{BackendStates, FleetPlan};
 use crate::protection::counters::ProtectionCounters;
 use counter_names::CounterName;
-
 pub use object_input::ProtectionState;
 
 /// The time within which a replica has a fleet status after it becomes leader or regains its quorum.

@@ -24,6 +24,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_balance::leader::PodLosses;
 use sluice_distribute::Flows;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
@@ -42,8 +43,8 @@ use crate::fleet_status::backend_health;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::expected::ExpectedState;
 use crate::fleet_status::machines::MachineWarnings;
-use crate::fleet_status::pod_losses::PodLosses;
 use crate::fleet_status::rollout_progress::cut_off;
+use crate::fleet_status::service_reports::local_services;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
 use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
@@ -52,7 +53,6 @@ use crate::reconciler::feeds::FeedManager;
 use crate::reconciler::lint_cache::LintCache;
 use crate::reconciler::mitigations::{Decision, Mitigations};
 use crate::revisions;
-
 use agent_events::is_join;
 use handovers::Handovers;
 use known_nodes::KnownNodes;
@@ -329,7 +329,11 @@ impl Reconciler {
         self.rejected_edits.add_to(&mut snapshot, &self.registry);
         self.mitigations.watch(&self.index, &snapshot);
         let compiling = self.changes.step("compile");
-        self.pod_losses.update(&self.fleet_plan.snapshot, &snapshot, monotonic_ms());
+        self.pod_losses.update(
+            &local_services(&self.fleet_plan.snapshot),
+            &local_services(&snapshot),
+            monotonic_ms(),
+        );
         self.backends = self.backend_states(&snapshot);
         self.fleet_plan = planner::plan(snapshot, &committed, &self.backends);
         drop(compiling);

@@ -1,7 +1,7 @@
 //! Explains the balancer's decision about one packet.
 
 use serde::Serialize;
-use sluice_compile::balance::{Flow, Ring, Rings, Vip};
+use sluice_balance::rings::{Flow, Ring, Rings, Vip};
 use sluice_interpret::{AtVip, Connection};
 use sluice_policy::{Balancer, VipPort};
 

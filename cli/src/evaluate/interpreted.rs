@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use sluice_compile::balance::Rings;
+use sluice_balance::rings::Rings;
 use sluice_interpret::packet::{Packet, Transport};
 use sluice_interpret::{
     AtVip, Considered, ControlPeer, DEFAULT_NAME, ESTABLISHED_NAME, Failsafe, FailsafePort, FailsafeReason,

@@ -14,7 +14,7 @@ use crate::input::BalancerInput;
 const TUNNEL_CHECK: HealthCheck =
     HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
 
-const _: () = assert!(crate::balance::MAX_PREVIOUS == sluice_abi::MAX_PREVIOUS);
+const _: () = assert!(sluice_balance::rings::MAX_PREVIOUS == sluice_abi::MAX_PREVIOUS);
 
 pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
     let own = balancer.health_check.as_ref().map(|check| HealthCheck {
@@ -90,7 +90,9 @@ fn probe(balancer: &Balancer) -> Probe {
 /// Plans carry no deadlines, so drains that differ only in those are merged.
 fn tcp_drains(input: &BalancerInput) -> Vec<Drain> {
     let mut merged = BTreeMap::<(u32, Vec<IpAddr>), Vec<u32>>::new();
-    for (position, vip) in (0..).zip(crate::balance::vips(input.balancer)).filter(|(_, vip)| !vip.is_udp()) {
+    for (position, vip) in
+        (0..).zip(sluice_balance::rings::vips(input.balancer)).filter(|(_, vip)| !vip.is_udp())
+    {
         for drain in input.drains_of(vip) {
             let previous = drain.previous.iter().map(|entry| entry.backend).collect();
             merged.entry((position, previous)).or_default().extend(&drain.slots);

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::{Address, MAX_BALANCERS, MAX_RING_SLOTS, MAX_SLOTS, NO_TARGET, Vip as VipEntry, VipKey};
+use sluice_balance::rings::{Ring, Vip, draining_backends};
 use sluice_plan::{BalancerPart, BalancerTables, TargetRef, VipRef};
 use sluice_policy::{Balancer, ObjectRef};
 
-use crate::balance::{Ring, Vip, draining_backends};
 use crate::balancer_settings::{advertising, health_check, service_settings, settings};
 use crate::encode::bytes;
 use crate::error::CompileError;
@@ -57,7 +57,7 @@ impl Tables {
     fn add(&mut self, position: u32, input: &BalancerInput) -> BalancerPart {
         let balancer = input.balancer;
         let (mut vips, mut targets) = (Vec::new(), Vec::new());
-        for (index, vip) in (0..).zip(crate::balance::vips(balancer)) {
+        for (index, vip) in (0..).zip(sluice_balance::rings::vips(balancer)) {
             let of_vip = targets_of(input, vip, index);
             if input.balances {
                 self.add_ring(position, vip, input, &of_vip);

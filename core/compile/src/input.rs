@@ -1,10 +1,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use sluice_balance::rings::{Drain, Drains, Rings, Vip};
 use sluice_plan::{Failsafe, NodeSampling};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter};
-
-use crate::balance::{Drain, Drains, Rings, Vip};
 
 /// Everything that the nodes of one class have to enforce, in any order.
 #[derive(Clone, Debug, Default)]
@@ -25,9 +24,9 @@ pub struct BalancerInput<'a> {
     pub balancer: &'a Balancer,
     /// Whether the nodes balance its traffic. Otherwise they are only backends.
     pub balances: bool,
-    /// The committed ring of each VIP ([`crate::balance::repair_all`]).
+    /// The committed ring of each VIP ([`sluice_balance::rings::repair_all`]).
     pub rings: &'a Rings,
-    /// The draining slots of those rings ([`crate::balance::advance`]).
+    /// The draining slots of those rings ([`sluice_balance::rings::advance`]).
     pub drains: &'a Drains,
     /// Backends that fail their health checks.
     pub unhealthy: BTreeSet<IpAddr>,

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use bytemuck::pod_read_unaligned;
 use sluice_abi::{Address, NO_TARGET, Vip as VipEntry, VipKey};
-use sluice_compile::balance::{Drains, Rings, advance, repair_all};
+use sluice_balance::rings::{Drains, Rings, advance, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, CompileError, balancer_hash, compile};
 use sluice_plan::{Balancers, Drain, FlowLimit, NodePlan, Probe, Schema, Sections};
 use sluice_policy::{Backend, Balancer, Filter, Interfaces, NodeSelector, ObjectRef, Tunnel, VipPort};

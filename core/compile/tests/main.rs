@@ -3,5 +3,3 @@
 mod balancers;
 mod classify;
 mod cost;
-mod drains;
-mod repair;

@@ -10,14 +10,13 @@ use sluice_interpret::{AtVip, Counted, Limits, Outcome, Stage, Verdict, evaluate
 use sluice_plan::NodePlan;
 use sluice_policy::Hook;
 
-use crate::packets::Named;
-
 use super::build::HERE;
 use super::count::{Counts, Key};
 use super::kernel::{Kernel, Observation};
 use super::mismatch::{Difference, Mismatch};
 use super::node::Node;
 use super::observed::Observed;
+use crate::packets::Named;
 
 /// Counts the compared outcomes by kind, so that a test can assert its coverage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -195,8 +194,7 @@ fn without_backend(outcome: &Outcome, frame: &[u8]) -> Option<Key> {
     let vip = Packet::parse(frame).ip?.destination;
     let (name, counted) = match outcome.at_vip? {
         AtVip::Flow { port, .. } => (
-            sluice_compile::balance::Vip { address: vip, port: port.port, protocol: port.protocol }
-                .to_string(),
+            sluice_balance::rings::Vip { address: vip, port: port.port, protocol: port.protocol }.to_string(),
             Counted::Drop,
         ),
         AtVip::Ping => (vip.to_string(), Counted::Pass),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use anyhow::Context;
-use sluice_compile::balance::{Rings, repair_all};
+use sluice_balance::rings::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, NodeContext, Service, Sets};
 use sluice_plan::{ControlEndpoint, Exception, FailsafeEntry, NodePlan};

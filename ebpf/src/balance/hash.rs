@@ -1,5 +1,5 @@
 //! The hash of a flow. It is the same on every node and in every release, so a flow that moves to another node keeps its backend.
-//! `core/compile/src/balance/flow.rs` has a copy.
+//! `core/balance/src/rings/flow.rs` has a copy.
 
 use sluice_abi::{Service, role};
 

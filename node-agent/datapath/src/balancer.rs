@@ -3,16 +3,13 @@
 mod active_slots;
 mod address_table;
 mod connection_records;
-mod detours;
 mod handshakes;
 mod image;
 mod kernel_image;
 mod mask;
-mod ring;
 
-pub use active_slots::{ActiveSlot, ActiveSlots};
+pub use active_slots::ActiveSlots;
 pub use connection_records::ConnectionRecords;
-pub use detours::{Detour, Detours};
 pub use handshakes::{HandshakeAges, Handshakes};
 pub use image::{BalancerSlots, Image, Site};
 pub use kernel_image::{IMAGE, KernelImage, capacity_for, new_outer_map};

@@ -3,12 +3,12 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use sluice_balance::checks::CANNOT_CONNECT;
 use sluice_plan::Probe;
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UdpSocket};
 
 use crate::attempt::{Deadline, Outcome};
-use crate::check::CANNOT_CONNECT;
 use crate::protocol;
 
 /// The rest of a longer UDP reply is ignored.

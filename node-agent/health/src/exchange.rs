@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use sluice_balance::checks::IS_UP;
 use sluice_tunnel::{Ports, Sessions, Tunnel};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use crate::attempt::Outcome;
-use crate::check::IS_UP;
 use crate::tunnel::{self, Answer, Question};
 
 /// A proof is repeated after this time, because firewalls change.

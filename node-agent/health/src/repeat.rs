@@ -1,19 +1,15 @@
-//! Repeats one check, and decides when it runs and which results count.
+//! Repeats one check.
 
 use std::time::Duration;
 
+use sluice_balance::checks::CheckState;
 use sluice_tunnel::Ports;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::Check;
 use crate::exchange::Proof;
-use crate::hysteresis::RiseFall;
 use crate::probe::Prober;
-
-/// A new backend gets no traffic until it passes, so it is retried after a pause that doubles between these limits.
-const FIRST_RETRY: Duration = Duration::from_millis(20);
-const LAST_RETRY: Duration = Duration::from_millis(250);
 
 /// Calls `report` after every attempt with the backend's health and the reason, or with `None` while the health is unknown. The
 /// second argument has the proxy flags of the last pong.
@@ -23,7 +19,7 @@ pub(crate) async fn repeat(
     delay: Duration,
     report: impl Fn(Option<(bool, &str)>, Option<u16>),
 ) {
-    let (mut state, mut proxies) = (State::default(), None);
+    let (mut state, mut proxies) = (CheckState::default(), None);
     let (mut ports, mut proof) = (Ports::starting_at(rand::random()), Proof::default());
     sleep(delay).await;
     loop {
@@ -36,7 +32,7 @@ pub(crate) async fn repeat(
             }
             continue;
         };
-        state.record(&check, started, result.map(|flags| proxies = flags));
+        state.record(&check, started.into_std(), result.map(|flags| proxies = flags));
         report(state.health(), proxies);
         loop {
             let next = started + state.pause(state.paced(&settings.borrow_and_update()).interval);
@@ -46,105 +42,5 @@ pub(crate) async fn repeat(
                 _ => break,
             }
         }
-    }
-}
-
-#[derive(Default)]
-struct State {
-    rise_fall: RiseFall,
-    last_failure: String,
-    /// The start of the last attempt that counted towards `rise` or `fall`.
-    counted: Option<Instant>,
-    retry: Duration,
-}
-
-impl State {
-    fn paced(&self, check: &Check) -> Check {
-        let pace = check.pace.filter(|_| self.health().is_some());
-        Check {
-            interval: pace.unwrap_or(check.interval),
-            timeout: pace.unwrap_or(check.timeout),
-            ..check.clone()
-        }
-    }
-
-    /// The quick retries of a new backend count as at most one failure per interval.
-    fn record(&mut self, check: &Check, started: Instant, result: Result<(), String>) {
-        let is_retry =
-            self.health().is_none() && self.counted.is_some_and(|last| started < last + check.interval);
-        if result.is_ok() || !is_retry {
-            self.rise_fall.record(result.is_ok(), check.rise, check.fall);
-            self.counted = Some(started);
-        }
-        if let Err(failure) = result {
-            self.last_failure = failure;
-        }
-        self.retry = (self.retry * 2).clamp(FIRST_RETRY, LAST_RETRY);
-    }
-
-    fn health(&self) -> Option<(bool, &str)> {
-        self.rise_fall
-            .healthy()
-            .map(|healthy| (healthy, if healthy { "" } else { self.last_failure.as_str() }))
-    }
-
-    /// Returns the time from the start of the last attempt to the start of the next.
-    fn pause(&self, interval: Duration) -> Duration {
-        if self.health().is_some() { interval } else { self.retry.min(interval) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use sluice_plan::Probe;
-
-    use super::*;
-    use crate::Route;
-
-    const INTERVAL: Duration = Duration::from_secs(2);
-    const CHECK: Check = Check {
-        probe: Probe::Tcp,
-        route: Route::Pass,
-        interval: INTERVAL,
-        timeout: INTERVAL,
-        rise: 2,
-        fall: 3,
-        pace: None,
-    };
-
-    #[test]
-    fn quick_retries_do_not_reach_fall_early() {
-        let (mut state, start) = (State::default(), Instant::now());
-        let mut elapsed = Duration::ZERO;
-        loop {
-            state.record(&CHECK, start + elapsed, Err("refused".into()));
-            if state.health().is_some() {
-                break;
-            }
-            assert!(state.pause(INTERVAL) <= LAST_RETRY);
-            elapsed += state.pause(INTERVAL);
-        }
-        assert!((2 * INTERVAL..2 * (INTERVAL + LAST_RETRY)).contains(&elapsed), "{elapsed:?}");
-        assert_eq!((state.health(), state.pause(INTERVAL)), (Some((false, "refused")), INTERVAL));
-    }
-
-    #[test]
-    fn the_pace_applies_only_once_the_health_is_known() {
-        let (mut state, check) = (State::default(), Check { pace: Some(LAST_RETRY), ..CHECK });
-        for (result, expected) in
-            [(Err(String::new()), INTERVAL), (Ok(()), LAST_RETRY), (Err(String::new()), LAST_RETRY)]
-        {
-            state.record(&check, Instant::now(), result);
-            assert_eq!((state.paced(&check).interval, state.paced(&check).timeout), (expected, expected));
-        }
-    }
-
-    #[test]
-    fn a_successful_retry_counts_at_once() {
-        let (mut state, start) = (State::default(), Instant::now());
-        state.record(&CHECK, start, Err("refused".into()));
-        assert_eq!((state.health(), state.pause(INTERVAL)), (None, FIRST_RETRY));
-        state.record(&CHECK, start + FIRST_RETRY, Ok(()));
-        assert_eq!((state.health(), state.pause(INTERVAL)), (Some((true, "")), INTERVAL));
     }
 }

@@ -12,15 +12,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_balance::attraction::Attraction;
 use sluice_bgp::{Preference, SessionStatus, Wanted};
 use sluice_client::Telemetry;
-use sluice_plan::{BalancerPart, BgpPart, NodePlan};
+use sluice_plan::BgpPart;
 use sluice_proto::v1::BgpSession;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::NodeView;
-use super::assessment::{Assessment, BackendState};
 use crate::plan::schedule::now;
 use passwords::Passwords;
 pub use wanted::Routes;
@@ -38,7 +38,7 @@ pub struct Bgp {
     pub view: watch::Receiver<Arc<NodeView>>,
     /// `None` until the node knows which VIPs it serves.
     pub routes: watch::Receiver<Option<Arc<Routes>>>,
-    pub assessment: watch::Receiver<Arc<Assessment>>,
+    pub attraction: watch::Receiver<Arc<Attraction>>,
     pub telemetry: watch::Sender<Telemetry>,
 }
 
@@ -85,8 +85,7 @@ impl Bgp {
                 () = sleep(POLL), if peers.iter().any(must_poll) => Ok(()),
             };
             if changed.is_err() {
-                let has_tunnel = has_working_tunnel(&view.plan, &self.assessment.borrow());
-                let movable = if has_tunnel { tunnelled_vips(&view.plan) } else { BTreeSet::new() };
+                let movable = self.attraction.borrow().movable.clone();
                 return withdraw_on_exit(peers, &movable, &speaker, statuses).await;
             }
         }
@@ -116,28 +115,6 @@ async fn withdraw_on_exit(
         sleep(LAST_UPDATE_TIME).await;
     }
     _ = statuses.wait_for(|statuses| !ending.iter().any(|session| statuses.contains_key(session))).await;
-}
-
-/// All Services share the path to a node, so one working tunnel also counts for a Service whose only backend is this node.
-pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
-    let mut states =
-        plan.balancers.parts.iter().filter(uses_tunnel).filter_map(|part| assessment.get(&part.policy.uid));
-    states.any(|state| {
-        let mut others = state.backends.iter().filter(|(backend, _)| Some(**backend) != state.own_backend);
-        others.any(|(_, state)| matches!(state, BackendState::Open | BackendState::Closed))
-    })
-}
-
-fn uses_tunnel(part: &&BalancerPart) -> bool {
-    part.settings.is_service && !part.service.without_tunnel
-}
-
-/// Returns the VIPs whose connections survive a move to another node if the tunnel works.
-pub fn tunnelled_vips(plan: &NodePlan) -> BTreeSet<IpAddr> {
-    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(uses_tunnel);
-    let vips =
-        |parts: Vec<&BalancerPart>| BTreeSet::from_iter(parts.into_iter().flat_map(BalancerPart::addresses));
-    &vips(movable) - &vips(fixed)
 }
 
 fn report(

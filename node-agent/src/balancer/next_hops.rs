@@ -1,7 +1,6 @@
 //! Resolves and refreshes the next hop of each backend that this node balances to, and of each router that gets its VIPs.
 
 mod lookup;
-mod path;
 mod prepare;
 mod table;
 
@@ -10,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use sluice_balance::checks::{Path, Paths};
 use sluice_netdev::Netlink;
 use sluice_plan::NodePlan;
 use tokio::sync::watch;
@@ -19,7 +19,6 @@ use self::lookup::{Lookup, destinations, look_up};
 pub use self::prepare::{known, prepare};
 use self::table::Unused;
 use crate::datapath_thread::DatapathHandle;
-pub use path::{Path, Paths};
 
 /// All backends are looked up this often, which keeps the entries of quiet neighbours fresh.
 const REFRESH: Duration = Duration::from_secs(3);

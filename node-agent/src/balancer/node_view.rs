@@ -1,8 +1,10 @@
 //! The engine's state as the load balancer's tasks see it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sluice_datapath::PolicyOutcome;
+use sluice_balance::View;
+use sluice_datapath::{PolicyOutcome, reason};
 use sluice_netdev::Facts;
 use sluice_plan::{BalancerPart, Epoch, NodePlan};
 
@@ -25,6 +27,35 @@ impl NodeView {
         let mut candidates = expected.and_then(|at| self.outcomes.get(at)).into_iter().chain(&self.outcomes);
         candidates.find(|outcome| outcome.policy == part.policy)
     }
+
+    /// Returns the facts that the load balancer's state machine needs.
+    pub(super) fn summary(&self) -> View {
+        let mut own: Vec<_> = self.facts.addresses.iter().filter(|own| own.global && !own.vip).collect();
+        own.sort_by_key(|own| !self.facts.nic(own.index).is_some_and(|nic| nic.default_route));
+        let parts = &self.plan.balancers.parts;
+        let mut notes = self.outcomes.iter().flat_map(|outcome| &outcome.notes);
+        View {
+            plan: self.plan.clone(),
+            epoch: self.epoch,
+            addresses: own.into_iter().map(|own| own.address).collect(),
+            inactive: (0..parts.len())
+                .filter(|at| balancing_interfaces(self, &parts[*at]).is_empty())
+                .collect(),
+            tunnel_fault: notes
+                .find(|note| note.reason == reason::PACKETS_MERGED)
+                .map(|note| note.detail.clone()),
+        }
+    }
+}
+
+/// Returns the interfaces that are up and balance this part. There are none if packets cannot leave for the backends.
+pub fn balancing_interfaces(view: &NodeView, part: &BalancerPart) -> BTreeSet<u32> {
+    let outcome = view.outcome(part).filter(|outcome| {
+        part.balances && outcome.problems.iter().all(|problem| problem.reason != reason::EGRESS_CLOSED)
+    });
+    let indexes =
+        outcome.into_iter().flat_map(|outcome| &outcome.interfaces).map(|interface| interface.ifindex);
+    indexes.filter(|index| view.facts.nic(*index).is_some_and(|nic| nic.up)).collect()
 }
 
 /// Builders for the tests of the tasks.
@@ -81,5 +112,25 @@ pub mod fixtures {
             facts: Facts { nics: vec![nic(2)], ..Facts::default() },
             outcomes: vec![outcome],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_datapath::Problem;
+
+    use super::fixtures::view;
+    use super::*;
+
+    #[test]
+    fn a_load_balancer_without_a_working_interface_is_inactive() {
+        let [mut down, mut closed, mut failed] = [(); 3].map(|()| view(|_| ()));
+        down.facts.nics[0].up = false;
+        closed.outcomes[0].problems.push(Problem::new(reason::EGRESS_CLOSED, String::new()));
+        failed.outcomes.clear();
+        assert_eq!(
+            [down, closed, failed, view(|_| ())].map(|view| view.summary().inactive.len()),
+            [1, 1, 1, 0]
+        );
     }
 }

@@ -16,12 +16,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::advertise::{Advertiser, RouteKeeper};
 use super::bgp::Bgp;
-use super::connection_records::RecordKeeper;
-use super::health_checks::{Checker, Tunnels};
+use super::driver::{Driver, RecordKeeper, Tunnels};
 use super::next_hops::Paths;
-use super::{
-    NodeView, backend_setup, connection_records, empty_services, fragments, next_hops, service_states,
-};
+use super::{NodeView, backend_setup, connection_records, empty_services, fragments, next_hops};
 use crate::Config;
 use crate::datapath_thread::DatapathHandle;
 use crate::report::layer2;
@@ -58,7 +55,8 @@ impl BalancerTasks {
             self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted) = watch::channel(Announcements::default());
-        let (assessment, assessed) = watch::channel(Arc::default());
+        let last_scan = watch::Sender::new(None);
+        let (decided, attraction) = watch::channel(Arc::default());
         let (bgp_routes, routes) = watch::channel(None);
         let (behind_sender, is_behind) = watch::channel(false);
         let (node, passwords) = (config.node.clone(), config.bgp_passwords.clone());
@@ -68,19 +66,16 @@ impl BalancerTasks {
                 passwords,
                 view: view.clone(),
                 routes,
-                assessment: assessed.clone(),
+                attraction: attraction.clone(),
                 telemetry: telemetry.clone(),
             }
             .run(),
         );
         let advertiser = Advertiser {
             view: view.clone(),
-            paths: paths.clone(),
-            assessment: assessed.clone(),
+            attraction,
             routes: RouteKeeper::new(config.route_table, telemetry.clone())?,
             announcements,
-            link: link.clone(),
-            is_behind,
             arp_bursts: config.arp_bursts,
             bgp_routes,
             routed,
@@ -93,7 +88,7 @@ impl BalancerTasks {
             paths_sender,
         ));
         tasks.spawn(
-            Checker {
+            Driver {
                 has_booted,
                 kernel: datapath.clone(),
                 store: store.clone(),
@@ -102,16 +97,16 @@ impl BalancerTasks {
                 link,
                 votes: health,
                 tunnels,
-                assessment,
+                is_behind,
+                telemetry: telemetry.clone(),
+                attraction: decided,
+                last_scan: last_scan.clone(),
             }
             .run(),
         );
-        tasks.spawn(empty_services::run(VipRoutes::open()?, plan.clone()));
-        let records =
-            RecordKeeper { kernel: datapath.clone(), plan: plan.clone(), assessment: assessed.clone() };
-        tasks.spawn(records.clone().run());
+        tasks.spawn(empty_services::run(VipRoutes::open()?, plan));
+        let records = RecordKeeper { kernel: datapath.clone(), last_scan };
         tasks.spawn(connection_records::expire_handshakes(datapath.clone()));
-        tasks.spawn(service_states::run(datapath.clone(), plan, assessed, telemetry.clone()));
         tasks.spawn(fragments::run(datapath.clone()));
         tasks.spawn(backend_setup::run(Netlink::open()?, store, view, telemetry.clone()));
         tasks.spawn(advertiser.run());

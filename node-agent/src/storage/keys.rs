@@ -17,4 +17,4 @@ pub const OFFERED: Key<StoredPlan> = Key::new("offered");
 /// The original values of the sysctls that the agent changed for a backend.
 pub const SYSCTLS: Key<StoredOverrides> = Key::new("sysctls");
 /// The detours around failed backends, by balancer uid. A restarted agent keeps them until its own checks have results.
-pub const DETOURS: Key<BTreeMap<String, sluice_datapath::Detours>> = Key::new("detours");
+pub const DETOURS: Key<BTreeMap<String, sluice_balance::forwarding::Detours>> = Key::new("detours");

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
-use sluice_datapath::{Detour, Detours};
+use sluice_balance::forwarding::{Detour, Detours};
 use sluice_plan::{NodePlan, Schema};
 use tempfile::TempDir;
 

@@ -5,10 +5,10 @@ use std::io;
 
 use etherparse::Ipv4HeaderSlice;
 use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, signal};
+use sluice_balance::checks::inner_mtu;
 
 use crate::fragment::set_checksum;
 use crate::socket::{FRAME_BUFFER, Socket, payload};
-use crate::tunnel::inner_mtu;
 use crate::{encapsulate, fragment};
 
 /// Position of the TTL in an IPv4 header.

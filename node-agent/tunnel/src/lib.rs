@@ -10,7 +10,6 @@ mod probe_socket;
 mod reply;
 mod session;
 mod socket;
-mod tunnel;
 
 pub use encapsulate::encapsulate;
 pub use fragment::fragment;
@@ -18,4 +17,4 @@ pub use fragmenter::Fragmenter;
 pub use probe_socket::ProbeSocket;
 pub use reply::Reply;
 pub use session::{Ports, Session, Sessions, Wire};
-pub use tunnel::{Tunnel, from_abi, to_abi};
+pub use sluice_balance::checks::{Tunnel, from_abi, to_abi};

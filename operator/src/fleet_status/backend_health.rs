@@ -2,14 +2,14 @@
 
 mod exchanges;
 mod node_refusals;
-mod quorum;
 #[cfg(test)]
 pub(super) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_compile::balance::Rings;
+use sluice_balance::leader::{BackendVotes, Ballot, unhealthy};
+use sluice_balance::rings::Rings;
 use sluice_index::{Class, Snapshot};
 use sluice_plan::{NodePlan, Schema};
 use sluice_policy::Balancer;
@@ -22,7 +22,6 @@ use crate::planner::{AllDrains, AllRings, FleetPlan};
 pub use exchanges::Exchange;
 use exchanges::Exchanges;
 use node_refusals::refusals;
-use quorum::{BackendVotes, unhealthy};
 
 /// Restores each node's last votes from the committed plans. Otherwise a new leader would put dead backends back into use
 /// until the nodes report.
@@ -77,8 +76,7 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
 pub type Unhealthy = BTreeMap<String, BTreeSet<IpAddr>>;
 
 /// The nodes' health check results for each backend. Votes on removed checks and votes from nodes that no longer balance are
-/// ignored. Votes from unreachable nodes count only if there are no others, so that a dead backend does not return to
-/// service when the agent that reported it disconnects.
+/// ignored.
 #[derive(Debug, Default)]
 pub struct HealthVotes {
     /// By balancer uid.
@@ -94,7 +92,7 @@ pub struct HealthVotes {
 impl HealthVotes {
     /// Counts the nodes' votes. `rings` are the committed ones.
     pub fn count(snapshot: &Snapshot, rings: &AllRings, registry: &NodeRegistry, now: i64) -> HealthVotes {
-        let (mut reports, mut last_words) = (BTreeMap::<String, BackendVotes>::new(), BTreeMap::new());
+        let mut ballots = BTreeMap::<&String, Ballot>::new();
         let mut all_checked = BTreeMap::new();
         for class in snapshot.classes.values() {
             for balancer in checked(class) {
@@ -104,18 +102,13 @@ impl HealthVotes {
                     .or_insert_with(|| (balancer, all_backends(snapshot, balancer).collect()));
                 for node in class.nodes.iter().filter_map(|name| registry.nodes().get(name)) {
                     // The last vote of a node that has not reconnected yet is most likely still correct.
-                    let counts = node.connected || (!node.greeted && !node.is_unreachable(now));
-                    let reports = if counts { &mut reports } else { &mut last_words };
-                    add(reports.entry(uid.clone()).or_default(), uid, backends, node);
+                    let is_current = node.connected || (!node.greeted && !node.is_unreachable(now));
+                    add(ballots.entry(uid).or_default(), uid, backends, node, is_current);
                 }
             }
         }
-        for (uid, votes) in last_words {
-            let reports = reports.entry(uid).or_default();
-            for (backend, vote) in votes {
-                reports.entry(backend).or_insert(vote);
-            }
-        }
+        let reports =
+            BTreeMap::from_iter(ballots.into_iter().map(|(uid, ballot)| (uid.clone(), ballot.count())));
         let judged = all_checked.into_iter().filter_map(|(uid, (balancer, _))| {
             let leaving = snapshot.leaving_backends.get(uid).into_iter().flatten();
             let unhealthy = unhealthy(
@@ -220,19 +213,12 @@ pub(super) fn all_backends<'a>(
 }
 
 /// Adds the node's votes on these backends of one balancer.
-fn add(votes: &mut BackendVotes, uid: &str, backends: &BTreeSet<IpAddr>, node: &NodeState) {
+fn add(ballot: &mut Ballot, uid: &str, backends: &BTreeSet<IpAddr>, node: &NodeState, is_current: bool) {
     let reports = node.backends.range((uid.to_owned(), String::new())..);
-    for ((_, address), word) in reports.take_while(|((of, _), _)| of == uid) {
+    for ((_, address), vote) in reports.take_while(|((of, _), _)| of == uid) {
         let Some(address) = address.parse().ok().filter(|address| backends.contains(address)) else {
             continue;
         };
-        let vote = votes.entry(address).or_default();
-        vote.all += 1;
-        if !word.healthy {
-            vote.down += 1;
-            if vote.reason.is_empty() {
-                vote.reason.clone_from(&word.detail);
-            }
-        }
+        ballot.cast(address, (!vote.healthy).then_some(vote.detail.as_str()), is_current);
     }
 }

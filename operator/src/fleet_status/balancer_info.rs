@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_compile::balance::Drains;
+use sluice_balance::leader::{Evidence, Objection};
+use sluice_balance::rings::Drains;
 use sluice_crds::BackendHealth;
 use sluice_plan::Discard;
 use sluice_policy::{Balancer, Tunnel};
 use sluice_status::{Announcers, BackendInfo, BalancerInfo};
 
 use super::backend_health::{Exchange, HealthVotes, unserved};
-use super::eligibility::{Evidence, Objection};
 use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
 

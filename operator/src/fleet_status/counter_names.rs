@@ -46,7 +46,7 @@ pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
 }
 
 pub fn of_balancer(balancer: &Balancer) -> Vec<CounterName> {
-    let pairs = sluice_compile::balance::vips(balancer).flat_map(|vip| {
+    let pairs = sluice_balance::rings::vips(balancer).flat_map(|vip| {
         let backends = balancer.backends_of(vip.address).map(|backend| backend.address);
         backends.map(move |backend| CounterName { name: format!("{vip}>{backend}"), verdict: "pass" })
     });

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_compile::balance::{IdleSlots, StandbySets};
+use sluice_balance::leader::{Evidence, PodLosses, ServiceBackends, Sightings};
+use sluice_balance::rings::IdleSlots;
 use sluice_index::Snapshot;
 use sluice_plan::SlotSet;
 use sluice_policy::{Balancer, Tunnel};
@@ -11,9 +12,7 @@ use sluice_proto::v1::ServiceState;
 use sluice_status::{NodeRegistry, NodeState};
 
 use super::backend_health::{Unhealthy, all_backends};
-use super::eligibility::{Evidence, excluded};
-use super::pod_losses::PodLosses;
-use crate::planner::{AllRings, ServiceBackends};
+use crate::planner::AllRings;
 
 pub struct ServiceReports<'a> {
     snapshot: &'a Snapshot,
@@ -25,12 +24,8 @@ pub struct ServiceReports<'a> {
     /// Some node has kube-proxy. Otherwise the cluster uses a replacement.
     expects_kube_proxy: bool,
     expects_cilium: bool,
-    /// By balancer uid and backend, the number of nodes whose pings it does not answer.
-    silences: BTreeMap<&'a str, BTreeMap<IpAddr, usize>>,
-    /// By balancer uid, the backends that any node has recently bypassed.
-    recovered: BTreeMap<&'a str, StandbySets>,
-    /// By balancer uid, the number of connected nodes that balance it.
-    voters: BTreeMap<&'a str, usize>,
+    /// By balancer uid.
+    sightings: BTreeMap<&'a str, Sightings>,
 }
 
 impl<'a> ServiceReports<'a> {
@@ -43,59 +38,26 @@ impl<'a> ServiceReports<'a> {
     ) -> ServiceReports<'a> {
         let connected = || registry.nodes().values().filter(|node| node.connected);
         let expects_kube_proxy = connected().any(|node| node.has_kube_proxy == Some(true));
-        let (silences, recovered, voters) = Default::default();
-        let mut reports = ServiceReports {
+        let (expects_cilium, sightings) =
+            (connected().any(|node| node.has_cilium), sightings(snapshot, registry));
+        ServiceReports {
             snapshot,
             rings,
             registry,
             pod_losses,
             now,
             expects_kube_proxy,
-            expects_cilium: connected().any(|node| node.has_cilium),
-            silences,
-            recovered,
-            voters,
-        };
-        let parse =
-            |texts: &[String]| Vec::<IpAddr>::from_iter(texts.iter().filter_map(|text| text.parse().ok()));
-        for (uid, state) in connected().flat_map(|node| node.services.iter()) {
-            for backend in parse(&state.silent_backends) {
-                *reports.silences.entry(uid).or_default().entry(backend).or_default() += 1;
-            }
-            for backend in parse(&state.recovered_backends) {
-                reports.recovered.entry(uid).or_default().entry(backend).or_default();
-            }
-            for set in &state.standby_sets {
-                let Ok(backend) = set.backend.parse() else { continue };
-                reports
-                    .recovered
-                    .entry(uid)
-                    .or_default()
-                    .entry(backend)
-                    .or_default()
-                    .insert(parse(&set.standbys));
-            }
+            expects_cilium,
+            sightings,
         }
-        for class in snapshot.classes.values().filter(|_| !reports.silences.is_empty()) {
-            let count = class
-                .nodes
-                .iter()
-                .filter(|name| registry.nodes().get(*name).is_some_and(|node| node.connected))
-                .count();
-            for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
-                *reports.voters.entry(&chosen.balancer.object.uid).or_default() += count;
-            }
-        }
-        reports
     }
 
     /// Returns the state of the Services' backends, by balancer uid. `unhealthy` are the backends that fail the nodes' checks.
     pub fn backends(&self, unhealthy: &Unhealthy) -> BTreeMap<String, ServiceBackends> {
         let services = self.snapshot.balancers.iter().filter(|balancer| balancer.options.service.is_some());
+        let (none, unreported) = Default::default();
         let states = services.map(|balancer| {
             let uid = balancer.object.uid.as_str();
-            let mut evidence = self.evidence(balancer);
-            evidence.retain(|backend, _| unhealthy.get(uid).is_none_or(|out| !out.contains(backend)));
             let reports = all_backends(self.snapshot, balancer)
                 .filter_map(|backend| Some((backend, self.report(uid, backend)?)));
             let reports: Vec<_> = reports.collect();
@@ -103,16 +65,11 @@ impl<'a> ServiceReports<'a> {
                 let listed = reports.iter().filter(|(_, state)| !field(state).is_empty());
                 listed.map(|(backend, state)| (*backend, SlotSet(field(state).clone()))).collect()
             };
-            let state = ServiceBackends {
-                closed: excluded(&evidence).collect(),
-                silent: self.silences.get(uid).into_iter().flat_map(BTreeMap::keys).copied().collect(),
-                idle: IdleSlots {
-                    all: idle(|state| &state.idle_slots),
-                    udp: idle(|state| &state.idle_udp_slots),
-                },
-                recovered: self.recovered.get(uid).cloned().unwrap_or_default(),
-            };
-            (uid.to_owned(), state)
+            let idle =
+                IdleSlots { all: idle(|state| &state.idle_slots), udp: idle(|state| &state.idle_udp_slots) };
+            let (unhealthy, sightings) =
+                (unhealthy.get(uid).unwrap_or(&none), self.sightings.get(uid).unwrap_or(&unreported));
+            (uid.to_owned(), ServiceBackends::of(self.evidence(balancer), unhealthy, sightings, idle))
         });
         states.filter(|(_, state)| *state != ServiceBackends::default()).collect()
     }
@@ -122,14 +79,13 @@ impl<'a> ServiceReports<'a> {
         let uid = balancer.object.uid.as_str();
         let follows_pods = self.snapshot.facts_of(balancer).health_port != 0;
         let of_backend = |backend: IpAddr| {
-            let silences = self.silences.get(uid).and_then(|all| all.get(&backend));
             let mut evidence = Evidence {
                 is_new_service: !self.rings.contains_key(uid),
                 is_in_use: self
                     .rings
                     .get(uid)
                     .is_some_and(|rings| rings.values().any(|ring| ring.backends().contains(&backend))),
-                is_silent: silences.is_some_and(|count| Some(&(count * 2)) >= self.voters.get(uid)),
+                is_silent: self.sightings.get(uid).is_some_and(|sightings| sightings.is_silent(backend)),
                 has_confirmed: Some(false),
                 has_lost_pods: self.pod_losses.is_recent(uid, backend, self.now),
                 ..Evidence::default()
@@ -173,6 +129,53 @@ impl<'a> ServiceReports<'a> {
             None => (node.has_kube_proxy == Some(true) || !self.expects_kube_proxy).then_some(Ok(())),
         }
     }
+}
+
+/// Returns the Services with the policy Local.
+pub fn local_services(snapshot: &Snapshot) -> Vec<&Balancer> {
+    snapshot
+        .balancers
+        .iter()
+        .map(AsRef::as_ref)
+        .filter(|balancer| snapshot.facts_of(balancer).health_port != 0)
+        .collect()
+}
+
+/// Adds up the connected nodes' reports about other nodes, by balancer uid.
+fn sightings<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> BTreeMap<&'a str, Sightings> {
+    let mut all = BTreeMap::<&str, Sightings>::new();
+    let parse =
+        |texts: &[String]| Vec::<IpAddr>::from_iter(texts.iter().filter_map(|text| text.parse().ok()));
+    for (uid, state) in
+        registry.nodes().values().filter(|node| node.connected).flat_map(|node| node.services.iter())
+    {
+        let sightings = all.entry(uid).or_default();
+        parse(&state.silent_backends).into_iter().for_each(|backend| sightings.add_silent(backend));
+        parse(&state.recovered_backends)
+            .into_iter()
+            .for_each(|backend| sightings.add_recovered(backend, None));
+        for set in &state.standby_sets {
+            let Ok(backend) = set.backend.parse() else { continue };
+            sightings.add_recovered(backend, [parse(&set.standbys)]);
+        }
+    }
+    if all.is_empty() {
+        return all;
+    }
+    for class in snapshot.classes.values() {
+        let count = class
+            .nodes
+            .iter()
+            .filter_map(|name| registry.nodes().get(name))
+            .filter(|node| node.connected)
+            .count();
+        for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
+            if let Some(sightings) = all.get_mut(chosen.balancer.object.uid.as_str()) {
+                sightings.voters += count;
+            }
+        }
+    }
+    all
 }
 
 /// A node without a tunnel gives up its VIPs with its slots, which ends their connections.
@@ -236,8 +239,8 @@ mod tests {
         ] {
             let [first, second, last] = history.map(|ready| with_pods(ready, health_port));
             let mut losses = PodLosses::default();
-            losses.update(&first, &second, 0);
-            losses.update(&second, &last, 1_000);
+            losses.update(&local_services(&first), &local_services(&second), 0);
+            losses.update(&local_services(&second), &local_services(&last), 1_000);
             let closed = |now| {
                 let states =
                     ServiceReports::of(&last, &rings, &registry, &losses, now).backends(&BTreeMap::new());

@@ -1,14 +1,11 @@
 //! Advances the rings and drains of all balancers from their committed state.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_compile::balance::{
-    Drains, IdleSlots, Rings, StandbySets, advance, drain_stand_ins, drain_standbys, draining_backends,
-    next_deadline, vips,
-};
+use sluice_balance::leader::ServiceBackends;
+use sluice_balance::rings::{Drains, Rings, draining_backends, next_deadline, vips};
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
@@ -17,18 +14,6 @@ use super::FleetPlan;
 
 /// The rings of every balancer, by uid.
 pub type AllRings = BTreeMap<String, Rings>;
-
-/// The state of a Service's backends.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ServiceBackends {
-    /// They get no new connections, and keep their open ones.
-    pub closed: BTreeSet<IpAddr>,
-    /// Some node is bypassing them, so their standbys have connections.
-    pub silent: BTreeSet<IpAddr>,
-    pub idle: IdleSlots,
-    /// Some node has bypassed them, so their standbys may have connections.
-    pub recovered: StandbySets,
-}
 
 /// The state of all backends. Both maps are by balancer uid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,7 +81,7 @@ pub(super) fn rings_of(committed: &State) -> AllRings {
 pub fn held_backends(committed: &State) -> BTreeMap<String, BTreeSet<IpAddr>> {
     let drains = committed.blob::<AllDrains>().unwrap_or_default();
     let held = |(uid, rings): (String, Rings)| {
-        let held = sluice_compile::balance::held_backends(&rings, drains.get(&uid));
+        let held = sluice_balance::rings::held_backends(&rings, drains.get(&uid));
         (uid, held)
     };
     rings_of(committed).into_iter().map(held).collect()
@@ -131,20 +116,9 @@ pub(super) fn advance_all(
             rings.extend(orphaned_rings.get(&vip).map(|ring| (vip, ring.clone())));
             drains.extend(orphaned_drains.remove_entry(&vip));
         }
-        let ServiceBackends { closed, silent, idle, recovered } =
-            states.services.get(uid).unwrap_or(&unreported);
-        let mut balancer = Cow::Borrowed(balancer);
-        if !closed.is_empty() {
-            let backends = balancer.to_mut().backends.iter_mut();
-            backends
-                .filter(|backend| closed.contains(&backend.address))
-                .for_each(|backend| backend.weight = 0);
-        }
-        let unhealthy = states.unhealthy.get(uid).unwrap_or(&none);
-        let before = std::mem::take(rings);
-        (*rings, *drains) = advance(&before, drains, &balancer, unhealthy, idle, snapshot.now);
-        drain_stand_ins([&before, rings], drains, &balancer, silent, snapshot.now);
-        drain_standbys(rings, drains, &balancer, recovered, snapshot.now);
+        let (backends, unhealthy) =
+            (states.services.get(uid).unwrap_or(&unreported), states.unhealthy.get(uid).unwrap_or(&none));
+        (*rings, *drains) = backends.advance(rings, drains, balancer, unhealthy, snapshot.now);
     }
     drains.retain(|uid, drains| !drains.is_empty() && rings.contains_key(uid));
     (rings, AllDrains(drains))

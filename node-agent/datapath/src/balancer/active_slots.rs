@@ -1,27 +1,17 @@
 //! Reads which ring slots have recently delivered packets to this node (`ebpf/src/balance/delivery.rs`).
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use sluice_abi::{DELIVERY_TIME_SHIFT, SlotOfVip};
+use sluice_balance::scan::ActiveSlot;
 
 use crate::bpf;
 
 pub struct ActiveSlots(pub(crate) OwnedFd);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ActiveSlot {
-    pub vip: IpAddr,
-    pub protocol: u8,
-    /// The first port of a range.
-    pub port: u16,
-    pub slot: u32,
-    /// The time since the slot's last packet, up to a second too long.
-    pub quiet_for: Duration,
-}
 
 impl ActiveSlots {
     pub fn read(&self) -> io::Result<Vec<ActiveSlot>> {

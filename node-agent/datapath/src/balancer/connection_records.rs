@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
+use sluice_balance::scan::Records;
+
 use super::Handshakes;
 use crate::bpf;
 
@@ -22,6 +24,14 @@ impl ConnectionRecords {
         let mut all: BTreeMap<u64, bool> = self.handshakes.fingerprints()?.map(|key| (key, false)).collect();
         all.extend(open.map(|key| (key, true)));
         Ok(all)
+    }
+
+    pub fn read(&self) -> io::Result<Records> {
+        Ok(Records {
+            seed: self.seed,
+            capacity: sluice_abi::MAX_CONNECTIONS as usize,
+            fingerprints: self.fingerprints()?,
+        })
     }
 
     pub fn add(&self, fingerprint: u64) -> io::Result<()> {

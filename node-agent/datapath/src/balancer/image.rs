@@ -5,16 +5,15 @@ use std::net::IpAddr;
 
 use bytemuck::Pod;
 use sluice_abi::{
-    AddressEntry, AddressTable, HopState, ImageHeader, NO_BACKEND, NextHop, Service, Target, Vip, VipKey,
-    role, target,
+    AddressEntry, AddressTable, HopState, ImageHeader, NO_BACKEND, NextHop, Service, Target, Vip, role,
+    target,
 };
+use sluice_balance::forwarding::{Detours, Port, SlotTable, planned_rings, ports};
 use sluice_plan::protocol::TCP;
 use sluice_plan::{BalancerPart, Balancers};
 
 use super::address_table;
-use super::detours::Detours;
 use super::mask::BalancerMask;
-use super::ring::{Port, Ring};
 use crate::addresses::address_bytes;
 
 /// Elements start on a cache line.
@@ -73,9 +72,7 @@ impl<'a> Image<'a> {
         let bytes = vec![0; size_of::<ImageHeader>()];
         let (vips, peers, rings) = Default::default();
         let mut image = Image { plan, site, slots, bytes, vips, peers, rings };
-        let entries = plan.tables.vips.chunks_exact(size_of::<VipKey>() + size_of::<Vip>());
-        let entries = entries.map(|entry| bytemuck::pod_read_unaligned::<Vip>(&entry[size_of::<VipKey>()..]));
-        let rings: BTreeMap<usize, Vip> = entries.map(|vip| (vip.slot as usize, vip)).collect();
+        let rings: BTreeMap<usize, Vip> = planned_rings(plan).map(|vip| (vip.slot as usize, vip)).collect();
         let (mut first_vip, mut first_target, mut address_slots) = (0, 0, slots.addresses.iter().copied());
         for (position, part) in plan.parts.iter().enumerate() {
             let balances = mask.contains(position);
@@ -118,8 +115,8 @@ impl<'a> Image<'a> {
         if let Some(ring) = ring {
             let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
             let detours = self.site.detours.get(&port.part.policy.uid);
-            let Ring { slots, previous, hands_off, .. } =
-                Ring::new(port, &planned[..=ring.mask as usize], detours, own.first().copied());
+            let SlotTable { slots, previous, hands_off, .. } =
+                SlotTable::new(port, &planned[..=ring.mask as usize], detours, own.first().copied());
             let mut targets: Vec<Target> = port
                 .targets
                 .iter()
@@ -201,17 +198,6 @@ impl<'a> Image<'a> {
         self.bytes.extend_from_slice(bytemuck::cast_slice(elements));
         offset as u32
     }
-}
-
-fn ports(part: &BalancerPart, first_vip: usize, first_target: usize) -> Vec<Port<'_>> {
-    let port = |vip: usize| Port { part, position: (vip as u32, first_vip + vip), targets: Vec::new() };
-    let mut ports: Vec<Port> = (0..part.vips.len()).map(port).collect();
-    for (index, target) in (first_target..).zip(&part.targets) {
-        if let Some(port) = ports.get_mut(target.vip as usize) {
-            port.targets.push((target, index));
-        }
-    }
-    ports
 }
 
 fn local_hop() -> NextHop {

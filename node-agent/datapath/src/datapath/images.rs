@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_abi::{NextHop, SharedMap};
+use sluice_balance::forwarding::Detours;
 use sluice_plan::{BalancerPart, Hash, Hook, NodePlan};
 
 use super::loaded_program::{LoadedProgram, Serving};
 use super::{Datapath, Staged};
 use crate::balancer::{
-    ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Detours, Handshakes, Image, KernelImage,
+    ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Handshakes, Image, KernelImage,
 };
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};

@@ -52,7 +52,7 @@ pub fn plan(balances: bool) -> NodePlan {
 pub fn plan_of(balancer: Balancer, balances: bool) -> NodePlan {
     let filter = filter("edge", &["eth0"], vec![drop_port(7)]);
     let protection = protection(&["eth0"]);
-    let rings = sluice_compile::balance::repair_all(&BTreeMap::new(), &balancer, &BTreeSet::new());
+    let rings = sluice_balance::rings::repair_all(&BTreeMap::new(), &balancer, &BTreeSet::new());
     let input = BalancerInput::steady(&balancer, balances, &rings);
     sluice_compile::compile(&ClassInput {
         filters: if balances { vec![&filter, &protection] } else { Vec::new() },

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use etherparse::{PacketBuilder, TcpOptionElement};
-use sluice_compile::balance::Flow;
+use sluice_balance::rings::Flow;
 use sluice_datapath::{Datapath, HandshakeAges, LocalInterface};
 use sluice_plan::{Drain, NodePlan};
 use sluice_policy::{Backend, VipPort};

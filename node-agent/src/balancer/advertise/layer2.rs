@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_announce::{Announcements, Binding};
+use sluice_balance::attraction::revision;
 use sluice_netdev::{Facts, NodeAddr};
-use sluice_plan::{BalancerPart, Hash};
+use sluice_plan::BalancerPart;
 
 use super::off_link;
-use super::readiness::balancing_interfaces;
 use crate::balancer::NodeView;
+use crate::balancer::node_view::balancing_interfaces;
 use crate::host::interfaces;
 use crate::host::stacking::with_upper_devices;
 
@@ -85,19 +86,6 @@ fn link_down(view: &NodeView, part: &BalancerPart, subnets: &[(u32, IpNet)], vip
     }
     let down = links.into_iter().filter_map(|index| view.facts.nic(index)).find(|nic| !nic.up)?;
     Some(down.name.clone())
-}
-
-/// Hashes the load balancer and its healthy backends. The result must not depend on the node's class or release.
-fn revision(part: &BalancerPart) -> u32 {
-    let healthy = part.targets.iter().filter(|target| target.healthy).map(|target| target.backend);
-    let mut bytes = part.policy.hash.0.to_vec();
-    for backend in healthy.collect::<BTreeSet<_>>() {
-        match backend {
-            IpAddr::V4(address) => bytes.extend(address.octets()),
-            IpAddr::V6(address) => bytes.extend(address.octets()),
-        }
-    }
-    Hash::of(&bytes).0.first_chunk().copied().map_or(0, u32::from_be_bytes)
 }
 
 /// Whether the VIP is the network or broadcast address. A point-to-point subnet has neither (RFC 3021, RFC 6164).
@@ -247,7 +235,7 @@ mod tests {
             |edit: fn(&mut BalancerPart)| serving(VIP, &[address(2, "192.0.2.1", 24)], edit).revisions;
         assert_eq!(revision(|_| ()), revision(|part| part.targets.push(part.targets[0].clone())));
         assert_ne!(revision(|_| ()), revision(|part| part.targets[0].healthy = false));
-        assert_ne!(revision(|_| ()), revision(|part| part.policy.hash = Hash([1; 32])));
+        assert_ne!(revision(|_| ()), revision(|part| part.policy.hash = sluice_plan::Hash([1; 32])));
     }
 
     #[test]

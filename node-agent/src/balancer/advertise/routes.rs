@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use anyhow::Context;
+use sluice_balance::attraction::Readiness;
 use sluice_client::Telemetry;
 use sluice_netdev::{VipRoute, VipRoutes};
 use tokio::sync::watch;
 
-use super::readiness::Readiness;
 use crate::report::drift;
 
 pub struct RouteKeeper {

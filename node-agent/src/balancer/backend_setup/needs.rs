@@ -7,7 +7,8 @@ use sluice_netdev::{NodeAddr, Sysctl, SysctlValue};
 use sluice_plan::BalancerPart;
 
 use crate::balancer::NodeView;
-use crate::balancer::advertise::{balancing_interfaces, off_link};
+use crate::balancer::advertise::off_link;
+use crate::balancer::node_view::balancing_interfaces;
 use crate::host::interfaces;
 
 /// `arp_ignore`: answer only for the addresses of the receiving interface.

@@ -8,7 +8,7 @@ use sluice_netdev::Nic;
 use sluice_proto::v1::BgpRoutes;
 
 use crate::balancer::NodeView;
-use crate::balancer::advertise::balancing_interfaces;
+use crate::balancer::node_view::balancing_interfaces;
 use crate::host::stacking::with_upper_devices;
 
 /// Returns the sent VIPs, except those whose traffic arrives on an interface that does not balance them.

@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use sluice_abi::NextHop;
+use sluice_balance::checks::Path;
 use sluice_netdev::Unresolved;
 use sluice_tunnel::from_abi;
 use tokio::time::Instant;
 
 use super::lookup::{Lookup, Source};
-use super::path::Path;
 
 /// A hop that the active plan does not use is kept this long, because a plan that is still loading may need it.
 const KEEP_UNUSED: Duration = Duration::from_secs(60);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use sluice_balance::leader::holds_no_slot;
 use sluice_index::Snapshot;
 use sluice_proto::v1::VerdictStage;
 use sluice_status::{NodeRegistry, NodeState};
 
 use super::all_backends;
-use super::quorum::holds_no_slot;
 use crate::planner::AllRings;
 
 /// Returns those backends by balancer uid, each with a message. `rings` are the committed ones.

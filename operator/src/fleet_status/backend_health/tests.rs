@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sluice_compile::balance::repair_all;
+use sluice_balance::rings::repair_all;
 use sluice_index::ClassBalancer;
 use sluice_plan::Hash;
 use sluice_policy::{Backend, HealthCheck, Interfaces, NodeSelector, ObjectRef, VipPort};

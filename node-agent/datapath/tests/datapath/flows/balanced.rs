@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sluice_compile::balance::{Rings, repair_all};
+use sluice_balance::rings::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_datapath::load::LoadSpec;
 use sluice_datapath::test_run::XdpAction;

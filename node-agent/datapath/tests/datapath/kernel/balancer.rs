@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use sluice_abi::{Counted, HopState, NO_TARGET, NextHop, Stage, Stat};
-use sluice_compile::balance::{Flow, Rings, Vip, repair_all};
+use sluice_balance::rings::{Flow, Rings, Vip, repair_all};
 use sluice_datapath::test_run::XdpAction;
 use sluice_policy::Tunnel;
 

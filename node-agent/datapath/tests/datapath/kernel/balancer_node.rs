@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_abi::{Counted, HopState, NextHop, Stat};
-use sluice_compile::balance::{Rings, repair_all};
+use sluice_balance::rings::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_datapath::load::{LoadSpec, Loaded};
 use sluice_datapath::{BalancerMask, CounterNames, Site};

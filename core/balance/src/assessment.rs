@@ -1,0 +1,319 @@
+//! Turns the results of this node's checks into the state of each load balancer's backends.
+
+mod backend;
+mod outages;
+mod proxies;
+mod standby_sets;
+#[cfg(test)]
+mod tests;
+mod troubles;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use sluice_abi::proxy::{CILIUM, KUBE_PROXY};
+use sluice_plan::{BalancerPart, NodePlan};
+
+use crate::checks::Paths;
+use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
+use crate::checks::routes::is_ping;
+use crate::checks::{CheckId, Checks, Health};
+use crate::forwarding::{Detour, Detours};
+use backend::Planned;
+use outages::Outages;
+use proxies::Proxies;
+use standby_sets::StandbySets;
+use troubles::Trouble;
+
+/// A kube-proxy whose port has been closed for this long counts as removed. A restart takes less time.
+const PROXY_REMOVAL_TIME: Duration = Duration::from_secs(30);
+
+/// The state of each load balancer, by uid.
+pub type Assessment = BTreeMap<String, BalancerState>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BalancerState {
+    /// A backend without an entry is not checked.
+    pub backends: BTreeMap<IpAddr, BackendState>,
+    pub proxy: Proxy,
+    /// kube-proxy has answered on this node, and has not been removed since.
+    pub has_kube_proxy: bool,
+    /// Cilium's agent and its programs run on this node.
+    pub has_cilium: bool,
+    /// The backend that is this node.
+    pub own_backend: Option<IpAddr>,
+    /// The backends of a Service that have stopped answering pings, and still keep their connections.
+    pub silent: Vec<IpAddr>,
+    /// The backends of a Service that answer pings and have or had a detour, with the sets from which their standbys were
+    /// chosen. The operator drains those standbys.
+    pub recovered: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
+    /// This node has slots.
+    pub has_slots: bool,
+    /// A backend that is in use has never answered this node's pings.
+    pub lacks_answers: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackendState {
+    /// The first check is running.
+    Unknown,
+    Open,
+    /// The node is up, but its Service proxy takes no new connections.
+    Closed,
+    Dead,
+}
+
+/// The state of this node's Service proxy for one Service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Proxy {
+    #[default]
+    Unknown,
+    Open,
+    /// The proxy takes no new connections, for this reason.
+    Closed(String),
+    /// The proxy has never answered or has been removed, so the cluster may use a replacement.
+    Absent(String),
+}
+
+/// The conclusions from one set of results.
+#[derive(Default)]
+pub struct Findings {
+    pub assessment: Assessment,
+    /// One result for each backend of each load balancer, for the operator.
+    pub votes: Vec<Health>,
+    /// Keyed by load balancer uid.
+    pub detours: BTreeMap<String, Detours>,
+    /// The flags for this node's pongs.
+    pub proxies: u16,
+}
+
+#[derive(Default)]
+pub struct Assessor {
+    /// The agent has no connection to the operator.
+    pub lacks_operator: bool,
+    /// A program of the CNI runs on the node's interfaces.
+    pub has_cni_program: bool,
+    /// The node has booted, and has not assessed its stored plan yet.
+    pub has_booted: bool,
+    /// The checks that have ever passed.
+    passed: BTreeSet<CheckId>,
+    /// The start of the wait for the first pong of each backend in use. The wait runs only if other backends have answered.
+    awaited: BTreeMap<CheckId, Instant>,
+    /// The time at which kube-proxy's port closed, if it had answered before.
+    proxy_closed_at: Option<Instant>,
+    troubles: BTreeMap<Key, Trouble>,
+    standby_sets: StandbySets,
+    outages: Outages,
+}
+
+/// A balancer's uid and a backend.
+type Key = (String, IpAddr);
+
+type Results<'a> = BTreeMap<CheckId, &'a Health>;
+
+/// The inputs of one assessment.
+struct Round<'a> {
+    checks: &'a Checks,
+    paths: &'a Paths,
+    results: Results<'a>,
+    /// This node's addresses.
+    own: &'a [IpAddr],
+    proxies: Proxies,
+    /// The shared checks that some other node has passed, which shows that the network passes their tunnel.
+    working_tunnels: BTreeSet<String>,
+    /// The other nodes may have routed around this one.
+    was_absent: bool,
+    /// Several nodes are silent and none answers, so the fault is probably this node's.
+    is_cut_off: bool,
+    /// The assessor's state after the previous round.
+    troubles: BTreeMap<Key, Trouble>,
+    awaited: BTreeMap<CheckId, Instant>,
+    now: Instant,
+}
+
+impl Round<'_> {
+    /// Whether this node routed around the backend after the previous round.
+    fn avoids(&self, uid: &str, backend: IpAddr) -> bool {
+        let detour = self.troubles.get(&(uid.to_owned(), backend)).and_then(|trouble| trouble.detour);
+        detour.is_some_and(|detour| !detour.is_over)
+    }
+}
+
+impl Assessor {
+    /// Continues the detours of an earlier process.
+    pub fn resuming(detours: &BTreeMap<String, Detours>, now: Instant) -> Assessor {
+        let mut assessor = Assessor::default();
+        for (uid, of_balancer) in detours {
+            let trouble = |(backend, detour): (&IpAddr, &Detour)| {
+                ((uid.clone(), *backend), Trouble { since: now, detour: Some(*detour) })
+            };
+            assessor.troubles.extend(of_balancer.backends.iter().map(trouble));
+        }
+        assessor
+    }
+
+    /// Whether the findings can change without a new result.
+    pub fn has_timers(&self) -> bool {
+        !self.troubles.is_empty() || self.proxy_closed_at.is_some() || !self.awaited.is_empty()
+    }
+
+    /// `own` are this node's addresses.
+    pub fn assess(
+        &mut self,
+        plan: &NodePlan,
+        checks: &Checks,
+        paths: &Paths,
+        found: &[Health],
+        own: &[IpAddr],
+        now: Instant,
+    ) -> Findings {
+        let id = |health: &Health| CheckId { policy: health.policy.clone(), backend: health.address };
+        let results: Results = found
+            .iter()
+            .map(|health| (id(health), health))
+            .filter(|(id, _)| checks.contains_key(id))
+            .collect();
+        self.passed.retain(|id| checks.contains_key(id));
+        self.passed.extend(results.iter().filter(|(_, health)| health.healthy).map(|(id, _)| id.clone()));
+        self.forget_removed_proxy(
+            results.get(&healthz_id()).is_some_and(|health| !health.healthy && health.cannot_connect()),
+            now,
+        );
+        let of_others = self.passed.iter().filter(|id| !own.contains(&id.backend));
+        let working_tunnels: BTreeSet<String> = of_others.map(|id| id.policy.clone()).collect();
+        let is_remote_ping =
+            |id: &CheckId| is_ping(id) && working_tunnels.contains(&id.policy) && !own.contains(&id.backend);
+        let pings = results.iter().filter(|(id, _)| is_remote_ping(id));
+        let hears_nobody = pings.clone().map(|(_, health)| health.healthy).max() == Some(false);
+        let round = Round {
+            proxies: Proxies::of(&results, &self.passed, self.has_cni_program),
+            was_absent: std::mem::take(&mut self.has_booted) || hears_nobody,
+            is_cut_off: hears_nobody && BTreeSet::from_iter(pings.map(|(id, _)| id.backend)).len() > 1,
+            working_tunnels,
+            troubles: std::mem::take(&mut self.troubles),
+            awaited: std::mem::take(&mut self.awaited),
+            checks,
+            paths,
+            results,
+            own,
+            now,
+        };
+        let mut findings = Findings { proxies: round.proxies.own, ..Findings::default() };
+        plan.balancers.parts.iter().for_each(|part| self.assess_balancer(part, &round, &mut findings));
+        self.standby_sets.retain(|key| self.troubles.contains_key(key));
+        self.outages.retain(|ping| checks.contains_key(ping));
+        findings
+    }
+
+    fn assess_balancer(&mut self, part: &BalancerPart, round: &Round, findings: &mut Findings) {
+        let uid = &part.policy.uid;
+        let mut state = BalancerState {
+            proxy: self.proxy(part, round),
+            has_kube_proxy: self.passed.contains(&healthz_id()),
+            has_cilium: round.proxies.own & CILIUM != 0,
+            ..BalancerState::default()
+        };
+        let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
+        let planned = Planned::of(part);
+        for &address in &planned.backends {
+            if round.own.contains(&address) {
+                state.own_backend.get_or_insert(address);
+                state.has_slots |= planned.has_slots(address);
+            }
+            let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
+            state.lacks_answers |= backend.owes_pong;
+            state.backends.extend(backend.will_be_checked.then_some((address, backend.state)));
+            let trouble = self.update_trouble(&planned, &backend, round);
+            let may_return =
+                backend.is_silent && trouble.is_some_and(|trouble| trouble.may_return(round.now));
+            state.silent.extend(may_return.then_some(address));
+            // A vote against the backend ends its connections.
+            findings.votes.extend(round.results.get(&backend.check).map(|health| Health {
+                policy: uid.clone(),
+                healthy: health.healthy || may_return,
+                proxies: None,
+                ..Health::clone(health)
+            }));
+            let Some(detour) = trouble.and_then(|trouble| trouble.detour) else { continue };
+            detours.backends.insert(address, detour);
+            detours.silent.extend(backend.is_silent.then_some(address));
+        }
+        self.standby_sets.update(uid, &planned.with_slots, &mut detours);
+        if part.settings.is_service {
+            state.recovered = recovered(&detours, &state.backends);
+        }
+        findings.detours.extend((!detours.backends.is_empty()).then(|| (uid.clone(), detours)));
+        findings.assessment.insert(uid.clone(), state);
+    }
+
+    fn forget_removed_proxy(&mut self, is_closed: bool, now: Instant) {
+        let is_missed = is_closed && self.passed.contains(&healthz_id());
+        self.proxy_closed_at = is_missed.then(|| self.proxy_closed_at.unwrap_or(now));
+        if self.proxy_closed_at.is_some_and(|since| now >= since + PROXY_REMOVAL_TIME) {
+            self.passed.remove(&healthz_id());
+        }
+    }
+
+    fn proxy(&self, part: &BalancerPart, Round { results, proxies, .. }: &Round) -> Proxy {
+        if !part.settings.is_service {
+            return Proxy::Unknown;
+        }
+        match (results.get(&pod_check_id(part, THIS_NODE)), results.get(&healthz_id())) {
+            _ if proxies.lacks(CILIUM) => Proxy::Closed(
+                "Cilium has not attached its programs, or does not answer on its health port".to_owned(),
+            ),
+            (Some(pods), _) if pods.healthy => Proxy::Open,
+            (Some(pods), _) if has_refused(pods) => {
+                Proxy::Closed(format!("kube-proxy has no ready pod here: {}", pods.detail))
+            }
+            (_, Some(healthz)) if !healthz.healthy => {
+                let reason = format!("kube-proxy is not healthy: {}", healthz.detail);
+                let is_expected = self.passed.contains(&healthz_id()) || proxies.lacks(KUBE_PROXY);
+                let is_absent = healthz.cannot_connect() && !is_expected;
+                if is_absent { Proxy::Absent(reason) } else { Proxy::Closed(reason) }
+            }
+            (Some(pods), _) if self.lacks_service(part, results) => Proxy::Closed(format!(
+                "kube-proxy has not opened the Service's health check port: {}",
+                pods.detail
+            )),
+            (_, Some(_)) if part.service.health_port == 0 => Proxy::Open,
+            _ => Proxy::Unknown,
+        }
+    }
+
+    /// Whether the Service's health check port has never passed on this node, although it passes on another one.
+    fn lacks_service(&self, part: &BalancerPart, results: &Results) -> bool {
+        let passes = |backend| results.get(&pod_check_id(part, backend)).is_some_and(|pods| pods.healthy);
+        !self.passed.contains(&pod_check_id(part, THIS_NODE))
+            && part.targets.iter().any(|target| passes(target.backend))
+    }
+}
+
+/// Returns the live backends that have or had a detour, with the sets from which their standbys came.
+fn recovered(
+    detours: &Detours,
+    states: &BTreeMap<IpAddr, BackendState>,
+) -> BTreeMap<IpAddr, Vec<Vec<IpAddr>>> {
+    detours
+        .backends
+        .iter()
+        .filter(|(backend, detour)| {
+            detour.has_connections && states.get(backend) != Some(&BackendState::Dead)
+        })
+        .map(|(backend, _)| (*backend, detours.standby_sets.get(backend).cloned().unwrap_or_default()))
+        .collect()
+}
+
+/// An unreachable port does not prove that there are no pods, because a firewall may block it.
+fn has_refused(health: &Health) -> bool {
+    !health.healthy && !health.cannot_connect()
+}
+
+fn may_hand_off(part: &BalancerPart, proxy: &Proxy) -> bool {
+    match proxy {
+        Proxy::Open => true,
+        Proxy::Unknown | Proxy::Absent(_) => part.settings.is_service && part.service.health_port == 0,
+        Proxy::Closed(_) => false,
+    }
+}

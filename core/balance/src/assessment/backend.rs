@@ -1,0 +1,163 @@
+//! Determines the state of one backend of one load balancer, and whether this node avoids it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use sluice_plan::{BalancerPart, Probe};
+
+use super::troubles::{GRACE, Trouble, follow};
+use super::{Assessor, BackendState, Proxy, Round, has_refused};
+use crate::checks::kube_proxy::pod_check_id;
+use crate::checks::routes::check_id;
+use crate::checks::{CheckId, Health, Route};
+use crate::forwarding::Detour;
+
+/// If other backends answer pings, one that is in use counts as silent after this time without its first answer.
+const FIRST_PONG_WAIT: Duration = Duration::from_secs(1);
+
+/// The backends of one load balancer in the plan.
+pub struct Planned<'a> {
+    part: &'a BalancerPart,
+    pub backends: BTreeSet<IpAddr>,
+    /// Sorted.
+    pub with_slots: Vec<IpAddr>,
+    draining: BTreeSet<IpAddr>,
+}
+
+impl Planned<'_> {
+    pub fn of(part: &BalancerPart) -> Planned<'_> {
+        let with_slots = part.targets.iter().filter(|target| target.healthy).map(|target| target.backend);
+        Planned {
+            part,
+            backends: part.targets.iter().map(|target| target.backend).collect(),
+            with_slots: BTreeSet::from_iter(with_slots).into_iter().collect(),
+            draining: part.settings.drains.iter().flat_map(|drain| &drain.previous).copied().collect(),
+        }
+    }
+
+    pub fn has_slots(&self, backend: IpAddr) -> bool {
+        self.with_slots.binary_search(&backend).is_ok()
+    }
+
+    fn uses(&self, backend: IpAddr) -> bool {
+        self.has_slots(backend) || self.draining.contains(&backend)
+    }
+
+    fn sends_pings(&self) -> bool {
+        self.part.settings.probe == Probe::Tunnel && !self.part.service.without_tunnel
+    }
+}
+
+/// The results of one backend's checks.
+pub struct Observed {
+    pub check: CheckId,
+    pub state: BackendState,
+    pub will_be_checked: bool,
+    /// The backend is in use, and has never answered this node's pings.
+    pub owes_pong: bool,
+    pub is_silent: bool,
+    is_own: bool,
+    has_connections: bool,
+}
+
+impl Assessor {
+    /// Returns `None` if this node does not check the backend. `proxy` is the state of this node's Service proxy.
+    pub(super) fn observe(
+        &mut self,
+        planned: &Planned,
+        address: IpAddr,
+        proxy: &Proxy,
+        round: &Round,
+    ) -> Option<Observed> {
+        let (part, is_own) = (planned.part, round.own.contains(&address));
+        let check = check_id(part, address);
+        let route = &round.checks.get(&check).filter(|_| part.balances)?.route;
+        let will_be_checked = *route != Route::Unknown || !round.paths.contains_key(&address);
+        let has_passed = self.passed.contains(&check);
+        let owes_pong =
+            planned.sends_pings() && will_be_checked && planned.uses(address) && !is_own && !has_passed;
+        // The backend failed before this agent started, and other nodes have sent it connections.
+        let is_missed = owes_pong && round.working_tunnels.contains(&check.policy);
+        let state = match round.results.get(&check) {
+            None if is_missed && self.is_overdue(&check, round) => BackendState::Dead,
+            None => BackendState::Unknown,
+            Some(health) if !health.healthy => BackendState::Dead,
+            Some(_) if is_own && matches!(proxy, Proxy::Closed(_)) => BackendState::Closed,
+            Some(_) if is_own => BackendState::Open,
+            Some(health) => self.remote_state(part, health, round),
+        };
+        let is_silent = state == BackendState::Dead && part.settings.probe == Probe::Tunnel;
+        let has_connections = !part.settings.is_service || has_passed || is_missed;
+        Some(Observed { check, state, will_be_checked, owes_pong, is_silent, is_own, has_connections })
+    }
+
+    /// Whether the wait for a backend's first pong has timed out.
+    fn is_overdue(&mut self, id: &CheckId, round: &Round) -> bool {
+        let since = round.awaited.get(id).copied().unwrap_or(round.now);
+        self.awaited.insert(id.clone(), since);
+        round.now >= since + FIRST_PONG_WAIT
+    }
+
+    /// Returns the state of another node that passes its check.
+    fn remote_state(&self, part: &BalancerPart, health: &Health, round: &Round) -> BackendState {
+        let id = pod_check_id(part, health.address);
+        // A port that used to answer is not behind a firewall.
+        let is_closed = |pods: &&Health| has_refused(pods) || (!pods.healthy && self.passed.contains(&id));
+        if round.results.get(&id).is_some_and(is_closed) {
+            return BackendState::Closed;
+        }
+        health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags))
+    }
+
+    /// Stores and returns the backend's failure state, if a failure affects the load balancer.
+    pub(super) fn update_trouble(
+        &mut self,
+        planned: &Planned,
+        backend: &Observed,
+        round: &Round,
+    ) -> Option<Trouble> {
+        let (uid, address, now) = (&planned.part.policy.uid, backend.check.backend, round.now);
+        let (key, has_slots) = ((uid.clone(), address), planned.has_slots(address));
+        let mut trouble = round.troubles.get(&key).copied();
+        let is_returning = backend.is_own && planned.sends_pings() && has_slots && round.was_absent;
+        if is_returning && !round.avoids(uid, address) {
+            trouble = Some(Trouble::recovered(now));
+            self.standby_sets.note(&key, planned.with_slots.iter().copied());
+        }
+        if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {
+            let is_cut_off =
+                if backend.is_own { round.is_cut_off } else { backend.is_silent && !round.was_absent };
+            self.outages.note(&backend.check, is_cut_off, now);
+        }
+        let is_catching_up =
+            backend.state == BackendState::Open && self.has_fresher_peer(planned, backend, round);
+        let grace = if is_catching_up { Duration::ZERO } else { self.grace(planned, backend) };
+        let state = if is_catching_up { BackendState::Closed } else { backend.state };
+        let trouble = follow(trouble, state, backend.has_connections, grace, now);
+        let is_needed = |detour: Detour| planned.uses(address) || !detour.has_connections;
+        let trouble = trouble.filter(|trouble| {
+            has_slots || backend.is_silent || is_catching_up || trouble.detour.is_some_and(is_needed)
+        })?;
+        self.troubles.insert(key, trouble);
+        Some(trouble)
+    }
+
+    /// Returns the time that the operator gets to move a failing backend's slots.
+    fn grace(&self, planned: &Planned, backend: &Observed) -> Duration {
+        // The operator never removes a Service's last node, so only this node's own proxy can take over.
+        let is_last = backend.state == BackendState::Closed && planned.with_slots == [backend.check.backend];
+        let can_wait = backend.has_connections && !backend.is_silent;
+        if can_wait && !self.lacks_operator && !is_last { GRACE } else { Duration::ZERO }
+    }
+
+    /// Whether the backend's Service proxy may be outdated, and that of a usable backend is current or catches up sooner.
+    fn has_fresher_peer(&self, planned: &Planned, backend: &Observed, round: &Round) -> bool {
+        let (part, until) = (planned.part, self.outages.outdated_until(&backend.check, round.now));
+        let is_fresher = |&other: &IpAddr| {
+            !round.avoids(&part.policy.uid, other)
+                && self.outages.outdated_until(&check_id(part, other), round.now) < until
+        };
+        until.is_some() && part.settings.is_service && planned.with_slots.iter().any(is_fresher)
+    }
+}

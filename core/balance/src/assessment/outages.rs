@@ -1,0 +1,44 @@
+//! Estimates when the Service proxy of a node that was cut off has caught up.
+//!
+//! The proxy passes its health check while it still has the endpoints from before the outage. Its watch backs off, so
+//! catching up may take as long as the outage lasted.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::checks::CheckId;
+
+/// The longest backoff of a Kubernetes watch, without jitter.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// Keyed by the ping check, which all Services share.
+#[derive(Default)]
+pub struct Outages(BTreeMap<CheckId, Outage>);
+
+struct Outage {
+    /// `None` once the outage has ended.
+    since: Option<Instant>,
+    caught_up_at: Instant,
+}
+
+impl Outages {
+    pub fn note(&mut self, ping: &CheckId, is_cut_off: bool, now: Instant) {
+        if is_cut_off {
+            let outage = self.0.entry(ping.clone()).or_insert(Outage { since: None, caught_up_at: now });
+            outage.since.get_or_insert(now);
+        }
+        let Some(outage) = self.0.get_mut(ping) else { return };
+        let Some(since) = outage.since else { return };
+        outage.caught_up_at = outage.caught_up_at.max(now + MAX_WAIT.min(now - since));
+        outage.since = is_cut_off.then_some(since);
+    }
+
+    /// Returns `None` if the node has caught up.
+    pub fn outdated_until(&self, ping: &CheckId, now: Instant) -> Option<Instant> {
+        self.0.get(ping).map(|outage| outage.caught_up_at).filter(|until| now < *until)
+    }
+
+    pub fn retain(&mut self, is_needed: impl Fn(&CheckId) -> bool) {
+        self.0.retain(|ping, _| is_needed(ping));
+    }
+}

@@ -1,0 +1,51 @@
+//! Compares the Service proxies of the nodes.
+//!
+//! The nodes of a cluster run the same proxies. A node that lacks one which works elsewhere has just booted, or its proxy has failed.
+
+use std::collections::BTreeSet;
+
+use sluice_abi::proxy::{CHECKED, CILIUM, KUBE_PROXY};
+
+use super::{BackendState, Results};
+use crate::checks::CheckId;
+use crate::checks::kube_proxy::{cilium_id, healthz_id};
+
+#[derive(Clone, Copy)]
+pub struct Proxies {
+    /// The flags of this node.
+    pub own: u16,
+    /// The proxies that work on this node or on a backend that answers.
+    expected: u16,
+}
+
+impl Proxies {
+    /// `passed` are the checks that have ever passed.
+    pub fn of(results: &Results, passed: &BTreeSet<CheckId>, has_cni_program: bool) -> Proxies {
+        let (kube_proxy, cilium) = (results.get(&healthz_id()), results.get(&cilium_id()));
+        // Cilium answers before it has attached its programs, and reports an error while the API server is down.
+        let runs_cilium =
+            passed.contains(&cilium_id()) && cilium.is_some_and(|health| !health.cannot_connect());
+        let flags = [
+            (KUBE_PROXY, kube_proxy.is_some_and(|health| health.healthy)),
+            (CILIUM, runs_cilium && has_cni_program),
+            (CHECKED, kube_proxy.and(cilium).is_some()),
+        ];
+        let own = flags.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (flag, _)| all | flag);
+        let others = results.values().filter(|health| health.healthy).filter_map(|health| health.proxies);
+        Proxies { own, expected: others.fold(own, |all, flags| all | flags) & !CHECKED }
+    }
+
+    /// Returns the state of a node with these flags.
+    pub fn state(self, flags: u16) -> BackendState {
+        match (self.expected & !flags, flags & CHECKED) {
+            (0, _) => BackendState::Open,
+            (_, 0) => BackendState::Unknown,
+            _ => BackendState::Closed,
+        }
+    }
+
+    /// Whether this node's check has found that it lacks a proxy that other nodes have.
+    pub fn lacks(self, proxy: u16) -> bool {
+        self.own & CHECKED != 0 && self.expected & !self.own & proxy != 0
+    }
+}

@@ -1,0 +1,120 @@
+//! Decides for which VIPs this node attracts traffic, and how it ranks among the other nodes.
+
+mod readiness;
+mod standing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use sluice_plan::{BalancerPart, Hash};
+
+use crate::assessment::Assessment;
+use crate::checks::Paths;
+use crate::view::View;
+use readiness::Backends;
+pub use readiness::Readiness;
+use standing::{Standing, has_working_tunnel, tunnelled_vips};
+
+/// For this long after the agent starts, an unusable path may only be waiting for its neighbour.
+const STARTUP_GRACE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attraction {
+    pub readiness: Readiness,
+    /// The VIPs for which this node is a candidate.
+    pub serving: BTreeSet<IpAddr>,
+    /// The VIPs that other nodes should attract, because this node's plan may be outdated.
+    pub held_back: BTreeSet<IpAddr>,
+    /// Other nodes have probably taken over this node's VIPs, and should keep them.
+    pub was_cut_off: bool,
+    /// The BGP routes. While this is `None`, the router keeps the previous agent's routes.
+    pub routes: Option<BTreeMap<IpAddr, Rank>>,
+    /// The VIPs whose connections survive a move to another node. An exiting agent lowers their rank.
+    pub movable: BTreeSet<IpAddr>,
+}
+
+/// The preference of a route, from the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rank {
+    Normal,
+    LastResort,
+    Joining,
+}
+
+pub(crate) struct Attractor {
+    pub is_connected: bool,
+    /// A neighbour has newer load balancers.
+    pub is_behind: bool,
+    started: Instant,
+    standing: Standing,
+    /// `None` at first, so that a restarted agent stays a candidate until its checks have results.
+    served: Option<BTreeSet<IpAddr>>,
+}
+
+impl Attractor {
+    /// `stored` has the plan from before the agent's start.
+    pub fn new(stored: &View, now: Instant) -> Attractor {
+        Attractor {
+            is_connected: false,
+            is_behind: false,
+            started: now,
+            standing: Standing::new(stored, now),
+            served: None,
+        }
+    }
+
+    pub fn has_current_plan(&self) -> bool {
+        self.standing.has_current_plan()
+    }
+
+    pub fn decide(
+        &mut self,
+        view: &View,
+        paths: &Paths,
+        assessment: &Assessment,
+        now: Instant,
+    ) -> Attraction {
+        let is_starting = now < self.started + STARTUP_GRACE;
+        let has_path = |backend: IpAddr| {
+            paths.get(&backend).map(|path| path.is_usable()).filter(|is_usable| *is_usable || !is_starting)
+        };
+        let readiness = Readiness::of(view, &Backends { has_path: &has_path, assessment });
+        let serving = readiness.serving(self.served.as_ref().unwrap_or(&readiness.unknown));
+        self.served = Some(serving.clone());
+        let held_back = self.standing.held_back(view, assessment, self.is_connected, now);
+        // Losing the operator does not by itself make the plan outdated, because all nodes may have lost it.
+        let last_resort =
+            if self.is_behind && !self.is_connected { &serving } else { &readiness.last_resort };
+        let routes = held_back.as_ref().map(|held_back| {
+            let rank = |vip| match (held_back.contains(vip), last_resort.contains(vip)) {
+                (true, _) => Rank::Joining,
+                (false, true) => Rank::LastResort,
+                (false, false) => Rank::Normal,
+            };
+            serving.iter().map(|vip| (*vip, rank(vip))).collect()
+        });
+        let has_tunnel = has_working_tunnel(&view.plan, assessment);
+        Attraction {
+            movable: if has_tunnel { tunnelled_vips(&view.plan) } else { BTreeSet::new() },
+            held_back: held_back.unwrap_or_default(),
+            was_cut_off: self.standing.was_cut_off(),
+            readiness,
+            serving,
+            routes,
+        }
+    }
+}
+
+/// Hashes the load balancer and its healthy backends. The result must not depend on the node's class or release.
+pub fn revision(part: &BalancerPart) -> u32 {
+    let healthy = part.targets.iter().filter(|target| target.healthy).map(|target| target.backend);
+    let mut bytes = part.policy.hash.0.to_vec();
+    for backend in healthy.collect::<BTreeSet<_>>() {
+        match backend {
+            IpAddr::V4(address) => bytes.extend(address.octets()),
+            IpAddr::V6(address) => bytes.extend(address.octets()),
+        }
+    }
+    Hash::of(&bytes).0.first_chunk().copied().map_or(0, u32::from_be_bytes)
+}

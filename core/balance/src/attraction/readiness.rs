@@ -1,0 +1,219 @@
+//! Determines which VIPs this node can serve.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use sluice_plan::BalancerPart;
+
+use crate::assessment::{Assessment, BackendState, BalancerState, Proxy};
+use crate::view::View;
+
+/// This node's own knowledge of the backends.
+pub struct Backends<'a> {
+    /// Returns `None` while the path to a backend is unknown.
+    pub has_path: &'a dyn Fn(IpAddr) -> Option<bool>,
+    pub assessment: &'a Assessment,
+}
+
+/// How well this node can serve a VIP, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Unfit,
+    /// The node can only keep open connections alive and refuse new ones.
+    LastResort,
+    Unknown,
+    Fit,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Readiness {
+    ready: BTreeSet<IpAddr>,
+    /// The VIPs in `ready` that this node should leave to any node that can take new connections.
+    pub last_resort: BTreeSet<IpAddr>,
+    /// VIPs with a backend whose state is not known yet. They keep their previous state.
+    pub unknown: BTreeSet<IpAddr>,
+}
+
+impl Backends<'_> {
+    fn state(&self, state: &BalancerState, backend: IpAddr, is_service: bool) -> BackendState {
+        match ((self.has_path)(backend), state.backends.get(&backend)) {
+            // The node routes around a backend only after its check has failed.
+            (_, Some(BackendState::Unknown)) if is_service => BackendState::Unknown,
+            (Some(false), _) | (_, Some(BackendState::Dead)) => BackendState::Dead,
+            (None, _) => BackendState::Unknown,
+            (_, Some(checked)) if is_service => *checked,
+            _ => BackendState::Open,
+        }
+    }
+
+    /// `planned` holds the VIP's backends that have slots in the plan.
+    fn fitness(&self, part: &BalancerPart, planned: &BTreeSet<IpAddr>) -> Fitness {
+        let (is_service, unassessed) = (part.settings.is_service, BalancerState::default());
+        let state = match self.assessment.get(&part.policy.uid) {
+            None if is_service => return Fitness::Unknown,
+            state => state.unwrap_or(&unassessed),
+        };
+        let is_tunnelled = |backend: &&IpAddr| {
+            !is_service || (!part.service.without_tunnel && Some(**backend) != state.own_backend)
+        };
+        let reached = planned.iter().filter(is_tunnelled).map(|backend| {
+            match self.state(state, *backend, is_service) {
+                BackendState::Open => Fitness::Fit,
+                BackendState::Unknown => Fitness::Unknown,
+                BackendState::Closed => Fitness::LastResort,
+                BackendState::Dead => Fitness::Unfit,
+            }
+        });
+        let by_tunnel = reached.max().unwrap_or(Fitness::Unfit);
+        // Until the first tunnel check ends, the node does not know whether it must use its own kube-proxy.
+        if !is_service || by_tunnel == Fitness::Unknown {
+            return by_tunnel;
+        }
+        by_tunnel.max(own_fitness(part, state, planned))
+    }
+}
+
+/// Returns how well this node's own kube-proxy serves a Service.
+fn own_fitness(part: &BalancerPart, state: &BalancerState, planned: &BTreeSet<IpAddr>) -> Fitness {
+    let has_slots = state.own_backend.map(|own| planned.contains(&own));
+    let is_cluster = part.service.health_port == 0;
+    match (&state.proxy, has_slots) {
+        (Proxy::Open, Some(true) | None) | (Proxy::Unknown | Proxy::Absent(_), Some(true)) => Fitness::Fit,
+        (Proxy::Unknown | Proxy::Absent(_), None) if is_cluster => Fitness::LastResort,
+        (Proxy::Open, _) | (_, Some(true)) => Fitness::LastResort,
+        _ if planned.is_empty() => Fitness::LastResort,
+        _ => Fitness::Unfit,
+    }
+}
+
+impl Readiness {
+    /// A VIP is ready if one of its load balancers has a backend. A node that cannot serve all of them is its last resort.
+    pub(super) fn of(view: &View, backends: &Backends<'_>) -> Readiness {
+        let (mut best, mut incomplete) = (BTreeMap::new(), BTreeSet::new());
+        for part in view.balanced() {
+            let mut planned: BTreeMap<IpAddr, BTreeSet<IpAddr>> =
+                part.vips.iter().map(|vip| (vip.address, BTreeSet::new())).collect();
+            for target in part.targets.iter().filter(|target| target.healthy) {
+                let Some(vip) = part.vips.get(target.vip as usize) else { continue };
+                planned.entry(vip.address).or_default().insert(target.backend);
+            }
+            planned.retain(|vip, _| !part.advertising.withdrawn.contains(vip));
+            for (vip, planned) in planned {
+                let (own, fitness) =
+                    (backends.fitness(part, &planned), best.entry(vip).or_insert(Fitness::Unfit));
+                *fitness = own.max(*fitness);
+                incomplete.extend((own <= Fitness::LastResort && !part.service.is_empty).then_some(vip));
+            }
+        }
+        let with = |wanted: Fitness| -> BTreeSet<IpAddr> {
+            best.iter().filter(|(_, fitness)| **fitness == wanted).map(|(vip, _)| *vip).collect()
+        };
+        let last_resort = &with(Fitness::LastResort) | &(&with(Fitness::Fit) & &incomplete);
+        Readiness { ready: &with(Fitness::Fit) | &last_resort, last_resort, unknown: with(Fitness::Unknown) }
+    }
+
+    /// Returns the VIPs to advertise, given those that were advertised before.
+    pub fn serving(&self, before: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        &self.ready | &(&self.unknown & before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{BACKEND, VIP, ip, view};
+
+    fn serves(view: &View, path: Option<bool>, failing: &[(&str, IpAddr)], served_before: bool) -> bool {
+        let dead = |&(uid, backend): &(&str, IpAddr)| {
+            (
+                uid.to_owned(),
+                BalancerState {
+                    backends: [(backend, BackendState::Dead)].into(),
+                    ..BalancerState::default()
+                },
+            )
+        };
+        let backends = Backends { has_path: &|_| path, assessment: &failing.iter().map(dead).collect() };
+        let before = served_before.then(|| ip(VIP)).into_iter().collect();
+        Readiness::of(view, &backends).serving(&before).contains(&ip(VIP))
+    }
+
+    #[test]
+    fn a_vip_needs_a_reachable_backend_that_does_not_fail() {
+        let view = view(|_| ());
+        assert!(serves(&view, Some(true), &[("another policy", ip(BACKEND))], false));
+        assert!(!serves(&view, Some(true), &[("", ip(BACKEND))], true));
+        assert!(!serves(&view, Some(false), &[], true));
+    }
+
+    #[test]
+    fn a_node_without_a_pod_attracts_a_local_service_only_through_the_tunnel() {
+        let closed = || Proxy::Closed(String::new());
+        for (without_tunnel, remote, proxy, has_pods, expected) in [
+            (false, BackendState::Open, closed(), true, Fitness::Fit),
+            (true, BackendState::Open, closed(), true, Fitness::Unfit),
+            (false, BackendState::Dead, closed(), true, Fitness::Unfit),
+            (false, BackendState::Closed, closed(), true, Fitness::LastResort),
+            (false, BackendState::Unknown, Proxy::Open, true, Fitness::Unknown),
+            (false, BackendState::Dead, Proxy::Open, true, Fitness::Fit),
+            (true, BackendState::Open, closed(), false, Fitness::LastResort),
+        ] {
+            let mut part = BalancerPart::default();
+            (part.settings.is_service, part.service.health_port) = (true, 30000);
+            part.service.without_tunnel = without_tunnel;
+            let state =
+                BalancerState { backends: [(ip(BACKEND), remote)].into(), proxy, ..BalancerState::default() };
+            let backends =
+                Backends { has_path: &|_| Some(true), assessment: &[(String::new(), state)].into() };
+            let planned = has_pods.then(|| ip(BACKEND)).into_iter().collect();
+            assert_eq!(backends.fitness(&part, &planned), expected, "{without_tunnel} {remote:?}");
+        }
+    }
+
+    #[test]
+    fn a_withdrawn_service_leaves_its_vip_to_the_load_balancers_that_share_it() {
+        let mut empty = view(|part| {
+            (part.settings.is_service, part.service.is_empty) = (true, true);
+            part.advertising.withdrawn = vec![ip(VIP)];
+        });
+        assert!(!serves(&empty, Some(true), &[], true));
+        let other = view(|_| ()).plan.balancers.parts[0].clone();
+        std::sync::Arc::make_mut(&mut empty.plan).balancers.parts.push(other);
+        assert!(serves(&empty, Some(true), &[], false));
+    }
+
+    #[test]
+    fn an_unknown_path_keeps_the_previous_state() {
+        for before in [false, true] {
+            assert_eq!(serves(&view(|_| ()), None, &[], before), before);
+        }
+    }
+
+    #[test]
+    fn a_node_that_cannot_balance_serves_nothing() {
+        let inactive = View { inactive: [0].into(), ..view(|_| ()) };
+        let (backend_only, draining) =
+            (view(|part| part.balances = false), view(|part| part.targets[0].healthy = false));
+        for view in [inactive, backend_only, draining] {
+            assert!(!serves(&view, Some(true), &[], true), "{view:?}");
+        }
+    }
+
+    #[test]
+    fn a_service_waits_for_the_first_check_of_a_backend_without_a_path() {
+        let view = view(|part| part.settings.is_service = true);
+        let backends = [(ip(BACKEND), BackendState::Unknown)].into();
+        let state = BalancerState { backends, proxy: Proxy::Open, ..BalancerState::default() };
+        let backends = Backends { has_path: &|_| Some(false), assessment: &[(String::new(), state)].into() };
+        assert_eq!(Readiness::of(&view, &backends).serving(&BTreeSet::new()), BTreeSet::new());
+    }
+
+    #[test]
+    fn a_node_that_serves_only_one_load_balancer_of_a_vip_is_its_last_resort() {
+        let mut shared = view(|_| ());
+        let unserved = view(|part| part.targets[0].healthy = false).plan.balancers.parts[0].clone();
+        std::sync::Arc::make_mut(&mut shared.plan).balancers.parts.push(unserved);
+        let backends = Backends { has_path: &|_| Some(true), assessment: &Assessment::new() };
+        assert_eq!(Readiness::of(&shared, &backends).last_resort, [ip(VIP)].into());
+    }
+}

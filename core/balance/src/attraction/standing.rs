@@ -1,0 +1,203 @@
+//! Decides whether this node leaves the traffic of Services to the other nodes.
+//!
+//! A node with an outdated plan sends open connections to the wrong backends, and a backend drops the tunnel packets of a node that its own
+//! plan lacks. After a start or a partition, a node therefore holds back until it has the operator's plan and every backend in use has
+//! answered it. It does not if the network passes no tunnel, because connections then cannot move between nodes.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use sluice_plan::{BalancerPart, Epoch, NodePlan};
+
+use crate::assessment::{Assessment, BackendState, BalancerState};
+use crate::view::View;
+
+/// The operator sends nothing if the stored plan is current, so the plan counts as current after this time on a connection.
+const UPDATE_WAIT: Duration = Duration::from_secs(5);
+/// A node waits this long for the operator, or for its first pong. An agent reconnects in half of this time.
+const PATIENCE: Duration = Duration::from_mins(1);
+/// The owners of a VIP have settled their claims this long after a partition. A node that still owns it then has its clients'
+/// connections, so it must not give way to a node that returns later or has an older plan.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
+/// The first check of a tunnel finishes within this time.
+const CHECK_WAIT: Duration = Duration::from_secs(6);
+
+pub struct Standing {
+    /// The start of the wait, and the node's epoch at that time.
+    since: Instant,
+    stored_epoch: Epoch,
+    /// The node has no connections to lose. `None` until it balances a Service.
+    is_new: Option<bool>,
+    tunnels_have_worked: bool,
+    connected_at: Option<Instant>,
+    has_current_plan: bool,
+    has_joined: bool,
+    /// Several backends have stopped answering, and no other one answered. The fault was then most likely this node's.
+    was_cut_off: bool,
+    has_decided: bool,
+}
+
+impl Standing {
+    /// `stored` has the plan from before the agent's start.
+    pub fn new(stored: &View, now: Instant) -> Standing {
+        Standing {
+            since: now,
+            stored_epoch: stored.epoch,
+            is_new: services(&stored.plan).next().map(|_| false),
+            tunnels_have_worked: false,
+            connected_at: None,
+            has_current_plan: false,
+            has_joined: false,
+            was_cut_off: false,
+            has_decided: false,
+        }
+    }
+
+    pub fn has_current_plan(&self) -> bool {
+        self.has_current_plan
+    }
+
+    /// Whether other nodes have probably taken this node's VIPs over, and should keep them.
+    pub fn was_cut_off(&self) -> bool {
+        self.was_cut_off
+    }
+
+    /// Returns the VIPs that other nodes should attract, or `None` until the node knows whether the tunnel works.
+    pub fn held_back(
+        &mut self,
+        view: &View,
+        assessment: &Assessment,
+        is_connected: bool,
+        now: Instant,
+    ) -> Option<BTreeSet<IpAddr>> {
+        let states: Vec<Option<&BalancerState>> =
+            services(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect();
+        let any = |holds: &dyn Fn(&BalancerState) -> bool| states.iter().flatten().any(|state| holds(state));
+        let has_backend = |wanted| any(&|state| state.backends.values().any(|backend| *backend == wanted));
+        let lacks_answers = any(&|state| state.lacks_answers);
+        if self.is_new.is_none() && any(&|_| true) {
+            // Only the first nodes of a new Service have slots before they have confirmed it.
+            (self.since, self.is_new) = (now, Some(lacks_answers && !any(&|state| state.has_slots)));
+        }
+        let tunnels_work = has_working_tunnel(&view.plan, assessment);
+        self.tunnels_have_worked |= tunnels_work;
+        if self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead) {
+            (self.since, self.stored_epoch, self.connected_at) = (now, view.epoch, None);
+            (self.has_current_plan, self.has_joined) = (false, false);
+            let backends = states.iter().flatten().flat_map(|state| &state.backends);
+            let dead =
+                backends.filter(|(_, state)| **state == BackendState::Dead).map(|(backend, _)| backend);
+            self.was_cut_off |= BTreeSet::from_iter(dead).len() > 1;
+        }
+        let is_patient = now < self.since + PATIENCE;
+        self.connected_at = is_connected.then(|| self.connected_at.unwrap_or(now));
+        self.has_current_plan |= view.epoch != self.stored_epoch
+            || self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT)
+            || !is_patient;
+        self.has_joined |= self.tunnels_have_worked && self.has_current_plan && !lacks_answers;
+        self.was_cut_off &= !self.has_joined && now < self.since + SETTLING_TIME;
+        let is_waiting = self.is_new == Some(true) && is_patient && lacks_answers;
+        let holds_back = !self.has_joined && (self.tunnels_have_worked || is_waiting);
+        let is_checking = states.contains(&None) || has_backend(BackendState::Unknown);
+        self.has_decided |=
+            self.has_current_plan || holds_back || !is_checking || now >= self.since + CHECK_WAIT;
+        self.has_decided.then(|| if holds_back { tunnelled_vips(&view.plan) } else { BTreeSet::new() })
+    }
+}
+
+fn services(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
+    plan.balancers.parts.iter().filter(|part| part.settings.is_service && part.balances)
+}
+
+/// All Services share the path to a node, so one working tunnel also counts for a Service whose only backend is this node.
+pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
+    let mut states =
+        plan.balancers.parts.iter().filter(uses_tunnel).filter_map(|part| assessment.get(&part.policy.uid));
+    states.any(|state| {
+        let mut others = state.backends.iter().filter(|(backend, _)| Some(**backend) != state.own_backend);
+        others.any(|(_, state)| matches!(state, BackendState::Open | BackendState::Closed))
+    })
+}
+
+fn uses_tunnel(part: &&BalancerPart) -> bool {
+    part.settings.is_service && !part.service.without_tunnel
+}
+
+/// Returns the VIPs whose connections survive a move to another node if the tunnel works.
+pub fn tunnelled_vips(plan: &NodePlan) -> BTreeSet<IpAddr> {
+    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(uses_tunnel);
+    let vips =
+        |parts: Vec<&BalancerPart>| BTreeSet::from_iter(parts.into_iter().flat_map(BalancerPart::addresses));
+    &vips(movable) - &vips(fixed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{ip, view};
+
+    /// Each step has the second, the states of two backends, and the operator. A backend is `?` before its first result, `+` if it answers
+    /// and `-` if not. The operator is `c` if it is connected, `u` once it has sent a plan, and `-` otherwise.
+    ///
+    /// Returns `?` while the node has not decided, `H` while it holds back, `C` if it was also cut off, and `.` otherwise.
+    fn standings(is_new: bool, steps: &[(u64, &str, char)]) -> String {
+        let (mut view, start) = (view(|part| part.settings.is_service = true), Instant::now());
+        let mut standing = Standing::new(&if is_new { View::default() } else { view.clone() }, start);
+        let mut answered = BTreeSet::new();
+        let step = |&(second, backends, operator): &(u64, &str, char)| {
+            view.epoch.index = (operator == 'u').into();
+            let state = |sign| match sign {
+                '+' => BackendState::Open,
+                '-' => BackendState::Dead,
+                _ => BackendState::Unknown,
+            };
+            let backends = ["192.0.2.7", "192.0.2.8"].map(ip).into_iter().zip(backends.chars().map(state));
+            answered
+                .extend(backends.clone().filter(|(_, state)| *state == BackendState::Open).map(|one| one.0));
+            let (backends, lacks_answers) = (backends.collect(), answered.len() < 2);
+            let assessment =
+                [(String::new(), BalancerState { backends, lacks_answers, ..Default::default() })];
+            let now = start + Duration::from_secs(second);
+            let held = standing.held_back(&view, &assessment.into(), operator != '-', now);
+            held.map_or('?', |vips| match (vips.is_empty(), standing.was_cut_off()) {
+                (true, _) => '.',
+                (false, false) => 'H',
+                (false, true) => 'C',
+            })
+        };
+        steps.iter().map(step).collect()
+    }
+
+    #[test]
+    fn a_started_node_holds_back_until_its_plan_is_current() {
+        for (operator, last) in [('c', (2, "++", 'u')), ('c', (6, "++", 'c')), ('-', (60, "++", '-'))] {
+            assert_eq!(standings(false, &[(0, "??", '-'), (1, "++", operator), last]), "?H.");
+        }
+    }
+
+    #[test]
+    fn a_node_waits_for_every_backend_once() {
+        let steps = [(0, "??", 'u'), (40, "+-", 'u'), (80, "+-", 'u'), (81, "++", 'u'), (82, "+-", 'u')];
+        assert_eq!(standings(true, &steps), "HHH..");
+        assert_eq!(standings(false, &steps), ".HH..");
+    }
+
+    #[test]
+    fn a_node_that_was_cut_off_waits_again() {
+        let steps = [(0, "++"), (90, "--"), (100, "--"), (101, "++"), (106, "++")];
+        assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, 'u'))), ".CCC.");
+    }
+
+    #[test]
+    fn without_the_operator_a_node_stops_giving_way_soon_after_a_partition_and_still_holds_back() {
+        let steps = [(0, "++"), (90, "--"), (120, "--"), (121, "++"), (124, "++"), (126, "++"), (181, "++")];
+        assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, '-'))), "HCCCCH.");
+    }
+
+    #[test]
+    fn without_tunnels_a_restart_moves_no_traffic_and_a_new_node_joins_late() {
+        assert_eq!(standings(false, &[(0, "??", '-'), (5, "--", '-')]), "?.");
+        assert_eq!(standings(true, &[(0, "??", 'u'), (40, "--", 'u'), (80, "--", 'u')]), "HH.");
+    }
+}

@@ -1,0 +1,11 @@
+//! The leader's decisions: which backends are dead, which get new connections, and how the rings follow.
+
+mod backends;
+mod eligibility;
+mod pod_losses;
+mod quorum;
+
+pub use backends::{ServiceBackends, Sightings};
+pub use eligibility::{Evidence, Objection};
+pub use pod_losses::PodLosses;
+pub use quorum::{BackendVotes, Ballot, Vote, holds_no_slot, unhealthy};

@@ -1,0 +1,153 @@
+//! Decides which nodes get a Service's new connections.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// The operator's facts about one backend of one Service.
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    /// The node gets new connections now. It keeps them while its report is pending.
+    pub is_in_use: bool,
+    /// No node has had a chance to confirm the Service.
+    pub is_new_service: bool,
+    /// Half of the nodes get no answer to their pings.
+    pub is_silent: bool,
+    pub is_agent_unreachable: bool,
+    /// Whether the node has loaded the Service's current VIPs and ports. `None` while its report is pending.
+    pub has_confirmed: Option<bool>,
+    /// The result of the node's check of its Service proxy. `None` while it has none.
+    pub proxy: Option<Result<(), String>>,
+    /// The node has just lost its last ready pod, and `proxy` may be older than that.
+    pub has_lost_pods: bool,
+    pub is_unready: bool,
+    pub lacks_pod_network: bool,
+    /// The node is cordoned, and the Service can use other nodes to reach its pods.
+    pub is_avoidable: bool,
+}
+
+/// The reason why a node gets no new connections, from the mildest to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Objection {
+    PodsReplaced,
+    Cordoned,
+    AgentUnreachable,
+    Unready,
+    ProxyUnknown,
+    ProxyFailed,
+    Unconfirmed,
+    NoPodNetwork,
+    Silent,
+}
+
+impl Evidence {
+    /// Returns the worst objection. A node without any qualifies.
+    pub fn objection(&self) -> Option<Objection> {
+        let objections = [
+            (self.is_silent, Objection::Silent),
+            (self.lacks_pod_network, Objection::NoPodNetwork),
+            (!self.has_confirmed.unwrap_or(self.is_in_use || self.is_new_service), Objection::Unconfirmed),
+            (matches!(self.proxy, Some(Err(_))), Objection::ProxyFailed),
+            (self.proxy.is_none() && !self.is_in_use, Objection::ProxyUnknown),
+            (self.is_unready, Objection::Unready),
+            (self.is_agent_unreachable, Objection::AgentUnreachable),
+            (self.is_avoidable, Objection::Cordoned),
+            (self.has_lost_pods && !self.is_in_use, Objection::PodsReplaced),
+        ];
+        objections.into_iter().find_map(|(holds, objection)| holds.then_some(objection))
+    }
+
+    /// Describes the objection for the status.
+    pub fn explain(&self) -> Option<String> {
+        let text = match (self.objection()?, &self.proxy) {
+            (Objection::ProxyFailed, Some(Err(failure))) => failure,
+            (Objection::ProxyFailed | Objection::ProxyUnknown, _) => {
+                "kube-proxy or Cilium has not answered yet"
+            }
+            (Objection::PodsReplaced, _) => "kube-proxy or Cilium may not have loaded the node's new pod yet",
+            (Objection::Cordoned, _) => "the node is cordoned",
+            (Objection::AgentUnreachable, _) => "the node's agent is not responding",
+            (Objection::Unready, _) => "the node is not Ready",
+            (Objection::NoPodNetwork, _) => "the node's pod network is unavailable",
+            (Objection::Unconfirmed, _) => {
+                "the node has not loaded the Service's current addresses and ports"
+            }
+            (Objection::Silent, _) => "the node does not answer pings through the tunnel",
+        };
+        Some(text.to_owned())
+    }
+}
+
+/// Returns the backends that get no new connections. If none qualifies, those with the mildest objection keep serving.
+pub fn excluded(backends: &BTreeMap<IpAddr, Evidence>) -> impl Iterator<Item = IpAddr> {
+    let best = backends.values().map(Evidence::objection).min().flatten();
+    backends.iter().filter(move |(_, evidence)| evidence.objection() > best).map(|(backend, _)| *backend)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn qualified() -> Evidence {
+        Evidence { has_confirmed: Some(true), proxy: Some(Ok(())), ..Evidence::default() }
+    }
+
+    fn positions(backends: impl IntoIterator<Item = Evidence>) -> Vec<u8> {
+        let backends = (0..).map(|host| IpAddr::from([192, 0, 2, host])).zip(backends).collect();
+        excluded(&backends)
+            .filter_map(|backend| backend.to_string().rsplit('.').next()?.parse().ok())
+            .collect()
+    }
+
+    #[test]
+    fn a_node_needs_all_evidence_to_get_new_connections() {
+        for lacking in [
+            Evidence { has_confirmed: None, ..qualified() },
+            Evidence { proxy: None, ..qualified() },
+            Evidence { has_lost_pods: true, ..qualified() },
+            Evidence { is_in_use: true, has_confirmed: Some(false), ..qualified() },
+            Evidence { is_in_use: true, proxy: Some(Err(String::new())), ..qualified() },
+            Evidence { is_in_use: true, is_agent_unreachable: true, ..qualified() },
+            Evidence { is_in_use: true, is_unready: true, ..qualified() },
+            Evidence { is_in_use: true, is_avoidable: true, ..qualified() },
+            Evidence { is_in_use: true, is_silent: true, ..qualified() },
+        ] {
+            assert_eq!(positions([qualified(), lacking.clone()]), [1], "{lacking:?}");
+            assert!(positions([lacking.clone(), lacking]).is_empty(), "the Service keeps its last nodes");
+        }
+    }
+
+    #[test]
+    fn an_edit_or_an_agent_restart_moves_no_slots() {
+        assert!(positions([qualified(), Evidence { is_in_use: true, ..Evidence::default() }]).is_empty());
+    }
+
+    #[test]
+    fn a_node_whose_pod_has_just_started_serves_before_one_without_a_pod_network() {
+        let broken = Evidence { is_unready: true, lacks_pod_network: true, ..qualified() };
+        assert_eq!(
+            positions([broken, Evidence { proxy: Some(Err(String::new())), ..Evidence::default() }]),
+            [0]
+        );
+    }
+
+    #[test]
+    fn a_node_that_serves_despite_a_recent_loss_of_pods_keeps_its_slots() {
+        let returning = Evidence { has_lost_pods: true, ..qualified() };
+        assert_eq!(
+            positions([returning.clone(), Evidence { is_agent_unreachable: true, ..qualified() }]),
+            [1]
+        );
+        assert!(positions([Evidence { is_in_use: true, ..returning }, qualified()]).is_empty());
+    }
+
+    #[test]
+    fn a_cordoned_node_serves_before_one_that_cannot() {
+        assert_eq!(
+            positions([
+                Evidence { is_silent: true, ..qualified() },
+                Evidence { is_avoidable: true, ..qualified() }
+            ]),
+            [0]
+        );
+    }
+}

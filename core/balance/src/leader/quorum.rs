@@ -1,0 +1,126 @@
+//! Determines from the nodes' votes which backends of a balancer receive no connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use sluice_policy::{Backend, Balancer};
+
+use crate::rings::Rings;
+
+/// The nodes' votes, by backend.
+pub type BackendVotes = BTreeMap<IpAddr, Vote>;
+
+#[derive(Debug, Default)]
+pub struct Vote {
+    pub down: usize,
+    pub all: usize,
+    /// The error of the first failed check.
+    pub reason: String,
+}
+
+impl Vote {
+    pub fn fails_half(&self) -> bool {
+        self.down > 0 && self.down * 2 >= self.all
+    }
+
+    /// Half of the checking nodes take a backend out, unless the decision `needs_all` of them.
+    fn is_down(&self, needs_all: bool) -> bool {
+        if needs_all { self.down == self.all } else { self.fails_half() }
+    }
+}
+
+/// Collects the votes on the backends of one balancer.
+#[derive(Default)]
+pub struct Ballot {
+    current: BackendVotes,
+    outdated: BackendVotes,
+}
+
+impl Ballot {
+    /// Adds one node's vote, with the `failure` of its check. The vote of an unreachable node is not current.
+    pub fn cast(&mut self, backend: IpAddr, failure: Option<&str>, is_current: bool) {
+        let vote =
+            if is_current { &mut self.current } else { &mut self.outdated }.entry(backend).or_default();
+        vote.all += 1;
+        vote.down += usize::from(failure.is_some());
+        if let Some(failure) = failure.filter(|_| vote.reason.is_empty()) {
+            failure.clone_into(&mut vote.reason);
+        }
+    }
+
+    /// Outdated votes count if there are no others, so that a dead backend does not return when its only voter disconnects.
+    pub fn count(mut self) -> BackendVotes {
+        self.outdated.append(&mut self.current);
+        self.outdated
+    }
+}
+
+/// Judges the backends of each VIP family separately, and then the `leaving` ones, which are no longer in the spec. `rings` are
+/// the committed ones, which a new balancer does not have. `held` are the backends that have slots or drain.
+pub fn unhealthy<'a>(
+    balancer: &Balancer,
+    leaving: impl Iterator<Item = &'a IpAddr>,
+    said: &BackendVotes,
+    rings: Option<&Rings>,
+    held: Option<&BTreeSet<IpAddr>>,
+) -> BTreeSet<IpAddr> {
+    let (mut unhealthy, mut needs_all) = (BTreeSet::new(), false);
+    for is_ipv4 in [true, false] {
+        let Some(vip) = balancer.addresses.iter().find(|vip| vip.is_ipv4() == is_ipv4) else { continue };
+        let backends: Vec<&Backend> = balancer.backends_of(*vip).collect();
+        let weighted = backends.iter().filter(|backend| backend.weight > 0);
+        let votes: Vec<&Vote> = weighted.filter_map(|backend| said.get(&backend.address)).collect();
+        // A Service's new backend waits for the slowest node, which needs a detour if its tunnel fails.
+        let voters = votes.iter().map(|vote| vote.all).max().filter(|_| balancer.options.service.is_some());
+        let is_complete = |vote: &Vote| Some(vote.all) >= voters;
+        // If no backend would be left, the checking nodes have most likely lost their routes.
+        let all_fail = votes.iter().filter(|vote| is_complete(vote)).all(|vote| vote.fails_half());
+        let one_is_healthy = votes.iter().any(|vote| !vote.is_down(all_fail));
+        // A new backend waits for its first passed check while another one is healthy. A backend that has connections may
+        // lack votes too, if its check or a voter is new.
+        let waits = |backend: &Backend| {
+            one_is_healthy
+                && backend.weight > 0
+                && held.is_none_or(|held| !held.contains(&backend.address))
+                && rings.is_some_and(|rings| holds_no_slot(backend.address, rings))
+        };
+        let is_out = |backend: &Backend| match said.get(&backend.address) {
+            Some(vote) => vote.is_down(all_fail) || (!is_complete(vote) && waits(backend)),
+            None => waits(backend),
+        };
+        unhealthy.extend(backends.iter().filter(|backend| is_out(backend)).map(|backend| backend.address));
+        needs_all |= all_fail;
+    }
+    unhealthy.extend(leaving.filter(|backend| said.get(backend).is_some_and(|vote| vote.is_down(needs_all))));
+    unhealthy
+}
+
+pub fn holds_no_slot(backend: IpAddr, rings: &Rings) -> bool {
+    !rings.values().any(|ring| ring.backends().binary_search(&backend).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::service;
+    use crate::rings::repair_all;
+
+    /// On veth pairs, each node reaches only itself.
+    #[test]
+    fn a_services_new_backend_waits_until_every_node_has_checked_it() {
+        let service = service();
+        let [old, new] = [0, 1].map(|at| service.backends[at].address);
+        let rings = repair_all(&Rings::new(), &service, &[new].into());
+        for (down, all, is_draining, expected) in
+            [(0, 1, false, vec![new]), (2, 3, false, vec![]), (0, 1, true, vec![])]
+        {
+            let vote = |down, all| Vote { down, all, reason: String::new() };
+            let votes = [(old, vote(2, 3)), (new, vote(down, all))].into();
+            let held = BTreeSet::from_iter([old].into_iter().chain(is_draining.then_some(new)));
+            assert_eq!(
+                Vec::from_iter(unhealthy(&service, [].iter(), &votes, Some(&rings), Some(&held))),
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The state machine of one node's load balancers.
+//!
+//! The driver passes each event to [`Node::handle`]. It then applies the results of [`Node::poll_output`] in order, until there are none.
+//! It polls again after the next event, or at [`Node::next_timeout`].
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::assessment::{Assessment, Assessor};
+use crate::attraction::{Attraction, Attractor};
+use crate::checks::{Checks, Health, Paths, kube_proxy, routes};
+use crate::forwarding::Detours;
+use crate::report::Report;
+use crate::scan::{Purpose, Scan, Scanned, Scanner};
+use crate::view::View;
+
+/// The resolution of the node's timers.
+const TICK: Duration = Duration::from_millis(500);
+
+pub enum Input {
+    View(View),
+    Paths(Paths),
+    Programs(Programs),
+    /// The current results of all checks.
+    Results(Vec<Health>),
+    /// Whether the agent has a connection to the operator.
+    Connected(bool),
+    /// Whether a neighbour has newer load balancers.
+    Behind(bool),
+    /// The answer to [`Output::Scan`], and the CPU time that it took.
+    Scanned(Scanned, Duration),
+}
+
+/// The programs that are attached to the node's interfaces.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Programs {
+    /// The interfaces on which checks can use the tunnel.
+    pub interfaces: BTreeSet<u32>,
+    pub has_cni_program: bool,
+}
+
+/// Each output replaces the previous one of its kind.
+pub enum Output {
+    Checks(Checks),
+    /// The [`proxy`](sluice_abi::proxy) flags for this node's pongs.
+    Proxies(u16),
+    /// By load balancer uid. The driver installs and stores them.
+    Detours(BTreeMap<String, Detours>),
+    /// The health of each load balancer's backends, for the leader.
+    Votes(Vec<Health>),
+    Report(Report),
+    Attraction(Attraction),
+    Scan(Scan),
+}
+
+/// The steps of a decision, from the last to the first. An input repeats one step and all that follow it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Attract,
+    Assess,
+    DeriveChecks,
+}
+
+/// The latest output of each kind.
+#[derive(Default)]
+struct Published {
+    proxies: Option<u16>,
+    detours: Option<BTreeMap<String, Detours>>,
+    votes: Option<Vec<Health>>,
+    report: Option<Report>,
+    attraction: Option<Attraction>,
+}
+
+pub struct Node {
+    view: View,
+    paths: Paths,
+    programs: Programs,
+    results: Vec<Health>,
+    checks: Checks,
+    assessor: Assessor,
+    assessment: Arc<Assessment>,
+    attractor: Attractor,
+    scanner: Scanner,
+    outdated: Option<Step>,
+    decided_at: Instant,
+    published: Published,
+    outputs: VecDeque<Output>,
+}
+
+impl Node {
+    /// Starts from the stored plan and detours, which the kernel already has. After a boot, no program was attached before.
+    pub fn new(view: View, detours: BTreeMap<String, Detours>, has_booted: bool, now: Instant) -> Node {
+        let mut assessor = Assessor::resuming(&detours, now);
+        assessor.has_booted = has_booted;
+        Node {
+            attractor: Attractor::new(&view, now),
+            view,
+            paths: Paths::default(),
+            programs: Programs::default(),
+            results: Vec::new(),
+            checks: Checks::new(),
+            assessor,
+            assessment: Arc::default(),
+            scanner: Scanner::new(now),
+            outdated: Some(Step::DeriveChecks),
+            decided_at: now,
+            published: Published { proxies: Some(0), detours: Some(detours), ..Published::default() },
+            outputs: VecDeque::new(),
+        }
+    }
+
+    pub fn handle(&mut self, now: Instant, input: Input) {
+        self.outdated = self.outdated.max(match &input {
+            Input::Programs(programs) if *programs == self.programs => None,
+            Input::View(_) | Input::Paths(_) | Input::Programs(_) => Some(Step::DeriveChecks),
+            Input::Results(_) => Some(Step::Assess),
+            Input::Connected(_) | Input::Behind(_) | Input::Scanned(..) => Some(Step::Attract),
+        });
+        match input {
+            Input::View(view) => self.view = view,
+            Input::Paths(paths) => self.paths = paths,
+            Input::Programs(programs) => self.programs = programs,
+            Input::Results(results) => self.results = results,
+            Input::Connected(is_connected) => self.attractor.is_connected = is_connected,
+            Input::Behind(is_behind) => self.attractor.is_behind = is_behind,
+            Input::Scanned(scanned, cpu_time) => self.scanner.finish(scanned, cpu_time, now),
+        }
+    }
+
+    pub fn poll_output(&mut self, now: Instant) -> Option<Output> {
+        if self.outputs.is_empty()
+            && (self.outdated.is_some() || self.next_timeout().is_some_and(|at| at <= now))
+        {
+            self.decide(now);
+        }
+        self.outputs.pop_front()
+    }
+
+    /// Returns `None` on a node that has nothing to wait for.
+    pub fn next_timeout(&self) -> Option<Instant> {
+        let is_idle = self.view.plan.balancers.parts.is_empty() && self.attractor.has_current_plan();
+        (!is_idle).then(|| self.scanner.next_timeout().into_iter().fold(self.decided_at + TICK, Instant::min))
+    }
+
+    /// Returns the scan to run before the agent exits. The program must record all slots by then.
+    pub fn last_scan(&self) -> Option<Scan> {
+        let has_services = self.view.plan.balancers.parts.iter().any(|part| part.settings.is_service);
+        has_services.then(|| Scan::new(Purpose::Exit, &self.view.plan, &self.assessment, BTreeSet::new()))
+    }
+
+    /// The detours come before the attraction, so that the node attracts no traffic that it would lose.
+    fn decide(&mut self, now: Instant) {
+        let outdated = self.outdated.take();
+        self.decided_at = now;
+        if outdated >= Some(Step::DeriveChecks) {
+            self.derive_checks();
+        }
+        if outdated >= Some(Step::Assess) || self.assessor.has_timers() {
+            self.assess(now);
+        }
+        let report = Report::of(&self.assessment, &self.scanner.idle);
+        self.outputs.extend(if_changed(&mut self.published.report, report).map(Output::Report));
+        let attraction = self.attractor.decide(&self.view, &self.paths, &self.assessment, now);
+        self.outputs.extend(if_changed(&mut self.published.attraction, attraction).map(Output::Attraction));
+        self.outputs.extend(self.scanner.poll(&self.view.plan, &self.assessment, now).map(Output::Scan));
+    }
+
+    fn derive_checks(&mut self) {
+        self.checks = routes::checks(&self.view.plan, &self.paths, &self.programs.interfaces);
+        if let Some(fault) = &self.view.tunnel_fault {
+            routes::fail_pings(&mut self.checks, fault);
+        }
+        self.checks.extend(kube_proxy::checks(&self.view.plan, &self.paths, &self.view.addresses));
+        self.outputs.push_back(Output::Checks(self.checks.clone()));
+    }
+
+    fn assess(&mut self, now: Instant) {
+        let Node { view, assessor, published, outputs, .. } = self;
+        (assessor.lacks_operator, assessor.has_cni_program) =
+            (!self.attractor.is_connected, self.programs.has_cni_program);
+        let findings =
+            assessor.assess(&view.plan, &self.checks, &self.paths, &self.results, &view.addresses, now);
+        outputs.extend(if_changed(&mut published.proxies, findings.proxies).map(Output::Proxies));
+        outputs.extend(if_changed(&mut published.detours, findings.detours).map(Output::Detours));
+        outputs.extend(if_changed(&mut published.votes, findings.votes).map(Output::Votes));
+        self.assessment = Arc::new(findings.assessment);
+    }
+}
+
+/// Stores and returns the value if it differs from the `last` one.
+fn if_changed<T: Clone + PartialEq>(last: &mut Option<T>, value: T) -> Option<T> {
+    (last.as_ref() != Some(&value)).then(|| last.insert(value).clone())
+}

@@ -1,0 +1,61 @@
+//! The state that a node reports to the leader, besides its votes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use sluice_plan::SlotSet;
+
+use crate::assessment::{Assessment, BackendState, BalancerState, Proxy};
+use crate::scan::Idle;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// By uid. A load balancer with nothing to report has no entry.
+    pub balancers: BTreeMap<String, BalancerReport>,
+    pub has_kube_proxy: bool,
+    pub has_cilium: bool,
+}
+
+/// The message `ServiceState` describes these fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BalancerReport {
+    pub proxy_failure: String,
+    pub proxy_is_absent: bool,
+    pub idle_slots: SlotSet,
+    pub idle_udp_slots: SlotSet,
+    pub is_checking: bool,
+    pub silent: Vec<IpAddr>,
+    pub recovered: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
+}
+
+impl Report {
+    pub(crate) fn of(states: &Assessment, idle: &Idle) -> Report {
+        let reports = states.iter().map(|(uid, state)| (uid, BalancerReport::of(state, idle.get(uid))));
+        let reports = reports.filter(|(_, report)| *report != BalancerReport::default());
+        Report {
+            balancers: reports.map(|(uid, report)| (uid.clone(), report)).collect(),
+            has_kube_proxy: states.values().any(|state| state.has_kube_proxy),
+            has_cilium: states.values().any(|state| state.has_cilium),
+        }
+    }
+}
+
+impl BalancerReport {
+    fn of(state: &BalancerState, idle: Option<&[SlotSet; 2]>) -> BalancerReport {
+        let [idle_slots, idle_udp_slots] = idle.cloned().unwrap_or_default();
+        let (proxy_failure, proxy_is_absent) = match (&state.proxy, state.own_backend) {
+            (Proxy::Closed(reason), Some(_)) => (reason.clone(), false),
+            (Proxy::Absent(reason), Some(_)) => (reason.clone(), true),
+            _ => Default::default(),
+        };
+        BalancerReport {
+            proxy_failure,
+            proxy_is_absent,
+            idle_slots,
+            idle_udp_slots,
+            is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
+            silent: state.silent.clone(),
+            recovered: state.recovered.clone(),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The record of ring slots whose earlier backends still have connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use sluice_plan::SlotSet;
+
+use super::vip::Vip;
+
+/// Maximum number of previous backends of one slot. The eBPF program has the same limit.
+pub const MAX_PREVIOUS: usize = 3;
+
+/// The drains of a balancer. A VIP whose slots are all steady has no entry.
+pub type Drains = BTreeMap<Vip, Vec<Drain>>;
+
+/// The backends that nodes have led around. Each has the sets from which they chose its standbys, or none if the nodes do not know them.
+pub type StandbySets = BTreeMap<IpAddr, BTreeSet<Vec<IpAddr>>>;
+
+/// The slots in which each backend has reported that it has no connection. A Service's backend keeps its other slots past their deadline.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IdleSlots {
+    pub all: BTreeMap<IpAddr, SlotSet>,
+    /// The slots without a UDP session. Older agents do not report them.
+    pub udp: BTreeMap<IpAddr, SlotSet>,
+}
+
+impl IdleSlots {
+    pub(crate) fn contains(&self, backend: IpAddr, slot: u32, is_udp: bool) -> bool {
+        let has = |reports: &BTreeMap<IpAddr, SlotSet>| {
+            reports.get(&backend).is_some_and(|slots| slots.contains(slot))
+        };
+        has(&self.all) || (is_udp && has(&self.udp))
+    }
+}
+
+/// The slots of one ring that share a list of previous backends. Raft stores this type by field position.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    /// One to [`MAX_PREVIOUS`] backends, the newest first. A UDP slot has one.
+    pub previous: Vec<Previous>,
+    /// Sorted.
+    pub slots: Vec<u32>,
+}
+
+/// A backend that owned a slot before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Previous {
+    pub backend: IpAddr,
+    /// The time at which it loses the slot's connections, in Unix milliseconds.
+    pub deadline: i64,
+}
+
+impl Drain {
+    /// Returns the previous backends of each slot, after scaling a ring of `size` slots to `slots` as its owners are scaled.
+    pub(crate) fn by_slot(drains: &[Drain], size: usize, slots: usize) -> Vec<Option<&[Previous]>> {
+        let mut lists = vec![None; size.max(1)];
+        for drain in drains {
+            for &slot in &drain.slots {
+                if let Some(list) = lists.get_mut(slot as usize) {
+                    *list = Some(drain.previous.as_slice());
+                }
+            }
+        }
+        lists.iter().copied().cycle().take(slots).collect()
+    }
+}
+
+/// Returns every backend that these drains name.
+pub fn draining_backends<'a>(drains: impl IntoIterator<Item = &'a Drain>) -> BTreeSet<IpAddr> {
+    drains.into_iter().flat_map(|drain| &drain.previous).map(|previous| previous.backend).collect()
+}
+
+/// Returns the earliest deadline after `now`, in Unix milliseconds.
+pub fn next_deadline(drains: &Drains, now: i64) -> Option<i64> {
+    let entries = drains.values().flatten().flat_map(|drain| &drain.previous);
+    entries.map(|previous| previous.deadline).filter(|deadline| *deadline > now).min()
+}

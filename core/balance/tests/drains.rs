@@ -1,0 +1,360 @@
+//! Tests of the previous backends that ring slots keep.
+
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use sluice_balance::rings::{Drains, Flow, Previous, Ring, Rings, advance, next_deadline, repair_all};
+use sluice_plan::protocol::{TCP, UDP};
+use sluice_policy::{
+    Backend, Balancer, BalancerOptions, Draining, HealthCheck, Interfaces, NodeSelector, ObjectRef, Probe,
+    VipPort,
+};
+
+const TIMEOUT_MS: i64 = 100;
+
+fn address(name: char) -> IpAddr {
+    Ipv4Addr::from_bits(0x0a00_0000 | u32::from(name)).into()
+}
+
+/// A balancer with one VIP, and its committed state.
+struct Service {
+    balancer: Balancer,
+    rings: Rings,
+    drains: Drains,
+    unhealthy: BTreeSet<IpAddr>,
+    idle: sluice_balance::rings::IdleSlots,
+}
+
+impl Service {
+    fn new(protocol: u8) -> Service {
+        let timeout = Duration::from_millis(TIMEOUT_MS.unsigned_abs());
+        let balancer = Balancer {
+            object: ObjectRef::default(),
+            created: 0,
+            nodes: NodeSelector::default(),
+            interfaces: Interfaces::default(),
+            addresses: vec![Ipv4Addr::new(203, 0, 113, 10).into()],
+            ports: vec![VipPort { name: "one".to_owned(), protocol, port: 80, end_port: None }],
+            backends: Vec::new(),
+            slots: 256,
+            health_check: None,
+            options: BalancerOptions {
+                draining: Draining { tcp: timeout, udp: timeout },
+                ..BalancerOptions::default()
+            },
+        };
+        Service {
+            balancer,
+            rings: Rings::new(),
+            drains: Drains::new(),
+            unhealthy: BTreeSet::new(),
+            idle: Default::default(),
+        }
+    }
+
+    fn checked(mut self) -> Service {
+        let (interval, timeout) = (Duration::from_secs(1), Duration::from_secs(1));
+        self.balancer.health_check =
+            Some(HealthCheck { port: 80, interval, timeout, rise: 1, fall: 1, probe: Probe::Tcp });
+        self
+    }
+
+    /// Each letter is a backend. A lower-case letter has weight 0.
+    fn set(&mut self, backends: &str, now: i64) -> &mut Service {
+        let backend = |name: char| Backend {
+            address: address(name.to_ascii_uppercase()),
+            weight: name.is_uppercase().into(),
+        };
+        self.balancer.backends = backends.chars().map(backend).collect();
+        self.advance(now)
+    }
+
+    fn advance(&mut self, now: i64) -> &mut Service {
+        (self.rings, self.drains) =
+            advance(&self.rings, &self.drains, &self.balancer, &self.unhealthy, &self.idle, now);
+        self
+    }
+
+    fn ring(&self) -> &Ring {
+        self.rings.values().next().unwrap()
+    }
+
+    fn previous(&self, slot: u32) -> &[Previous] {
+        let drain = self.drains.values().flatten().find(|drain| drain.slots.contains(&slot));
+        drain.map_or(&[], |drain| &drain.previous)
+    }
+
+    /// Describes the previous backends of slot 0 with their deadlines, such as `B120 A110`.
+    fn list(&self) -> String {
+        let name = |backend| ('A'..='Z').find(|name| address(*name) == backend).unwrap();
+        let entries =
+            self.previous(0).iter().map(|entry| format!("{}{}", name(entry.backend), entry.deadline));
+        entries.collect::<Vec<_>>().join(" ")
+    }
+
+    /// Returns the backend that the eBPF program picks for a packet of an open connection.
+    fn route(&self, connection: &Connection) -> Option<IpAddr> {
+        let current = self.ring().owner(connection.slot as usize);
+        let Some((last, others)) = self.previous(connection.slot).split_last() else { return current };
+        let mut asked = current.into_iter().chain(others.iter().map(|entry| entry.backend));
+        asked.find(|backend| connection.is_recorded && *backend == connection.backend).or(Some(last.backend))
+    }
+}
+
+/// Moves all slots to each backend in turn, 10 ms apart.
+fn moves(protocol: u8, owners: &str) -> Service {
+    let mut service = Service::new(protocol).checked();
+    for (now, owner) in (0..).step_by(10).zip(owners.chars()) {
+        service.set(&owner.to_string(), now);
+    }
+    service
+}
+
+#[test]
+fn a_tcp_slot_lists_its_previous_backends_newest_first() {
+    for (owners, list) in [
+        ("A", ""),
+        ("AB", "A110"),
+        ("ABC", "B120 A110"),
+        ("ABA", "B120 A120"),
+        ("ABCB", "C130 A110"),
+        ("ABAC", "B120 A130"),
+        ("ABCDE", "D140 C130 A110"),
+    ] {
+        assert_eq!(moves(TCP, owners).list(), list, "{owners}");
+    }
+}
+
+#[test]
+fn expired_and_unhealthy_backends_leave_at_once() {
+    let mut service = moves(TCP, "ABC");
+    assert_eq!(next_deadline(&service.drains, 0), Some(110));
+    assert_eq!(service.advance(109).list(), "B120 A110");
+    assert_eq!(service.advance(110).list(), "B120");
+    assert!(service.advance(120).drains.is_empty());
+
+    let mut service = moves(TCP, "ABA");
+    service.unhealthy = [address('B')].into();
+    assert!(service.advance(30).drains.is_empty(), "only the current backend was left");
+    service.unhealthy = [address('A')].into();
+    assert!(service.set("AC", 40).drains.is_empty());
+}
+
+#[test]
+fn a_service_drains_a_slot_until_its_previous_node_has_no_connection_there() {
+    let mut service = Service::new(TCP);
+    service.balancer.options.service = Some("shop".to_owned());
+    service.set("A", 0).set("aB", 10);
+    assert_eq!(service.advance(5000).list(), "A110", "the node has not reported");
+    assert_eq!(next_deadline(&service.drains, 5000), None);
+    service.idle.all = [(address('A'), (1..256).collect())].into();
+    assert_eq!(service.advance(5001).list(), "A110");
+    assert_eq!(service.drains.values().flatten().map(|drain| drain.slots.len()).sum::<usize>(), 1);
+    service.idle.all = [(address('A'), (0..256).collect())].into();
+    assert!(service.advance(5002).drains.is_empty());
+}
+
+#[test]
+fn connections_that_nodes_sent_to_a_standby_survive_the_next_plan() {
+    let mut service = Service::new(TCP);
+    service.balancer.options.service = Some("shop".to_owned());
+    let before = service.set("ABCD", 0).ring().clone();
+    service.unhealthy = [address('A')].into();
+    service.advance(10);
+    for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
+        let standby = sluice_plan::standby(slot, ['B', 'C', 'D'].map(address));
+        let last = service.previous(slot).last().map(|entry| entry.backend);
+        assert_eq!(last.or(service.ring().owner(slot as usize)), standby, "slot {slot}");
+    }
+}
+
+#[test]
+fn a_shorter_timeout_applies_to_running_drains_and_zero_ends_them() {
+    let mut service = moves(TCP, "AB");
+    service.balancer.options.draining.tcp = Duration::from_millis(5);
+    assert_eq!(service.advance(20).list(), "A25");
+    service.balancer.options.draining.tcp = Duration::ZERO;
+    assert!(service.set("C", 21).drains.is_empty());
+}
+
+#[test]
+fn an_empty_ring_has_no_drains() {
+    let mut service = moves(TCP, "AB");
+    assert!(service.set("ab", 20).drains.is_empty());
+    assert!(service.set("C", 30).drains.is_empty());
+}
+
+#[test]
+fn a_resized_ring_scales_its_drains() {
+    let mut service = Service::new(TCP);
+    service.set("A", 0).set("AB", 10);
+    let before: Vec<Vec<Previous>> = (0..256).map(|slot| service.previous(slot).to_vec()).collect();
+    service.balancer.slots = 512;
+    service.advance(20);
+    assert!((0..512).all(|slot| service.previous(slot) == before[slot as usize % 256]));
+    service.balancer.slots = 256;
+    service.advance(30);
+    assert!((0..256).all(|slot| service.previous(slot) == before[slot as usize]));
+}
+
+#[test]
+fn a_slot_with_a_full_list_does_not_move_while_another_can() {
+    let mut service = Service::new(TCP);
+    service.set("AZ", 0).set("BZ", 1).set("CZ", 2).set("DZ", 3).set("D", 4);
+    let full: Vec<u32> = (0..256).filter(|slot| service.previous(*slot).len() == 3).collect();
+    assert_eq!(full.len(), 128);
+    service.set("DE", 5);
+    assert!(full.iter().all(|slot| service.ring().owner(*slot as usize) == Some(address('D'))));
+}
+
+#[test]
+fn a_udp_slot_stays_with_its_first_backend_until_the_first_deadline() {
+    assert_eq!(moves(UDP, "AB").list(), "A110");
+    assert_eq!(moves(UDP, "ABC").list(), "A110");
+    assert_eq!(moves(UDP, "ABA").list(), "");
+    assert_eq!(moves(UDP, "AB").set("C", 110).list(), "", "B has received no flows");
+}
+
+#[test]
+fn a_udp_slot_moves_at_once_unless_its_backend_is_known_to_serve() {
+    assert_eq!(Service::new(UDP).set("A", 0).set("aB", 10).list(), "A110");
+    assert_eq!(Service::new(UDP).set("A", 0).set("B", 10).list(), "", "nothing checks A");
+    for (backends, drains) in [("AB", true), ("aB", false), ("B", false)] {
+        let mut service = Service::new(UDP).checked();
+        service.balancer.options.service = Some("dns".to_owned());
+        assert_eq!(!service.set("A", 0).set(backends, 10).drains.is_empty(), drains, "{backends}");
+    }
+}
+
+#[test]
+fn thousands_of_backends_of_another_family_share_a_ring() {
+    let mut service = Service::new(TCP);
+    let backend =
+        |number: u128| Backend { address: IpAddr::V6((0x2001_0db8 << 96 | number).into()), weight: 1 };
+    (service.balancer.backends, service.balancer.slots) = ((0..4096).map(backend).collect(), 1 << 16);
+    assert_eq!(service.advance(0).ring().backends().len(), 4096);
+    assert_eq!(service.rings, repair_all(&Rings::new(), &service.balancer, &BTreeSet::new()));
+    service.balancer.backends.pop();
+    assert_eq!(
+        service.advance(1).drains.values().flatten().map(|drain| drain.slots.len()).sum::<usize>(),
+        16
+    );
+}
+
+#[test]
+fn client_affinity_gives_all_flows_of_a_client_one_slot() {
+    let service = moves(TCP, "A");
+    let flow = |port| Flow {
+        source: address('X'),
+        source_port: port,
+        destination: address('V'),
+        destination_port: 80,
+        protocol: TCP,
+    };
+    let slots = |change: fn(Flow) -> Flow| {
+        (1..50).map(|port| service.ring().slot_of(&change(flow(port)))).collect::<BTreeSet<_>>()
+    };
+    assert!(slots(|flow| flow).len() > 1);
+    assert_eq!(slots(Flow::with_client_affinity).len(), 1);
+}
+
+struct Connection {
+    slot: u32,
+    backend: IpAddr,
+    /// It was opened while its slot was draining.
+    is_recorded: bool,
+    /// When its backend last lost the slot, unless it has the slot now.
+    moved: Option<i64>,
+}
+
+proptest! {
+    /// Three backends never overflow a list.
+    #[test]
+    fn a_connection_keeps_its_backend_until_the_timeout(history in vec(("[Aa]?[Bb]?[Cc]?", 0i64..60), 1..12)) {
+        let (mut service, mut connections, mut now) = (Service::new(TCP), Vec::<Connection>::new(), 0);
+        for (backends, pause) in history.iter().filter(|(backends, _)| backends.contains(char::is_uppercase)) {
+            now += pause;
+            service.set(backends, now);
+            connections.retain(|connection| connection.moved.is_none_or(|at| now < at + TIMEOUT_MS));
+            for connection in &mut connections {
+                let is_current = service.ring().owner(connection.slot as usize) == Some(connection.backend);
+                connection.moved = (!is_current).then(|| connection.moved.unwrap_or(now));
+                prop_assert_eq!(service.route(connection), Some(connection.backend));
+            }
+            for slot in (0..256).step_by(8) {
+                let backend = service.ring().owner(slot as usize).unwrap();
+                connections.push(Connection { slot, backend, is_recorded: !service.previous(slot).is_empty(), moved: None });
+            }
+            let settled = (service.rings.clone(), service.drains.clone());
+            service.advance(now);
+            prop_assert_eq!((&service.rings, &service.drains), (&settled.0, &settled.1));
+        }
+    }
+}
+
+#[test]
+fn the_ports_of_a_kubernetes_service_have_equal_rings() {
+    let Service { mut balancer, mut rings, unhealthy, .. } = Service::new(TCP);
+    balancer.options.service = Some("web".to_owned());
+    balancer.ports.push(VipPort { port: 443, ..balancer.ports[0].clone() });
+    for names in ["AB", "ABC", "BCD"] {
+        balancer.backends = names.chars().map(|name| Backend { address: address(name), weight: 1 }).collect();
+        rings = repair_all(&rings, &balancer, &unhealthy);
+        assert!(matches!(Vec::from_iter(rings.values())[..], [http, https] if http == https), "{names}");
+    }
+}
+
+#[test]
+fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
+    let Service { mut balancer, rings, mut drains, unhealthy, mut idle } = Service::new(TCP);
+    let [recovered, standby] = ['A', 'B'].map(address);
+    balancer.options.service = Some("web".to_owned());
+    balancer.backends = [recovered, standby].map(|address| Backend { address, weight: 1 }).into();
+    let rings = repair_all(&rings, &balancer, &unhealthy);
+    for now in [0, 1] {
+        sluice_balance::rings::drain_standbys(
+            &rings,
+            &mut drains,
+            &balancer,
+            &[(recovered, [].into())].into(),
+            now,
+        );
+    }
+    let (_, drains) = advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS);
+    let [drain] = &Vec::from_iter(drains.values().flatten())[..] else { panic!("{drains:?}") };
+    assert_eq!(Vec::from_iter(drain.previous.iter().map(|entry| entry.backend)), [standby, recovered]);
+    assert_eq!(drain.slots.len(), 128);
+    idle.all.insert(standby, (0..256).collect());
+    assert_eq!(advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS).1, Drains::new());
+}
+
+#[test]
+fn a_standby_drains_even_if_the_recovery_is_reported_after_the_slots_have_moved() {
+    let mut service = Service::new(TCP);
+    service.balancer.options.service = Some("web".to_owned());
+    let before = service.set("ABC", 0).ring().clone();
+    service.set("C", 10);
+    let Service { balancer, rings, drains, .. } = &mut service;
+    let sets = [(address('A'), [['B', 'C'].map(address).to_vec()].into())].into();
+    sluice_balance::rings::drain_standbys(rings, drains, balancer, &sets, 20);
+    for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
+        let drain = drains.values().flatten().find(|drain| drain.slots.contains(&slot)).unwrap();
+        let standby = sluice_plan::standby(slot, ['B', 'C'].map(address)).unwrap();
+        let expected = Vec::from_iter([standby, address('A')].into_iter().filter(|one| *one != address('C')));
+        assert_eq!(Vec::from_iter(drain.previous.iter().map(|entry| entry.backend)), expected, "slot {slot}");
+    }
+}
+
+#[test]
+fn a_udp_slot_of_a_kubernetes_service_moves_once_it_is_idle() {
+    let mut service = Service::new(UDP);
+    service.balancer.options.service = Some("game".to_owned());
+    assert!(!service.set("A", 0).set("AB", 10).advance(100 * TIMEOUT_MS).drains.is_empty());
+    service.idle.udp.insert(address('A'), (0..256).collect());
+    assert!(service.advance(100 * TIMEOUT_MS).drains.is_empty());
+}

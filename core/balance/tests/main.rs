@@ -1,0 +1,4 @@
+//! The crate's integration tests, linked as one binary. Each file or directory in `tests/` is a module.
+
+mod drains;
+mod repair;

@@ -1,0 +1,218 @@
+//! Drives the load balancer's state machine: feeds it the plan and the results of checks, and carries out its outputs.
+
+mod exchanges;
+mod report;
+mod scan;
+mod tunnels;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sluice_balance::attraction::Attraction;
+use sluice_balance::checks::{Checks, Health, Paths};
+use sluice_balance::forwarding::Detours;
+use sluice_balance::scan::Scan;
+use sluice_balance::{Input, Node, Output, Programs};
+use sluice_client::{LinkState, Telemetry};
+use sluice_tunnel::ProbeSocket;
+use tokio::sync::watch;
+use tokio::time::{sleep_until, timeout};
+
+use super::node_view::NodeView;
+use crate::datapath_thread::DatapathHandle;
+use crate::storage::keys::DETOURS;
+use crate::store::Store;
+use scan::Scans;
+pub use tunnels::Tunnels;
+
+/// The longest wait for the last scan. The chart gives the agent 10 s to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct Driver {
+    /// The agent has found no program attached.
+    pub has_booted: bool,
+    pub kernel: DatapathHandle,
+    pub store: Arc<Store>,
+    pub view: watch::Receiver<Arc<NodeView>>,
+    pub paths: watch::Receiver<Paths>,
+    pub link: watch::Receiver<LinkState>,
+    /// A neighbour has newer load balancers.
+    pub is_behind: watch::Receiver<bool>,
+    /// The health of each load balancer's backends, for the operator.
+    pub votes: watch::Sender<Vec<Health>>,
+    pub telemetry: watch::Sender<Telemetry>,
+    pub attraction: watch::Sender<Arc<Attraction>>,
+    pub tunnels: watch::Sender<Tunnels>,
+    pub last_scan: watch::Sender<Option<Scan>>,
+}
+
+/// The driver's state between two events.
+#[derive(Default)]
+struct Work {
+    checks: watch::Sender<Checks>,
+    scans: Scans,
+    votes: Vec<Health>,
+    /// The outputs that the kernel has not accepted yet.
+    proxies: Option<u16>,
+    detours: Option<BTreeMap<String, Detours>>,
+}
+
+impl Driver {
+    /// Runs until one of the channels closes.
+    ///
+    /// # Errors
+    /// The data plane's thread has ended.
+    pub async fn run(self) -> anyhow::Result<()> {
+        let socket = open_socket(&self.kernel).await?;
+        let sessions = socket.as_ref().map(ProbeSocket::sessions);
+        self.tunnels.send_modify(|lent| lent.sessions.clone_from(&sessions));
+        let (work, (found, results)) = (Work::default(), watch::channel(Vec::new()));
+        let checks = work.checks.subscribe();
+        tokio::select! {
+            result = self.drive(work, results) => result,
+            () = sluice_health::watch(checks, found, sessions) => Ok(()),
+            never = receive(socket) => match never {},
+        }
+    }
+
+    async fn drive(
+        mut self,
+        mut work: Work,
+        mut results: watch::Receiver<Vec<Health>>,
+    ) -> anyhow::Result<()> {
+        let detours = self.store.get(DETOURS).unwrap_or_default().unwrap_or_default();
+        let mut node =
+            Node::new(self.view.borrow_and_update().summary(), detours, self.has_booted, Instant::now());
+        self.link.mark_changed();
+        loop {
+            // A program can be attached or detached without a new plan.
+            let programs = self.programs().await?;
+            let now = Instant::now();
+            node.handle(now, Input::Programs(programs.clone()));
+            self.install(&mut work).await?;
+            while let Some(output) = node.poll_output(now) {
+                self.apply(output, &programs, &mut work).await?;
+            }
+            self.last_scan.send_replace(node.last_scan());
+            let votes = Vec::from_iter(work.votes.iter().cloned().chain(exchanges::votes(&results.borrow())));
+            self.votes.send_if_modified(|known| std::mem::replace(known, votes) != *known);
+            let timeout = node.next_timeout();
+            let input = tokio::select! {
+                changed = self.view.changed() => changed.map(|()| Input::View(self.view.borrow().summary())),
+                changed = self.paths.changed() => changed.map(|()| Input::Paths(self.paths.borrow().clone())),
+                changed = results.changed() => changed.map(|()| Input::Results(results.borrow().clone())),
+                Ok(()) = self.link.changed() => {
+                    Ok(Input::Connected(matches!(*self.link.borrow(), LinkState::Connected(_))))
+                }
+                Ok(()) = self.is_behind.changed() => Ok(Input::Behind(*self.is_behind.borrow())),
+                Some(scanned) = work.scans.next() => Ok(scanned?),
+                () = sleep_until(timeout.unwrap_or(now).into()), if timeout.is_some() => continue,
+            };
+            let Ok(input) = input else { return Ok(()) };
+            node.handle(Instant::now(), input);
+        }
+    }
+
+    async fn programs(&self) -> anyhow::Result<Programs> {
+        let can_tunnel = self.tunnels.borrow().sessions.is_some();
+        self.kernel
+            .call(move |datapath| Programs {
+                interfaces: if can_tunnel { datapath.attached_interfaces() } else { BTreeSet::new() },
+                has_cni_program: datapath.active_slots().is_some(),
+            })
+            .await
+    }
+
+    async fn apply(&self, output: Output, programs: &Programs, work: &mut Work) -> anyhow::Result<()> {
+        match output {
+            Output::Checks(mut checks) => {
+                let (plan, paths) = (self.view.borrow().plan.clone(), self.paths.borrow().clone());
+                checks.extend(exchanges::checks(&plan, &paths, &programs.interfaces));
+                work.checks.send_replace(checks);
+                self.tunnels
+                    .send_modify(|lent| (lent.paths, lent.interfaces) = (paths, programs.interfaces.clone()));
+            }
+            Output::Proxies(proxies) => work.proxies = Some(proxies),
+            Output::Detours(detours) => work.detours = Some(detours),
+            Output::Votes(votes) => work.votes = votes,
+            Output::Report(states) => {
+                self.telemetry.send_modify(|telemetry| telemetry.services = report::encode(states))
+            }
+            Output::Attraction(attraction) => _ = self.attraction.send_replace(Arc::new(attraction)),
+            Output::Scan(scan) => work.scans.start(scan, &self.kernel).await?,
+        }
+        self.install(work).await
+    }
+
+    /// Writes the pending outputs to the kernel. Those that fail stay pending.
+    async fn install(&self, work: &mut Work) -> anyhow::Result<()> {
+        if let Some(proxies) = work.proxies {
+            match self.kernel.call(move |datapath| datapath.set_proxies(proxies)).await? {
+                Ok(()) => work.proxies = None,
+                Err(error) => {
+                    tracing::error!(%error, "cannot tell other nodes about this node's Service proxy")
+                }
+            }
+        }
+        let Some(detours) = &work.detours else { return Ok(()) };
+        let wanted = detours.clone();
+        match self.kernel.call(move |datapath| datapath.set_detours(wanted)).await? {
+            Ok(()) => {
+                tracing::info!(balancers = detours.len(), "changed the detours around failed backends");
+                if let Err(error) = self.store.put(DETOURS, detours) {
+                    tracing::warn!(%error, "cannot store the detours");
+                }
+                work.detours = None;
+            }
+            Err(error) => tracing::error!(%error, "cannot set the detours around failed backends"),
+        }
+        Ok(())
+    }
+}
+
+pub struct RecordKeeper {
+    pub kernel: DatapathHandle,
+    pub last_scan: watch::Sender<Option<Scan>>,
+}
+
+impl RecordKeeper {
+    /// Records all connections of Services. The program starts recording before the scan, so that no connection falls between the two.
+    pub async fn prepare_exit(&self) {
+        let Some(scan) = self.last_scan.send_replace(None) else { return };
+        let record = async {
+            let mut scans = Scans::default();
+            self.kernel.call(|datapath| datapath.record_all_slots()).await??;
+            scans.start(scan, &self.kernel).await?;
+            scans.next().await.transpose()
+        };
+        if let Err(error) = timeout(EXIT_TIMEOUT, record).await.map_err(Into::into).flatten() {
+            tracing::warn!(%error, "cannot record this node's connections before the agent exits");
+        }
+    }
+}
+
+async fn open_socket(kernel: &DatapathHandle) -> anyhow::Result<Option<ProbeSocket>> {
+    let registry = match kernel.call(|datapath| datapath.probes()).await? {
+        Ok(registry) => registry,
+        Err(error) => {
+            tracing::warn!(%error, "cannot open the table of health checks, so they bypass the tunnel");
+            return Ok(None);
+        }
+    };
+    let socket = ProbeSocket::open(registry).inspect_err(|error| {
+        tracing::warn!(
+            %error,
+            "cannot open a packet socket, so health checks bypass the tunnel; give the agent CAP_NET_RAW"
+        );
+    });
+    Ok(socket.ok())
+}
+
+async fn receive(socket: Option<ProbeSocket>) -> Infallible {
+    match socket {
+        Some(socket) => socket.run().await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,75 @@
+//! Derives the tunnel exchanges of the load balancers whose health check does not include one. No I/O.
+//!
+//! Their results only reach the status. A backend that fails keeps its slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use sluice_balance::checks::Destination;
+use sluice_health::{Check, CheckId, Checks, Health, Route};
+use sluice_plan::{BalancerPart, NodePlan, Probe};
+use sluice_proto::{EXCHANGE, exchange_of};
+
+use crate::balancer::next_hops::Path;
+
+/// A backend that passes gets a packet only when its proof expires.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The first attempt can fail because the backend's agent is still loading the same edit.
+const FALL: u32 = 2;
+
+pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTreeSet<u32>) -> Checks {
+    let balanced = plan.balancers.parts.iter().filter(|part| part.balances);
+    let mut checks = Checks::new();
+    for part in balanced.filter(|part| part.settings.probe != Probe::Tunnel) {
+        for (backend, vips) in destinations(part) {
+            let route = route(&Vec::from_iter(vips.into_values()), paths.get(&backend), interfaces);
+            let (probe, interval, timeout) = (Probe::Tunnel, INTERVAL, INTERVAL);
+            let check = Check { probe, route, interval, timeout, rise: 1, fall: FALL, pace: None };
+            checks.insert(
+                CheckId { policy: exchange_of(&part.policy.uid, part.policy.generation), backend },
+                check,
+            );
+        }
+    }
+    checks
+}
+
+/// Groups the destinations by backend and VIP.
+fn destinations(part: &BalancerPart) -> BTreeMap<IpAddr, BTreeMap<IpAddr, Destination<'_>>> {
+    let (mut all, port) =
+        (BTreeMap::<_, BTreeMap<_, _>>::new(), part.check.as_ref().map_or(0, |check| check.port));
+    for target in &part.targets {
+        let (Some(vip), backend) = (part.vips.get(target.vip as usize), target.backend) else { continue };
+        all.entry(backend).or_default().entry(vip.address).or_insert(Destination {
+            part,
+            vip,
+            port,
+            backend,
+        });
+    }
+    all
+}
+
+/// An exchange that is needless or impossible passes, so that the operator does not wait for it.
+fn route(vips: &[Destination], path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
+    let Some(first) = vips.first() else { return Route::Pass };
+    let has_tcp = first.tcp_port().is_some();
+    let checks_tcp = !matches!(first.part.settings.probe, Probe::Udp { .. });
+    let ways = Vec::from_iter(vips.iter().filter_map(|to| to.tunnel(path?, interfaces)));
+    match first.route(path, interfaces) {
+        route @ (Route::Unknown | Route::Pass | Route::Fail(_)) => route,
+        // The health check is the exchange.
+        Route::Tunnel(_) if first.part.check.is_some() && checks_tcp == has_tcp && vips.len() == 1 => {
+            Route::Pass
+        }
+        _ if ways.is_empty() => Route::Pass,
+        _ => Route::Exchange { ways, has_tcp },
+    }
+}
+
+/// Returns the results for the operator. A backend that never answers this node may still serve clients, so it gets only a detail.
+pub fn votes(found: &[Health]) -> impl Iterator<Item = Health> {
+    let own = found.iter().filter(|health| health.policy.ends_with(EXCHANGE));
+    own.map(|health| Health { healthy: !health.is_up_without_exchange(), ..health.clone() })
+}

@@ -1,0 +1,82 @@
+//! Shares the health checks' sessions and paths with a traffic check.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use sluice_balance::checks::Destination;
+use sluice_health::{Examined, examine};
+use sluice_plan::{BalancerPart, NodePlan, TargetRef};
+use sluice_tunnel::Sessions;
+
+use crate::balancer::next_hops::{Path, Paths};
+
+/// The most tunnels that one check tests from this node. Each costs up to 30 of the node's 1,000 packets.
+const MAX_TESTED: usize = 6;
+
+#[derive(Clone, Default)]
+pub struct Tunnels {
+    pub(super) sessions: Option<Sessions>,
+    pub(super) paths: Paths,
+    /// The interfaces whose program hands replies to the agent.
+    pub(super) interfaces: BTreeSet<u32>,
+}
+
+impl Tunnels {
+    pub fn exist(&self, plan: &NodePlan) -> bool {
+        self.remote_targets(plan).next().is_some()
+    }
+
+    fn remote_targets<'a>(
+        &self,
+        plan: &'a NodePlan,
+    ) -> impl Iterator<Item = (&'a BalancerPart, &'a TargetRef)> {
+        let tunnelled =
+            plan.balancers.parts.iter().filter(|part| part.balances && !part.service.without_tunnel);
+        let targets = tunnelled.flat_map(|part| part.targets.iter().map(move |target| (part, target)));
+        targets.filter(|(_, target)| !matches!(self.paths.get(&target.backend), Some(Path::Local)))
+    }
+
+    /// Tests all tunnels, or a few that `random` chooses. Every backend gets one test before any gets a second.
+    pub async fn examine(&self, plan: &NodePlan, random: u64) -> Vec<Examined> {
+        let (mut all, mut seen) = (self.destinations(plan), BTreeSet::new());
+        let name = |to: &Destination| (to.backend, to.vip.address);
+        all.sort_by_cached_key(|to| BuildHasherDefault::<DefaultHasher>::new().hash_one((random, name(to))));
+        let (mut all, further): (Vec<_>, Vec<_>) = all.into_iter().partition(|to| seen.insert(to.backend));
+        all.extend(further);
+        all.truncate(MAX_TESTED);
+        all.sort_by_key(name);
+        futures::future::join_all(all.iter().map(|to| self.examine_one(to))).await
+    }
+
+    async fn examine_one(&self, to: &Destination<'_>) -> Examined {
+        let (backend, path) = (to.backend, self.paths.get(&to.backend));
+        match (&self.sessions, path.and_then(|path| to.tunnel(path, &self.interfaces)), path) {
+            (Some(sessions), Some(way), _) => examine(sessions, way, to.tcp_port().is_some()).await,
+            (.., Some(Path::Unresolved(reason))) => {
+                Examined::Fails(format!("no next hop to {backend}: {reason}"))
+            }
+            (None, ..) => {
+                Examined::Unknown("the agent cannot use the tunnel: give it CAP_NET_RAW".to_owned())
+            }
+            _ => Examined::Unknown(format!(
+                "the interface towards {backend} lacks the load balancer's program, or an address in the family of {}",
+                to.vip.address
+            )),
+        }
+    }
+
+    /// Returns the VIPs in use on each remote backend. A backend without slots is tested on one VIP, to find the reason.
+    fn destinations<'a>(&self, plan: &'a NodePlan) -> Vec<Destination<'a>> {
+        let mut all = BTreeMap::new();
+        for (part, target) in self.remote_targets(plan) {
+            let Some(vip) = part.vips.get(target.vip as usize) else { continue };
+            let to = Destination { part, vip, port: vip.port, backend: target.backend };
+            all.entry((target.backend, target.healthy.then_some((vip.address, part.settings.is_gue))))
+                .or_insert(to);
+        }
+        let in_use =
+            BTreeSet::from_iter(all.keys().filter(|(_, vip)| vip.is_some()).map(|(backend, _)| *backend));
+        all.retain(|(backend, vip), _| vip.is_some() || !in_use.contains(backend));
+        all.into_values().collect()
+    }
+}
