@@ -1,0 +1,182 @@
+//! Advances the control plane: the hosts, their checks and announcements, the leader and the router.
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use sluice_balance::Input;
+use sluice_balance::checks::Route;
+use sluice_election::frames::{self, Message};
+
+use crate::agent::Attempt;
+use crate::faults::Faults;
+use crate::history::{Event, History};
+use crate::host::Host;
+use crate::leader::Leader;
+use crate::network::{Clock, HEALTH_PORT, HostId, IFINDEX, SECOND, Time, VIP, host_at, mac};
+use crate::outcome::Trace;
+use crate::router::{ROUTER_MAC, Router};
+use crate::stack::Stack;
+
+const KUBE_PROXY_PORT: u16 = 10_256;
+
+pub struct Cluster {
+    pub clock: Clock,
+    pub faults: Faults,
+    pub hosts: Vec<Host>,
+    pub leader: Leader,
+    pub router: Router,
+    pub trace: Trace,
+    random: StdRng,
+}
+
+impl Cluster {
+    pub fn new(history: &History, clock: Clock, trace: Trace) -> Cluster {
+        let hosts = (0..history.setup.hosts()).map(|id| Host::new(id, history.setup)).collect();
+        let (leader, router) = Default::default();
+        let random = StdRng::seed_from_u64(history.seed);
+        let mut cluster =
+            Cluster { clock, faults: Faults::at(history, 0), hosts, leader, router, trace, random };
+        cluster.leader.restart(&history.setup, &clock);
+        cluster.set_faults(Faults::at(history, 0));
+        cluster
+    }
+
+    /// Starts and stops the processes and the machines.
+    pub fn set_faults(&mut self, faults: Faults) {
+        let (before, clock) = (std::mem::replace(&mut self.faults, faults), &self.clock);
+        self.trace.note(clock.now, format_args!("events: {:?}", self.faults.running));
+        if before.has(Event::StopOperator) {
+            self.leader.restart(&before.setup, clock);
+        }
+        self.leader.wake();
+        for host in &mut self.hosts {
+            if before.has(Event::Reboot(host.id)) || self.faults.has(Event::Reboot(host.id)) {
+                (host.agent, host.program) = (None, None);
+                host.stack = Stack::starting_at(clock.now + self.random.random_range(0..8 * SECOND));
+            }
+            if let Some(agent) = host.agent.as_ref().filter(|_| self.faults.has(Event::StopAgent(host.id))) {
+                if !agent.attraction.movable.is_empty() {
+                    self.router.lower_route(host.id);
+                }
+                host.prepare_exit(clock.now);
+            }
+            if !self.faults.has_agent(host.id) {
+                host.agent = None;
+            } else if host.agent.is_none() {
+                host.start_agent(clock);
+            }
+        }
+    }
+
+    pub fn tick(&mut self) {
+        let clock = self.clock;
+        for id in 0..self.hosts.len() {
+            self.hosts[id].stack.tick(id, &self.faults, &mut self.random, clock.now);
+            if let Some(mut agent) = self.hosts[id].agent.take() {
+                agent.run_checks(&clock, |route| self.attempt(id, route));
+                self.hosts[id].agent = Some(agent);
+            }
+            self.hosts[id].drive(&clock, &mut self.trace);
+            self.exchange_messages(id);
+            self.announce(id);
+        }
+        self.leader.tick(&self.faults, &clock, &mut self.trace);
+        if let Some(request) = self.router.request(clock.now) {
+            self.broadcast(None, &request);
+        }
+        if self.router.tick(&self.hosts, &self.faults, clock.now) {
+            self.trace.note(clock.now, format_args!("next hops: {:?}", self.router.next_hops));
+        }
+    }
+
+    /// Returns the time of the first commit that the host lacks.
+    pub fn outdated_since(&self, host: HostId) -> Option<Time> {
+        self.leader.commits.get(self.hosts[host].view.epoch.index as usize).copied()
+    }
+
+    pub fn loses_packet(&mut self) -> bool {
+        self.faults.has(Event::Loss) && self.random.random_ratio(1, 100)
+    }
+
+    fn attempt(&mut self, from: HostId, route: &Route) -> Attempt {
+        let (to, port) = match route {
+            Route::Ping(tunnel) | Route::Tunnel(tunnel) => (host_at(tunnel.backend), tunnel.vip.port()),
+            Route::Direct(to) if to.ip().is_loopback() || to.ip() == VIP => (from, to.port()),
+            Route::Direct(to) => (host_at(to.ip()), to.port()),
+            _ => return Attempt::Passed(None),
+        };
+        if !self.faults.are_linked(from, to) || (from != to && self.loses_packet()) {
+            return Attempt::TimedOut;
+        }
+        let Host { program, stack, .. } = &self.hosts[to];
+        let program = program.as_ref().filter(|program| program.part().is_some());
+        match (route, port) {
+            (Route::Ping(_), _) => {
+                program.map_or(Attempt::TimedOut, |program| Attempt::Passed(Some(program.proxies)))
+            }
+            (Route::Tunnel(_), _)
+                if to < self.faults.setup.nodes
+                    && !program.is_some_and(|program| program.has_backend(to)) =>
+            {
+                Attempt::TimedOut
+            }
+            (_, HEALTH_PORT) if stack.is_running && !stack.has_pod() => Attempt::Failed("status 503"),
+            (_, 80 | KUBE_PROXY_PORT | HEALTH_PORT) if stack.is_running => Attempt::Passed(None),
+            _ => Attempt::Failed("connect to it: refused"),
+        }
+    }
+
+    fn exchange_messages(&mut self, id: HostId) {
+        let host = &mut self.hosts[id];
+        let Some(agent) = &mut host.agent else { return self.leader.disconnect(host, &self.clock) };
+        let is_flowing = agent.follow_stream(id, &self.faults, &mut self.random, &self.clock);
+        if !agent.is_connected {
+            self.leader.disconnect(host, &self.clock);
+        } else if is_flowing && std::mem::take(&mut agent.has_news) {
+            self.leader.receive(host);
+        }
+        let epoch = self.leader.commits.len() as u64;
+        if is_flowing && host.update.is_none() && host.view.epoch.index < epoch {
+            host.update =
+                Some((self.clock.now + self.random.random_range(0..300), epoch, self.leader.plan.clone()));
+        }
+    }
+
+    fn announce(&mut self, id: HostId) {
+        let (Some(agent), now) = (&mut self.hosts[id].agent, self.clock.network()) else { return };
+        let frames = agent.announcer.poll(now, (self.clock.now / SECOND) as u32);
+        if agent.announcer.ran_elections_at(now) && agent.announcer.outcome().is_behind != agent.is_behind {
+            agent.is_behind = !agent.is_behind;
+            agent.node.handle(self.clock.node(), Input::Behind(agent.is_behind));
+        }
+        frames.iter().for_each(|(_, frame)| self.broadcast(Some(id), frame));
+    }
+
+    /// Delivers a frame of a host or of the router, and the replies to it.
+    fn broadcast(&mut self, sender: Option<HostId>, frame: &[u8]) {
+        let (message, is_for) = (frames::parse(frame), |mac: [u8; 6]| frame[0] & 1 == 1 || frame[..6] == mac);
+        if let Some(Message::Advertisement { address: VIP, sender: owner }) = message
+            && is_for(ROUTER_MAC)
+            && sender.is_some_and(|sender| self.faults.is_online(sender))
+        {
+            self.router.neighbour = Some(owner[5].into());
+        }
+        for id in (0..self.faults.setup.nodes).filter(|id| is_for(mac(*id)) && Some(*id) != sender) {
+            if !sender.map_or(self.faults.is_online(id), |sender| self.faults.reaches(sender, id))
+                || self.loses_packet()
+            {
+                continue;
+            }
+            let reply = match (&message, &mut self.hosts[id].agent) {
+                // The kernel answers for the node's own address.
+                (Some(Message::Request(request)), _) if request.target != VIP => {
+                    Some(frames::reply(request, mac(id)))
+                }
+                (_, Some(agent)) => agent.announcer.receive(IFINDEX, frame, self.clock.network()),
+                (_, None) => None,
+            };
+            if let Some(reply) = reply {
+                self.broadcast(Some(id), &reply);
+            }
+        }
+    }
+}

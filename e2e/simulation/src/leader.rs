@@ -1,0 +1,201 @@
+//! The operator: the product's decisions and plan compiler, with models of its index and its registry of nodes.
+
+mod spec;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use sluice_balance::Report;
+use sluice_balance::leader::{
+    Ballot, Evidence, PodLosses, ServiceBackends, Sightings, holds_no_slot, unhealthy,
+};
+use sluice_balance::rings::{Drains, IdleSlots, Rings, draining_backends, held_backends, next_deadline};
+use sluice_compile::{BalancerInput, ClassInput, compile};
+use sluice_plan::NodePlan;
+use sluice_policy::Balancer;
+
+use crate::faults::Faults;
+use crate::history::{Backends, Event, Setup};
+use crate::host::Host;
+use crate::network::{Clock, HEALTH_PORT, Time, UID, address, host_at};
+use crate::outcome::Trace;
+
+/// The registry's waits for an agent whose stream has ended, and for one that has yet to find a new leader.
+const UNREACHABLE_MS: i64 = 5_000;
+const RECONNECT_MS: i64 = 35_000;
+
+/// The leader's knowledge of one node.
+#[derive(Clone, Default)]
+struct Known {
+    is_connected: bool,
+    has_greeted: bool,
+    deadline: i64,
+    has_confirmed: bool,
+    /// Whether each backend is healthy.
+    votes: BTreeMap<IpAddr, bool>,
+    report: Report,
+}
+
+#[derive(Default)]
+pub struct Leader {
+    rings: Rings,
+    pub drains: Drains,
+    pub plan: Arc<NodePlan>,
+    /// The time of each commit. The number of commits is the epoch.
+    pub commits: Vec<Time>,
+    nodes: Vec<Known>,
+    spec: Option<Balancer>,
+    pod_losses: PodLosses,
+    /// The next plan is due at this time.
+    due: i64,
+}
+
+impl Leader {
+    /// Forgets everything but the committed state, and restores the votes from the plan.
+    pub fn restart(&mut self, setup: &Setup, clock: &Clock) {
+        let draining = draining_backends(self.drains.values().flatten());
+        let targets = self.plan.balancers.parts.iter().flat_map(|part| &part.targets);
+        let votes = targets
+            .map(|target| (target.backend, target.healthy || draining.contains(&target.backend)))
+            .collect();
+        self.nodes =
+            vec![Known { deadline: clock.leader() + RECONNECT_MS, votes, ..Known::default() }; setup.nodes];
+        (self.pod_losses, self.due) = Default::default();
+    }
+
+    pub fn wake(&mut self) {
+        self.due = 0;
+    }
+
+    pub fn disconnect(&mut self, host: &Host, clock: &Clock) {
+        if let Some(node) = self.nodes.get_mut(host.id).filter(|node| node.is_connected) {
+            (node.is_connected, node.deadline, self.due) = (false, clock.leader() + UNREACHABLE_MS, 0);
+        }
+    }
+
+    pub fn receive(&mut self, host: &Host) {
+        let (Some(agent), Some(program), node) = (&host.agent, &host.program, &mut self.nodes[host.id])
+        else {
+            return;
+        };
+        node.votes.retain(|backend, healthy| {
+            (node.has_greeted || *healthy) && program.has_backend(host_at(*backend))
+        });
+        node.votes.extend(agent.votes.iter().map(|vote| (vote.address, vote.healthy)));
+        (node.is_connected, node.has_greeted, node.has_confirmed) = (true, true, program.part().is_some());
+        (node.report, self.due) = (agent.report.clone(), 0);
+    }
+
+    pub fn tick(&mut self, faults: &Faults, clock: &Clock, trace: &mut Trace) {
+        let (now, setup) = (clock.leader(), &faults.setup);
+        if now < self.due || faults.has(Event::StopOperator) {
+            return;
+        }
+        let balancer = spec::balancer(faults);
+        if let Some(before) =
+            self.spec.replace(balancer.clone()).filter(|_| setup.backends == Backends::Local)
+        {
+            self.pod_losses.update(&[&before], &[&balancer], now);
+        }
+        let unhealthy = self.unhealthy(&balancer, now);
+        let backends = self.backends(&balancer, &unhealthy, faults, now);
+        (self.rings, self.drains) = backends.advance(&self.rings, &self.drains, &balancer, &unhealthy, now);
+        let input = BalancerInput {
+            drains: &self.drains,
+            unhealthy: &unhealthy | &backends.closed,
+            agents: (0..setup.nodes).map(address).collect(),
+            health_port: if setup.backends == Backends::Local { HEALTH_PORT } else { 0 },
+            ..BalancerInput::steady(&balancer, true, &self.rings)
+        };
+        let plan = compile(&ClassInput { balancers: vec![input], ..ClassInput::default() })
+            .expect("one load balancer fits a plan");
+        let deadlines = self.nodes.iter().map(|node| node.deadline + 1).filter(|at| *at > now);
+        self.due = deadlines
+            .chain(next_deadline(&self.drains, now))
+            .chain(self.pod_losses.next_expiry(now))
+            .min()
+            .unwrap_or(i64::MAX);
+        if plan != *self.plan {
+            self.commits.push(clock.now);
+            (self.plan, self.due) = (plan.into(), 0);
+            let hosts = |set: &BTreeSet<IpAddr>| Vec::from_iter(set.iter().copied().map(host_at));
+            let [held, closed, unhealthy] =
+                [&held_backends(&self.rings, &self.drains), &backends.closed, &unhealthy].map(hosts);
+            trace.note(
+                clock.now,
+                format_args!(
+                    "plan {}: in use {held:?}, closed {closed:?}, unhealthy {unhealthy:?}",
+                    self.commits.len()
+                ),
+            );
+        }
+    }
+
+    fn unhealthy(&self, balancer: &Balancer, now: i64) -> BTreeSet<IpAddr> {
+        let mut ballot = Ballot::default();
+        for node in &self.nodes {
+            let is_current = node.is_connected || (!node.has_greeted && now <= node.deadline);
+            node.votes
+                .iter()
+                .for_each(|(backend, healthy)| ballot.cast(*backend, (!healthy).then_some(""), is_current));
+        }
+        let held = held_backends(&self.rings, &self.drains);
+        let leaving =
+            held.iter().filter(|held| balancer.backends.iter().all(|backend| backend.address != **held));
+        unhealthy(
+            balancer,
+            leaving,
+            &ballot.count(),
+            Some(&self.rings).filter(|rings| !rings.is_empty()),
+            Some(&held),
+        )
+    }
+
+    fn backends(
+        &self,
+        balancer: &Balancer,
+        unhealthy: &BTreeSet<IpAddr>,
+        faults: &Faults,
+        now: i64,
+    ) -> ServiceBackends {
+        let (mut sightings, mut idle) = (Sightings::default(), IdleSlots::default());
+        for (host, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_connected) {
+            sightings.voters += 1;
+            let Some(report) = node.report.balancers.get(UID) else { continue };
+            report.silent.iter().for_each(|backend| sightings.add_silent(*backend));
+            report
+                .recovered
+                .iter()
+                .for_each(|(backend, sets)| sightings.add_recovered(*backend, sets.clone()));
+            idle.all.insert(address(host), report.idle_slots.clone());
+        }
+        let evidence = balancer.backends.iter().filter(|_| faults.setup.is_service()).map(|backend| {
+            let is_silent = sightings.is_silent(backend.address);
+            (backend.address, Evidence { is_silent, ..self.evidence(backend.address, faults, now) })
+        });
+        ServiceBackends::of(evidence.collect(), unhealthy, &sightings, idle)
+    }
+
+    fn evidence(&self, backend: IpAddr, faults: &Faults, now: i64) -> Evidence {
+        let node = &self.nodes[host_at(backend)];
+        let expects_proxy = self.nodes.iter().any(|node| node.is_connected && node.report.has_kube_proxy);
+        let failure =
+            node.report.balancers.get(UID).filter(|report| {
+                !report.proxy_failure.is_empty() && (expects_proxy || !report.proxy_is_absent)
+            });
+        let is_agent_unreachable = !node.is_connected && now > node.deadline;
+        Evidence {
+            is_in_use: !holds_no_slot(backend, &self.rings),
+            is_new_service: self.rings.is_empty(),
+            is_agent_unreachable,
+            has_confirmed: (node.has_confirmed || is_agent_unreachable).then_some(node.has_confirmed),
+            proxy: failure
+                .map(|_| Err(String::new()))
+                .or((node.report.has_kube_proxy || !expects_proxy).then_some(Ok(()))),
+            has_lost_pods: self.pod_losses.is_recent(UID, backend, now),
+            is_avoidable: faults.has(Event::Cordon(host_at(backend))),
+            ..Evidence::default()
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! A deterministic simulation of a load balancer's leader and nodes. `docs/development/simulation.md` describes its use.
+//!
+//! It runs the product's own decisions: `sluice_balance`, `sluice_election` and the plan compiler. Everything around them is a model.
+
+mod agent;
+mod client;
+mod cluster;
+mod faults;
+pub mod history;
+mod host;
+mod leader;
+mod limits;
+pub mod network;
+mod outcome;
+pub mod program;
+mod router;
+mod stack;
+mod traffic;
+mod world;
+
+pub use outcome::{Failure, Outcome, Symptom};
+pub use world::run;
