@@ -2,7 +2,7 @@
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
 .PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
-.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-release
+.PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-simulation test-release
 .PHONY: check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
@@ -112,6 +112,9 @@ test-chaos: build-tests ## random histories of overlapping events under traffic 
 	$(if $(filter cilium,$(CNI)),./setup.sh cni)
 	$(if $(filter cilium,$(CNI)),,$(WITH_FORMER)) $(foreach name,SEEDS EVENTS CNI ONLY SHRINK,SLUICE_CHAOS_$(name)=$($(name))) \
 	  cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
+
+test-simulation: ## random histories of the load balancer, without a kernel (SIMULATION='--count 10000')
+	cargo run -q --release -p sluice-simulation -- $(SIMULATION)
 
 test-conformance: build-tests ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
 	./setup.sh conformance $(if $(findstring cilium,$(CONFORMANCE)),cni)

@@ -1,6 +1,6 @@
 //! The load balancer stage: decides what happens to every packet to a VIP, on balancers and on backends.
 //!
-//! A steady ring slot needs no state, so every node chooses the same backend. `docs/design/balancer.md` describes draining.
+//! A settled ring slot needs no state, so every node chooses the same backend. `docs/design/balancer.md` describes the search in the others.
 
 pub mod choice;
 pub mod claims;
@@ -8,16 +8,17 @@ pub mod connections;
 mod delivery;
 mod fast;
 pub mod forwarded;
+mod handshakes;
 mod hash;
 mod identify;
 mod oversize;
 mod ping;
+mod search;
 
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{
-    AddressEntry, Counted, Feature, HopState, MAX_PREVIOUS, NO_BACKEND, Service, Stat, Target, kind, role,
-    signal, target,
+    AddressEntry, Counted, Feature, HopState, NO_BACKEND, Service, Stat, Target, kind, role, signal,
 };
 
 use crate::constants::enabled;
@@ -26,9 +27,8 @@ use crate::image::Image;
 use crate::packet::{Packet, SPECIAL};
 use crate::scratch;
 use crate::tunnel::encapsulate::encapsulate;
-use crate::tunnel::headers::words;
 use choice::Choice;
-use connections::{THIS_NODE, has_connection};
+use connections::{Answer, THIS_NODE, has_connection};
 use hash::Flow;
 
 /// Returns a [`Choice`].
@@ -67,8 +67,13 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
     }
     let (number, signal) = match previous {
         0 => (current, signal::NONE),
-        _ => among_draining(context, packet, image, service, current, image.previous(service, previous)),
+        _ => {
+            search::next_receiver(context, packet, image, service, current, image.previous(service, previous))
+        }
     };
+    if number == NO_BACKEND {
+        return Some(at_vip(packet, service.slot as u32, XDP_DROP));
+    }
     let target = image.target(service, number);
     let (verdict, counted) = forward(context, packet, service, target, hash as u32, signal);
     count(packet, target.slot as u32, counted);
@@ -95,9 +100,17 @@ fn without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry) -> Op
 /// Keeps the packet, or returns it to a balancer that asked about a connection that this node does not have.
 #[inline(always)]
 fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
-    if packet.decapsulated != signal::ASK || has_connection(context, packet, THIS_NODE) != 0 {
-        delivery::record(context, packet, service);
+    let answer = if packet.decapsulated == signal::ASK {
+        has_connection(context, packet, THIS_NODE)
+    } else {
+        Answer::YES
+    };
+    if answer == Answer::YES {
+        delivery::record(context, packet, service, packet.decapsulated);
         return None;
+    }
+    if answer == Answer::NO_ROOM {
+        return Some(at_vip(packet, service.slot as u32, XDP_DROP));
     }
     let entropy = Flow::of(packet).ring_hash(service) as u32;
     let verdict = encapsulate(context, packet, scratch::tunnel_sender()?, entropy, signal::RETURNED);
@@ -105,46 +118,6 @@ fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Optio
         if verdict == XDP_TX { (XDP_TX, Counted::Next) } else { (XDP_DROP, Counted::Drop) };
     count(packet, service.slot as u32, counted);
     Some(Choice::new(verdict, service.slot as u32, NO_BACKEND))
-}
-
-/// Finds the first backend of a draining slot that has the connection, or that can be asked. The oldest one takes the rest.
-/// A returned packet continues behind the backend that returned it.
-#[inline(always)]
-fn among_draining(
-    context: *mut xdp_md,
-    packet: &Packet,
-    image: Image,
-    service: &Service,
-    mut number: u16,
-    mut older: u64,
-) -> (u16, u32) {
-    let mut skips = packet.decapsulated == signal::RETURNED;
-    for _ in 0..MAX_PREVIOUS {
-        if older as u16 == NO_BACKEND {
-            break;
-        }
-        let target = image.target(service, number);
-        let is_local = target.hop.state == HopState::Local as u8;
-        if skips {
-            skips = !is_sender(target);
-        } else if !is_local && target.flags & target::RETURNS != 0 {
-            return (number, signal::ASK);
-        } else if has_connection(context, packet, if is_local { THIS_NODE } else { connections::id(target) })
-            != 0
-        {
-            break;
-        }
-        (number, older) = (older as u16, older >> 16);
-    }
-    (number, signal::NONE)
-}
-
-#[inline(always)]
-fn is_sender(target: &Target) -> bool {
-    scratch::tunnel_sender().is_some_and(|sender| {
-        let (sender, backend) = (words(&sender.address), words(&target.address));
-        sender[0] == backend[0] && sender[1] == backend[1]
-    })
 }
 
 /// Returns the verdict, and what the target's counter records.
@@ -158,13 +131,13 @@ fn forward(
     signal: u32,
 ) -> (u32, Counted) {
     if target.hop.state == HopState::Local as u8 {
-        delivery::record(context, packet, service);
+        delivery::record(context, packet, service, signal);
         return (XDP_PASS, Counted::Pass);
     }
     if target.hop.state != HopState::Resolved as u8 {
         return refuse(packet, Stat::NoNextHop);
     }
-    if packet.hop_limit <= 1 {
+    if packet.hop_limit <= 1 && packet.decapsulated == 0 {
         return refuse(packet, Stat::HopLimitExceeded);
     }
     let is_oversize = packet.end - packet.network + target.overhead() > target.hop.mtu as u32;

@@ -13,6 +13,9 @@ pub struct Scratch {
     pub sender: Target,
     pub icmp: [RateLimit; ICMP_BUCKETS],
     pub fragmenting: RateLimit,
+    pub searching: RateLimit,
+    /// The version of the image in the last search that found nothing, and the time at which such a search first saw it.
+    pub image: [u64; 2],
     pub words: [u32; 44],
 }
 
@@ -24,10 +27,16 @@ impl RateLimit {
     /// Takes one token. Returns false if there is none.
     #[inline(always)]
     pub fn take(&mut self, per_second: u64, burst: u64) -> bool {
+        self.take_many(1, per_second, burst)
+    }
+
+    /// Takes all of the tokens or none.
+    #[inline(always)]
+    pub fn take_many(&mut self, count: u64, per_second: u64, burst: u64) -> bool {
         // SAFETY: a helper without arguments.
         let now = unsafe { bpf_ktime_get_ns() };
         let cost = 1_000_000_000 / per_second;
-        let full_at = self.0.max(now) + cost;
+        let full_at = self.0.max(now) + count * cost;
         let is_allowed = full_at - now <= burst * cost;
         if is_allowed {
             self.0 = full_at;

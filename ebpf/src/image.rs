@@ -67,6 +67,12 @@ impl Image {
         *self.at(service.previous, position)
     }
 
+    /// Returns an element of the port's [list of backends](sluice_abi::search).
+    #[inline(always)]
+    pub fn holder(self, service: &Service, position: u32) -> u64 {
+        *self.at(service.holders, position)
+    }
+
     #[inline(always)]
     pub fn target(self, service: &Service, number: u16) -> &'static Target {
         self.at(service.targets, number as u32)

@@ -7,11 +7,11 @@ use sluice_abi::{
     ARMED_BUCKETS, Address, ArmedRules, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, Budget,
     CLIENT_BUCKETS, Claim, ClientEnd, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS,
     FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit, LogBucket,
-    MAX_ACTIVE_SLOTS, MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES,
-    MAX_NODE_SET, MAX_PROBES, MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node,
-    NodeAddress, PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row,
-    SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample,
-    SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, ban, defence_word,
+    MAX_ACTIVE_SLOTS, MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_NODE_SET, MAX_PROBES,
+    MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node, NodeAddress,
+    PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING,
+    SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, SlotOfVip,
+    TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, ban, defence_word, handshake,
     reply, table,
 };
 
@@ -173,13 +173,13 @@ pub static BUCKETS: Array<Bucket, SHARED_BUCKETS> = Array::new();
 pub type ImageMap = Array<u64, 1>;
 #[btf_map]
 pub static IMAGE: ArrayOfMaps<ImageMap, 1> = ArrayOfMaps::new();
-/// Fingerprints of the connections that began while their ring slot was draining.
+/// Fingerprints of the connections in unsettled ring slots.
 #[btf_map]
 pub static CONNECTIONS: LruHashMap<u64, u8, { MAX_CONNECTIONS as usize }> = LruHashMap::new();
-/// The same while a connection opens or closes. A SYN flood only overwrites these.
+/// The same while a connection opens or closes. A SYN flood fills only these.
 #[btf_map]
-pub static HANDSHAKES: Array<u64, { MAX_HANDSHAKES as usize }> = Array::new();
-/// The segments that those records have just kept on this node, by acknowledgment number.
+pub static HANDSHAKES: Array<handshake::Group, { handshake::GROUPS as usize }> = Array::new();
+/// The segments that must not cause a reset, by acknowledgment number.
 #[btf_map]
 pub static CLAIMS: Array<Claim, { MAX_CLAIMS as usize }> = Array::new();
 /// The time of the last packet that each ring slot has delivered to this node.

@@ -4,8 +4,8 @@
 //! rule for the VIP, and the packet would circle until its TTL ends. It drops the kernel's ICMP redirect for that packet too,
 //! which would send a client on the LAN to the node's gateway for minutes.
 //!
-//! Finally, it drops a reset that a stale connection record has caused, and removes the record. The client's next packet then reaches
-//! the backend that has the connection.
+//! Finally, it drops a reset for a connection that another backend may have, and removes any record that kept the segment here. The
+//! client's next packet can then reach that backend.
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;

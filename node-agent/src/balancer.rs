@@ -8,7 +8,6 @@
 mod advertise;
 pub mod backend_setup;
 mod bgp;
-mod connection_records;
 mod driver;
 mod empty_services;
 mod fragments;

@@ -50,8 +50,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> anyhow::Result<()> 
     ended
 }
 
-async fn follow(config: Config, started: Started, exit_request: CancellationToken) -> anyhow::Result<()> {
-    let stop = CancellationToken::new();
+async fn follow(config: Config, started: Started, stop: CancellationToken) -> anyhow::Result<()> {
     let (now, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
     let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
     let wired = channels(&config, changes, shard_store.clone());
@@ -77,14 +76,7 @@ async fn follow(config: Config, started: Started, exit_request: CancellationToke
         });
     }
     parts.spawn(registrations);
-    let (records, mut speaker) = wired.balancer.spawn(&mut parts, &config, &datapath, store, has_booted)?;
-    let prepared = stop.clone();
-    parts.spawn(async move {
-        exit_request.cancelled().await;
-        records.prepare_exit().await;
-        prepared.cancel();
-        std::future::pending().await
-    });
+    let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store, has_booted)?;
     parts.spawn(wired.checker.run(datapath.clone()));
     parts.spawn(wired.capturer.run(datapath.clone()));
     parts.spawn(drop_samples::follow(

@@ -195,7 +195,7 @@ pub fn build(
         notes: expected.notes.clone(),
         ahead: ahead.clone(),
         counter_names,
-        backends: BackendStates { services: services.backends(&votes.unhealthy), unhealthy: votes.unhealthy },
+        backends: BackendStates { services: services.backends(&votes), unhealthy: votes.unhealthy },
         changes: Vec::new(),
         protections: index.protections().map(|one| (one.object.uid.clone(), one.clone())).collect(),
         is_paused: protection.is_paused,

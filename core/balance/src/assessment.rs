@@ -3,7 +3,6 @@
 mod backend;
 mod outages;
 mod proxies;
-mod standby_sets;
 #[cfg(test)]
 mod tests;
 mod troubles;
@@ -17,13 +16,12 @@ use sluice_plan::{BalancerPart, NodePlan};
 
 use crate::checks::Paths;
 use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
-use crate::checks::routes::is_ping;
+use crate::checks::routes::{check_id, is_ping};
 use crate::checks::{CheckId, Checks, Health};
-use crate::forwarding::{Detour, Detours};
+use crate::forwarding::{Detour, Detours, settled_owners};
 use backend::Planned;
 use outages::Outages;
 use proxies::Proxies;
-use standby_sets::StandbySets;
 use troubles::Trouble;
 
 /// A kube-proxy whose port has been closed for this long counts as removed. A restart takes less time.
@@ -45,9 +43,10 @@ pub struct BalancerState {
     pub own_backend: Option<IpAddr>,
     /// The backends of a Service that have stopped answering pings, and still keep their connections.
     pub silent: Vec<IpAddr>,
-    /// The backends of a Service that answer pings and have or had a detour, with the sets from which their standbys were
-    /// chosen. The operator drains those standbys.
-    pub recovered: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
+    /// The other backends that have or had a detour. The leader unsettles their slots.
+    pub bypassed: Vec<IpAddr>,
+    /// This node's kube-proxy may have taken connections, although the plan does not count the node as a holder.
+    pub may_have_strays: bool,
     /// This node has slots.
     pub has_slots: bool,
     /// A backend that is in use has never answered this node's pings.
@@ -90,20 +89,21 @@ pub struct Findings {
 
 #[derive(Default)]
 pub struct Assessor {
-    /// The agent has no connection to the operator.
-    pub lacks_operator: bool,
     /// A program of the CNI runs on the node's interfaces.
     pub has_cni_program: bool,
     /// The node has booted, and has not assessed its stored plan yet.
     pub has_booted: bool,
     /// The checks that have ever passed.
     passed: BTreeSet<CheckId>,
+    /// The checks that passed before the agent restarted.
+    reached_before: BTreeSet<CheckId>,
+    /// No backend answered in the previous round.
+    heard_nobody: bool,
     /// The start of the wait for the first pong of each backend in use. The wait runs only if other backends have answered.
     awaited: BTreeMap<CheckId, Instant>,
     /// The time at which kube-proxy's port closed, if it had answered before.
     proxy_closed_at: Option<Instant>,
     troubles: BTreeMap<Key, Trouble>,
-    standby_sets: StandbySets,
     outages: Outages,
 }
 
@@ -135,27 +135,55 @@ struct Round<'a> {
 impl Round<'_> {
     /// Whether this node routed around the backend after the previous round.
     fn avoids(&self, uid: &str, backend: IpAddr) -> bool {
-        let detour = self.troubles.get(&(uid.to_owned(), backend)).and_then(|trouble| trouble.detour);
-        detour.is_some_and(|detour| !detour.is_over)
+        self.troubles.get(&(uid.to_owned(), backend)).is_some_and(|trouble| !trouble.detour.is_over)
     }
 }
 
 impl Assessor {
-    /// Continues the detours of an earlier process.
-    pub fn resuming(detours: &BTreeMap<String, Detours>, now: Instant) -> Assessor {
+    /// Continues from the plan and the detours of an earlier process.
+    pub fn resuming(plan: &NodePlan, detours: &BTreeMap<String, Detours>, now: Instant) -> Assessor {
         let mut assessor = Assessor::default();
         for (uid, of_balancer) in detours {
             let trouble = |(backend, detour): (&IpAddr, &Detour)| {
-                ((uid.clone(), *backend), Trouble { since: now, detour: Some(*detour) })
+                ((uid.clone(), *backend), Trouble { since: now, detour: *detour })
             };
             assessor.troubles.extend(of_balancer.backends.iter().map(trouble));
+        }
+        for part in plan.balancers.parts.iter().filter(|part| part.balances) {
+            let (planned, detours) = (Planned::of(part), detours.get(&part.policy.uid));
+            let was_reached = |backend: &&IpAddr| {
+                planned.uses(**backend) && detours.is_none_or(|detours| !detours.is_unreached(**backend))
+            };
+            assessor
+                .reached_before
+                .extend(planned.backends.iter().filter(was_reached).map(|backend| check_id(part, *backend)));
         }
         assessor
     }
 
     /// Whether the findings can change without a new result.
     pub fn has_timers(&self) -> bool {
-        !self.troubles.is_empty() || self.proxy_closed_at.is_some() || !self.awaited.is_empty()
+        self.troubles.values().any(|trouble| !trouble.detour.is_over)
+            || self.proxy_closed_at.is_some()
+            || !self.awaited.is_empty()
+    }
+
+    /// Forgets each ended detour once the plan has unsettled the backend's slots. Returns true if there was any.
+    ///
+    /// `has_strays` tells whether a load balancer may still have connections here from before a time, which only this node would find.
+    pub fn release(&mut self, plan: &NodePlan, has_strays: impl Fn(&str, Instant) -> bool) -> bool {
+        let may_go =
+            |(uid, _): &Key, trouble: &Trouble| trouble.detour.is_over && !has_strays(uid, trouble.since);
+        let uids = BTreeSet::from_iter(
+            self.troubles.iter().filter(|(key, trouble)| may_go(key, trouble)).map(|(key, _)| key.0.as_str()),
+        );
+        if uids.is_empty() {
+            return false;
+        }
+        let settled = settled_owners(&plan.balancers, |uid| uids.contains(uid));
+        let is_planned =
+            |(uid, backend): &Key| settled.get(uid.as_str()).is_none_or(|owners| !owners.contains(backend));
+        self.troubles.extract_if(.., |key, trouble| may_go(key, trouble) && is_planned(key)).count() > 0
     }
 
     /// `own` are this node's addresses.
@@ -174,18 +202,24 @@ impl Assessor {
             .map(|health| (id(health), health))
             .filter(|(id, _)| checks.contains_key(id))
             .collect();
+        self.reached_before.retain(|id| checks.contains_key(id) && !self.passed.contains(id));
         self.passed.retain(|id| checks.contains_key(id));
         self.passed.extend(results.iter().filter(|(_, health)| health.healthy).map(|(id, _)| id.clone()));
         self.forget_removed_proxy(
             results.get(&healthz_id()).is_some_and(|health| !health.healthy && health.cannot_connect()),
             now,
         );
-        let of_others = self.passed.iter().filter(|id| !own.contains(&id.backend));
+        let of_others =
+            self.passed.iter().chain(&self.reached_before).filter(|id| !own.contains(&id.backend));
         let working_tunnels: BTreeSet<String> = of_others.map(|id| id.policy.clone()).collect();
         let is_remote_ping =
             |id: &CheckId| is_ping(id) && working_tunnels.contains(&id.policy) && !own.contains(&id.backend);
         let pings = results.iter().filter(|(id, _)| is_remote_ping(id));
         let hears_nobody = pings.clone().map(|(_, health)| health.healthy).max() == Some(false);
+        if std::mem::replace(&mut self.heard_nobody, hears_nobody) && !hears_nobody {
+            // This node's own outage does not count as another's silence.
+            self.troubles.values_mut().for_each(|trouble| trouble.since = now);
+        }
         let round = Round {
             proxies: Proxies::of(&results, &self.passed, self.has_cni_program),
             was_absent: std::mem::take(&mut self.has_booted) || hears_nobody,
@@ -201,7 +235,6 @@ impl Assessor {
         };
         let mut findings = Findings { proxies: round.proxies.own, ..Findings::default() };
         plan.balancers.parts.iter().for_each(|part| self.assess_balancer(part, &round, &mut findings));
-        self.standby_sets.retain(|key| self.troubles.contains_key(key));
         self.outages.retain(|ping| checks.contains_key(ping));
         findings
     }
@@ -235,14 +268,14 @@ impl Assessor {
                 proxies: None,
                 ..Health::clone(health)
             }));
-            let Some(detour) = trouble.and_then(|trouble| trouble.detour) else { continue };
+            let Some(Trouble { detour, .. }) = trouble else { continue };
             detours.backends.insert(address, detour);
-            detours.silent.extend(backend.is_silent.then_some(address));
+            detours.answering.extend((backend.answers && !detour.is_over).then_some(address));
+            state.bypassed.extend((detour.has_connections && !may_return).then_some(address));
         }
-        self.standby_sets.update(uid, &planned.with_slots, &mut detours);
-        if part.settings.is_service {
-            state.recovered = recovered(&detours, &state.backends);
-        }
+        let is_holder = state.own_backend.is_some_and(|own| planned.uses(own));
+        state.may_have_strays =
+            part.settings.is_service && !is_holder && detours.backends.values().any(|detour| detour.is_over);
         findings.detours.extend((!detours.backends.is_empty()).then(|| (uid.clone(), detours)));
         findings.assessment.insert(uid.clone(), state);
     }
@@ -288,21 +321,6 @@ impl Assessor {
         !self.passed.contains(&pod_check_id(part, THIS_NODE))
             && part.targets.iter().any(|target| passes(target.backend))
     }
-}
-
-/// Returns the live backends that have or had a detour, with the sets from which their standbys came.
-fn recovered(
-    detours: &Detours,
-    states: &BTreeMap<IpAddr, BackendState>,
-) -> BTreeMap<IpAddr, Vec<Vec<IpAddr>>> {
-    detours
-        .backends
-        .iter()
-        .filter(|(backend, detour)| {
-            detour.has_connections && states.get(backend) != Some(&BackendState::Dead)
-        })
-        .map(|(backend, _)| (*backend, detours.standby_sets.get(backend).cloned().unwrap_or_default()))
-        .collect()
 }
 
 /// An unreachable port does not prove that there are no pods, because a firewall may block it.

@@ -2,8 +2,10 @@
 
 mod detours;
 mod ports;
+mod receivers;
 mod table;
 
 pub use detours::{Detour, Detours};
+pub(crate) use ports::settled_owners;
 pub use ports::{Port, planned_rings, ports};
 pub use table::SlotTable;

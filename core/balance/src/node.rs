@@ -12,7 +12,7 @@ use crate::attraction::{Attraction, Attractor};
 use crate::checks::{Checks, Health, Paths, kube_proxy, routes};
 use crate::forwarding::Detours;
 use crate::report::Report;
-use crate::scan::{Purpose, Scan, Scanned, Scanner};
+use crate::scan::{Scan, Scanned, Scanner};
 use crate::view::View;
 
 /// The resolution of the node's timers.
@@ -91,7 +91,7 @@ pub struct Node {
 impl Node {
     /// Starts from the stored plan and detours, which the kernel already has. After a boot, no program was attached before.
     pub fn new(view: View, detours: BTreeMap<String, Detours>, has_booted: bool, now: Instant) -> Node {
-        let mut assessor = Assessor::resuming(&detours, now);
+        let mut assessor = Assessor::resuming(&view.plan, &detours, now);
         assessor.has_booted = has_booted;
         Node {
             attractor: Attractor::new(&view, now),
@@ -140,13 +140,7 @@ impl Node {
     /// Returns `None` on a node that has nothing to wait for.
     pub fn next_timeout(&self) -> Option<Instant> {
         let is_idle = self.view.plan.balancers.parts.is_empty() && self.attractor.has_current_plan();
-        (!is_idle).then(|| self.scanner.next_timeout().into_iter().fold(self.decided_at + TICK, Instant::min))
-    }
-
-    /// Returns the scan to run before the agent exits. The program must record all slots by then.
-    pub fn last_scan(&self) -> Option<Scan> {
-        let has_services = self.view.plan.balancers.parts.iter().any(|part| part.settings.is_service);
-        has_services.then(|| Scan::new(Purpose::Exit, &self.view.plan, &self.assessment, BTreeSet::new()))
+        (!is_idle).then(|| self.decided_at + TICK)
     }
 
     /// The detours come before the attraction, so that the node attracts no traffic that it would lose.
@@ -159,11 +153,23 @@ impl Node {
         if outdated >= Some(Step::Assess) || self.assessor.has_timers() {
             self.assess(now);
         }
-        let report = Report::of(&self.assessment, &self.scanner.idle);
+        if outdated.is_some() && self.release_detours() {
+            self.assess(now);
+        }
+        let report = Report::of(&self.assessment, self.scanner.idle());
         self.outputs.extend(if_changed(&mut self.published.report, report).map(Output::Report));
         let attraction = self.attractor.decide(&self.view, &self.paths, &self.assessment, now);
         self.outputs.extend(if_changed(&mut self.published.attraction, attraction).map(Output::Attraction));
         self.outputs.extend(self.scanner.poll(&self.view.plan, &self.assessment, now).map(Output::Scan));
+    }
+
+    /// Only a current plan shows that the leader keeps the slots unsettled.
+    fn release_detours(&mut self) -> bool {
+        let has_strays =
+            |uid: &str, since| self.assessment[uid].may_have_strays && !self.scanner.was_vacant(uid, since);
+        self.attractor.is_connected
+            && self.attractor.has_current_plan()
+            && self.assessor.release(&self.view.plan, has_strays)
     }
 
     fn derive_checks(&mut self) {
@@ -177,8 +183,7 @@ impl Node {
 
     fn assess(&mut self, now: Instant) {
         let Node { view, assessor, published, outputs, .. } = self;
-        (assessor.lacks_operator, assessor.has_cni_program) =
-            (!self.attractor.is_connected, self.programs.has_cni_program);
+        assessor.has_cni_program = self.programs.has_cni_program;
         let findings =
             assessor.assess(&view.plan, &self.checks, &self.paths, &self.results, &view.addresses, now);
         outputs.extend(if_changed(&mut published.proxies, findings.proxies).map(Output::Proxies));

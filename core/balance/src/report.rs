@@ -25,7 +25,7 @@ pub struct BalancerReport {
     pub idle_udp_slots: SlotSet,
     pub is_checking: bool,
     pub silent: Vec<IpAddr>,
-    pub recovered: BTreeMap<IpAddr, Vec<Vec<IpAddr>>>,
+    pub bypassed: Vec<IpAddr>,
 }
 
 impl Report {
@@ -55,7 +55,7 @@ impl BalancerReport {
             idle_udp_slots,
             is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
             silent: state.silent.clone(),
-            recovered: state.recovered.clone(),
+            bypassed: state.bypassed.clone(),
         }
     }
 }

@@ -15,9 +15,10 @@ mod ring;
 mod vip;
 mod weights;
 
-pub use balancer::{Rings, advance, drain_stand_ins, drain_standbys, held_backends, repair_all, vips};
+pub use balancer::{Rings, advance, held_backends, repair_all, vips};
 pub use drains::{
-    Drain, Drains, IdleSlots, MAX_PREVIOUS, Previous, StandbySets, draining_backends, next_deadline,
+    Drain, Drains, IdleSlots, MAX_PREVIOUS, MAX_REPORT_AGE, Previous, Reports, draining_backends,
+    next_deadline,
 };
 pub use flow::Flow;
 pub use rebalance::{Weighted, repair};

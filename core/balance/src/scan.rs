@@ -3,83 +3,80 @@
 mod comparison;
 mod slots;
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sluice_plan::NodePlan;
 
 use crate::assessment::Assessment;
-pub use comparison::{Comparison, Edits, Purpose, Records, Scan, Scanned};
+use crate::rings::MAX_REPORT_AGE;
+pub use comparison::{Comparison, Edits, Records, Scan, Scanned};
 pub use slots::ActiveSlot;
 pub(crate) use slots::Idle;
 
-const RECORD_INTERVAL: Duration = Duration::from_secs(5);
-const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a scan is at least this multiple of its CPU time, which limits scans to 2% of a core.
 const BACKOFF_FACTOR: u32 = 50;
 
 pub(crate) struct Scanner {
-    /// Each is `None` while its scan runs.
-    records_due: Option<Instant>,
-    idle_due: Option<Instant>,
-    /// The backends that were silent at the last poll.
-    silent: BTreeSet<IpAddr>,
-    /// The records that conntrack lacked in the last scan.
-    untracked: BTreeSet<u64>,
-    pub idle: Idle,
+    /// The earliest time for the next scan, and its time if the plan does not change. `None` while a scan runs.
+    window: Option<[Instant; 2]>,
+    /// The plan and the start of the latest scan.
+    plan: Arc<NodePlan>,
+    started: Instant,
+    last: Scanned,
 }
 
 impl Scanner {
     pub fn new(now: Instant) -> Scanner {
-        let (silent, untracked, idle) = Default::default();
-        Scanner { records_due: Some(now + RECORD_INTERVAL), idle_due: Some(now), silent, untracked, idle }
+        Scanner { window: Some([now; 2]), plan: Arc::default(), started: now, last: Scanned::default() }
     }
 
-    pub fn next_timeout(&self) -> Option<Instant> {
-        self.records_due.into_iter().chain(self.idle_due).min()
+    pub fn idle(&self) -> &Idle {
+        &self.last.idle
     }
 
-    /// Returns a scan that is due. The records are due at once if another backend has become silent.
+    /// Whether a scan has found no connection of the load balancer, after the handshakes from before `time` had ended.
+    pub fn was_vacant(&self, uid: &str, time: Instant) -> bool {
+        self.window.is_some() && self.started >= time + INTERVAL && self.last.vacant.contains(uid)
+    }
+
+    /// Returns a scan that is due. A new plan may unsettle slots, whose connections cause searches until they have records.
     pub fn poll(&mut self, plan: &Arc<NodePlan>, states: &Arc<Assessment>, now: Instant) -> Option<Scan> {
-        if let Some(due) = self.records_due {
-            let silent = states.values().flat_map(|state| state.silent.clone()).collect();
-            if !std::mem::replace(&mut self.silent, silent).is_superset(&self.silent) || due <= now {
-                self.records_due = None;
-                return Some(Scan::new(Purpose::Records, plan, states, std::mem::take(&mut self.untracked)));
-            }
-        }
-        self.idle_due
-            .take_if(|due| *due <= now)
-            .map(|_| Scan::new(Purpose::Idle, plan, states, BTreeSet::new()))
+        self.window.take_if(|[earliest, regular]| {
+            now >= if Arc::ptr_eq(plan, &self.plan) { *regular } else { *earliest }
+        })?;
+        (self.plan, self.started) = (plan.clone(), now);
+        Some(Scan {
+            plan: plan.clone(),
+            states: states.clone(),
+            untracked: std::mem::take(&mut self.last.untracked),
+        })
     }
 
     pub fn finish(&mut self, scanned: Scanned, cpu_time: Duration, now: Instant) {
-        let after = |interval: Duration| Some(now + interval.max(cpu_time * BACKOFF_FACTOR));
-        match scanned.purpose {
-            Purpose::Records => {
-                (self.untracked, self.records_due) = (scanned.untracked, after(RECORD_INTERVAL))
-            }
-            Purpose::Idle => (self.idle, self.idle_due) = (scanned.idle, after(IDLE_INTERVAL)),
-            Purpose::Exit => {}
-        }
+        let pause = (cpu_time * BACKOFF_FACTOR).min(MAX_REPORT_AGE / 2);
+        (self.last, self.window) = (scanned, Some([now + pause, now + pause.max(INTERVAL)]));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::assessment::BalancerState;
-    use crate::fixtures::{BACKEND, ip};
 
     #[test]
-    fn a_backend_that_stops_answering_again_starts_another_scan() {
-        let now = Instant::now();
-        let mut scanner = Scanner { silent: [ip(BACKEND)].into(), idle_due: None, ..Scanner::new(now) };
-        for (silent, expected) in [(vec![ip(BACKEND)], false), (vec![], false), (vec![ip(BACKEND)], true)] {
-            let states = Arc::new([(String::new(), BalancerState { silent, ..Default::default() })].into());
-            assert_eq!(scanner.poll(&Arc::default(), &states, now).is_some(), expected);
+    fn a_new_plan_hastens_the_next_scan_and_an_expensive_scan_delays_it() {
+        for (cpu_ms, has_new_plan, expected) in
+            [(1, false, 5), (1, true, 1), (200, true, 10), (9_000, false, 60)]
+        {
+            let start = Instant::now();
+            let mut scanner = Scanner::new(start);
+            let plan = if has_new_plan { Arc::default() } else { scanner.plan.clone() };
+            scanner.finish(Scanned::default(), Duration::from_millis(cpu_ms), start);
+            let is_due = |second: &u64| {
+                scanner.poll(&plan, &Arc::default(), start + Duration::from_secs(*second)).is_some()
+            };
+            assert_eq!((0..100).find(is_due), Some(expected));
         }
     }
 }

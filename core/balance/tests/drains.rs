@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use sluice_balance::rings::{Drains, Flow, Previous, Ring, Rings, advance, next_deadline, repair_all};
+use sluice_balance::rings::{
+    Drains, Flow, Previous, Reports, Ring, Rings, advance, held_backends, next_deadline, repair_all,
+};
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{
     Backend, Balancer, BalancerOptions, Draining, HealthCheck, Interfaces, NodeSelector, ObjectRef, Probe,
@@ -27,6 +29,8 @@ struct Service {
     rings: Rings,
     drains: Drains,
     unhealthy: BTreeSet<IpAddr>,
+    disputed: BTreeSet<IpAddr>,
+    bypassed: BTreeSet<IpAddr>,
     idle: sluice_balance::rings::IdleSlots,
 }
 
@@ -53,6 +57,8 @@ impl Service {
             rings: Rings::new(),
             drains: Drains::new(),
             unhealthy: BTreeSet::new(),
+            disputed: BTreeSet::new(),
+            bypassed: BTreeSet::new(),
             idle: Default::default(),
         }
     }
@@ -75,8 +81,13 @@ impl Service {
     }
 
     fn advance(&mut self, now: i64) -> &mut Service {
-        (self.rings, self.drains) =
-            advance(&self.rings, &self.drains, &self.balancer, &self.unhealthy, &self.idle, now);
+        let reports = Reports {
+            unhealthy: &self.unhealthy,
+            disputed: &self.disputed,
+            bypassed: &self.bypassed,
+            idle: &self.idle,
+        };
+        (self.rings, self.drains) = advance(&self.rings, &self.drains, &self.balancer, reports, now);
         self
     }
 
@@ -100,9 +111,9 @@ impl Service {
     /// Returns the backend that the eBPF program picks for a packet of an open connection.
     fn route(&self, connection: &Connection) -> Option<IpAddr> {
         let current = self.ring().owner(connection.slot as usize);
-        let Some((last, others)) = self.previous(connection.slot).split_last() else { return current };
-        let mut asked = current.into_iter().chain(others.iter().map(|entry| entry.backend));
-        asked.find(|backend| connection.is_recorded && *backend == connection.backend).or(Some(last.backend))
+        let Some(last) = self.previous(connection.slot).last() else { return current };
+        let is_asked = held_backends(&self.rings, &self.drains).contains(&connection.backend);
+        Some(if is_asked && connection.is_recorded { connection.backend } else { last.backend })
     }
 }
 
@@ -135,14 +146,14 @@ fn expired_and_unhealthy_backends_leave_at_once() {
     let mut service = moves(TCP, "ABC");
     assert_eq!(next_deadline(&service.drains, 0), Some(110));
     assert_eq!(service.advance(109).list(), "B120 A110");
-    assert_eq!(service.advance(110).list(), "B120");
+    assert_eq!(service.advance(110).list(), "B120 C120");
     assert!(service.advance(120).drains.is_empty());
 
     let mut service = moves(TCP, "ABA");
     service.unhealthy = [address('B')].into();
-    assert!(service.advance(30).drains.is_empty(), "only the current backend was left");
+    assert_eq!(service.advance(30).list(), "A120", "nodes may have chosen any backend in its place");
     service.unhealthy = [address('A')].into();
-    assert!(service.set("AC", 40).drains.is_empty());
+    assert_eq!(service.set("AC", 40).list(), "C140");
 }
 
 #[test]
@@ -160,16 +171,14 @@ fn a_service_drains_a_slot_until_its_previous_node_has_no_connection_there() {
 }
 
 #[test]
-fn connections_that_nodes_sent_to_a_standby_survive_the_next_plan() {
+fn connections_that_nodes_sent_to_a_substitute_survive_the_next_plan() {
     let mut service = Service::new(TCP);
-    service.balancer.options.service = Some("shop".to_owned());
     let before = service.set("ABCD", 0).ring().clone();
     service.unhealthy = [address('A')].into();
     service.advance(10);
     for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
         let standby = sluice_plan::standby(slot, ['B', 'C', 'D'].map(address));
-        let last = service.previous(slot).last().map(|entry| entry.backend);
-        assert_eq!(last.or(service.ring().owner(slot as usize)), standby, "slot {slot}");
+        assert_eq!(Some(service.previous(slot)[0].backend), standby, "slot {slot}");
     }
 }
 
@@ -273,9 +282,8 @@ struct Connection {
 }
 
 proptest! {
-    /// Three backends never overflow a list.
     #[test]
-    fn a_connection_keeps_its_backend_until_the_timeout(history in vec(("[Aa]?[Bb]?[Cc]?", 0i64..60), 1..12)) {
+    fn a_connection_keeps_its_backend_until_the_timeout(history in vec(("[Aa]?[Bb]?[Cc]?D?E?F?", 0i64..60), 1..12)) {
         let (mut service, mut connections, mut now) = (Service::new(TCP), Vec::<Connection>::new(), 0);
         for (backends, pause) in history.iter().filter(|(backends, _)| backends.contains(char::is_uppercase)) {
             now += pause;
@@ -310,44 +318,34 @@ fn the_ports_of_a_kubernetes_service_have_equal_rings() {
 }
 
 #[test]
-fn the_standby_of_a_recovered_backend_drains_until_it_is_idle() {
-    let Service { mut balancer, rings, mut drains, unhealthy, mut idle } = Service::new(TCP);
-    let [recovered, standby] = ['A', 'B'].map(address);
-    balancer.options.service = Some("web".to_owned());
-    balancer.backends = [recovered, standby].map(|address| Backend { address, weight: 1 }).into();
-    let rings = repair_all(&rings, &balancer, &unhealthy);
-    for now in [0, 1] {
-        sluice_balance::rings::drain_standbys(
-            &rings,
-            &mut drains,
-            &balancer,
-            &[(recovered, [].into())].into(),
-            now,
-        );
-    }
-    let (_, drains) = advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS);
-    let [drain] = &Vec::from_iter(drains.values().flatten())[..] else { panic!("{drains:?}") };
-    assert_eq!(Vec::from_iter(drain.previous.iter().map(|entry| entry.backend)), [standby, recovered]);
-    assert_eq!(drain.slots.len(), 128);
-    idle.all.insert(standby, (0..256).collect());
-    assert_eq!(advance(&rings, &drains, &balancer, &unhealthy, &idle, 100 * TIMEOUT_MS).1, Drains::new());
+fn a_bypassed_backends_slots_settle_once_all_others_report_them_idle() {
+    let mut service = Service::new(TCP);
+    (service.balancer.options.service, service.bypassed) = (Some("web".to_owned()), [address('A')].into());
+    let unsettled =
+        |service: &Service| service.drains.values().flatten().map(|drain| drain.slots.len()).sum::<usize>();
+    service.idle.all = ['B', 'C'].map(|name| (address(name), (0..256).collect())).into();
+    assert_eq!(unsettled(service.set("ABCD", 0).advance(1).advance(5_000)), 64);
+    assert_eq!(next_deadline(&service.drains, 5_000), None);
+    service.bypassed.clear();
+    assert_eq!(unsettled(service.advance(6_000).advance(7_000)), 64, "D has not reported");
+    service.idle.all.insert(address('D'), (0..256).collect());
+    assert_eq!(unsettled(service.advance(7_001)), 0);
 }
 
 #[test]
-fn a_standby_drains_even_if_the_recovery_is_reported_after_the_slots_have_moved() {
-    let mut service = Service::new(TCP);
-    service.balancer.options.service = Some("web".to_owned());
-    let before = service.set("ABC", 0).ring().clone();
-    service.set("C", 10);
-    let Service { balancer, rings, drains, .. } = &mut service;
-    let sets = [(address('A'), [['B', 'C'].map(address).to_vec()].into())].into();
-    sluice_balance::rings::drain_standbys(rings, drains, balancer, &sets, 20);
-    for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
-        let drain = drains.values().flatten().find(|drain| drain.slots.contains(&slot)).unwrap();
-        let standby = sluice_plan::standby(slot, ['B', 'C'].map(address)).unwrap();
-        let expected = Vec::from_iter([standby, address('A')].into_iter().filter(|one| *one != address('C')));
-        assert_eq!(Vec::from_iter(drain.previous.iter().map(|entry| entry.backend)), expected, "slot {slot}");
-    }
+fn a_backend_that_no_slot_names_stays_a_holder_until_its_deadline() {
+    let mut service = moves(TCP, "ABCDE");
+    let holds = |service: &Service| held_backends(&service.rings, &service.drains).contains(&address('B'));
+    assert_eq!([119, 120].map(|now| holds(service.advance(now))), [true, false]);
+}
+
+#[test]
+fn an_unhealthy_backend_keeps_its_connections_while_some_node_reaches_it() {
+    let mut service = moves(TCP, "A");
+    (service.unhealthy, service.disputed) = ([address('A')].into(), [address('A')].into());
+    assert_eq!(service.set("AB", 10).list(), "A110");
+    service.disputed.clear();
+    assert_eq!(service.advance(20).list(), "B110");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use sluice_balance::rings::{Previous, draining_backends, vips};
 use sluice_plan::{
     Advertising, BalancerSettings, Drain, HealthCheck, Probe, ServiceSettings, TargetRef, VipRef,
 };
@@ -13,8 +14,6 @@ use crate::input::BalancerInput;
 /// The check of a Service's nodes, unless the balancer has its own.
 const TUNNEL_CHECK: HealthCheck =
     HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
-
-const _: () = assert!(sluice_balance::rings::MAX_PREVIOUS == sluice_abi::MAX_PREVIOUS);
 
 pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
     let own = balancer.health_check.as_ref().map(|check| HealthCheck {
@@ -33,8 +32,8 @@ pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -
     // A Service's backend reports whether it still has connections in its draining slots.
     let drains =
         if input.balances || balancer.options.service.is_some() { tcp_drains(input) } else { Vec::new() };
-    // A node also asks a Service's backends during its own detours.
-    let is_asked = !drains.is_empty() || balancer.options.service.is_some();
+    // A node also asks checked backends during its own detours.
+    let is_asked = !drains.is_empty() || balancer.is_checked();
     let backends = targets.iter().map(|target| target.backend);
     let agents: BTreeSet<IpAddr> =
         backends.filter(|backend| is_asked && input.agents.contains(backend)).collect();
@@ -90,10 +89,15 @@ fn probe(balancer: &Balancer) -> Probe {
 /// Plans carry no deadlines, so drains that differ only in those are merged.
 fn tcp_drains(input: &BalancerInput) -> Vec<Drain> {
     let mut merged = BTreeMap::<(u32, Vec<IpAddr>), Vec<u32>>::new();
-    for (position, vip) in
-        (0..).zip(sluice_balance::rings::vips(input.balancer)).filter(|(_, vip)| !vip.is_udp())
-    {
-        for drain in input.drains_of(vip) {
+    for (position, vip) in (0..).zip(vips(input.balancer)).filter(|(_, vip)| !vip.is_udp()) {
+        let named = draining_backends(input.drains_of(vip).iter().filter(|drain| !drain.slots.is_empty()));
+        let adds_backend =
+            |previous: &[Previous]| previous.iter().any(|entry| !named.contains(&entry.backend));
+        for drain in input
+            .drains_of(vip)
+            .iter()
+            .filter(|drain| !drain.slots.is_empty() || adds_backend(&drain.previous))
+        {
             let previous = drain.previous.iter().map(|entry| entry.backend).collect();
             merged.entry((position, previous)).or_default().extend(&drain.slots);
         }

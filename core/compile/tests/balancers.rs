@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use bytemuck::pod_read_unaligned;
 use sluice_abi::{Address, NO_TARGET, Vip as VipEntry, VipKey};
-use sluice_balance::rings::{Drains, Rings, advance, repair_all};
+use sluice_balance::rings::{Drains, Reports, Rings, advance, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, CompileError, balancer_hash, compile};
 use sluice_plan::{Balancers, Drain, FlowLimit, NodePlan, Probe, Schema, Sections};
 use sluice_policy::{Backend, Balancer, Filter, Interfaces, NodeSelector, ObjectRef, Tunnel, VipPort};
@@ -147,14 +147,9 @@ fn the_options_of_a_service_reach_its_settings() {
 fn draining(backends: &[(&str, u16)], balances: bool) -> Balancers {
     let (before, none) = (balancer("web", &["203.0.113.10"], &[("192.0.2.1", 1)]), BTreeSet::new());
     let after = balancer("web", &["203.0.113.10"], backends);
-    let (rings, drains) = advance(
-        &repair_all(&Rings::new(), &before, &none),
-        &Drains::new(),
-        &after,
-        &none,
-        &Default::default(),
-        0,
-    );
+    let reports = Reports { unhealthy: &none, disputed: &none, bypassed: &none, idle: &Default::default() };
+    let (rings, drains) =
+        advance(&repair_all(&Rings::new(), &before, &none), &Drains::new(), &after, reports, 0);
     let agents = [ip("192.0.2.1"), ip("198.51.100.1")].into();
     let input = BalancerInput { drains: &drains, agents, ..BalancerInput::steady(&after, balances, &rings) };
     compile(&ClassInput { balancers: vec![input], ..ClassInput::default() }).unwrap().balancers

@@ -40,7 +40,7 @@ struct RunningCheck {
 pub struct Agent {
     pub node: Node,
     pub announcer: Announcer,
-    checks: BTreeMap<CheckId, RunningCheck>,
+    checks: Vec<(CheckId, RunningCheck)>,
     pub is_behind: bool,
     pub is_connected: bool,
     blocked_since: Option<Time>,
@@ -92,22 +92,19 @@ impl Agent {
     }
 
     pub fn set_checks(&mut self, wanted: Checks) {
-        self.checks.retain(|id, _| wanted.contains_key(id));
+        let mut known = BTreeMap::from_iter(std::mem::take(&mut self.checks));
         for (id, check) in wanted {
-            self.checks.entry(id).or_insert(RunningCheck {
-                check,
-                state: CheckState::default(),
-                due: 0,
-                started: None,
-                proxies: None,
-            });
+            let new =
+                RunningCheck { check, state: CheckState::default(), due: 0, started: None, proxies: None };
+            let running = known.remove(&id).unwrap_or(new);
+            self.checks.push((id, running));
         }
     }
 
     /// Runs the checks that are due, and passes changed results to the state machine.
     pub fn run_checks(&mut self, clock: &Clock, mut attempt: impl FnMut(&Route) -> Attempt) {
         let mut has_changed = false;
-        for running in self.checks.values_mut().filter(|running| running.due <= clock.now) {
+        for (_, running) in self.checks.iter_mut().filter(|(_, running)| running.due <= clock.now) {
             let summary = |one: &RunningCheck| {
                 (one.state.health().map(|(healthy, detail)| (healthy, detail.len())), one.proxies)
             };

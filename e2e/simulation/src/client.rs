@@ -13,9 +13,9 @@ pub struct Opening {
     pub at: Time,
     pub ingress: HostId,
     pub holder: HostId,
-    /// Since when the ingress had lacked the leader's plan.
-    pub outdated_since: Option<Time>,
-    /// The holder was in use as a backend in that node's plan.
+    /// The leader had another owner for the slot.
+    pub was_diverted: bool,
+    /// The leader was using the holder as a backend.
     pub was_planned: bool,
 }
 
@@ -27,7 +27,10 @@ pub struct Client {
     /// The backend has received the client's second packet.
     pub is_established: bool,
     closes_at: Time,
-    has_sent_fin: bool,
+    pub has_sent_fin: bool,
+    pub has_stalled: bool,
+    /// The router has sent a packet to another node than the SYN.
+    pub has_moved: bool,
     retries: u32,
     /// The losses in a row that no limit explains.
     pub unexplained: u32,
@@ -51,6 +54,8 @@ impl Client {
             is_established: false,
             closes_at: 0,
             has_sent_fin: false,
+            has_stalled: false,
+            has_moved: false,
             retries: 0,
             unexplained: 0,
             is_counted: false,
@@ -83,7 +88,7 @@ impl Client {
 
     /// Returns the pause before the retransmission. The backoff ends early, so that a stalled connection still tests many states.
     pub fn on_loss(&mut self) -> Time {
-        self.retries += 1;
+        (self.retries, self.has_stalled) = (self.retries + 1, self.opening.is_some());
         if self.segment.flag == Flag::Syn { SECOND } else { 100 << self.retries.min(4) }
     }
 }

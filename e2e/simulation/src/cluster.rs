@@ -53,11 +53,9 @@ impl Cluster {
                 (host.agent, host.program) = (None, None);
                 host.stack = Stack::starting_at(clock.now + self.random.random_range(0..8 * SECOND));
             }
-            if let Some(agent) = host.agent.as_ref().filter(|_| self.faults.has(Event::StopAgent(host.id))) {
-                if !agent.attraction.movable.is_empty() {
-                    self.router.lower_route(host.id);
-                }
-                host.prepare_exit(clock.now);
+            let can_move = host.agent.as_ref().is_some_and(|agent| !agent.attraction.movable.is_empty());
+            if can_move && self.faults.has(Event::StopAgent(host.id)) {
+                self.router.lower_route(host.id);
             }
             if !self.faults.has_agent(host.id) {
                 host.agent = None;
@@ -133,6 +131,9 @@ impl Cluster {
             self.leader.disconnect(host, &self.clock);
         } else if is_flowing && std::mem::take(&mut agent.has_news) {
             self.leader.receive(host);
+        }
+        if is_flowing {
+            host.reported_at = self.clock.now;
         }
         let epoch = self.leader.commits.len() as u64;
         if is_flowing && host.update.is_none() && host.view.epoch.index < epoch {

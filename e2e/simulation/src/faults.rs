@@ -8,14 +8,22 @@ pub struct Faults {
     pub running: Vec<Event>,
     /// The number of rollouts so far.
     pub rollouts: usize,
+    /// One bit for each host.
+    offline: u32,
 }
 
 impl Faults {
     pub fn at(history: &History, now: Time) -> Faults {
         let begun = history.steps.iter().filter(|step| step.from <= now);
+        let running: Vec<Event> =
+            begun.clone().filter(|step| now < step.until).map(|step| step.event).collect();
+        let bit = |event: &Event| {
+            if let Event::Partition(host) | Event::Reboot(host) = event { 1 << host } else { 0 }
+        };
         Faults {
+            offline: running.iter().fold(0, |bits, event| bits | bit(event)),
             setup: history.setup,
-            running: begun.clone().filter(|step| now < step.until).map(|step| step.event).collect(),
+            running,
             rollouts: begun.filter(|step| step.event == Event::Roll).count(),
         }
     }
@@ -26,7 +34,7 @@ impl Faults {
 
     /// Whether the host reaches the router and the API server.
     pub fn is_online(&self, host: HostId) -> bool {
-        !self.has(Event::Partition(host)) && !self.has(Event::Reboot(host))
+        self.offline >> host & 1 == 0
     }
 
     pub fn reaches(&self, from: HostId, to: HostId) -> bool {

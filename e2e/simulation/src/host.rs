@@ -16,8 +16,8 @@ use crate::outcome::Trace;
 use crate::program::{Program, Records};
 use crate::stack::Stack;
 
-/// The table of handshakes is this many times smaller than the real one, and so are the rates of floods.
-pub const SCALE: u32 = 1_024;
+/// The table of handshakes is so small that the simulated SYN flood fills it.
+const HANDSHAKE_GROUPS: usize = 16;
 
 pub struct Host {
     pub id: HostId,
@@ -29,6 +29,10 @@ pub struct Host {
     /// The stored plan.
     pub view: View,
     stored_detours: Vec<u8>,
+    /// The last time at which the agent reached the leader.
+    pub reported_at: Time,
+    /// The arrival of the stored plan.
+    pub updated_at: Time,
     /// A plan on its way from the operator, with its arrival and its epoch.
     pub update: Option<(Time, u64, Arc<NodePlan>)>,
 }
@@ -44,6 +48,8 @@ impl Host {
             agent: None,
             view,
             stored_detours: Vec::new(),
+            reported_at: 0,
+            updated_at: 0,
             update: None,
         }
     }
@@ -54,31 +60,19 @@ impl Host {
         targets.any(|target| target.healthy && target.backend == address(other))
     }
 
-    /// Whether the other host has slots or drains in this one's plan.
-    pub fn uses(&self, other: HostId) -> bool {
-        let mut drains = self.view.plan.balancers.parts.iter().flat_map(|part| &part.settings.drains);
-        self.has_slots_for(other) || drains.any(|drain| drain.previous.contains(&address(other)))
-    }
-
     pub fn start_agent(&mut self, clock: &Clock) {
         let detours: BTreeMap<String, Detours> = decode(&self.stored_detours).unwrap_or_default();
         let has_booted = self.program.is_none();
         let capacity = if self.setup.has_small_tables { 16 } else { sluice_abi::MAX_CONNECTIONS as usize };
-        let indexes = sluice_abi::MAX_HANDSHAKES / if self.setup.has_small_tables { SCALE } else { 1 };
-        let program =
-            self.program.get_or_insert_with(|| Program::new(self.id, Records::new(capacity, indexes)));
+
+        let program = self
+            .program
+            .get_or_insert_with(|| Program::new(self.id, Records::new(capacity, HANDSHAKE_GROUPS)));
         program.set_plan(self.view.plan.clone());
         program.set_detours(detours.get(UID).cloned());
-        (program.proxies, program.records_all_slots) = (0, false);
+        (program.proxies, program.is_old) = (0, self.id < self.setup.old_nodes);
         let node = Node::new(self.view.clone(), detours, has_booted, clock.node());
         (self.agent, self.update) = (Some(Agent::new(self.id, self.setup.hosts(), node, clock).into()), None);
-    }
-
-    pub fn prepare_exit(&mut self, now: Time) {
-        let (Some(agent), Some(program)) = (&self.agent, &mut self.program) else { return };
-        let Some(scan) = agent.node.last_scan() else { return };
-        program.records_all_slots = true;
-        program.records.edit(run_scan(&scan, program, &self.stack, &self.setup).0, now);
     }
 
     /// Gives the state machine the plans and scans that have arrived, and carries out its outputs.
@@ -91,6 +85,7 @@ impl Host {
         if let Some((_, epoch, plan)) = self.update.take_if(|(at, ..)| *at <= now) {
             trace.note(now, format_args!("host {id} has plan {epoch}"));
             program.set_plan(plan.clone());
+            self.updated_at = now;
             (self.view.plan, self.view.epoch.index, must_announce, agent.has_news) =
                 (plan, epoch, true, true);
             agent.node.handle(clock.node(), Input::View(self.view.clone()));
@@ -130,8 +125,7 @@ impl Host {
 
 /// A static backend has no conntrack.
 fn run_scan(scan: &Scan, program: &Program, stack: &Stack, setup: &Setup) -> (Edits, Scanned) {
-    let mut comparison =
-        scan.begin((scan.needs_records() && setup.is_service()).then(|| program.records.read()));
+    let mut comparison = scan.begin(scan.needs_records().then(|| program.records.read()));
     stack.established().filter(|_| setup.is_service()).for_each(|flow| comparison.note(&flow));
     comparison.finish()
 }

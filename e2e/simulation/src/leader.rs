@@ -8,9 +8,12 @@ use std::sync::Arc;
 
 use sluice_balance::Report;
 use sluice_balance::leader::{
-    Ballot, Evidence, PodLosses, ServiceBackends, Sightings, holds_no_slot, unhealthy,
+    BackendVotes, Ballot, Evidence, LiveBackends, PodLosses, Sightings, Voter, disputed, holds_no_slot,
+    unhealthy,
 };
-use sluice_balance::rings::{Drains, IdleSlots, Rings, draining_backends, held_backends, next_deadline};
+use sluice_balance::rings::{
+    Drains, IdleSlots, Ring, Rings, draining_backends, held_backends, next_deadline,
+};
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_plan::NodePlan;
 use sluice_policy::Balancer;
@@ -18,7 +21,7 @@ use sluice_policy::Balancer;
 use crate::faults::Faults;
 use crate::history::{Backends, Event, Setup};
 use crate::host::Host;
-use crate::network::{Clock, HEALTH_PORT, Time, UID, address, host_at};
+use crate::network::{Clock, HEALTH_PORT, HostId, Segment, Time, UID, address, host_at};
 use crate::outcome::Trace;
 
 /// The registry's waits for an agent whose stream has ended, and for one that has yet to find a new leader.
@@ -41,9 +44,13 @@ struct Known {
 pub struct Leader {
     rings: Rings,
     pub drains: Drains,
+    /// The backends that have slots or drain.
+    pub held: BTreeSet<IpAddr>,
     pub plan: Arc<NodePlan>,
     /// The time of each commit. The number of commits is the epoch.
     pub commits: Vec<Time>,
+    /// The last time at which the ring had no backend.
+    pub empty_at: Time,
     nodes: Vec<Known>,
     spec: Option<Balancer>,
     pod_losses: PodLosses,
@@ -62,6 +69,10 @@ impl Leader {
         self.nodes =
             vec![Known { deadline: clock.leader() + RECONNECT_MS, votes, ..Known::default() }; setup.nodes];
         (self.pod_losses, self.due) = Default::default();
+    }
+
+    pub fn owner(&self, segment: &Segment) -> Option<HostId> {
+        self.rings.values().next()?.backend(&segment.flow()).map(host_at)
     }
 
     pub fn wake(&mut self) {
@@ -98,9 +109,14 @@ impl Leader {
         {
             self.pod_losses.update(&[&before], &[&balancer], now);
         }
-        let unhealthy = self.unhealthy(&balancer, now);
-        let backends = self.backends(&balancer, &unhealthy, faults, now);
+        let votes = self.votes(now);
+        let unhealthy = self.unhealthy(&balancer, &votes);
+        let backends = self.backends(&balancer, &unhealthy, &votes, faults, now);
         (self.rings, self.drains) = backends.advance(&self.rings, &self.drains, &balancer, &unhealthy, now);
+        self.held = held_backends(&self.rings, &self.drains);
+        if self.rings.values().all(Ring::is_empty) {
+            self.empty_at = clock.now;
+        }
         let input = BalancerInput {
             drains: &self.drains,
             unhealthy: &unhealthy | &backends.closed,
@@ -120,8 +136,7 @@ impl Leader {
             self.commits.push(clock.now);
             (self.plan, self.due) = (plan.into(), 0);
             let hosts = |set: &BTreeSet<IpAddr>| Vec::from_iter(set.iter().copied().map(host_at));
-            let [held, closed, unhealthy] =
-                [&held_backends(&self.rings, &self.drains), &backends.closed, &unhealthy].map(hosts);
+            let [held, closed, unhealthy] = [&self.held, &backends.closed, &unhealthy].map(hosts);
             trace.note(
                 clock.now,
                 format_args!(
@@ -132,49 +147,50 @@ impl Leader {
         }
     }
 
-    fn unhealthy(&self, balancer: &Balancer, now: i64) -> BTreeSet<IpAddr> {
+    fn votes(&self, now: i64) -> BackendVotes {
         let mut ballot = Ballot::default();
-        for node in &self.nodes {
+        for (host, node) in self.nodes.iter().enumerate() {
             let is_current = node.is_connected || (!node.has_greeted && now <= node.deadline);
-            node.votes
-                .iter()
-                .for_each(|(backend, healthy)| ballot.cast(*backend, (!healthy).then_some(""), is_current));
+            for (&backend, healthy) in &node.votes {
+                let voter = if backend == address(host) { Voter::Own } else { Voter::Other };
+                ballot.cast(
+                    backend,
+                    (!healthy).then_some(""),
+                    if is_current { voter } else { Voter::Unreachable },
+                );
+            }
         }
-        let held = held_backends(&self.rings, &self.drains);
+        ballot.count()
+    }
+
+    fn unhealthy(&self, balancer: &Balancer, votes: &BackendVotes) -> BTreeSet<IpAddr> {
+        let held = &self.held;
         let leaving =
             held.iter().filter(|held| balancer.backends.iter().all(|backend| backend.address != **held));
-        unhealthy(
-            balancer,
-            leaving,
-            &ballot.count(),
-            Some(&self.rings).filter(|rings| !rings.is_empty()),
-            Some(&held),
-        )
+        unhealthy(balancer, leaving, votes, Some(&self.rings).filter(|rings| !rings.is_empty()), Some(held))
     }
 
     fn backends(
         &self,
         balancer: &Balancer,
         unhealthy: &BTreeSet<IpAddr>,
+        votes: &BackendVotes,
         faults: &Faults,
         now: i64,
-    ) -> ServiceBackends {
+    ) -> LiveBackends {
         let (mut sightings, mut idle) = (Sightings::default(), IdleSlots::default());
         for (host, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_connected) {
             sightings.voters += 1;
             let Some(report) = node.report.balancers.get(UID) else { continue };
             report.silent.iter().for_each(|backend| sightings.add_silent(*backend));
-            report
-                .recovered
-                .iter()
-                .for_each(|(backend, sets)| sightings.add_recovered(*backend, sets.clone()));
+            report.bypassed.iter().for_each(|backend| sightings.add_bypassed(*backend));
             idle.all.insert(address(host), report.idle_slots.clone());
         }
         let evidence = balancer.backends.iter().filter(|_| faults.setup.is_service()).map(|backend| {
             let is_silent = sightings.is_silent(backend.address);
             (backend.address, Evidence { is_silent, ..self.evidence(backend.address, faults, now) })
         });
-        ServiceBackends::of(evidence.collect(), unhealthy, &sightings, idle)
+        LiveBackends::of(evidence.collect(), unhealthy, disputed(unhealthy, votes), &sightings, idle)
     }
 
     fn evidence(&self, backend: IpAddr, faults: &Faults, now: i64) -> Evidence {

@@ -26,13 +26,15 @@ impl Incident<'_> {
         Some(match () {
             () if of_connection(Self::backend_is_gone) => "backend gone",
             () if is_loss && self.has_no_path() => "no path",
-            () if is_loss && self.is_failing_over() => "failover",
+            () if is_loss && (self.is_failing_over() || self.meets_outdated_proxy()) => "failover",
             () if self.lacks_agent() => "no agent",
             () if self.is_outdated() => "outdated plan",
             () if of_connection(Self::is_unreported) => "unreported detour",
             () if of_connection(Self::lacks_record) => "no record",
             () if of_connection(Self::is_handed_off) => "handed off",
             () if of_connection(Self::is_external) => "external backend",
+            () if is_loss && self.is_flooded() => "flood",
+            () if self.meets_old_node() => "old node",
             () => return None,
         })
     }
@@ -50,7 +52,8 @@ impl Incident<'_> {
         self.since(self.now().saturating_sub(period))
     }
 
-    /// The backend has rebooted, has failed its checks for long enough to be voted out, or has outlasted a static drain.
+    /// The backend has rebooted, has failed its checks for long enough to be voted out, or has outlasted a static drain. All drains
+    /// also end if no backend is left for the ring.
     fn backend_is_gone(&self, &Opening { at, holder, .. }: &Opening) -> bool {
         let is_service = self.history.setup.is_service();
         let fails = |step: &&Step| {
@@ -63,6 +66,7 @@ impl Incident<'_> {
             Some((*from, *until))
         });
         !self.cluster.hosts[holder].stack.has(&self.client.segment)
+            || self.cluster.leader.empty_at >= at
             || outages.any(|(from, until)| at <= until + recovery && until.min(self.now()) - from >= limit)
             || (!is_service
                 && self.since(at).any(|step| matches!(step.event, Event::Pause { minutes: 12.. })))
@@ -107,6 +111,7 @@ impl Incident<'_> {
                     13
                 }
                 Event::Partition(_) | Event::CutLink(..) | Event::Reboot(_) => 3,
+                Event::StopAgent(_) | Event::CrashAgent(_) if self.path.is_empty() => 7,
                 _ => 0,
             };
             [step.from, step.until].into_iter().any(|at| (at..at + time * SECOND).contains(&self.now()))
@@ -120,39 +125,108 @@ impl Incident<'_> {
             .any(|step| [Event::StopAgent(ingress), Event::CrashAgent(ingress)].contains(&step.event))
     }
 
-    /// The packet has reached a node that lacks the leader's plan.
+    /// The packet has reached a node that lacks the leader's plan. A node that knows of its outage must leave the traffic to a better one.
     fn is_outdated(&self) -> bool {
-        self.path.first().is_some_and(|ingress| self.cluster.outdated_since(*ingress).is_some())
+        let (Some(&ingress), cluster) = (self.path.first(), self.cluster) else { return false };
+        let Some(since) = cluster.outdated_since(ingress) else {
+            return self.now() < cluster.hosts[ingress].updated_at + SECOND / 10;
+        };
+        let mut outages = self
+            .since(since)
+            .filter(|step| [Event::Partition(ingress), Event::Reboot(ingress)].contains(&step.event));
+        let Some(outage) =
+            outages.find(|step| step.until - step.from > 9 * SECOND && self.now() < step.until + 50 * SECOND)
+        else {
+            return true;
+        };
+        let is_better = |host: &HostId| {
+            cluster.hosts[ingress].has_slots_for(*host)
+                && cluster.hosts[*host].view.epoch > cluster.hosts[ingress].view.epoch
+                && !self
+                    .since(outage.from.saturating_sub(60 * SECOND))
+                    .any(|step| impairs(step.event, *host) || step.event == Event::StopProxy(*host))
+        };
+        (0..self.history.setup.nodes).filter(is_better).count() < 2
     }
 
-    /// The connection has moved from a node that alone could not reach a backend, and that could not tell the others.
+    /// The connection has moved from a node that chose its backend alone, and that has not reached the leader since.
     fn is_unreported(&self, opening: &Opening) -> bool {
-        self.path.first() != Some(&opening.ingress)
-            && self
-                .since(opening.at.saturating_sub(30 * SECOND))
-                .any(|step| matches!(step.event, Event::CutLink(..)))
-            && self
-                .recent(30 * SECOND)
-                .any(|step| [Event::StopOperator, Event::LoseOperator(opening.ingress)].contains(&step.event))
+        let is_settled = self.path.len() <= 2;
+        opening.was_diverted
+            && is_settled
+            && self.path.first() != Some(&opening.ingress)
+            && self.cluster.hosts[opening.ingress].reported_at < opening.at + SECOND / 10
     }
 
-    /// The backend's table is full, or the handshake has outlasted its record.
+    /// A kube-proxy is catching up after a partition that the packet's balancer could not attribute to it.
+    fn meets_outdated_proxy(&self) -> bool {
+        let (Some(&ingress), Some(&last), Cluster { hosts, .. }) =
+            (self.path.first(), self.path.last(), self.cluster)
+        else {
+            return false;
+        };
+        let mut outages = self.recent(31 * SECOND).filter(|step| step.event == Event::Partition(last));
+        let has_witness = |outage: &Step| {
+            let is_impaired = |host| {
+                self.since(outage.from).any(|step| step.number != outage.number && impairs(step.event, host))
+            };
+            let others = (0..hosts.len()).filter(|host| {
+                ![ingress, last].contains(host) && hosts[ingress].has_slots_for(*host) && !is_impaired(*host)
+            });
+            !is_impaired(ingress) && !is_impaired(last) && others.count() > usize::from(ingress == last)
+        };
+        self.symptom == Symptom::Unanswered && outages.any(|outage| !has_witness(outage))
+    }
+
+    /// The backend's table is full, or a stalled handshake or close has outlasted its record.
     fn lacks_record(&self, opening: &Opening) -> bool {
         let is_full = |host: HostId| {
             self.cluster.hosts[host].program.as_ref().is_some_and(|program| program.records.has_overflowed)
         };
         (self.client.is_established && (is_full(opening.holder) || is_full(opening.ingress)))
+            || (self.client.has_sent_fin
+                && self.since(opening.at).any(|step| step.event == Event::SynFlood)
+                && self.client.has_stalled)
             || (!self.client.is_established && self.now() > opening.at + SECOND)
     }
 
-    /// No backend could take the connection, so a node gave it to its own kube-proxy.
+    /// Forged packets have filled the table of handshakes, or have used up the budget for searches.
+    fn is_flooded(&self) -> bool {
+        let flood = if self.symptom == Symptom::Unanswered { Event::SynFlood } else { Event::AckFlood };
+        self.recent(SECOND).any(|step| step.event == flood)
+    }
+
+    /// The packet's balancer cannot search, or its last receiver cannot withhold a reset.
+    fn meets_old_node(&self) -> bool {
+        let is_old = |host: Option<&HostId>| host.is_some_and(|host| *host < self.history.setup.old_nodes);
+        (self.symptom != Symptom::Unanswered && is_old(self.path.first()))
+            || (self.symptom == Symptom::Reset && is_old(self.path.last()))
+    }
+
+    /// A node gave the connection to a host that the leader did not use: its own kube-proxy, or a backend of an outdated plan.
     fn is_handed_off(&self, opening: &Opening) -> bool {
         !opening.was_planned
     }
 
-    /// Only the node that received the SYN has the record of a backend without an agent.
+    /// Only the node that received the SYN has the record of a backend without an agent, and no reset refutes a stale one. A slot
+    /// must also name the backend, which overlapping changes can prevent.
     fn is_external(&self, opening: &Opening) -> bool {
-        self.history.setup.backends == Backends::External && self.path.first() != Some(&opening.ingress)
+        let (setup, program) = (&self.history.setup, self.cluster.hosts[opening.ingress].program.as_ref());
+        let is_stale = |last: &HostId| {
+            program.is_some_and(|program| program.records.claim_for(&self.client.segment, *last))
+        };
+        let changes_backends = |step: &&Step| match step.event {
+            Event::Reweight(host) | Event::StopProxy(host) => host >= setup.nodes,
+            event => {
+                isolates(event, opening.ingress)
+                    || (setup.nodes..setup.hosts()).any(|host| impairs(event, host))
+            }
+        };
+        setup.backends == Backends::External
+            && (self.client.has_moved
+                || self.path.last().is_some_and(is_stale)
+                || self.since(opening.at).any(|step| step.event == Event::Reboot(opening.ingress))
+                || self.since(opening.at.saturating_sub(35 * SECOND)).filter(changes_backends).count() > 1)
     }
 }
 
@@ -163,4 +237,11 @@ fn isolates(event: Event, host: HostId) -> bool {
         Event::CutLink(one, other) => one == host || other == host,
         _ => false,
     }
+}
+
+/// Whether the event keeps the host from checking the others, or from being checked.
+fn impairs(event: Event, host: HostId) -> bool {
+    isolates(event, host)
+        || [Event::StopAgent(host), Event::CrashAgent(host), Event::Scale(host), Event::Cordon(host)]
+            .contains(&event)
 }

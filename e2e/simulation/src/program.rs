@@ -3,14 +3,31 @@
 mod records;
 
 use std::cell::OnceCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
+use sluice_abi::search::{self, Header};
 use sluice_abi::{NO_BACKEND, signal};
+use sluice_balance::checks::to_abi;
 use sluice_balance::forwarding::{Detours, SlotTable, ports};
 use sluice_plan::{BalancerPart, NodePlan};
 
 use crate::network::{Flag, HostId, Segment, Time, address, host_at};
 pub use records::Records;
+
+/// The budget for searches is so small that the simulated ACK flood exhausts it. Both times are in microseconds.
+const ASK_COST: u64 = 1_000;
+const BUDGET: u64 = 500 * ASK_COST;
+/// A search is incomplete for this long after a change.
+const CHANGE_TIME: Time = 134;
+
+/// What the node's own stack has for a segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Socket {
+    None,
+    Listening,
+    Connected,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -26,25 +43,40 @@ pub struct Program {
     plan: Arc<NodePlan>,
     detours: Option<Detours>,
     /// Most nodes get no packet between two changes.
-    table: OnceCell<SlotTable>,
+    table: OnceCell<Rc<SlotTable>>,
     pub(crate) records: Records,
     pub(crate) proxies: u16,
-    pub(crate) records_all_slots: bool,
+    /// As in release 0.5.0, the program asks only the backends that a slot names, and does not know the signal `QUIET`.
+    pub(crate) is_old: bool,
+    /// The time of the first search that found nothing with the current table.
+    unclaimed_at: Option<Time>,
+    /// The time at which the budget for searches is full again, in microseconds.
+    budget_full_at: u64,
 }
 
 impl Program {
     pub fn new(host: HostId, records: Records) -> Program {
         let (plan, table) = Default::default();
-        Program { host, plan, detours: None, table, records, proxies: 0, records_all_slots: false }
+        Program {
+            host,
+            plan,
+            detours: None,
+            table,
+            records,
+            proxies: 0,
+            is_old: false,
+            unclaimed_at: None,
+            budget_full_at: 0,
+        }
     }
 
     /// The plan has one load balancer with one port.
     pub fn set_plan(&mut self, plan: Arc<NodePlan>) {
-        (self.plan, self.table) = (plan, OnceCell::new());
+        (self.plan, self.table, self.unclaimed_at) = (plan, OnceCell::new(), None);
     }
 
     pub fn set_detours(&mut self, detours: Option<Detours>) {
-        (self.detours, self.table) = (detours, OnceCell::new());
+        (self.detours, self.table, self.unclaimed_at) = (detours, OnceCell::new(), None);
     }
 
     pub(crate) fn part(&self) -> Option<&BalancerPart> {
@@ -64,20 +96,24 @@ impl Program {
         &mut self,
         segment: &Segment,
         tunnel: Option<(HostId, u32)>,
-        has_socket: bool,
+        socket: Socket,
         now: Time,
     ) -> Action {
         self.records.claim = None;
-        match tunnel {
-            None => self.balance(segment, None, has_socket, now),
+        let action = match tunnel {
+            None => self.balance(segment, None, socket, now),
             Some((sender, signal::RETURNED)) if self.has_backend(sender) => {
-                self.balance(segment, Some(sender), has_socket, now)
+                self.balance(segment, Some(sender), socket, now)
             }
             Some((_, signal)) if signal == signal::RETURNED || !self.has_backend(self.host) => Action::Drop,
-            Some((sender, signal::ASK)) if !self.records.look_up(segment, None, now) && !has_socket => {
-                Action::Send(sender, signal::RETURNED)
-            }
-            Some(_) => self.deliver(segment, now),
+            Some((sender, signal::ASK)) => self
+                .look_up(segment, self.host, socket, now)
+                .unwrap_or(Action::Send(sender, signal::RETURNED)),
+            Some((_, signal)) => Action::Send(self.host, signal),
+        };
+        match action {
+            Action::Send(host, signal) if host == self.host => self.deliver(segment, signal, now),
+            action => action,
         }
     }
 
@@ -85,50 +121,95 @@ impl Program {
         &mut self,
         segment: &Segment,
         mut sender: Option<HostId>,
-        has_socket: bool,
+        socket: Socket,
         now: Time,
     ) -> Action {
-        let plan = self.plan.clone();
+        let (plan, own) = (self.plan.clone(), self.host);
         let Some(part) = plan.balancers.parts.first() else { return Action::Drop };
-        let table = self.table.get_or_init(|| {
-            let own = self.has_backend(self.host).then(|| address(self.host));
-            SlotTable::new(
-                &ports(part, 0, 0)[0],
-                plan.balancers.tables.ring.as_chunks().0,
-                self.detours.as_ref(),
-                own,
-            )
-        });
+        let table = self.table(part);
         let slot = table.slots[segment.flow().slot(table.slots.len() as u32) as usize];
         let host = |number: u16| {
-            part.targets.get(usize::from(number)).map_or(self.host, |target| host_at(target.backend))
+            (number != NO_BACKEND)
+                .then(|| part.targets.get(usize::from(number)).map_or(own, |target| host_at(target.backend)))
         };
-        if slot as u16 == NO_BACKEND {
-            return Action::Drop;
+        let list = table.previous[slot as usize >> 16];
+        let Some(last) = host(list as u16) else {
+            return match host(slot as u16) {
+                // The fast path closes no record.
+                Some(owner) if owner == own && sender.is_none() => Action::Deliver,
+                Some(owner) => Action::Send(owner, signal::NONE),
+                None => Action::Drop,
+            };
+        };
+        let listed = (0..4).filter_map(|place| host((list >> (16 * place)) as u16));
+        for backend in
+            listed.filter(|one| segment.flag == Flag::Syn && !part.settings.agents.contains(&address(*one)))
+        {
+            self.records.forget_for(segment, backend);
         }
-        let (mut receiver, mut older) = (host(slot as u16), table.previous[slot as usize >> 16]);
-        while older as u16 != NO_BACKEND {
-            let is_local = receiver == self.host;
+        let holders = if self.is_old { &[][..] } else { &table.holders };
+        let this_node = holders.first().map_or(NO_BACKEND, |header| Header(*header).own());
+        let named =
+            [slot as u16, (list >> 16) as u16, (list >> 32) as u16, (list >> 48) as u16, this_node].map(host);
+        for receiver in named.into_iter().flatten() {
             if sender.is_some() {
                 sender.take_if(|sender| *sender == receiver);
-            } else if !is_local && part.settings.agents.contains(&address(receiver)) {
+            } else if receiver != own && part.settings.agents.contains(&address(receiver)) {
                 return Action::Send(receiver, signal::ASK);
-            } else if self.records.look_up(segment, (!is_local).then_some(receiver), now)
-                || (is_local && has_socket)
-            {
-                break;
+            } else if let Some(action) = self.look_up(segment, receiver, socket, now) {
+                return action;
             }
-            (receiver, older) = (host(older as u16), older >> 16);
         }
-        if receiver == self.host { self.deliver(segment, now) } else { Action::Send(receiver, signal::NONE) }
+        let others = || holders.iter().skip(1).filter_map(|entry| host(*entry as u16));
+        let is_next = |other: &HostId| {
+            !named.contains(&Some(*other)) && sender.is_none_or(|sender| rank(sender) < rank(*other))
+        };
+        let is_complete = match others().find(is_next) {
+            Some(next) if sender.is_some() || self.take_budget(others().count(), now) => {
+                return Action::Send(next, signal::ASK);
+            }
+            Some(_) => false,
+            None => now > *self.unclaimed_at.get_or_insert(now) + CHANGE_TIME && !table.is_incomplete,
+        };
+        Action::Send(last, if is_complete || self.is_old { signal::NONE } else { signal::QUIET })
     }
 
-    fn deliver(&mut self, segment: &Segment, now: Time) -> Action {
+    fn table(&self, part: &BalancerPart) -> Rc<SlotTable> {
+        Rc::clone(self.table.get_or_init(|| {
+            let (own, ring) =
+                (self.has_backend(self.host).then(|| address(self.host)), &self.plan.balancers.tables.ring);
+            SlotTable::new(&ports(part, 0, 0)[0], ring.as_chunks().0, self.detours.as_ref(), own).into()
+        }))
+    }
+
+    /// Returns `None` if the search continues.
+    fn look_up(&mut self, segment: &Segment, backend: HostId, socket: Socket, now: Time) -> Option<Action> {
+        let (is_local, is_syn) = (backend == self.host, segment.flag == Flag::Syn);
+        let has_socket = is_local && (socket == Socket::Connected || (is_syn && socket == Socket::Listening));
+        if self.records.look_up(segment, (!is_local).then_some(backend), now) || has_socket {
+            return Some(Action::Send(backend, signal::NONE));
+        }
+        is_syn.then_some(Action::Drop)
+    }
+
+    fn take_budget(&mut self, asks: usize, now: Time) -> bool {
+        let full_at = self.budget_full_at.max(now * 1_000) + asks as u64 * ASK_COST;
+        (full_at <= now * 1_000 + BUDGET).then(|| self.budget_full_at = full_at).is_some()
+    }
+
+    fn deliver(&mut self, segment: &Segment, signal: u32, now: Time) -> Action {
+        if signal == signal::QUIET && !self.is_old {
+            self.records.claim = Some(0);
+        }
         if segment.flag == Flag::Fin {
-            self.records.close(segment);
-        } else if self.records_all_slots {
-            self.records.look_up(segment, None, now);
+            self.records.close(segment, None, now);
         }
         Action::Deliver
     }
+}
+
+/// Returns the host's place in the order of a search.
+fn rank(host: HostId) -> u64 {
+    let bits = u128::from_le_bytes(to_abi(address(host)));
+    search::entry([bits as u64, (bits >> 64) as u64], 0)
 }

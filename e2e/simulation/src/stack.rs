@@ -7,8 +7,9 @@ use rand::rngs::StdRng;
 use sluice_balance::rings::Flow;
 
 use crate::faults::Faults;
-use crate::history::{Backends, Event};
+use crate::history::{Backends, Event, Setup};
 use crate::network::{Flag, HostId, SECOND, Segment, Time};
+use crate::program::Socket;
 
 /// A terminating pod accepts connections for this long.
 const SHUTDOWN_TIME: Time = 3 * SECOND;
@@ -69,8 +70,12 @@ impl Stack {
         now < self.accepts_until
     }
 
-    pub fn has_port(&self, port: u16) -> bool {
-        self.connections.contains_key(&port)
+    pub fn socket(&self, port: u16, setup: &Setup) -> Socket {
+        match (setup.is_service(), self.connections.contains_key(&port), self.is_running) {
+            (false, true, _) => Socket::Connected,
+            (false, _, true) => Socket::Listening,
+            _ => Socket::None,
+        }
     }
 
     pub fn has(&self, segment: &Segment) -> bool {

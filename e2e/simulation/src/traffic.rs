@@ -10,7 +10,7 @@ use crate::client::{Client, Opening};
 use crate::cluster::Cluster;
 use crate::history::{Event, History, START};
 use crate::limits::Incident;
-use crate::network::{Flag, HostId, SECOND, Segment, Time};
+use crate::network::{Flag, HostId, SECOND, Segment, Time, address};
 use crate::outcome::{Failure, Outcome, Symptom};
 use crate::program::Action;
 use crate::stack::Reply;
@@ -106,12 +106,7 @@ impl<'a> Traffic<'a> {
         };
         let (host, setup) = (&mut cluster.hosts[id], &self.history.setup);
         let action = match &mut host.program {
-            Some(program) => program.receive(
-                &segment,
-                tunnel,
-                !setup.is_service() && host.stack.has_port(segment.port),
-                now,
-            ),
+            Some(program) => program.receive(&segment, tunnel, host.stack.socket(segment.port, setup), now),
             None if id >= setup.nodes => Action::Deliver,
             None => Action::Drop,
         };
@@ -132,18 +127,19 @@ impl<'a> Traffic<'a> {
     /// Lets the client react to the reply.
     fn finish(&mut self, cluster: &mut Cluster, Packet { segment, path, .. }: &Packet, reply: Reply) {
         let (port, now) = (usize::from(segment.port), cluster.clock.now);
-        if port >= self.clients.len() {
-            return;
-        }
+        let Some(client) = self.clients.get_mut(port) else { return };
+        client.has_moved |= client.opening.is_some_and(|opening| path.first() != Some(&opening.ingress));
         (self.outcome.packets, self.outcome.trips) =
             (self.outcome.packets + 1, self.outcome.trips + path.len().saturating_sub(1) as u64);
         match (reply, segment.flag) {
             (Reply::Answer, Flag::Syn) => {
                 let (ingress, holder) = (path[0], path[path.len() - 1]);
-                let (outdated_since, was_planned) =
-                    (cluster.outdated_since(ingress), cluster.hosts[ingress].uses(holder));
+                let (was_diverted, was_planned) = (
+                    cluster.leader.owner(segment) != Some(holder),
+                    cluster.leader.held.contains(&address(holder)),
+                );
                 self.clients[port].opening =
-                    Some(Opening { at: now, ingress, holder, outdated_since, was_planned });
+                    Some(Opening { at: now, ingress, holder, was_diverted, was_planned });
                 self.outcome.connections += 1;
             }
             (Reply::Answer, _) => {}

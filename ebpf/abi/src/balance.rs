@@ -15,8 +15,6 @@ pub const MAX_BALANCERS: usize = 4096;
 pub const MAX_RING_SLOTS: usize = 1 << 22;
 /// Maximum number of ports and port ranges of one VIP, a power of two.
 pub const MAX_SERVICES: usize = 64;
-/// Maximum number of draining backends in a ring slot, besides the current backend.
-pub const MAX_PREVIOUS: usize = 3;
 /// Padding after the last offset that `Config::image_mask` allows, so that any element at that offset is
 /// inside the map value.
 pub const IMAGE_SLACK: u32 = 64;
@@ -37,6 +35,8 @@ pub struct ImageHeader {
     pub vip_filter: [u64; 32],
     /// The [`proxy`](crate::proxy) flags that the node's pongs carry.
     pub proxies: u64,
+    /// A hash of the image, by which the program notices a change.
+    pub version: u64,
 }
 
 /// The filter's hash multiplies the four bytes, read as a little-endian number, and keeps the highest bits.
@@ -102,8 +102,8 @@ pub mod role {
     pub const OWN: u32 = 16;
     /// A port that hashes only the client's address.
     pub const AFFINITY: u32 = 32;
-    /// A TCP port whose new connections the program records in all slots, because no agent can copy them from conntrack.
-    pub const RECORDED: u32 = 64;
+    /// A port with a backend that may hold connections and cannot be asked.
+    pub const INCOMPLETE: u32 = 64;
 }
 
 /// One port or port range of a VIP.
@@ -119,16 +119,18 @@ pub struct Service {
     pub slot: u16,
     /// Bits of [`role`].
     pub roles: u32,
-    /// Offset of the ring. A slot is a `u32` with a target number, or [`NO_BACKEND`], in its low half. The high half is 0, or
-    /// the position in `previous` of the targets that are draining the slot.
+    /// Offset of the ring. A slot is a `u32` with a target number, or [`NO_BACKEND`], in its low half. The high half is 0 in a
+    /// settled slot, and otherwise a position in `previous`.
     pub ring: u32,
     /// The number of slots, a power of two, less one.
     pub mask: u32,
-    /// Offset of `u64`s with four target numbers each: the newest in the low bits, then older ones, then [`NO_BACKEND`].
+    /// Offset of `u64`s with four target numbers each. The lowest takes the packets that no backend claims. The others are asked
+    /// after the slot's own target, up to the first [`NO_BACKEND`].
     pub previous: u32,
     /// Offset of the [`Target`]s.
     pub targets: u32,
-    pub reserved: u32,
+    /// Offset of the [list](crate::search) of all backends to ask, or 0.
+    pub holders: u32,
 }
 
 /// One backend of one service.

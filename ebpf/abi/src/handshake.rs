@@ -1,37 +1,69 @@
-//! An entry of the map `HANDSHAKES`: the record of a connection that opens or closes in a draining ring slot.
+//! A group of the map `HANDSHAKES`, which records the connections that open or close in unsettled ring slots.
 //!
-//! The entry of a SYN is the connection's key. Bits 32 to 47 of the key select the entry, so the entry of a closing connection reuses
-//! them for the client's last sequence number. That tells the connection from the next one with the same ports.
+//! An entry is a connection's key with the time of its last use. Bits 32 to 47 of the key select the group, so the entry of a closing
+//! connection reuses them for the client's last sequence number. That tells the connection from the next one with the same ports.
 
-use crate::MAX_HANDSHAKES;
+/// One cache line. An empty entry is 0.
+pub type Group = [u64; WAYS];
 
+pub const WAYS: usize = 8;
+pub const GROUPS: u32 = 1 << 16;
 /// This bit is clear in every key.
 pub const CLOSING: u64 = 1;
-const INDEX: u64 = (MAX_HANDSHAKES as u64 - 1) << 32;
+const TIME: u64 = 0xffff << 1;
+const INDEX: u64 = (GROUPS as u64 - 1) << 32;
 /// A client may repeat data from this many blocks of 64 KiB before its FIN. That is four times Linux's largest default send buffer.
 const REPEATED_BLOCKS: u16 = 256;
+
+/// Times are in ticks of 2^27 ns, or 134 ms.
+pub const TICK_SHIFT: u32 = 27;
+/// No other connection displaces an entry for 1.07 s, which exceeds a client's round trip.
+const PROTECTED_TICKS: u16 = 8;
+/// A SYN counts for 4.3 s, because TCP repeats a SYN-ACK after 1 and 3 s. By then another backend may have answered the client.
+const SYN_TICKS: u16 = 32;
 
 #[inline(always)]
 pub const fn index(key: u64) -> u32 {
     ((key & INDEX) >> 32) as u32
 }
 
-/// Returns the key of the connection whose entry is at `index`.
+/// Returns the position of the key's entry.
 #[inline(always)]
-pub const fn key(entry: u64, index: u32) -> u64 {
-    entry & !(INDEX | CLOSING) | (index as u64) << 32
+pub fn find(group: &Group, key: u64) -> Option<usize> {
+    group.iter().position(|entry| (entry ^ key) & !(INDEX | TIME | CLOSING) == 0)
 }
 
-/// Whether the entry at the key's index is about that key.
+/// Returns the position for a new entry: an empty one, or else the oldest. Returns `None` if all entries are protected.
 #[inline(always)]
-pub const fn is_of(entry: u64, key: u64) -> bool {
-    (entry ^ key) & !(INDEX | CLOSING) == 0
+pub fn vacancy(group: &Group, now: u16) -> Option<usize> {
+    let (mut oldest, mut position) = (PROTECTED_TICKS, WAYS);
+    for (at, entry) in group.iter().enumerate() {
+        if *entry == 0 {
+            return Some(at);
+        }
+        if age(*entry, now) > oldest {
+            (oldest, position) = (age(*entry, now), at);
+        }
+    }
+    (position < WAYS).then_some(position)
+}
+
+/// Returns the entry with this time of use. The entry of a SYN is the key itself.
+#[inline(always)]
+pub const fn stamped(entry: u64, now: u16) -> u64 {
+    entry & !TIME | (now as u64) << 1
 }
 
 /// Returns the entry of a connection whose client sends no sequence number after `end`.
 #[inline(always)]
 pub const fn closing(key: u64, end: u32) -> u64 {
     (key | CLOSING) ^ ((end >> 16) as u64) << 32
+}
+
+/// Whether the entry is that of a SYN that still counts.
+#[inline(always)]
+pub const fn is_opening(entry: u64, now: u16) -> bool {
+    entry & CLOSING == 0 && age(entry, now) <= SYN_TICKS
 }
 
 /// Whether a segment may belong to the closing connection. An entry of release 0.4.0 has no sequence number, and admits any segment.
@@ -41,6 +73,11 @@ pub const fn admits(entry: u64, key: u64, sequence: u32) -> bool {
     last == 0 || last.wrapping_sub((sequence >> 16) as u16) <= REPEATED_BLOCKS
 }
 
+#[inline(always)]
+const fn age(entry: u64, now: u16) -> u16 {
+    now.wrapping_sub((entry >> 1) as u16)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -48,15 +85,23 @@ mod tests {
     const KEY: u64 = 0x1234_5678_9abc_def0;
 
     #[test]
-    fn a_closing_entry_still_gives_its_key() {
-        let entry = closing(KEY, 0xfedc_ba98);
-        assert_eq!(key(entry, index(KEY)), KEY);
-        assert!(is_of(entry, KEY) && !is_of(entry, KEY + 2));
+    fn an_entry_is_found_in_any_state() {
+        for entry in [stamped(KEY, 7), stamped(closing(KEY, 0xfedc_ba98), u16::MAX)] {
+            let group = [0, 0, entry, 0, 0, 0, 0, 0];
+            assert_eq!([KEY, KEY + (1 << 17)].map(|key| find(&group, key)), [Some(2), None]);
+        }
+    }
+
+    #[test]
+    fn only_the_oldest_unprotected_entry_is_displaced() {
+        let mut group = [3, 2, u16::MAX, 4, 5, 1, 6, 7].map(|time| stamped(KEY, time));
+        assert_eq!([7, 8, 100].map(|now| vacancy(&group, now)), [None, Some(2), Some(2)]);
+        group[5] = 0;
+        assert_eq!([7, 100].map(|now| vacancy(&group, now)), [Some(5); 2]);
     }
 
     #[test]
     fn a_closing_entry_of_release_0_4_0_admits_any_segment() {
-        assert!(is_of(KEY | 1, KEY));
-        assert!([0, 1 << 20, 1 << 31].into_iter().all(|sequence| admits(KEY | 1, KEY, sequence)));
+        assert!([0, 1 << 20, 1 << 31].into_iter().all(|sequence| admits(stamped(KEY | 1, 9), KEY, sequence)));
     }
 }

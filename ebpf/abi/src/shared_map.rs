@@ -11,15 +11,14 @@ use crate::defence::{Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, TRUSTED_SLOTS, Tru
 use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
+use crate::handshake;
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::retry::RETRY_SLOTS;
 use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
 use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
-use crate::tunnel::{
-    Claim, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_HANDSHAKES, MAX_PROBES, ProbeKey,
-};
+use crate::tunnel::{Claim, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, ProbeKey};
 use crate::{ban, proof, reply};
 
 macro_rules! shared_maps {
@@ -78,9 +77,9 @@ shared_maps! {
     SetLargeFronts: "LARGE_FRONTS", "set_large_fronts", Always, of_maps(2 * SET_PLACES, &SET_LARGE_FRONT_MAP), Full;
     Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
     Replies: "REPLIES", "replies", Always, array::<reply::Row>(reply::ROWS), Full;
-    /// The balancer's four maps take about 11 MiB.
+    /// The balancer's four maps take about 15 MiB.
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
-    Handshakes: "HANDSHAKES", "handshakes", OnDemand, array::<u64>(MAX_HANDSHAKES), Full;
+    Handshakes: "HANDSHAKES", "handshake_groups", OnDemand, array::<handshake::Group>(handshake::GROUPS), Full;
     Claims: "CLAIMS", "claims", OnDemand, array::<Claim>(MAX_CLAIMS), Full;
     Fragments: "FRAGMENTS", "fragments", OnDemand, array::<u64>(MAX_FRAGMENTED), Full;
     ActiveSlots: "ACTIVE_SLOTS", "active_slots", OnDemand, lru::<SlotOfVip, u64>(MAX_ACTIVE_SLOTS), Entries(4096);

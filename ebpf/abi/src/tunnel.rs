@@ -13,12 +13,15 @@ pub mod signal {
     pub const NONE: u32 = 0;
     /// To a backend: return the packet unless it belongs to one of your connections or opens one.
     pub const ASK: u32 = 0x5c10;
-    /// To a balancer: the connection is not the sender's, so try the slot's previous backend.
+    /// To a balancer: the connection is not the sender's, so ask the next backend.
     pub const RETURNED: u32 = 0x5c11;
     /// To a backend: return the packet at once.
     pub const PING: u32 = 0x5c12;
     /// The answer to [`PING`].
     pub const PONG: u32 = 0x5c13;
+    /// To a backend: keep the packet, but send no reset, because a backend that was not asked may have the connection. Releases
+    /// before 0.6.0 see no signal.
+    pub const QUIET: u32 = 0x5c20;
     /// The TCP window of a [`PING`] that asks for a SYN-ACK from the VIP, outside the tunnel. Releases before 0.6.0 send a pong.
     pub const WANTS_REPLY: u16 = 0x5c14;
     /// The high bits of a flow label that holds a signal. Other flow labels have this bit clear.
@@ -26,7 +29,7 @@ pub mod signal {
 
     #[inline(always)]
     pub const fn is_signal(value: u32) -> bool {
-        value & !3 == ASK
+        value & !3 == ASK || value == QUIET
     }
 
     /// Returns the TTL of an outer IPv4 header. It repeats the drain signals, because a host that merges packets and splits them again
@@ -36,6 +39,7 @@ pub mod signal {
         match signal {
             ASK => 255,
             RETURNED => 192,
+            QUIET => 128,
             _ => 64,
         }
     }
@@ -46,6 +50,7 @@ pub mod signal {
         match time_to_live {
             193.. => ASK,
             129.. => RETURNED,
+            65.. => QUIET,
             _ => identification,
         }
     }
@@ -110,11 +115,11 @@ pub struct Diverted {
     pub target: Target,
 }
 
-/// A segment that a backend has kept because of a connection record (`ebpf/src/balance/claims.rs`).
+/// A segment that must not cause a reset (`ebpf/src/balance/claims.rs`).
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct Claim {
-    /// The record's key.
+    /// The key of the record that has kept the segment, or 0.
     pub key: u64,
     pub acknowledgment: u32,
     pub time: u32,
@@ -122,7 +127,6 @@ pub struct Claim {
 
 /// Capacities of the balancer's state. The arrays' are powers of two.
 pub const MAX_CONNECTIONS: u32 = 1 << 17;
-pub const MAX_HANDSHAKES: u32 = 1 << 16;
 pub const MAX_CLAIMS: u32 = 1 << 14;
 pub const MAX_FRAGMENTED: u32 = 1 << 14;
 pub const MAX_PROBES: u32 = 1 << 14;

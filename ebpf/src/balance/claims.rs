@@ -1,11 +1,12 @@
-//! Notices that this node has kept a packet because of a stale connection record.
+//! Recognises the resets that this node must not send: those after an incomplete search, and those that a stale record has caused.
 //!
 //! TCP answers a segment of an unknown connection with a reset that has no ACK flag, and whose sequence number is the segment's
-//! acknowledgment number (RFC 9293, section 3.10.7). That number therefore links the reset to the record, whatever a Service proxy does
+//! acknowledgment number (RFC 9293, section 3.10.7). That number therefore links the reset to the segment, whatever a Service proxy does
 //! to addresses and ports.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use aya_ebpf::programs::TcContext;
+use sluice_abi::handshake::TICK_SHIFT;
 use sluice_abi::{Claim, MAX_CLAIMS};
 
 use crate::maps::CLAIMS;
@@ -14,10 +15,8 @@ use crate::packet::{ether_type, protocol};
 const NETWORK: usize = 14;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
-/// A claim lasts one to two units of 2^27 ns, or 134 to 268 ms. Later resets pass, so a client still learns of a lost connection.
-const TIME_SHIFT: u32 = 27;
 
-/// Notes that the record with this key has kept a segment on this node.
+/// Notes that the record with this key has kept a segment on this node. The key is 0 if there is no record.
 #[inline(always)]
 pub fn note(key: u64, acknowledgment: u32) {
     if let Some(claim) = CLAIMS.get_ptr_mut(acknowledgment % MAX_CLAIMS) {
@@ -26,7 +25,7 @@ pub fn note(key: u64, acknowledgment: u32) {
     }
 }
 
-/// Returns the key of the record that a departing reset proves to be stale.
+/// Returns the noted key for a departing reset.
 #[inline(always)]
 pub fn refuted(context: &TcContext) -> Option<u64> {
     // SAFETY: the bounds are checked. The flags of TCP over IPv4 end at byte 48.
@@ -45,11 +44,12 @@ pub fn refuted(context: &TcContext) -> Option<u64> {
     let sequence = u32::from_be(context.load(transport + 4).ok()?);
     // SAFETY: plain numbers, which other CPUs may overwrite.
     let claim = unsafe { CLAIMS.get_ptr(sequence % MAX_CLAIMS)?.read_volatile() };
+    // A claim lasts 134 to 268 ms. Later resets pass, so a client still learns of a lost connection.
     (claim.acknowledgment == sequence && now().wrapping_sub(claim.time) <= 1).then_some(claim.key)
 }
 
 #[inline(always)]
 fn now() -> u32 {
     // SAFETY: a helper without arguments.
-    (unsafe { bpf_ktime_get_coarse_ns() } >> TIME_SHIFT) as u32
+    (unsafe { bpf_ktime_get_coarse_ns() } >> TICK_SHIFT) as u32
 }

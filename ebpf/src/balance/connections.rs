@@ -1,26 +1,36 @@
-//! Tells whether a backend has a TCP connection, for the packets of draining ring slots.
+//! Tells whether a backend has a TCP connection, for the packets of unsettled ring slots.
 //!
 //! Sockets answer that for servers on this node. Connections that kube-proxy forwards to pods have no socket here, and the
-//! conntrack kfuncs need `CAP_SYS_ADMIN` where conntrack is a module. Connections that begin in a draining slot are therefore
-//! recorded, in tables of fixed size. The agent adds older connections from conntrack. Where a CNI may bypass conntrack, and after
-//! the agent's exit, the program records the connections of all slots instead.
+//! conntrack kfuncs need `CAP_SYS_ADMIN` where conntrack is a module. Connections that begin in an unsettled slot are therefore
+//! recorded, in tables of fixed size. The agent adds older connections from conntrack. Where a CNI may bypass conntrack, the program
+//! records the connections of all slots instead.
 
-use core::ptr::{read_volatile, write_volatile};
+use core::ptr::read_volatile;
 
 use aya_ebpf::bindings::{BPF_TCP_LISTEN, BPF_TCP_TIME_WAIT, bpf_sock, xdp_md};
 use aya_ebpf::helpers::generated::bpf_tcp_check_syncookie;
 use sluice_abi::{Feature, Target, handshake};
 
-use super::claims;
 use super::hash::Flow;
+use super::{claims, handshakes};
 use crate::constants::{enabled, limit_seed};
 use crate::established::Connection;
 use crate::frame::{Access, Frame};
 use crate::hash::mix;
-use crate::maps::{CONNECTIONS, HANDSHAKES};
+use crate::maps::CONNECTIONS;
 use crate::packet::{Packet, SPECIAL};
 use crate::scratch;
 use crate::tunnel::headers::words;
+
+/// The results of [`has_connection`]. A global function returns a plain number.
+pub struct Answer;
+
+impl Answer {
+    pub const NO: u32 = 0;
+    pub const YES: u32 = 1;
+    /// The SYN cannot be recorded, so another backend would reset its handshake. The client repeats a dropped SYN instead.
+    pub const NO_ROOM: u32 = 2;
+}
 
 /// The `backend` of [`has_connection`] for this node.
 pub const THIS_NODE: u64 = 0;
@@ -37,7 +47,7 @@ pub fn id(target: &Target) -> u64 {
     mix(mix(0, high), low)
 }
 
-/// Returns 1 if the packet opens a connection, which is then recorded for `backend`, or belongs to one that `backend` has.
+/// Returns an [`Answer`]. It is yes if the packet opens a connection, which is then recorded for `backend`, or belongs to one that `backend` has.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, backend: u64) -> u32 {
@@ -48,8 +58,12 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
         return 0;
     }
     let is_local = backend == THIS_NODE && packet.staged == 0;
-    (has_record(context, packet, packet_key(packet, backend), is_local)
-        || (is_local && has_socket(context, packet))) as u32
+    if has_record(context, packet, packet_key(packet, backend), is_local)
+        || (is_local && has_socket(context, packet))
+    {
+        return Answer::YES;
+    }
+    if is_syn(packet) { Answer::NO_ROOM } else { Answer::NO }
 }
 
 /// Closes the record of this node's connection, if it has one and the packet is a FIN or RST. The result is unused.
@@ -72,13 +86,30 @@ pub extern "C" fn close_connection(context: *mut xdp_md, packet: *const Packet) 
     1
 }
 
+/// Makes the program at egress drop a reset that answers this packet. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn withhold_reset(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let packet = unsafe { packet.as_ref() }.filter(|packet| enabled(Feature::Balancer) && packet.staged == 0);
+    packet
+        .and_then(|packet| Segment::of(context, packet))
+        .map(|segment| claims::note(0, segment.acknowledgment))
+        .is_some() as u32
+}
+
 /// Removes a record in any state.
 #[inline(always)]
 pub fn forget(key: u64) {
-    if handshake::is_of(entry(key), key) {
-        set_entry(key, 0);
+    if let Some(entry) = handshakes::entry(key) {
+        *entry = 0;
     }
     _ = CONNECTIONS.remove(&key);
+}
+
+#[inline(always)]
+pub fn is_syn(packet: &Packet) -> bool {
+    flags(packet) & (SYN | ACK) == SYN
 }
 
 #[inline(always)]
@@ -97,13 +128,15 @@ pub extern "C" fn record_connection(packet: *const Packet) -> u32 {
         return 0;
     };
     let key = key(&Flow::of(packet), THIS_NODE);
-    if !is_last(packet) {
-        return note_opening(key, flags(packet)) as u32;
+    if is_last(packet) {
+        forget(key);
+        return 0;
     }
-    if entry(key) == key {
-        set_entry(key, 0);
+    if is_syn(packet) {
+        return handshakes::store(key, key) as u32;
     }
-    CONNECTIONS.remove(&key).is_ok() as u32
+    (CONNECTIONS.get_ptr(&key).is_some() || handshakes::entry(key).is_some_and(|entry| establish(key, entry)))
+        as u32
 }
 
 /// ICMP errors and later fragments have no flags.
@@ -116,8 +149,12 @@ fn flags(packet: &Packet) -> u32 {
 #[inline(always)]
 pub fn is_recorded(flow: &Flow, flags: u32, backend: u64) -> Option<bool> {
     let key = key(flow, backend);
-    let is_unchanged = flags & (SYN | FIN | RST) == 0 && !handshake::is_of(entry(key), key);
-    is_unchanged.then(|| CONNECTIONS.get_ptr(&key).is_some())
+    (flags & (SYN | FIN | RST) == 0).then_some(())?;
+    if CONNECTIONS.get_ptr(&key).is_some() {
+        Some(true)
+    } else {
+        handshakes::entry(key).is_none().then_some(false)
+    }
 }
 
 #[inline(always)]
@@ -127,55 +164,44 @@ fn key(flow: &Flow, backend: u64) -> u64 {
 
 /// Test runs have records of their own.
 #[inline(always)]
-fn packet_key(packet: &Packet, backend: u64) -> u64 {
+pub fn packet_key(packet: &Packet, backend: u64) -> u64 {
     key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63)
 }
 
+/// Moves the record of a SYN to `CONNECTIONS`, at the client's second packet. Returns false for any other entry.
 #[inline(always)]
-fn entry(key: u64) -> u64 {
-    // SAFETY: an aligned word, which other CPUs may overwrite.
-    HANDSHAKES.get_ptr(handshake::index(key)).map_or(0, |entry| unsafe { read_volatile(entry) })
-}
-
-#[inline(always)]
-fn set_entry(key: u64, value: u64) {
-    if let Some(entry) = HANDSHAKES.get_ptr_mut(handshake::index(key)) {
-        // SAFETY: an aligned word, which other CPUs may overwrite.
-        unsafe { write_volatile(entry, value) };
+fn establish(key: u64, entry: &mut u64) -> bool {
+    let is_opening = handshake::is_opening(*entry, handshakes::now());
+    if is_opening && CONNECTIONS.insert(&key, &1, 0).is_ok() {
+        *entry = 0;
     }
-}
-
-/// Records a SYN, and moves the record to `CONNECTIONS` with the client's second packet. Returns whether the connection is recorded
-/// as opening or open.
-#[inline(always)]
-fn note_opening(key: u64, flags: u32) -> bool {
-    if flags & (SYN | ACK) == SYN {
-        set_entry(key, key);
-        return true;
-    }
-    if entry(key) != key {
-        return CONNECTIONS.get_ptr(&key).is_some();
-    }
-    if flags & (FIN | RST) == 0 && CONNECTIONS.insert(&key, &1, 0).is_ok() {
-        set_entry(key, 0);
-    }
-    true
+    is_opening
 }
 
 /// Updates the connection's record, and returns whether the packet belongs to it.
 #[inline(always)]
 fn has_record(context: *mut xdp_md, packet: &Packet, key: u64, is_local: bool) -> bool {
-    let (is_open, entry) = (note_opening(key, flags(packet)), entry(key));
-    if !is_open && !handshake::is_of(entry, key) {
-        return false;
+    if is_syn(packet) {
+        return handshakes::store(key, key);
+    }
+    let mut closing = None;
+    if CONNECTIONS.get_ptr(&key).is_none() {
+        let Some(entry) = handshakes::entry(key) else { return false };
+        if *entry & handshake::CLOSING != 0 {
+            closing = Some(entry);
+        } else if !establish(key, entry) {
+            return false;
+        }
     }
     // ICMP errors and later fragments have no sequence numbers, so their ports decide.
     let Some(segment) = Segment::of(context, packet) else { return true };
-    if !is_open && !handshake::admits(entry, key, segment.first) {
-        return false;
-    }
-    if is_open && is_last(packet) {
-        close(key, &segment);
+    match closing {
+        Some(entry) if handshake::admits(*entry, key, segment.first) => {
+            *entry = handshake::stamped(*entry, handshakes::now())
+        }
+        Some(_) => return false,
+        None if is_last(packet) => close(key, &segment),
+        None => {}
     }
     if is_local && flags(packet) & ACK != 0 {
         claims::note(key, segment.acknowledgment);
@@ -186,8 +212,9 @@ fn has_record(context: *mut xdp_md, packet: &Packet, key: u64, is_local: bool) -
 /// Moves a record back to `HANDSHAKES` at the client's FIN or RST. The server may still be sending, so the record must stay.
 #[inline(always)]
 fn close(key: u64, last: &Segment) {
-    set_entry(key, handshake::closing(key, last.end.wrapping_add(1)));
-    _ = CONNECTIONS.remove(&key);
+    if handshakes::store(key, handshake::closing(key, last.end.wrapping_add(1))) {
+        _ = CONNECTIONS.remove(&key);
+    }
 }
 
 /// The sequence numbers of a TCP segment.
@@ -215,7 +242,8 @@ fn has_socket(context: *mut xdp_md, packet: &Packet) -> bool {
     Connection::of_ports(packet).with_tcp_socket(context, |socket| {
         // SAFETY: the socket is held during this call.
         match unsafe { read_volatile(&raw const (*socket).state) } {
-            BPF_TCP_LISTEN => has_syn_cookie(context, packet, socket),
+            // A listener needs no record for a new connection.
+            BPF_TCP_LISTEN => is_syn(packet) || has_syn_cookie(context, packet, socket),
             state => state != BPF_TCP_TIME_WAIT,
         }
     })

@@ -2,9 +2,9 @@
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
-use sluice_abi::{ClientEnd, DELIVERY_TIME_SHIFT, Feature, Service, SlotOfVip, role};
+use sluice_abi::{ClientEnd, DELIVERY_TIME_SHIFT, Feature, Service, SlotOfVip, signal};
 
-use super::connections::{THIS_NODE, close_connection, has_connection, is_last, record_connection};
+use super::connections::{close_connection, is_last, record_connection, withhold_reset};
 use super::hash::Flow;
 use crate::constants::enabled;
 use crate::maps::{ACTIVE_SLOTS, VIP_SYNS};
@@ -14,7 +14,10 @@ const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
 
 #[inline(always)]
-pub fn record(context: *mut xdp_md, packet: &Packet, service: &Service) {
+pub fn record(context: *mut xdp_md, packet: &Packet, service: &Service, signal: u32) {
+    if signal == signal::QUIET {
+        withhold_reset(context, packet);
+    }
     if enabled(Feature::Deliveries) && packet.staged == 0 {
         record_slot(packet, service.first, (Flow::of(packet).ring_hash(service) >> 32) as u32 & service.mask);
         if packet.protocol == protocol::TCP {
@@ -25,9 +28,6 @@ pub fn record(context: *mut xdp_md, packet: &Packet, service: &Service) {
         }
     } else if is_last(packet) {
         close_connection(context, packet);
-    } else if service.roles & role::RECORDED != 0 {
-        // The lookup also updates the record. `record_connection` would make every balancer's program larger.
-        has_connection(context, packet, THIS_NODE);
     }
 }
 

@@ -71,7 +71,8 @@ fn balance_as<N: Network>(frame: Frame, image: Image, packet: &mut Headers<N, [u
         if target.flags & target::RETURNS != 0 {
             signal = signal::ASK;
         } else if !connections::is_recorded(&flow, tcp_flags::<N>(frame)?, connections::id(target))? {
-            // With several draining backends, the compiled program searches on.
+            // The compiled program asks any further backends.
+            (service.holders | service.roles & role::INCOMPLETE == 0).then_some(())?;
             let older = image.previous(service, previous);
             target =
                 image.target(service, Some(older as u16).filter(|_| (older >> 16) as u16 == NO_BACKEND)?);
@@ -80,8 +81,7 @@ fn balance_as<N: Network>(frame: Frame, image: Image, packet: &mut Headers<N, [u
     let (size, hop) = (network.size(), &target.hop);
     if hop.state != HopState::Resolved as u8 {
         // Only the compiled program records deliveries.
-        let is_recorded = enabled(Feature::Deliveries) || service.roles & role::RECORDED != 0;
-        (hop.state == HopState::Local as u8 && !is_recorded).then_some(())?;
+        (hop.state == HopState::Local as u8 && !enabled(Feature::Deliveries)).then_some(())?;
         count_live(target.slot as u32, Counted::Pass, frame.first_length());
         return Some(XDP_PASS);
     }

@@ -3,7 +3,7 @@
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
-use sluice_abi::{Feature, Target, signal, target};
+use sluice_abi::{Feature, Target, target};
 
 use super::headers::{self, ETHERNET, Inner};
 use super::inner_sum::implied_sum;
@@ -35,13 +35,12 @@ pub extern "C" fn encapsulate(
     }
     let inner =
         Inner { is_v6: packet.is_v6(), size: packet.end - packet.network, class: 0, entropy, signal, sum: 0 };
-    let network = packet.network as usize & 0x1f;
     // Decided once: the verifier would otherwise walk every combination of direct and copied accesses.
     let frame = Frame::new(context);
     let written = if frame.first_length() >= packet.network + 12 {
-        write(frame.by(Access::FirstBuffer), network, inner, target)
+        write(frame.by(Access::FirstBuffer), packet, inner, target)
     } else {
-        write(frame.by(Access::Helper), network, inner, target)
+        write(frame.by(Access::Helper), packet, inner, target)
     };
     match written {
         None => XDP_ABORTED,
@@ -53,8 +52,9 @@ pub extern "C" fn encapsulate(
 }
 
 #[inline(always)]
-fn write(frame: Frame, network: usize, inner: Inner, target: &Target) -> Option<()> {
-    let inner = Inner { class: forward(frame, network, &inner)?, ..inner };
+fn write(frame: Frame, packet: &Packet, inner: Inner, target: &Target) -> Option<()> {
+    let network = packet.network as usize & 0x1f;
+    let inner = Inner { class: forward(frame, network, &inner, packet)?, ..inner };
     let inner = Inner { sum: implied_sum(frame, network, inner.is_v6, target), ..inner };
     // Discard the incoming VLAN tags, which apply only to the path from the client.
     let tag = target.hop.tag;
@@ -83,11 +83,11 @@ fn write(frame: Frame, network: usize, inner: Inner, target: &Target) -> Option<
     if target.flags & target::GUE != 0 { frame.write(transport, inner.udp(target)) } else { Some(()) }
 }
 
-/// Counts one hop in the inner header, unless a backend returns the packet. Returns the traffic class.
+/// Counts one hop in the inner header, unless the packet has come out of a tunnel. Returns the traffic class.
 #[inline(always)]
-fn forward(frame: Frame, network: usize, inner: &Inner) -> Option<u32> {
+fn forward(frame: Frame, network: usize, inner: &Inner, packet: &Packet) -> Option<u32> {
     let [first, second, third] = frame.read::<[u32; 3]>(network)?;
-    if !signal::is_answer(inner.signal) {
+    if packet.decapsulated == 0 {
         let (offset, word) =
             if inner.is_v6 { (4, second.wrapping_sub(1 << 24)) } else { (8, headers::decrement_ttl(third)) };
         frame.write(network + offset, word)?;

@@ -23,7 +23,8 @@ const ACKNOWLEDGMENT: usize = 8;
 
 #[inline(always)]
 pub fn may_be_probe(packet: &Packet) -> bool {
-    packet.decapsulated >= signal::PING || packet.destination_port >> 12 == FIRST_PROBE_PORT as u32 >> 12
+    matches!(packet.decapsulated, signal::PING | signal::PONG)
+        || packet.destination_port >> 12 == FIRST_PROBE_PORT as u32 >> 12
 }
 
 /// Answers a ping, or hands a reply to the agent. Returns the verdict.

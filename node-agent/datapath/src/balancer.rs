@@ -10,7 +10,7 @@ mod mask;
 
 pub use active_slots::ActiveSlots;
 pub use connection_records::ConnectionRecords;
-pub use handshakes::{HandshakeAges, Handshakes};
+pub use handshakes::{FORMER_HANDSHAKES, migrate_handshakes};
 pub use image::{BalancerSlots, Image, Site};
 pub use kernel_image::{IMAGE, KernelImage, capacity_for, new_outer_map};
 pub use mask::BalancerMask;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use sluice_abi::SharedMap;
 use sluice_plan::NodePlan;
 
+use crate::balancer::{FORMER_HANDSHAKES, migrate_handshakes};
 use crate::bpf::{self, Kind};
 use crate::counters::CounterArrays;
 use crate::error::{Context, Error, Result};
@@ -107,6 +108,17 @@ impl PinnedMaps {
     /// Returns `None` until a program has needed the map.
     pub fn on_demand(&self, map: SharedMap) -> Option<OwnedFd> {
         open(&self.root, map).ok()
+    }
+
+    /// Takes over the records of an older release's program, once that program has been replaced.
+    pub fn migrate(&self) -> Result<()> {
+        let path = self.root.join(FORMER_HANDSHAKES);
+        let Ok(former) = bpf::get(&path, Kind::Map) else { return Ok(()) };
+        if let Some(groups) = self.on_demand(SharedMap::Handshakes) {
+            migrate_handshakes(former.as_fd(), groups.as_fd())
+                .context(|| "migrating the records of handshakes".into())?;
+        }
+        pin::remove(&path)
     }
 
     /// Opens the maps that the loader has pinned since the last call.

@@ -8,17 +8,16 @@ mod tunnels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use sluice_balance::attraction::Attraction;
 use sluice_balance::checks::{Checks, Health, Paths};
 use sluice_balance::forwarding::Detours;
-use sluice_balance::scan::Scan;
 use sluice_balance::{Input, Node, Output, Programs};
 use sluice_client::{LinkState, Telemetry};
 use sluice_tunnel::ProbeSocket;
 use tokio::sync::watch;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::sleep_until;
 
 use super::node_view::NodeView;
 use crate::datapath_thread::DatapathHandle;
@@ -26,9 +25,6 @@ use crate::storage::keys::DETOURS;
 use crate::store::Store;
 use scan::Scans;
 pub use tunnels::Tunnels;
-
-/// The longest wait for the last scan. The chart gives the agent 10 s to exit.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Driver {
     /// The agent has found no program attached.
@@ -45,7 +41,6 @@ pub struct Driver {
     pub telemetry: watch::Sender<Telemetry>,
     pub attraction: watch::Sender<Arc<Attraction>>,
     pub tunnels: watch::Sender<Tunnels>,
-    pub last_scan: watch::Sender<Option<Scan>>,
 }
 
 /// The driver's state between two events.
@@ -95,7 +90,6 @@ impl Driver {
             while let Some(output) = node.poll_output(now) {
                 self.apply(output, &programs, &mut work).await?;
             }
-            self.last_scan.send_replace(node.last_scan());
             let votes = Vec::from_iter(work.votes.iter().cloned().chain(exchanges::votes(&results.borrow())));
             self.votes.send_if_modified(|known| std::mem::replace(known, votes) != *known);
             let timeout = node.next_timeout();
@@ -169,27 +163,6 @@ impl Driver {
             Err(error) => tracing::error!(%error, "cannot set the detours around failed backends"),
         }
         Ok(())
-    }
-}
-
-pub struct RecordKeeper {
-    pub kernel: DatapathHandle,
-    pub last_scan: watch::Sender<Option<Scan>>,
-}
-
-impl RecordKeeper {
-    /// Records all connections of Services. The program starts recording before the scan, so that no connection falls between the two.
-    pub async fn prepare_exit(&self) {
-        let Some(scan) = self.last_scan.send_replace(None) else { return };
-        let record = async {
-            let mut scans = Scans::default();
-            self.kernel.call(|datapath| datapath.record_all_slots()).await??;
-            scans.start(scan, &self.kernel).await?;
-            scans.next().await.transpose()
-        };
-        if let Err(error) = timeout(EXIT_TIMEOUT, record).await.map_err(Into::into).flatten() {
-            tracing::warn!(%error, "cannot record this node's connections before the agent exits");
-        }
     }
 }
 

@@ -16,9 +16,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::advertise::{Advertiser, RouteKeeper};
 use super::bgp::Bgp;
-use super::driver::{Driver, RecordKeeper, Tunnels};
+use super::driver::{Driver, Tunnels};
 use super::next_hops::Paths;
-use super::{NodeView, backend_setup, connection_records, empty_services, fragments, next_hops};
+use super::{NodeView, backend_setup, empty_services, fragments, next_hops};
 use crate::Config;
 use crate::datapath_thread::DatapathHandle;
 use crate::report::layer2;
@@ -41,8 +41,7 @@ pub struct BalancerTasks {
 impl BalancerTasks {
     /// The plan and the view must already describe the restored plan.
     ///
-    /// Returns the two parts that prepare the agent's exit. The record keeper does so while the other tasks still run. The BGP speaker
-    /// prepares its routers for a restart once they have ended.
+    /// Returns the BGP speaker, which prepares its routers for a restart once the other tasks have ended.
     pub fn spawn(
         self,
         tasks: &mut JoinSet<anyhow::Result<()>>,
@@ -50,12 +49,11 @@ impl BalancerTasks {
         datapath: &DatapathHandle,
         store: Arc<Store>,
         has_booted: bool,
-    ) -> anyhow::Result<(RecordKeeper, AbortOnDropHandle<()>)> {
+    ) -> anyhow::Result<AbortOnDropHandle<()>> {
         let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed, tunnels } =
             self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted) = watch::channel(Announcements::default());
-        let last_scan = watch::Sender::new(None);
         let (decided, attraction) = watch::channel(Arc::default());
         let (bgp_routes, routes) = watch::channel(None);
         let (behind_sender, is_behind) = watch::channel(false);
@@ -100,13 +98,10 @@ impl BalancerTasks {
                 is_behind,
                 telemetry: telemetry.clone(),
                 attraction: decided,
-                last_scan: last_scan.clone(),
             }
             .run(),
         );
         tasks.spawn(empty_services::run(VipRoutes::open()?, plan));
-        let records = RecordKeeper { kernel: datapath.clone(), last_scan };
-        tasks.spawn(connection_records::expire_handshakes(datapath.clone()));
         tasks.spawn(fragments::run(datapath.clone()));
         tasks.spawn(backend_setup::run(Netlink::open()?, store, view, telemetry.clone()));
         tasks.spawn(advertiser.run());
@@ -118,6 +113,6 @@ impl BalancerTasks {
                 Ok(())
             });
         }
-        Ok((records, AbortOnDropHandle::new(speaker)))
+        Ok(AbortOnDropHandle::new(speaker))
     }
 }

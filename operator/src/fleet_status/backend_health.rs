@@ -8,7 +8,7 @@ pub(super) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_balance::leader::{BackendVotes, Ballot, unhealthy};
+use sluice_balance::leader::{BackendVotes, Ballot, Voter, disputed, unhealthy};
 use sluice_balance::rings::Rings;
 use sluice_index::{Class, Snapshot};
 use sluice_plan::{NodePlan, Schema};
@@ -100,10 +100,16 @@ impl HealthVotes {
                 let (_, backends) = all_checked
                     .entry(uid)
                     .or_insert_with(|| (balancer, all_backends(snapshot, balancer).collect()));
-                for node in class.nodes.iter().filter_map(|name| registry.nodes().get(name)) {
+                for (name, node) in class.nodes.iter().filter_map(|name| registry.nodes().get_key_value(name))
+                {
                     // The last vote of a node that has not reconnected yet is most likely still correct.
                     let is_current = node.connected || (!node.greeted && !node.is_unreachable(now));
-                    add(ballots.entry(uid).or_default(), uid, backends, node, is_current);
+                    let voter = |backend| match snapshot.backend_nodes.get(&backend) {
+                        _ if !is_current => Voter::Unreachable,
+                        Some(names) if names.contains(name) => Voter::Own,
+                        _ => Voter::Other,
+                    };
+                    add(ballots.entry(uid).or_default(), uid, backends, node, voter);
                 }
             }
         }
@@ -132,6 +138,17 @@ impl HealthVotes {
             exchanges: exchanges::collect(snapshot, registry, now),
             unhealthy,
         }
+    }
+
+    /// Returns the unhealthy backends that keep their connections. A node that has rejected the balancer serves none.
+    pub fn disputed(&self, uid: &str) -> BTreeSet<IpAddr> {
+        let Some((unhealthy, votes)) = self.unhealthy.get(uid).zip(self.reports.get(uid)) else {
+            return BTreeSet::new();
+        };
+        let mut backends = disputed(unhealthy, votes);
+        backends
+            .retain(|backend| self.refusals.get(uid).is_none_or(|refused| !refused.contains_key(backend)));
+        backends
     }
 
     /// Returns the result of the tunnel exchanges with a backend that is in use.
@@ -213,12 +230,18 @@ pub(super) fn all_backends<'a>(
 }
 
 /// Adds the node's votes on these backends of one balancer.
-fn add(ballot: &mut Ballot, uid: &str, backends: &BTreeSet<IpAddr>, node: &NodeState, is_current: bool) {
+fn add(
+    ballot: &mut Ballot,
+    uid: &str,
+    backends: &BTreeSet<IpAddr>,
+    node: &NodeState,
+    voter: impl Fn(IpAddr) -> Voter,
+) {
     let reports = node.backends.range((uid.to_owned(), String::new())..);
     for ((_, address), vote) in reports.take_while(|((of, _), _)| of == uid) {
         let Some(address) = address.parse().ok().filter(|address| backends.contains(address)) else {
             continue;
         };
-        ballot.cast(address, (!vote.healthy).then_some(vote.detail.as_str()), is_current);
+        ballot.cast(address, (!vote.healthy).then_some(vote.detail.as_str()), voter(address));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_balance::leader::{Evidence, PodLosses, ServiceBackends, Sightings};
+use sluice_balance::leader::{Evidence, LiveBackends, PodLosses, Sightings};
 use sluice_balance::rings::IdleSlots;
 use sluice_index::Snapshot;
 use sluice_plan::SlotSet;
@@ -11,7 +11,7 @@ use sluice_policy::{Balancer, Tunnel};
 use sluice_proto::v1::ServiceState;
 use sluice_status::{NodeRegistry, NodeState};
 
-use super::backend_health::{Unhealthy, all_backends};
+use super::backend_health::{HealthVotes, all_backends};
 use crate::planner::AllRings;
 
 pub struct ServiceReports<'a> {
@@ -52,11 +52,10 @@ impl<'a> ServiceReports<'a> {
         }
     }
 
-    /// Returns the state of the Services' backends, by balancer uid. `unhealthy` are the backends that fail the nodes' checks.
-    pub fn backends(&self, unhealthy: &Unhealthy) -> BTreeMap<String, ServiceBackends> {
-        let services = self.snapshot.balancers.iter().filter(|balancer| balancer.options.service.is_some());
+    /// Returns the state of the live backends, by balancer uid.
+    pub fn backends(&self, votes: &HealthVotes) -> BTreeMap<String, LiveBackends> {
         let (none, unreported) = Default::default();
-        let states = services.map(|balancer| {
+        let states = self.snapshot.balancers.iter().map(|balancer| {
             let uid = balancer.object.uid.as_str();
             let reports = all_backends(self.snapshot, balancer)
                 .filter_map(|backend| Some((backend, self.report(uid, backend)?)));
@@ -68,10 +67,13 @@ impl<'a> ServiceReports<'a> {
             let idle =
                 IdleSlots { all: idle(|state| &state.idle_slots), udp: idle(|state| &state.idle_udp_slots) };
             let (unhealthy, sightings) =
-                (unhealthy.get(uid).unwrap_or(&none), self.sightings.get(uid).unwrap_or(&unreported));
-            (uid.to_owned(), ServiceBackends::of(self.evidence(balancer), unhealthy, sightings, idle))
+                (votes.unhealthy.get(uid).unwrap_or(&none), self.sightings.get(uid).unwrap_or(&unreported));
+            (
+                uid.to_owned(),
+                LiveBackends::of(self.evidence(balancer), unhealthy, votes.disputed(uid), sightings, idle),
+            )
         });
-        states.filter(|(_, state)| *state != ServiceBackends::default()).collect()
+        states.filter(|(_, state)| *state != LiveBackends::default()).collect()
     }
 
     /// Returns the evidence about each weighted backend of a Service. It is empty for static backends.
@@ -151,13 +153,7 @@ fn sightings<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> BTreeMap<&'
     {
         let sightings = all.entry(uid).or_default();
         parse(&state.silent_backends).into_iter().for_each(|backend| sightings.add_silent(backend));
-        parse(&state.recovered_backends)
-            .into_iter()
-            .for_each(|backend| sightings.add_recovered(backend, None));
-        for set in &state.standby_sets {
-            let Ok(backend) = set.backend.parse() else { continue };
-            sightings.add_recovered(backend, [parse(&set.standbys)]);
-        }
+        parse(&state.recovered_backends).into_iter().for_each(|backend| sightings.add_bypassed(backend));
     }
     if all.is_empty() {
         return all;
@@ -242,8 +238,8 @@ mod tests {
             losses.update(&local_services(&first), &local_services(&second), 0);
             losses.update(&local_services(&second), &local_services(&last), 1_000);
             let closed = |now| {
-                let states =
-                    ServiceReports::of(&last, &rings, &registry, &losses, now).backends(&BTreeMap::new());
+                let states = ServiceReports::of(&last, &rings, &registry, &losses, now)
+                    .backends(&HealthVotes::default());
                 states.values().flat_map(|state| &state.closed).count()
             };
             assert_eq!([1_000, 3_999, 4_000].map(closed), [expected, expected, 0], "{case}");
@@ -265,7 +261,7 @@ mod tests {
             let services = Some(ServiceStates { services, has_kube_proxy, has_cilium: false });
             registry.report(node, &Report { services, ..Report::default() }, 0);
             let states = ServiceReports::of(&snapshot, &AllRings::new(), &registry, &PodLosses::default(), 0)
-                .backends(&BTreeMap::new());
+                .backends(&HealthVotes::default());
             assert_eq!(states.values().flat_map(|state| &state.closed).count(), expected);
         }
     }

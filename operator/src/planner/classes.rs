@@ -324,7 +324,7 @@ impl Planner<'_> {
             health_port: facts.health_port,
             is_empty: facts.is_empty,
             pools: &self.snapshot.pools,
-            agents: if chosen.balances && (!drains.is_empty() || chosen.balancer.options.service.is_some()) {
+            agents: if chosen.balances && (!drains.is_empty() || chosen.balancer.is_checked()) {
                 self.agents(&chosen.balancer)
             } else {
                 BTreeSet::new()

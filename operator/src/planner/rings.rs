@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_balance::leader::ServiceBackends;
+use sluice_balance::leader::LiveBackends;
 use sluice_balance::rings::{Drains, Rings, draining_backends, next_deadline, vips};
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
@@ -19,7 +19,7 @@ pub type AllRings = BTreeMap<String, Rings>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackendStates {
     pub unhealthy: BTreeMap<String, BTreeSet<IpAddr>>,
-    pub services: BTreeMap<String, ServiceBackends>,
+    pub services: BTreeMap<String, LiveBackends>,
 }
 
 impl BackendStates {
@@ -108,7 +108,7 @@ pub(super) fn advance_all(
         orphaned_rings.extend(of_balancer);
         orphaned_drains.extend(drains.remove(&uid).unwrap_or_default());
     }
-    let (none, unreported) = (BTreeSet::new(), ServiceBackends::default());
+    let (none, unreported) = (BTreeSet::new(), LiveBackends::default());
     for (uid, balancer) in balancers {
         let (rings, drains) = (rings.entry(uid.clone()).or_default(), drains.entry(uid.clone()).or_default());
         // A renamed balancer continues the rings of its VIPs.

@@ -186,7 +186,7 @@ impl Reconciler {
             &self.pod_losses,
             monotonic_ms(),
         );
-        let services = reports.backends(&votes.unhealthy);
+        let services = reports.backends(&votes);
         BackendStates { unhealthy: votes.unhealthy, services }
     }
 

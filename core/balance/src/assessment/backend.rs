@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use sluice_plan::{BalancerPart, Probe};
 
-use super::troubles::{GRACE, Trouble, follow};
+use super::troubles::{Trouble, follow};
 use super::{Assessor, BackendState, Proxy, Round, has_refused};
 use crate::checks::kube_proxy::pod_check_id;
 use crate::checks::routes::check_id;
 use crate::checks::{CheckId, Health, Route};
-use crate::forwarding::Detour;
 
 /// If other backends answer pings, one that is in use counts as silent after this time without its first answer.
 const FIRST_PONG_WAIT: Duration = Duration::from_secs(1);
@@ -40,7 +39,7 @@ impl Planned<'_> {
         self.with_slots.binary_search(&backend).is_ok()
     }
 
-    fn uses(&self, backend: IpAddr) -> bool {
+    pub fn uses(&self, backend: IpAddr) -> bool {
         self.has_slots(backend) || self.draining.contains(&backend)
     }
 
@@ -56,7 +55,10 @@ pub struct Observed {
     pub will_be_checked: bool,
     /// The backend is in use, and has never answered this node's pings.
     pub owes_pong: bool,
+    /// The backend fails its pings.
     pub is_silent: bool,
+    /// The backend passes its check.
+    pub answers: bool,
     is_own: bool,
     has_connections: bool,
 }
@@ -89,7 +91,17 @@ impl Assessor {
         };
         let is_silent = state == BackendState::Dead && part.settings.probe == Probe::Tunnel;
         let has_connections = !part.settings.is_service || has_passed || is_missed;
-        Some(Observed { check, state, will_be_checked, owes_pong, is_silent, is_own, has_connections })
+        let answers = round.results.get(&check).is_some_and(|health| health.healthy);
+        Some(Observed {
+            answers,
+            check,
+            state,
+            will_be_checked,
+            owes_pong,
+            is_silent,
+            is_own,
+            has_connections,
+        })
     }
 
     /// Whether the wait for a backend's first pong has timed out.
@@ -110,7 +122,7 @@ impl Assessor {
         health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags))
     }
 
-    /// Stores and returns the backend's failure state, if a failure affects the load balancer.
+    /// Stores and returns the backend's failure state.
     pub(super) fn update_trouble(
         &mut self,
         planned: &Planned,
@@ -118,13 +130,13 @@ impl Assessor {
         round: &Round,
     ) -> Option<Trouble> {
         let (uid, address, now) = (&planned.part.policy.uid, backend.check.backend, round.now);
-        let (key, has_slots) = ((uid.clone(), address), planned.has_slots(address));
-        let mut trouble = round.troubles.get(&key).copied();
-        let is_returning = backend.is_own && planned.sends_pings() && has_slots && round.was_absent;
-        if is_returning && !round.avoids(uid, address) {
-            trouble = Some(Trouble::recovered(now));
-            self.standby_sets.note(&key, planned.with_slots.iter().copied());
-        }
+        let key = (uid.clone(), address);
+        // The other nodes may have routed around this one.
+        let is_returning = backend.is_own
+            && planned.has_slots(address)
+            && round.was_absent
+            && !planned.part.service.without_tunnel;
+        let trouble = round.troubles.get(&key).copied().or(is_returning.then(|| Trouble::recovered(now)));
         if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {
             let is_cut_off =
                 if backend.is_own { round.is_cut_off } else { backend.is_silent && !round.was_absent };
@@ -132,23 +144,10 @@ impl Assessor {
         }
         let is_catching_up =
             backend.state == BackendState::Open && self.has_fresher_peer(planned, backend, round);
-        let grace = if is_catching_up { Duration::ZERO } else { self.grace(planned, backend) };
         let state = if is_catching_up { BackendState::Closed } else { backend.state };
-        let trouble = follow(trouble, state, backend.has_connections, grace, now);
-        let is_needed = |detour: Detour| planned.uses(address) || !detour.has_connections;
-        let trouble = trouble.filter(|trouble| {
-            has_slots || backend.is_silent || is_catching_up || trouble.detour.is_some_and(is_needed)
-        })?;
+        let trouble = follow(trouble, state, backend.has_connections, now)?;
         self.troubles.insert(key, trouble);
         Some(trouble)
-    }
-
-    /// Returns the time that the operator gets to move a failing backend's slots.
-    fn grace(&self, planned: &Planned, backend: &Observed) -> Duration {
-        // The operator never removes a Service's last node, so only this node's own proxy can take over.
-        let is_last = backend.state == BackendState::Closed && planned.with_slots == [backend.check.backend];
-        let can_wait = backend.has_connections && !backend.is_silent;
-        if can_wait && !self.lacks_operator && !is_last { GRACE } else { Duration::ZERO }
     }
 
     /// Whether the backend's Service proxy may be outdated, and that of a usable backend is current or catches up sooner.

@@ -1,5 +1,5 @@
 use sluice_abi::proxy::CHECKED;
-use sluice_plan::{Probe, TargetRef};
+use sluice_plan::{Drain, Probe, TargetRef};
 
 use super::*;
 use crate::checks::Path;
@@ -39,7 +39,7 @@ impl Node {
         let paths = [(ip(BACKEND), Path::Resolved { hop: Default::default(), other_source: None })].into();
         let mut checks = routes::checks(&plan, &Paths::default(), &BTreeSet::new());
         checks.extend(kube_proxy::checks(&plan, &paths, &[]));
-        let assessor = Assessor { lacks_operator: true, ..Assessor::default() };
+        let assessor = Assessor::default();
         Node { assessor, plan, checks, own: Vec::new(), start: Instant::now() }
     }
 
@@ -141,7 +141,6 @@ fn a_backend_that_was_cut_off_serves_early_only_while_no_other_can() {
 #[test]
 fn a_new_service_also_avoids_a_backend_that_was_cut_off() {
     let mut node = Node::new(0);
-    node.assessor.lacks_operator = false;
     std::sync::Arc::make_mut(&mut node.plan).balancers.parts[0].policy.uid = "older".to_owned();
     for (second, answers) in [(0, true), (1, false), (11, true)] {
         node.assess(second, &[ping(BACKEND, answers), ping(OTHER, true)]);
@@ -193,7 +192,7 @@ fn a_backend_whose_health_port_has_closed_gets_no_new_connections() {
         let findings = node.assess(0, &[ping(BACKEND, true), result(pods.clone(), answers)]);
         assert_eq!(findings.detour().is_some(), is_avoided);
         assert_eq!(
-            findings.assessment[""].recovered.len(),
+            findings.assessment[""].bypassed.len(),
             usize::from(is_avoided),
             "the detour must be reported"
         );
@@ -227,7 +226,7 @@ fn a_node_requires_only_the_proxies_that_other_nodes_have() {
 }
 
 #[test]
-fn a_node_that_was_off_or_cut_off_asks_its_own_standbys() {
+fn a_node_that_was_off_or_cut_off_unsettles_its_own_slots() {
     for (has_booted, answers, expected) in
         [(false, [true; 3], false), (true, [true; 3], true), (false, [true, false, true], true)]
     {
@@ -236,22 +235,44 @@ fn a_node_that_was_off_or_cut_off_asks_its_own_standbys() {
         let [.., findings] =
             answers.map(|answers| node.assess(0, &[ping(BACKEND, true), ping(OTHER, answers)]));
         assert_eq!(findings.detour().map(|detour| detour.is_over), expected.then_some(true));
-        assert_eq!(
-            findings.assessment[""].recovered.get(&ip(BACKEND)),
-            expected.then_some(&vec![vec![ip(OTHER)]])
-        );
+        assert_eq!(findings.assessment[""].bypassed.contains(&ip(BACKEND)), expected);
     }
 }
 
 #[test]
-fn a_detour_remembers_its_standbys_when_the_plan_changes() {
+fn an_ended_detour_lasts_until_the_plan_has_unsettled_the_slots_and_no_stray_is_left() {
     let mut node = Node::new(0);
     node.assess(0, &[ping(BACKEND, false), ping(OTHER, true)]);
-    node.assess(1, &[ping(BACKEND, true), ping(OTHER, true)]);
-    let added = TargetRef { vip: 0, backend: ip("192.0.2.9"), healthy: true };
-    std::sync::Arc::make_mut(&mut node.plan).balancers.parts[0].targets.push(added);
-    let findings = node.assess(2, &[ping(BACKEND, true), ping(OTHER, true)]);
-    assert_eq!(findings.detours[""].standby_sets[&ip(BACKEND)], [[ip(OTHER)]]);
+    node.assess(0, &[ping(BACKEND, true), ping(OTHER, true)]);
+    let mut plan = NodePlan::clone(&node.plan);
+    // The ring has one slot, which the first backend owns.
+    let tables = &mut plan.balancers.tables;
+    tables.vips = vec![0; size_of::<sluice_abi::VipKey>() + size_of::<sluice_abi::Vip>()];
+    (tables.ring, tables.targets) = (vec![0; 4], crate::checks::to_abi(ip(BACKEND)).into());
+    assert!(!node.assessor.release(&plan, |_, _| false));
+    plan.balancers.parts[0].settings.drains.push(Drain { vip: 0, previous: vec![ip(OTHER)], slots: vec![0] });
+    assert_eq!(
+        [true, false].map(|has_strays| node.assessor.release(&plan, |_, _| has_strays)),
+        [false, true]
+    );
+}
+
+#[test]
+fn a_restarted_agent_does_not_take_its_only_peers_silence_for_a_missing_tunnel() {
+    let mut node = Node::with_others(0, &[]);
+    node.assessor = Assessor::resuming(&node.plan, &BTreeMap::new(), node.start);
+    assert!(node.assess(5, &[ping(BACKEND, false)]).votes[0].healthy);
+}
+
+#[test]
+fn a_nodes_own_outage_does_not_count_as_the_silence_of_another() {
+    let mut node = Node::new(0);
+    for (second, answers) in
+        [(0, [true; 2]), (1, [false; 2]), (30, [false, true]), (74, [false, true]), (75, [false, true])]
+    {
+        let findings = node.assess(second, &[ping(BACKEND, answers[0]), ping(OTHER, answers[1])]);
+        assert_eq!(findings.votes[0].healthy, second < 75, "{second}");
+    }
 }
 
 #[test]
@@ -272,15 +293,5 @@ fn a_proxy_lacks_a_service_only_if_its_port_has_never_opened_and_another_nodes_h
     {
         let found = [result(healthz_id(), true), result(own.clone(), here), result(other.clone(), there)];
         assert_eq!(matches!(node.assess(0, &found).assessment[""].proxy, Proxy::Closed(_)), is_closed);
-    }
-}
-
-#[test]
-fn a_node_does_not_wait_for_the_operator_if_the_last_backend_lacks_its_proxy() {
-    for (others, is_avoided) in [(&[OTHER][..], false), (&[], true)] {
-        let mut node = Node::with_others(0, others);
-        node.assessor.lacks_operator = false;
-        let findings = node.assess(0, &[result(healthz_id(), true), pong(BACKEND, CHECKED)]);
-        assert_eq!(findings.detour().is_some(), is_avoided);
     }
 }

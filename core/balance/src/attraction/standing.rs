@@ -1,4 +1,4 @@
-//! Decides whether this node leaves the traffic of Services to the other nodes.
+//! Decides whether this node leaves the traffic to the other nodes.
 //!
 //! A node with an outdated plan sends open connections to the wrong backends, and a backend drops the tunnel packets of a node that its own
 //! plan lacks. After a start or a partition, a node therefore holds back until it has the operator's plan and every backend in use has
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use sluice_plan::{BalancerPart, Epoch, NodePlan};
+use sluice_plan::{BalancerPart, Epoch, NodePlan, TargetRef};
 
 use crate::assessment::{Assessment, BackendState, BalancerState};
 use crate::view::View;
@@ -24,10 +24,14 @@ const SETTLING_TIME: Duration = Duration::from_secs(5);
 const CHECK_WAIT: Duration = Duration::from_secs(6);
 
 pub struct Standing {
+    /// A neighbour has newer load balancers.
+    pub is_behind: bool,
+    /// The node has been cut off, so its connection to the operator may be in a long backoff.
+    has_had_outage: bool,
     /// The start of the wait, and the node's epoch at that time.
     since: Instant,
     stored_epoch: Epoch,
-    /// The node has no connections to lose. `None` until it balances a Service.
+    /// The node has no connections to lose. `None` until it has such a load balancer.
     is_new: Option<bool>,
     tunnels_have_worked: bool,
     connected_at: Option<Instant>,
@@ -42,9 +46,11 @@ impl Standing {
     /// `stored` has the plan from before the agent's start.
     pub fn new(stored: &View, now: Instant) -> Standing {
         Standing {
+            is_behind: false,
+            has_had_outage: false,
             since: now,
             stored_epoch: stored.epoch,
-            is_new: services(&stored.plan).next().map(|_| false),
+            is_new: relevant(&stored.plan).next().map(|_| false),
             tunnels_have_worked: false,
             connected_at: None,
             has_current_plan: false,
@@ -72,7 +78,7 @@ impl Standing {
         now: Instant,
     ) -> Option<BTreeSet<IpAddr>> {
         let states: Vec<Option<&BalancerState>> =
-            services(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect();
+            relevant(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect();
         let any = |holds: &dyn Fn(&BalancerState) -> bool| states.iter().flatten().any(|state| holds(state));
         let has_backend = |wanted| any(&|state| state.backends.values().any(|backend| *backend == wanted));
         let lacks_answers = any(&|state| state.lacks_answers);
@@ -84,13 +90,14 @@ impl Standing {
         self.tunnels_have_worked |= tunnels_work;
         if self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead) {
             (self.since, self.stored_epoch, self.connected_at) = (now, view.epoch, None);
-            (self.has_current_plan, self.has_joined) = (false, false);
+            (self.has_current_plan, self.has_joined, self.has_had_outage) = (false, false, true);
             let backends = states.iter().flatten().flat_map(|state| &state.backends);
             let dead =
                 backends.filter(|(_, state)| **state == BackendState::Dead).map(|(backend, _)| backend);
             self.was_cut_off |= BTreeSet::from_iter(dead).len() > 1;
         }
         let is_patient = now < self.since + PATIENCE;
+        let is_connected = is_connected && !(self.has_had_outage && self.is_behind);
         self.connected_at = is_connected.then(|| self.connected_at.unwrap_or(now));
         self.has_current_plan |= view.epoch != self.stored_epoch
             || self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT)
@@ -106,27 +113,33 @@ impl Standing {
     }
 }
 
-fn services(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
-    plan.balancers.parts.iter().filter(|part| part.settings.is_service && part.balances)
+fn relevant(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
+    plan.balancers.parts.iter().filter(|part| part.balances && (part.settings.is_service || is_movable(part)))
 }
 
 /// All Services share the path to a node, so one working tunnel also counts for a Service whose only backend is this node.
 pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
     let mut states =
-        plan.balancers.parts.iter().filter(uses_tunnel).filter_map(|part| assessment.get(&part.policy.uid));
+        plan.balancers.parts.iter().filter(is_movable).filter_map(|part| assessment.get(&part.policy.uid));
     states.any(|state| {
         let mut others = state.backends.iter().filter(|(backend, _)| Some(**backend) != state.own_backend);
         others.any(|(_, state)| matches!(state, BackendState::Open | BackendState::Closed))
     })
 }
 
-fn uses_tunnel(part: &&BalancerPart) -> bool {
-    part.settings.is_service && !part.service.without_tunnel
+/// Whether every node can find the load balancer's connections.
+fn is_movable(part: &&BalancerPart) -> bool {
+    let has_agent = |target: &TargetRef| part.settings.agents.binary_search(&target.backend).is_ok();
+    if part.settings.is_service {
+        !part.service.without_tunnel
+    } else {
+        part.check.is_some() && part.targets.iter().all(has_agent)
+    }
 }
 
 /// Returns the VIPs whose connections survive a move to another node if the tunnel works.
 pub fn tunnelled_vips(plan: &NodePlan) -> BTreeSet<IpAddr> {
-    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(uses_tunnel);
+    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(is_movable);
     let vips =
         |parts: Vec<&BalancerPart>| BTreeSet::from_iter(parts.into_iter().flat_map(BalancerPart::addresses));
     &vips(movable) - &vips(fixed)

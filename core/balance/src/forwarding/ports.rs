@@ -1,10 +1,13 @@
 //! Finds the ports and the rings in a plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::{Vip, VipKey};
-use sluice_plan::{BalancerPart, Balancers, Drain, Probe, TargetRef};
+use sluice_plan::protocol::TCP;
+use sluice_plan::{BalancerPart, Balancers, Drain, SlotSet, TargetRef};
+
+use crate::checks::from_abi;
 
 /// One port of one VIP, with its positions in the plan.
 pub struct Port<'a> {
@@ -20,17 +23,16 @@ impl Port<'_> {
         self.part.settings.drains.iter().filter(|drain| drain.vip == self.position.0)
     }
 
-    /// Returns the nodes of a Service that have slots or drain, provided that pings show whether they can be asked.
-    pub(super) fn nodes_in_use(&self) -> Vec<IpAddr> {
-        if !self.part.settings.is_service || self.part.settings.probe != Probe::Tunnel {
-            return Vec::new();
-        }
-        let draining: BTreeSet<&IpAddr> = self.drains().flat_map(|drain| &drain.previous).collect();
-        let targets = self.targets.iter().map(|(target, _)| target);
-        targets
-            .filter(|target| target.healthy || draining.contains(&target.backend))
-            .map(|target| target.backend)
-            .collect()
+    /// Whether the backend returns the packets of connections that it does not have.
+    pub(super) fn has_agent(&self, backend: IpAddr) -> bool {
+        self.part.settings.agents.binary_search(&backend).is_ok()
+    }
+
+    /// Returns the position of a planned slot's owner among the port's targets.
+    pub(super) fn number_of(&self, slot: [u8; 4]) -> Option<u16> {
+        let found =
+            self.targets.binary_search_by_key(&(u32::from_ne_bytes(slot) as usize), |(_, index)| *index);
+        found.ok().map(|number| number as u16)
     }
 }
 
@@ -50,4 +52,29 @@ pub fn ports(part: &BalancerPart, first_vip: usize, first_target: usize) -> Vec<
 pub fn planned_rings(plan: &Balancers) -> impl Iterator<Item = Vip> {
     let entries = plan.tables.vips.chunks_exact(size_of::<VipKey>() + size_of::<Vip>());
     entries.map(|entry| bytemuck::pod_read_unaligned(&entry[size_of::<VipKey>()..]))
+}
+
+/// Returns the backends that own a settled TCP slot, by the uid of each `wanted` load balancer.
+pub fn settled_owners(plan: &Balancers, wanted: impl Fn(&str) -> bool) -> BTreeMap<&str, BTreeSet<IpAddr>> {
+    let rings: BTreeMap<u32, Vip> = planned_rings(plan).map(|ring| (ring.slot, ring)).collect();
+    let (slots, addresses) = (plan.tables.ring.as_chunks().0, plan.tables.targets.as_chunks().0);
+    let ports = plan
+        .parts
+        .iter()
+        .flat_map(|part| (0..).zip(&part.vips).map(move |(position, vip)| (part, position, vip)));
+    let mut owners = BTreeMap::<_, BTreeSet<_>>::new();
+    for (index, (part, position, vip)) in (0..).zip(ports) {
+        let Some(ring) = rings.get(&index).filter(|_| vip.protocol == TCP && wanted(&part.policy.uid)) else {
+            continue;
+        };
+        let drains = part.settings.drains.iter().filter(|drain| drain.vip == position);
+        let unsettled: SlotSet = drains.flat_map(|drain| &drain.slots).map(|slot| slot & ring.mask).collect();
+        let settled = (0..=ring.mask)
+            .filter(|slot| !unsettled.contains(*slot))
+            .filter_map(|slot| slots.get((ring.ring + slot) as usize));
+        let backends = settled
+            .filter_map(|target| addresses.get(u32::from_ne_bytes(*target) as usize).copied().map(from_abi));
+        owners.entry(part.policy.uid.as_str()).or_default().extend(backends);
+    }
+    owners
 }

@@ -1,21 +1,28 @@
-//! Lays out the ring of one port from the plan and the node's detours.
+//! Encodes the ring of one port for the eBPF program.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_abi::{MAX_PREVIOUS, NO_BACKEND};
+use sluice_abi::NO_BACKEND;
+use sluice_abi::search::{self, Header};
 use sluice_plan::protocol::UDP;
 
-use super::detours::{Backends, Detours, Receiver};
+use super::detours::Detours;
 use super::ports::Port;
+use super::receivers::Receivers;
+use crate::checks::to_abi;
 
-/// See [`Service`](sluice_abi::Service) for the encoding.
+/// [`Service`](sluice_abi::Service) describes the encoding.
+#[derive(Default)]
 pub struct SlotTable {
     pub slots: Vec<u32>,
     pub previous: Vec<u64>,
     /// The position of each list in `previous`.
     positions: BTreeMap<u64, u16>,
-    /// Some slot refers to the extra target after the port's backends, which is this node's kube-proxy.
+    /// Empty if no slot has other backends to ask.
+    pub holders: Vec<u64>,
+    pub is_incomplete: bool,
+    /// The table may refer to an extra target after the port's backends, which is this node's kube-proxy.
     pub hands_off: bool,
 }
 
@@ -28,84 +35,67 @@ impl SlotTable {
         own: Option<IpAddr>,
     ) -> SlotTable {
         let this_node = port.targets.len() as u16;
-        let mut ring = SlotTable {
-            slots: Vec::new(),
-            previous: vec![u64::MAX],
-            positions: BTreeMap::new(),
-            hands_off: false,
-        };
+        let mut table = SlotTable { previous: vec![u64::MAX], ..SlotTable::default() };
         if port.part.service.without_tunnel {
-            return SlotTable { slots: vec![this_node.into()], hands_off: true, ..ring };
+            return SlotTable { slots: vec![this_node.into()], hands_off: true, ..table };
         }
         // Without a backend, kube-proxy refuses the connection.
         let fallback = if port.part.settings.is_service { this_node } else { NO_BACKEND };
-        let number = |slot: &[u8; 4]| {
-            let found =
-                port.targets.binary_search_by_key(&(u32::from_ne_bytes(*slot) as usize), |(_, index)| *index);
-            found.map_or(fallback, |number| number as u16)
-        };
-        ring.slots = planned.iter().map(|slot| number(slot).into()).collect();
-        let numbers: BTreeMap<IpAddr, u16> =
-            port.targets.iter().map(|(target, _)| target.backend).zip(0..).collect();
-        for drain in port.drains() {
-            let previous: Vec<u16> =
-                drain.previous.iter().filter_map(|backend| numbers.get(backend)).copied().collect();
-            let position = ring.position_of(&previous);
-            drain.slots.iter().for_each(|slot| ring.slots[*slot as usize % planned.len()] |= position << 16);
+        table.slots = planned.iter().map(|slot| port.number_of(*slot).unwrap_or(fallback).into()).collect();
+        table.hands_off = table.slots.contains(&this_node.into());
+        if detours.is_some() || port.drains().next().is_some() {
+            table.unsettle(port, &Receivers::of(port, detours.unwrap_or(&Detours::default()), own));
         }
-        if let Some(detours) = detours.filter(|detours| !detours.backends.is_empty()) {
-            ring.take_detours(port, detours, &numbers, own);
-        }
-        let names_this_node = |list: &u64| (0..4).any(|at| (list >> (16 * at)) as u16 == this_node);
-        ring.hands_off = ring.slots.iter().any(|slot| *slot as u16 == this_node)
-            || ring.previous.iter().any(names_this_node);
-        ring
+        table
     }
 
-    fn take_detours(
-        &mut self,
-        port: &Port,
-        detours: &Detours,
-        numbers: &BTreeMap<IpAddr, u16>,
-        own: Option<IpAddr>,
-    ) {
-        let healthy =
-            port.targets.iter().filter(|(target, _)| target.healthy).map(|(target, _)| target.backend);
-        let usable = healthy.filter(|backend| detours.allows(*backend)).collect();
-        let backends =
-            Backends { all: numbers.keys().copied().collect(), usable, in_use: port.nodes_in_use(), own };
-        let is_udp = port.part.vips[port.position.0 as usize].protocol == UDP;
-        let backend = |number: u16| port.targets.get(usize::from(number)).map(|(target, _)| target.backend);
-        let number = |receiver: Receiver| match receiver {
-            Receiver::Backend(backend) => numbers[&backend],
-            Receiver::ThisNode => port.targets.len() as u16,
+    /// A slot is unsettled if the plan says so, or if its owner has a detour.
+    fn unsettle(&mut self, port: &Port, receivers: &Receivers) {
+        let (size, is_udp) = (self.slots.len(), port.part.vips[port.position.0 as usize].protocol == UDP);
+        let numbers = |backends: &[IpAddr]| {
+            Vec::from_iter(backends.iter().filter_map(|one| receivers.numbers.get(one).copied()))
         };
-        for slot in 0..self.slots.len() {
-            let (owner, list) = (self.slots[slot] as u16, self.previous[self.slots[slot] as usize >> 16]);
-            let previous = (0..MAX_PREVIOUS).map(|at| (list >> (16 * at)) as u16);
-            let planned: Vec<IpAddr> = std::iter::once(owner).chain(previous).map_while(backend).collect();
-            if planned.iter().any(|backend| detours.backends.contains_key(backend)) {
-                let receivers = detours.receivers(slot as u32, &planned, &backends, is_udp);
-                let chain: Vec<u16> = receivers.into_iter().map(number).collect();
-                self.slots[slot] = self.position_of(&chain[1..]) << 16 | u32::from(chain[0]);
+        let drains: Vec<_> = port.drains().map(|drain| (&drain.slots, numbers(&drain.previous))).collect();
+        let mut lists = vec![&[][..]; size];
+        for (slots, previous) in &drains {
+            slots.iter().for_each(|slot| lists[*slot as usize % size] = previous);
+        }
+        for (slot, previous) in lists.into_iter().enumerate() {
+            let owner = self.slots[slot] as u16;
+            if is_udp {
+                self.slots[slot] = receivers.first(slot as u32, owner).into();
+            } else if owner != NO_BACKEND && (!previous.is_empty() || receivers.has_detour(owner)) {
+                let (named, last) = receivers.named(slot as u32, owner, previous);
+                self.slots[slot] = self.position_of(&named[1..], last) << 16 | u32::from(named[0]);
             }
         }
+        self.hands_off |= receivers.own == Some(port.targets.len() as u16);
+        self.is_incomplete = receivers.is_incomplete;
+        if self.previous.len() > 1 && (receivers.own.is_some() || !receivers.holders.is_empty()) {
+            self.holders = holders(receivers);
+        }
     }
 
-    /// Returns 0 for an empty list, and if there are too many lists.
-    fn position_of(&mut self, previous: &[u16]) -> u32 {
-        let list = previous
-            .iter()
-            .take(MAX_PREVIOUS)
-            .rfold(u64::MAX, |older, number| older << 16 | u64::from(*number));
+    /// Returns 0 if there are too many lists.
+    fn position_of(&mut self, asked: &[u16], last: u16) -> u32 {
+        let list = asked.iter().rfold(u64::MAX, |later, number| later << 16 | u64::from(*number)) << 16
+            | u64::from(last);
         if let Some(position) = self.positions.get(&list) {
             return u32::from(*position);
         }
-        let Some(position) = u16::try_from(self.previous.len()).ok().filter(|_| !previous.is_empty()) else {
-            return 0;
-        };
+        let Ok(position) = u16::try_from(self.previous.len()) else { return 0 };
         self.previous.push(list);
         self.positions.insert(list, position);
         position.into()
     }
+}
+
+fn holders(receivers: &Receivers) -> Vec<u64> {
+    let header = Header::new(receivers.holders.len() as u16, receivers.own.unwrap_or(NO_BACKEND));
+    let entry =
+        |backend: &IpAddr| search::entry(bytemuck::cast(to_abi(*backend)), receivers.numbers[backend]);
+    let mut list = Vec::from_iter([header.0].into_iter().chain(receivers.holders.iter().map(entry)));
+    list[1..].sort_unstable();
+    list.resize(header.span() as usize + 1, search::END);
+    list
 }

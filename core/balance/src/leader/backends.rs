@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use sluice_policy::Balancer;
 
 use super::eligibility::{Evidence, excluded};
-use crate::rings::{Drains, IdleSlots, Rings, StandbySets, advance, drain_stand_ins, drain_standbys};
+use crate::rings::{Drains, IdleSlots, Reports, Rings, advance};
 
 /// The connected nodes' reports about the backends of one load balancer.
 #[derive(Default)]
@@ -16,16 +16,17 @@ pub struct Sightings {
     pub voters: usize,
     /// By backend, the number of nodes whose pings it does not answer.
     silences: BTreeMap<IpAddr, usize>,
-    recovered: StandbySets,
+    bypassed: BTreeSet<IpAddr>,
 }
 
 impl Sightings {
     pub fn add_silent(&mut self, backend: IpAddr) {
         *self.silences.entry(backend).or_default() += 1;
+        self.add_bypassed(backend);
     }
 
-    pub fn add_recovered(&mut self, backend: IpAddr, standbys: impl IntoIterator<Item = Vec<IpAddr>>) {
-        self.recovered.entry(backend).or_default().extend(standbys);
+    pub fn add_bypassed(&mut self, backend: IpAddr) {
+        self.bypassed.insert(backend);
     }
 
     /// Whether half of the nodes get no answer from the backend.
@@ -34,32 +35,33 @@ impl Sightings {
     }
 }
 
-/// The state of a Service's backends.
+/// The state of a load balancer's live backends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ServiceBackends {
+pub struct LiveBackends {
     /// They get no new connections, and keep their open ones.
     pub closed: BTreeSet<IpAddr>,
-    /// Some node is bypassing them, so their standbys have connections.
-    pub silent: BTreeSet<IpAddr>,
+    /// Some node has given their new connections to other backends.
+    pub bypassed: BTreeSet<IpAddr>,
+    /// They are voted out, but keep their connections because some node still reaches them.
+    pub disputed: BTreeSet<IpAddr>,
     pub idle: IdleSlots,
-    /// Some node has bypassed them, so their standbys may have connections.
-    pub recovered: StandbySets,
 }
 
-impl ServiceBackends {
+impl LiveBackends {
     /// `unhealthy` are the backends that the nodes have voted out.
     pub fn of(
         mut evidence: BTreeMap<IpAddr, Evidence>,
         unhealthy: &BTreeSet<IpAddr>,
+        disputed: BTreeSet<IpAddr>,
         sightings: &Sightings,
         idle: IdleSlots,
-    ) -> ServiceBackends {
+    ) -> LiveBackends {
         evidence.retain(|backend, _| !unhealthy.contains(backend));
-        ServiceBackends {
+        LiveBackends {
+            disputed,
             closed: excluded(&evidence).collect(),
-            silent: sightings.silences.keys().copied().collect(),
             idle,
-            recovered: sightings.recovered.clone(),
+            bypassed: sightings.bypassed.clone(),
         }
     }
 
@@ -79,9 +81,12 @@ impl ServiceBackends {
                 .filter(|backend| self.closed.contains(&backend.address))
                 .for_each(|backend| backend.weight = 0);
         }
-        let (rings, mut drains) = advance(before, drains, &balancer, unhealthy, &self.idle, now);
-        drain_stand_ins([before, &rings], &mut drains, &balancer, &self.silent, now);
-        drain_standbys(&rings, &mut drains, &balancer, &self.recovered, now);
-        (rings, drains)
+        advance(
+            before,
+            drains,
+            &balancer,
+            Reports { unhealthy, disputed: &self.disputed, bypassed: &self.bypassed, idle: &self.idle },
+            now,
+        )
     }
 }

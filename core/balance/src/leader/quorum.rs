@@ -16,6 +16,8 @@ pub struct Vote {
     pub all: usize,
     /// The error of the first failed check.
     pub reason: String,
+    /// Another node still reaches the backend, or no vote is current. An unhealthy backend then keeps its connections.
+    pub is_disputed: bool,
 }
 
 impl Vote {
@@ -29,6 +31,24 @@ impl Vote {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Voter {
+    /// The backend's own node.
+    Own,
+    Other,
+    /// A node that has lost the leader, so that its vote may be outdated.
+    Unreachable,
+}
+
+/// Returns the `unhealthy` backends that keep their connections.
+pub fn disputed(unhealthy: &BTreeSet<IpAddr>, votes: &BackendVotes) -> BTreeSet<IpAddr> {
+    unhealthy
+        .iter()
+        .copied()
+        .filter(|backend| votes.get(backend).is_some_and(|vote| vote.is_disputed))
+        .collect()
+}
+
 /// Collects the votes on the backends of one balancer.
 #[derive(Default)]
 pub struct Ballot {
@@ -37,10 +57,11 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    /// Adds one node's vote, with the `failure` of its check. The vote of an unreachable node is not current.
-    pub fn cast(&mut self, backend: IpAddr, failure: Option<&str>, is_current: bool) {
-        let vote =
-            if is_current { &mut self.current } else { &mut self.outdated }.entry(backend).or_default();
+    /// Adds one node's vote, with the `failure` of its check.
+    pub fn cast(&mut self, backend: IpAddr, failure: Option<&str>, voter: Voter) {
+        let votes = if voter == Voter::Unreachable { &mut self.outdated } else { &mut self.current };
+        let vote = votes.entry(backend).or_default();
+        vote.is_disputed |= voter == Voter::Unreachable || (voter == Voter::Other && failure.is_none());
         vote.all += 1;
         vote.down += usize::from(failure.is_some());
         if let Some(failure) = failure.filter(|_| vote.reason.is_empty()) {
@@ -114,7 +135,7 @@ mod tests {
         for (down, all, is_draining, expected) in
             [(0, 1, false, vec![new]), (2, 3, false, vec![]), (0, 1, true, vec![])]
         {
-            let vote = |down, all| Vote { down, all, reason: String::new() };
+            let vote = |down, all| Vote { down, all, ..Vote::default() };
             let votes = [(old, vote(2, 3)), (new, vote(down, all))].into();
             let held = BTreeSet::from_iter([old].into_iter().chain(is_draining.then_some(new)));
             assert_eq!(

@@ -1,9 +1,8 @@
-//! Determines which previous backends a ring slot keeps.
+//! Determines which ring slots are unsettled, and which backends each of them names.
 //!
-//! For TCP, the eBPF program asks the current backend and then each previous one except the last whether it has a connection. The
-//! last takes all other packets. Only backends that were asked have recorded their connections, so the last entry must stay last.
-//!
-//! The deadline ends a TCP drain. For a Service, the previous backend must also have reported that it has no connection in the slot.
+//! A TCP slot is unsettled once it moves or a node bypasses its owner. Balancers then ask every backend in use for its connections, so
+//! the slot's list only says whom to ask first. Its last entry is different: that backend has the connections from the time when the
+//! slot was settled, which have no records. The slot settles at its deadline. For a Service, all other backends must also report it idle.
 //!
 //! For UDP, the one previous backend keeps the whole slot until its drain ends in the same way.
 
@@ -14,200 +13,196 @@ use std::time::Duration;
 use sluice_plan::standby;
 use sluice_policy::{Balancer, Tunnel};
 
-use super::drains::{Drain, IdleSlots, MAX_PREVIOUS, Previous, StandbySets, draining_backends};
-use super::rebalance::Weighted;
+use super::drains::{Drain, MAX_PREVIOUS, MAX_REPORT_AGE, OPEN_ENDED, Previous, Reports, draining_backends};
 use super::ring::Ring;
 use super::vip::Vip;
 
 /// The drain rules for one VIP at a given time.
 pub(crate) struct DrainRules<'a> {
+    balancer: &'a Balancer,
+    before: &'a Ring,
+    after: &'a Ring,
+    drains: &'a [Drain],
+    reports: Reports<'a>,
     is_udp: bool,
-    unhealthy: &'a BTreeSet<IpAddr>,
-    /// If set, only these backends may drain.
-    eligible: Option<BTreeSet<IpAddr>>,
-    /// If set, drains outlast their deadline in the slots that are not idle.
-    idle: Option<&'a IdleSlots>,
+    /// The backends that may have connections, and may keep them.
+    holders: BTreeSet<IpAddr>,
+    /// Drains outlast their deadline in the slots that are not idle.
+    waits_until_idle: bool,
+    timeout: Duration,
     now: i64,
-    /// The deadline of a drain that starts now.
-    deadline: i64,
 }
 
 impl<'a> DrainRules<'a> {
+    /// `drains` belong to the ring `before`.
     pub fn new(
-        balancer: &Balancer,
+        balancer: &'a Balancer,
         vip: Vip,
-        backends: &[Weighted],
-        unhealthy: &'a BTreeSet<IpAddr>,
-        idle: &'a IdleSlots,
+        [before, after]: [&'a Ring; 2],
+        drains: &'a [Drain],
+        reports: Reports<'a>,
         now: i64,
     ) -> DrainRules<'a> {
-        let (draining, is_service) = (balancer.options.draining, balancer.options.service.is_some());
-        let timeout = match balancer.options.tunnel {
-            Tunnel::None => Duration::ZERO,
-            _ if vip.is_udp() => draining.udp,
-            _ => draining.tcp,
-        };
-        let idle = (is_service && !timeout.is_zero()).then_some(idle);
-        // A draining UDP slot also sends new flows to the old backend, so that backend must be known to serve them.
-        let eligible = (vip.is_udp() && (is_service || balancer.health_check.is_none())).then(|| {
-            let serving = backends.iter().filter(|(_, weight)| !is_service || *weight > 0);
-            serving.map(|(address, _)| *address).collect()
+        let (is_udp, is_service) = (vip.is_udp(), balancer.options.service.is_some());
+        let timeout = if is_udp { balancer.options.draining.udp } else { balancer.options.draining.tcp };
+        let mut holders = draining_backends(drains);
+        holders.extend(before.backends());
+        holders.retain(|backend| {
+            !reports.unhealthy.contains(backend) || (!is_udp && reports.disputed.contains(backend))
         });
-        let deadline = now.saturating_add(i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX));
-        DrainRules { is_udp: vip.is_udp(), unhealthy, eligible, idle, now, deadline }
+        // A draining UDP slot also sends new flows to the old backend, so that backend must be known to serve them.
+        if is_udp && (is_service || balancer.health_check.is_none()) {
+            let serving =
+                balancer.backends_of(vip.address).filter(|backend| !is_service || backend.weight > 0);
+            holders = &holders & &serving.map(|backend| backend.address).collect();
+        }
+        let waits_until_idle = is_service && !timeout.is_zero();
+        DrainRules {
+            balancer,
+            before,
+            after,
+            drains,
+            reports,
+            is_udp,
+            holders,
+            waits_until_idle,
+            timeout,
+            now,
+        }
     }
 
-    /// Removes the entries that have ended, and applies a shortened timeout to the others. A list may become empty.
-    pub fn prune(&self, drains: &[Drain]) -> Vec<Drain> {
-        let prune = |drain: &Drain| {
-            let remaining = |slot: u32| -> Vec<Previous> {
-                drain
-                    .previous
-                    .iter()
-                    .filter_map(|entry| self.entry(entry.backend, entry.deadline, slot))
-                    .collect()
-            };
-            if self.idle.is_none() || drain.previous.iter().all(|entry| entry.deadline > self.now) {
-                return vec![Drain { previous: remaining(0), slots: drain.slots.clone() }];
-            }
-            let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
-            drain.slots.iter().for_each(|&slot| groups.entry(remaining(slot)).or_default().push(slot));
-            groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
-        };
-        drains.iter().flat_map(prune).collect()
-    }
-
-    /// Returns the drains of `after`, given the pruned drains of `before`.
-    pub fn follow(&self, before: &Ring, after: &Ring, drains: &[Drain]) -> Vec<Drain> {
-        if before.is_empty() {
+    /// Returns the drains of the ring `after`.
+    pub fn next(&self) -> Vec<Drain> {
+        if self.before.is_empty() || self.after.is_empty() || self.balancer.options.tunnel == Tunnel::None {
             return Vec::new();
         }
+        if self.is_unchanged() {
+            return self.drains.to_vec();
+        }
         let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
-        for (slot, list) in Drain::by_slot(drains, before.len(), after.len()).into_iter().enumerate() {
-            let Some(current) = after.owner(slot) else { continue };
-            let left = before.owner(slot % before.len()).and_then(|owner| self.stand_in(owner, before, slot));
-            let left = left.filter(|backend| *backend != current);
-            let left = left.and_then(|backend| self.entry(backend, self.deadline, slot as u32));
-            let previous = if self.is_udp {
-                udp(current, left, list)
-            } else {
-                tcp(current, left, list.unwrap_or_default())
-            };
-            if !previous.is_empty() {
-                groups.entry(previous).or_default().push(slot as u32);
+        for (slot, list) in (0..).zip(Drain::by_slot(self.drains, self.before.len(), self.after.len())) {
+            let owners =
+                self.before.owner(slot as usize % self.before.len()).zip(self.after.owner(slot as usize));
+            let Some((former, owner)) = owners else { continue };
+            if list.is_some() || former != owner || self.reports.bypassed.contains(&owner) {
+                let rule = if self.is_udp { Self::udp } else { Self::tcp };
+                groups
+                    .entry(rule(self, slot, former, owner, list.unwrap_or_default()))
+                    .or_default()
+                    .push(slot);
             }
         }
-        groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
+        groups.remove(&Vec::new());
+        let mut drains: Vec<Drain> =
+            groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect();
+        if !self.is_udp {
+            drains.extend(self.departed(&drains));
+        }
+        drains
     }
 
-    /// Adds the standbys to each TCP slot that a bypassed backend owns or drains, while the slot's list has room.
-    pub fn with_standbys(&self, ring: &Ring, drains: &[Drain], bypassed: &StandbySets) -> Vec<Drain> {
-        let mut in_use = draining_backends(drains);
-        in_use.extend(ring.backends());
-        let extended = |slot: u32, planned: &[Previous]| {
-            let owner = ring.owner(slot as usize)?;
-            let mut list = if planned.is_empty() {
-                vec![self.entry(owner, self.deadline, slot)?]
-            } else {
-                planned.to_vec()
-            };
-            let chain = planned.iter().map(|entry| entry.backend).chain([owner]);
-            let standbys =
-                chain.filter_map(|backend| bypassed.get_key_value(&backend)).flat_map(|(backend, sets)| {
-                    let sets = sets.iter().map(Vec::as_slice).chain(sets.is_empty().then(|| ring.backends()));
-                    sets.filter_map(move |set| {
-                        standby(slot, set.iter().copied().filter(|other| other != backend))
-                    })
-                });
-            let mut has_grown = false;
-            for standby in standbys.filter(|standby| *standby != owner && in_use.contains(standby)) {
-                if list.len() < MAX_PREVIOUS && list.iter().all(|entry| entry.backend != standby) {
-                    (list, has_grown) = (tcp(owner, self.entry(standby, self.deadline, slot), &list), true);
-                }
+    /// Most plans change nothing here, and this check is much cheaper than the rules.
+    fn is_unchanged(&self) -> bool {
+        let is_running = |entry: &Previous| {
+            self.now < entry.deadline
+                && entry.deadline <= self.after_now(self.timeout)
+                && self.holders.contains(&entry.backend)
+        };
+        self.before == self.after
+            && !self.after.backends().iter().any(|backend| self.reports.bypassed.contains(backend))
+            && self.drains.iter().flat_map(|drain| &drain.previous).all(is_running)
+    }
+
+    fn udp(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+        let is_replaced = self.waits_until_idle && self.reports.unhealthy.contains(&former);
+        let left = if is_replaced { self.substitute(slot, former) } else { Some(former) };
+        // The owner of a draining slot has received no flows, even if that drain ends now.
+        let entry =
+            list.first().map(|entry| self.updated(*entry)).or(left.map(|backend| self.starting(backend)));
+        entry.into_iter().filter(|entry| entry.backend != owner && self.lasts(entry, slot)).collect()
+    }
+
+    fn tcp(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+        let Reports { bypassed, unhealthy, .. } = self.reports;
+        let substitute = |of| self.substitute(slot, of).unwrap_or(owner);
+        let has_failed = bypassed.contains(&former) || unhealthy.contains(&former);
+        let new = [
+            bypassed.contains(&owner).then(|| Previous { backend: substitute(owner), deadline: OPEN_ENDED }),
+            (former != owner).then(|| self.starting(former)),
+            (former != owner && has_failed).then(|| self.starting(substitute(former))),
+        ];
+        let mut entries = Vec::<Previous>::new();
+        for entry in new.into_iter().flatten().chain(list.iter().map(|entry| self.updated(*entry))) {
+            match entries.iter_mut().find(|known| known.backend == entry.backend) {
+                Some(known) => known.deadline = known.deadline.max(entry.deadline),
+                None => entries.push(entry),
             }
-            has_grown.then_some(list)
-        };
-        let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
-        for (slot, list) in (0..).zip(Drain::by_slot(drains, ring.len(), ring.len())) {
-            let list = list.unwrap_or_default();
-            groups.entry(extended(slot, list).unwrap_or_else(|| list.to_vec())).or_default().push(slot);
         }
-        groups.remove(&Vec::new());
-        groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
-    }
-
-    /// Adds the standby to each TCP slot that has left a `silent` backend. Nodes gave it the slot's new connections meanwhile.
-    pub fn with_stand_ins(
-        &self,
-        before: &Ring,
-        after: &Ring,
-        drains: &[Drain],
-        silent: &BTreeSet<IpAddr>,
-    ) -> Vec<Drain> {
-        let extended = |slot: usize, list: &[Previous]| {
-            let owner = before.owner(slot % before.len()).filter(|owner| silent.contains(owner))?;
-            let current = after.owner(slot).filter(|current| *current != owner && !list.is_empty())?;
-            let alive = before.backends().iter().copied().filter(|backend| !silent.contains(backend));
-            let standby = standby((slot % before.len()) as u32, alive)?;
-            let is_missing = standby != current && list.iter().all(|entry| entry.backend != standby);
-            is_missing.then(|| tcp(current, self.entry(standby, self.deadline, slot as u32), list))
-        };
-        let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
-        for (slot, list) in Drain::by_slot(drains, after.len(), after.len()).into_iter().enumerate() {
-            let list = list.unwrap_or_default();
-            groups
-                .entry(extended(slot, list).unwrap_or_else(|| list.to_vec()))
-                .or_default()
-                .push(slot as u32);
+        let deadline = entries.iter().map(|entry| entry.deadline).max().unwrap_or(self.now);
+        if deadline <= self.now
+            && !self.holders.iter().any(|holder| *holder != owner && self.is_busy(*holder, slot))
+        {
+            return Vec::new();
         }
-        groups.remove(&Vec::new());
-        groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect()
-    }
-
-    /// Returns the backend that has a slot's connections. Nodes may have replaced the dead owner of a Service's slot by themselves.
-    fn stand_in(&self, owner: IpAddr, ring: &Ring, slot: usize) -> Option<IpAddr> {
-        if self.idle.is_none() || !self.unhealthy.contains(&owner) {
-            return Some(owner);
+        entries.retain(|entry| entry.backend != owner && self.lasts(entry, slot));
+        let oldest = list.last().map_or(former, |entry| entry.backend);
+        let last = entries.extract_if(.., |entry| entry.backend == oldest).next();
+        if entries.len() >= MAX_PREVIOUS {
+            entries[1..].sort_by_key(|entry| self.reports.idle.contains(entry.backend, slot, false));
+            entries.truncate(MAX_PREVIOUS - 1);
         }
-        let alive = ring.backends().iter().copied().filter(|backend| !self.unhealthy.contains(backend));
-        standby((slot % ring.len()) as u32, alive)
+        entries.push(last.unwrap_or(Previous { backend: owner, deadline }));
+        entries
     }
 
-    /// Returns `None` if the backend may not drain the slot, or if its drain is over.
-    fn entry(&self, backend: IpAddr, deadline: i64, slot: u32) -> Option<Previous> {
-        let is_busy = |idle: &IdleSlots| !idle.contains(backend, slot, self.is_udp);
-        let deadline = deadline.min(self.deadline);
-        let is_eligible = self.eligible.as_ref().is_none_or(|eligible| eligible.contains(&backend));
-        ((deadline > self.now || self.idle.is_some_and(is_busy))
-            && is_eligible
-            && !self.unhealthy.contains(&backend))
-        .then_some(Previous { backend, deadline })
+    /// Returns a drain without slots for each backend that has left the ring and may have a connection in an `unsettled` slot.
+    fn departed(&self, unsettled: &[Drain]) -> Vec<Drain> {
+        let known =
+            self.drains.iter().filter(|drain| drain.slots.is_empty()).flat_map(|drain| &drain.previous);
+        let entries = known
+            .map(|entry| self.updated(*entry))
+            .chain(self.before.backends().iter().map(|one| self.starting(*one)));
+        entries
+            .filter(|entry| self.after.backends().binary_search(&entry.backend).is_err())
+            .filter(|entry| {
+                unsettled.iter().flat_map(|drain| &drain.slots).any(|slot| self.lasts(entry, *slot))
+            })
+            .map(|entry| Drain { previous: vec![entry], slots: Vec::new() })
+            .collect()
     }
-}
 
-/// Returns the next list of a UDP slot. `left` is the backend that has just lost the slot.
-fn udp(current: IpAddr, left: Option<Previous>, list: Option<&[Previous]>) -> Vec<Previous> {
-    // The owner of a draining slot has received no flows, even if that drain ends now.
-    let previous = list.map_or(left, |list| list.first().copied());
-    previous.filter(|entry| entry.backend != current).into_iter().collect()
-}
-
-/// Returns the next list of a TCP slot. `left` is the backend that has just lost the slot.
-fn tcp(current: IpAddr, left: Option<Previous>, list: &[Previous]) -> Vec<Previous> {
-    let mut asked: Vec<Previous> = left.into_iter().chain(list.iter().copied()).collect();
-    let Some(mut last) = asked.pop() else { return asked };
-    asked.retain(|entry| {
-        if entry.backend == last.backend {
-            last.deadline = last.deadline.max(entry.deadline);
-        }
-        entry.backend != last.backend && entry.backend != current
-    });
-    asked.truncate(MAX_PREVIOUS - 1);
-    if last.backend == current {
-        // The current backend has unrecorded connections, which would reach another backend if this entry ended first.
-        let Some(newest) = asked.iter().map(|entry| entry.deadline).max() else { return asked };
-        last.deadline = newest;
+    /// Returns the backend to which the nodes have most likely given the new connections of a failed one.
+    fn substitute(&self, slot: u32, failed: IpAddr) -> Option<IpAddr> {
+        let others = self
+            .before
+            .backends()
+            .iter()
+            .copied()
+            .filter(|other| *other != failed && !self.reports.unhealthy.contains(other));
+        standby(slot % self.before.len() as u32, others)
     }
-    asked.push(last);
-    asked
+
+    fn starting(&self, backend: IpAddr) -> Previous {
+        Previous { backend, deadline: self.after_now(self.timeout) }
+    }
+
+    /// Applies a shortened timeout, and starts the time after a detour. A Service then only waits for fresh reports.
+    fn updated(&self, entry: Previous) -> Previous {
+        let limit =
+            if entry.deadline == OPEN_ENDED && self.waits_until_idle { MAX_REPORT_AGE } else { self.timeout };
+        Previous { deadline: entry.deadline.min(self.after_now(limit.min(self.timeout))), ..entry }
+    }
+
+    fn lasts(&self, entry: &Previous, slot: u32) -> bool {
+        self.holders.contains(&entry.backend)
+            && (self.now < entry.deadline || self.is_busy(entry.backend, slot))
+    }
+
+    fn is_busy(&self, backend: IpAddr, slot: u32) -> bool {
+        self.waits_until_idle && !self.reports.idle.contains(backend, slot, self.is_udp)
+    }
+
+    fn after_now(&self, time: Duration) -> i64 {
+        self.now.saturating_add(i64::try_from(time.as_millis()).unwrap_or(i64::MAX))
+    }
 }

@@ -1,21 +1,34 @@
-//! The record of ring slots whose earlier backends still have connections.
+//! The record of unsettled ring slots, whose connections may be on other backends than their owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sluice_plan::SlotSet;
 
 use super::vip::Vip;
 
-/// Maximum number of previous backends of one slot. The eBPF program has the same limit.
+/// Maximum number of previous backends of one slot. Agents of release 0.5.0 read no more.
 pub const MAX_PREVIOUS: usize = 3;
+/// A node's report of its idle slots reflects every connection that is older than this.
+pub const MAX_REPORT_AGE: Duration = Duration::from_mins(2);
+/// The deadline of an entry for a detour that some node still reports.
+pub(super) const OPEN_ENDED: i64 = i64::MAX;
 
-/// The drains of a balancer. A VIP whose slots are all steady has no entry.
+/// The drains of a balancer. A VIP whose slots are all settled has no entry.
 pub type Drains = BTreeMap<Vip, Vec<Drain>>;
 
-/// The backends that nodes have led around. Each has the sets from which they chose its standbys, or none if the nodes do not know them.
-pub type StandbySets = BTreeMap<IpAddr, BTreeSet<Vec<IpAddr>>>;
+/// The nodes' conclusions about a load balancer's backends.
+#[derive(Clone, Copy)]
+pub struct Reports<'a> {
+    /// They lose their slots, and their connections unless they are `disputed`.
+    pub unhealthy: &'a BTreeSet<IpAddr>,
+    pub disputed: &'a BTreeSet<IpAddr>,
+    /// Some node has given their new connections to other backends.
+    pub bypassed: &'a BTreeSet<IpAddr>,
+    pub idle: &'a IdleSlots,
+}
 
 /// The slots in which each backend has reported that it has no connection. A Service's backend keeps its other slots past their deadline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,11 +52,11 @@ impl IdleSlots {
 pub struct Drain {
     /// One to [`MAX_PREVIOUS`] backends, the newest first. A UDP slot has one.
     pub previous: Vec<Previous>,
-    /// Sorted.
+    /// Sorted. A drain without slots keeps a backend that has left the ring among those that every unsettled slot asks.
     pub slots: Vec<u32>,
 }
 
-/// A backend that owned a slot before.
+/// A backend that may hold a slot's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Previous {
     pub backend: IpAddr,
@@ -74,5 +87,8 @@ pub fn draining_backends<'a>(drains: impl IntoIterator<Item = &'a Drain>) -> BTr
 /// Returns the earliest deadline after `now`, in Unix milliseconds.
 pub fn next_deadline(drains: &Drains, now: i64) -> Option<i64> {
     let entries = drains.values().flatten().flat_map(|drain| &drain.previous);
-    entries.map(|previous| previous.deadline).filter(|deadline| *deadline > now).min()
+    entries
+        .map(|previous| previous.deadline)
+        .filter(|deadline| now < *deadline && *deadline < OPEN_ENDED)
+        .min()
 }

@@ -118,7 +118,7 @@ fn home(all: &Counts, seed: u64, slots: usize) -> Vec<Option<IpAddr>> {
 
 /// Frees the slots that each backend has above its target. These preferences apply in order:
 ///
-/// 1. Slots with room for another previous backend, because an overflow resets connections.
+/// 1. Slots with room for another previous backend, because a backend that a slot does not name takes longer to find.
 /// 2. Slots whose home is a backend that lacks slots, then those with another home, then the owner's own.
 /// 3. Slots that are not draining.
 /// 4. A hash of the owner and the slot, which spreads the freed slots over the ring.

@@ -3,46 +3,36 @@
 //! The program does not see every connection end. With a stale record, this node would take a later connection from the same
 //! client port away from the backend that has it. Nor has the program recorded the connections that began in a settled slot.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sluice_plan::NodePlan;
 use sluice_plan::protocol::TCP;
 
-use super::slots::{ActiveSlot, DrainingSlots, Idle};
+use super::slots::{ActiveSlot, Idle, UnsettledSlots};
 use crate::assessment::Assessment;
 use crate::rings::Flow;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
-    Records,
-    Idle,
-    /// Records the connections of all slots, because another node may fail while this one has no agent.
-    Exit,
-}
-
 /// A request to read the kernel's tables. Any thread may run it.
 pub struct Scan {
-    purpose: Purpose,
-    plan: Arc<NodePlan>,
-    states: Arc<Assessment>,
+    pub(super) plan: Arc<NodePlan>,
+    pub(super) states: Arc<Assessment>,
     /// The records that conntrack lacked in the previous scan.
-    untracked: BTreeSet<u64>,
+    pub(super) untracked: BTreeSet<u64>,
 }
 
-/// The program's records of this node's connections.
+/// The program's records of open connections.
 #[derive(Default)]
 pub struct Records {
     pub seed: u64,
     pub capacity: usize,
-    /// Each with whether its connection is recorded as open. The others are opening or closing.
-    pub fingerprints: BTreeMap<u64, bool>,
+    pub fingerprints: BTreeSet<u64>,
 }
 
 /// A running scan.
 pub struct Comparison<'a> {
     scan: &'a Scan,
-    slots: DrainingSlots<'a>,
+    slots: UnsettledSlots<'a>,
     /// The records whose connection has not appeared yet.
     records: Records,
     /// A scan fills only half of the table, so that it displaces none of the program's own records.
@@ -56,46 +46,44 @@ pub struct Edits {
     pub remove: Vec<u64>,
 }
 
-/// The result of a scan, for the node.
+/// The result of a scan, for the node. A scan that fails has the default.
+#[derive(Default)]
 pub struct Scanned {
-    pub(super) purpose: Purpose,
     pub(super) untracked: BTreeSet<u64>,
     pub(super) idle: Idle,
+    /// The uids of the load balancers that have no connection in the scanned slots.
+    pub(super) vacant: BTreeSet<String>,
 }
 
 impl Scan {
-    pub(crate) fn new(
-        purpose: Purpose,
-        plan: &Arc<NodePlan>,
-        states: &Arc<Assessment>,
-        untracked: BTreeSet<u64>,
-    ) -> Scan {
-        Scan { purpose, plan: plan.clone(), states: states.clone(), untracked }
-    }
-
     /// Whether the scan maintains the records. A replacement for kube-proxy may forward connections without conntrack.
     pub fn needs_records(&self) -> bool {
         let has_services = self.plan.balancers.parts.iter().any(|part| part.settings.is_service);
-        self.purpose != Purpose::Idle
-            && self.states.values().any(|state| state.has_kube_proxy || !has_services)
+        if has_services {
+            self.states.values().any(|state| state.has_kube_proxy)
+        } else {
+            !self.records_for_others()
+        }
     }
 
     /// Without `records`, the scan makes no edits.
     pub fn begin(&self, records: Option<Records>) -> Comparison<'_> {
-        let slots = match self.purpose {
-            Purpose::Idle => DrainingSlots::of(&self.plan, &self.states),
-            _ if records.is_none() => DrainingSlots::default(),
-            Purpose::Records => DrainingSlots::asked(&self.plan, &self.states),
-            Purpose::Exit => DrainingSlots::all(&self.plan, &self.states),
-        };
-        let records = records.unwrap_or_default();
+        let (slots, records) = (UnsettledSlots::of(&self.plan, &self.states), records.unwrap_or_default());
         let room = (records.capacity / 2).saturating_sub(records.fingerprints.len());
         Comparison { scan: self, slots, records, room, unrecorded: Vec::new() }
     }
 
-    /// Returns the result of a scan that could not read a table.
-    pub fn failed(&self) -> Scanned {
-        Scanned { purpose: self.purpose, untracked: BTreeSet::new(), idle: Idle::new() }
+    /// Whether the node records the connections of a backend without an agent. Conntrack lacks those.
+    fn records_for_others(&self) -> bool {
+        self.plan.balancers.parts.iter().filter(|part| part.balances).any(|part| {
+            let has_detours =
+                self.states.get(&part.policy.uid).is_some_and(|state| !state.bypassed.is_empty());
+            (has_detours || !part.settings.drains.is_empty())
+                && part
+                    .targets
+                    .iter()
+                    .any(|target| part.settings.agents.binary_search(&target.backend).is_err())
+        })
     }
 }
 
@@ -108,7 +96,7 @@ impl Comparison<'_> {
     /// Adds a connection from conntrack.
     pub fn note(&mut self, flow: &Flow) {
         let fingerprint = flow.fingerprint(self.records.seed);
-        let is_recorded = self.records.fingerprints.remove(&fingerprint) == Some(true);
+        let is_recorded = self.records.fingerprints.remove(&fingerprint);
         self.slots.note(flow);
         if !is_recorded
             && self.unrecorded.len() < self.room
@@ -126,16 +114,58 @@ impl Comparison<'_> {
 
     /// A record is removed once conntrack has lacked it in two scans. A connection with a socket on this node needs no record.
     pub fn finish(self) -> (Edits, Scanned) {
-        let (remove, untracked): (Vec<u64>, Vec<u64>) = self
-            .records
-            .fingerprints
-            .into_keys()
-            .partition(|fingerprint| self.scan.untracked.contains(fingerprint));
+        let missing =
+            if self.scan.records_for_others() { BTreeSet::new() } else { self.records.fingerprints };
+        let remove = missing.intersection(&self.scan.untracked).copied().collect();
         let scanned = Scanned {
-            purpose: self.scan.purpose,
-            untracked: untracked.into_iter().collect(),
+            untracked: &missing - &self.scan.untracked,
             idle: self.slots.idle(),
+            vacant: self.slots.vacant(),
         };
         (Edits { add: self.unrecorded, remove }, scanned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_plan::Drain;
+
+    use super::*;
+    use crate::assessment::BalancerState;
+    use crate::fixtures::{BACKEND, VIP, ip, view};
+
+    #[test]
+    fn a_backend_without_an_agent_stops_only_the_removal_of_records() {
+        for (agents, removed) in [(vec![ip(BACKEND)], vec![2]), (vec![], vec![])] {
+            let view = view(|part| {
+                (part.settings.is_service, part.service.slots, part.settings.agents) = (true, 1, agents);
+                part.settings.drains.push(Drain { vip: 0, previous: vec![ip(BACKEND)], slots: vec![0] });
+            });
+            let state = BalancerState {
+                own_backend: Some(ip(BACKEND)),
+                has_kube_proxy: true,
+                ..BalancerState::default()
+            };
+            let scan = Scan {
+                plan: view.plan,
+                states: Arc::new([(String::new(), state)].into()),
+                untracked: [2].into(),
+            };
+            let mut comparison = scan.begin(scan.needs_records().then(|| Records {
+                seed: 0,
+                capacity: 8,
+                fingerprints: [2, 4].into(),
+            }));
+            let flow = Flow {
+                source: ip("198.51.100.2"),
+                source_port: 1,
+                destination: ip(VIP),
+                destination_port: 80,
+                protocol: TCP,
+            };
+            comparison.note(&flow);
+            let (edits, _) = comparison.finish();
+            assert_eq!((edits.add, edits.remove), (vec![flow.fingerprint(0)], removed));
+        }
     }
 }

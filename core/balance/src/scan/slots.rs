@@ -1,4 +1,4 @@
-//! Finds the draining ring slots in which this node has no connection left.
+//! Finds the unsettled ring slots in which this node has no connection left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, NodePlan, SlotSet};
 
-use crate::assessment::{Assessment, BalancerState};
+use crate::assessment::Assessment;
 use crate::forwarding::planned_rings;
 use crate::rings::Flow;
 
@@ -31,9 +31,9 @@ pub struct ActiveSlot {
     pub quiet_for: Duration,
 }
 
-/// The slots that drain from this node.
+/// The unsettled slots of the Services that this node serves.
 #[derive(Default)]
-pub struct DrainingSlots<'a> {
+pub struct UnsettledSlots<'a> {
     /// By VIP, protocol and first port.
     ports: BTreeMap<(IpAddr, u8, u16), Port<'a>>,
     /// The balancer uid, the slot and the protocol of each connection in one of them.
@@ -48,40 +48,23 @@ struct Port<'a> {
     slots: BTreeSet<u32>,
 }
 
-impl<'a> DrainingSlots<'a> {
-    pub fn of(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
-        DrainingSlots::select(plan, states, |_| false)
-    }
-
-    /// Returns the slots in which this node may be asked for its connections. While a backend is silent, that can be any slot.
-    pub fn asked(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
-        DrainingSlots::select(plan, states, |state| !state.silent.is_empty())
-    }
-
-    /// Returns every slot of the Services that have this node as a backend.
-    pub fn all(plan: &'a NodePlan, states: &Assessment) -> DrainingSlots<'a> {
-        DrainingSlots::select(plan, states, |_| true)
-    }
-
-    fn select(
-        plan: &'a NodePlan,
-        states: &Assessment,
-        wants_all: fn(&BalancerState) -> bool,
-    ) -> DrainingSlots<'a> {
+impl<'a> UnsettledSlots<'a> {
+    pub fn of(plan: &'a NodePlan, states: &Assessment) -> UnsettledSlots<'a> {
         let sizes: BTreeMap<u32, u32> =
             planned_rings(&plan.balancers).map(|vip| (vip.balancer, vip.mask + 1)).collect();
-        let mut draining = DrainingSlots::default();
+        let mut draining = UnsettledSlots::default();
         for (position, part) in (0..).zip(&plan.balancers.parts).filter(|(_, part)| part.settings.is_service)
         {
             let size = sizes.get(&position).copied().unwrap_or(part.service.slots);
             let Some(state) = states.get(&part.policy.uid).filter(|_| size > 0) else { continue };
-            let Some(own) = state.own_backend else { continue };
-            for drain in part.settings.drains.iter().filter(|drain| drain.previous.contains(&own)) {
+            for drain in part.settings.drains.iter().filter(|_| state.own_backend.is_some()) {
                 draining.add(part, drain.vip, size, drain.slots.iter().copied());
             }
-            // The plan does not list the draining UDP slots. A report covers all ports, so it must then consider all of
-            // their slots.
-            let needs_all = part.service.drains_udp || wants_all(state);
+            // The plan lists neither the draining UDP slots nor those of a detour.
+            let needs_all = state.may_have_strays
+                || state
+                    .own_backend
+                    .is_some_and(|own| part.service.drains_udp || state.bypassed.contains(&own));
             for position in (0..part.vips.len() as u32).filter(|_| needs_all) {
                 draining.add(part, position, size, 0..size);
             }
@@ -122,6 +105,19 @@ impl<'a> DrainingSlots<'a> {
         }
     }
 
+    /// Returns the uids of the load balancers without any TCP connection in these slots.
+    pub fn vacant(&self) -> BTreeSet<String> {
+        let busy = BTreeSet::from_iter(
+            self.busy.iter().filter(|(.., protocol)| *protocol == TCP).map(|(uid, ..)| *uid),
+        );
+        self.ports
+            .values()
+            .map(|port| &port.part.policy.uid)
+            .filter(|uid| !busy.contains(uid.as_str()))
+            .cloned()
+            .collect()
+    }
+
     pub fn idle(&self) -> Idle {
         let mut idle = BTreeMap::<&str, [Vec<u32>; 2]>::new();
         for ((_, protocol, _), port) in &self.ports {
@@ -140,6 +136,7 @@ mod tests {
     use sluice_plan::Drain;
 
     use super::*;
+    use crate::assessment::BalancerState;
     use crate::fixtures::{BACKEND, VIP, ip, view};
 
     fn flow(server: &str, destination_port: u16, protocol: u8) -> Flow {
@@ -161,7 +158,7 @@ mod tests {
         });
         let states =
             [(String::new(), BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() })];
-        let mut draining = DrainingSlots::of(&view.plan, &states.into());
+        let mut draining = UnsettledSlots::of(&view.plan, &states.into());
         for (server, port) in [(VIP, 80), (VIP, 81), (BACKEND, 80)] {
             draining.note(&flow(server, port, TCP));
         }
@@ -180,7 +177,7 @@ mod tests {
                 vec![Drain { vip: 0, previous: vec![ip(BACKEND)], slots: (0..4).collect() }];
         });
         let state = BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() };
-        let mut draining = DrainingSlots::of(&view.plan, &[(String::new(), state)].into());
+        let mut draining = UnsettledSlots::of(&view.plan, &[(String::new(), state)].into());
         for (slot, port, quiet_for) in
             [(0, 80, Duration::from_secs(3_600)), (1, 80, TCP_IDLE_TIME), (2, 81, Duration::ZERO)]
         {
@@ -190,25 +187,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_be_asked_in_any_slot_while_a_backend_is_silent() {
-        let view = view(|part| (part.settings.is_service, part.service.slots) = (true, 256));
-        for silent in [vec![], vec![ip("192.0.2.8")]] {
-            let expected = silent.is_empty();
-            let state = BalancerState { own_backend: Some(ip(BACKEND)), silent, ..BalancerState::default() };
-            let states = [(String::new(), state)].into();
-            assert_eq!(DrainingSlots::asked(&view.plan, &states).is_empty(), expected);
-            assert!(DrainingSlots::of(&view.plan, &states).is_empty());
-        }
-    }
-
-    #[test]
     fn tcp_traffic_does_not_keep_a_slot_busy_for_udp() {
         let view = view(|part| {
             (part.settings.is_service, part.service.slots, part.service.drains_udp) = (true, 256, true);
             part.vips.push(sluice_plan::VipRef { protocol: UDP, ..part.vips[0].clone() });
         });
         let state = BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() };
-        let mut draining = DrainingSlots::of(&view.plan, &[(String::new(), state)].into());
+        let mut draining = UnsettledSlots::of(&view.plan, &[(String::new(), state)].into());
         draining.note_activity(&ActiveSlot {
             vip: ip(VIP),
             protocol: TCP,
@@ -226,7 +211,7 @@ mod tests {
             (part.vips[0].protocol, part.service.drains_udp) = (17, true);
         });
         let state = BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() };
-        let mut draining = DrainingSlots::of(&view.plan, &[(String::new(), state)].into());
+        let mut draining = UnsettledSlots::of(&view.plan, &[(String::new(), state)].into());
         let [tcp, udp] = [6, 17].map(|protocol| flow(VIP, 80, protocol));
         [&tcp, &udp].into_iter().for_each(|connection| draining.note(connection));
         let idle = &draining.idle()[""][0];

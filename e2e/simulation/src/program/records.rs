@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sluice_abi::handshake;
+use sluice_abi::handshake::{self, Group};
 use sluice_balance::scan::{self, Edits};
 
 use crate::network::{Flag, HostId, Segment, Time};
@@ -11,58 +11,73 @@ pub struct Records {
     capacity: usize,
     /// The last use of each open connection's record.
     open: BTreeMap<u64, Time>,
-    /// The key, the entry and the time, by index. Only this many indexes exist.
-    handshakes: BTreeMap<u32, (u64, u64, Time)>,
-    indexes: u32,
-    /// The record that has kept the current packet.
+    handshakes: Vec<Group>,
+    /// The record that has kept the current packet, or 0 after an incomplete search.
     pub(super) claim: Option<u64>,
     /// The table has lacked room for a connection.
     pub(crate) has_overflowed: bool,
 }
 
 impl Records {
-    pub fn new(capacity: usize, indexes: u32) -> Records {
-        let (open, handshakes) = Default::default();
-        Records { capacity, open, handshakes, indexes, claim: None, has_overflowed: false }
+    pub fn new(capacity: usize, groups: usize) -> Records {
+        Records {
+            capacity,
+            open: BTreeMap::new(),
+            handshakes: vec![Group::default(); groups],
+            claim: None,
+            has_overflowed: false,
+        }
     }
 
     /// Updates the record of a connection on this node, or on a `backend` without an agent. Returns whether there is one.
     pub(super) fn look_up(&mut self, segment: &Segment, backend: Option<HostId>, now: Time) -> bool {
-        let key = segment.flow().fingerprint(backend.map_or(0, |host| (host as u64 + 1) << 56));
-        let index = handshake::index(key) % self.indexes;
+        let key = key(segment, backend);
         if segment.flag == Flag::Syn {
-            self.handshakes.insert(index, (key, key, now));
-            return true;
+            return self.store(key, key, now);
         }
-        let entry = self
-            .handshakes
-            .get(&index)
-            .copied()
-            .filter(|(of, entry, at)| *of == key && (*entry != key || now < at + 4_500));
-        if entry.is_some_and(|(_, entry, _)| entry == key) {
-            self.handshakes.remove(&index);
-        } else if !self.open.contains_key(&key) {
-            return entry.is_some_and(|(_, entry, _)| handshake::admits(entry, key, segment.sequence));
+        match (self.open.contains_key(&key), self.entry(key)) {
+            (true, _) => self.insert(key, now),
+            (_, Some(entry)) if handshake::is_opening(*entry, ticks(now)) => {
+                *entry = 0;
+                self.insert(key, now);
+            }
+            (_, Some(entry))
+                if *entry & handshake::CLOSING != 0 && handshake::admits(*entry, key, segment.sequence) =>
+            {
+                *entry = handshake::stamped(*entry, ticks(now));
+            }
+            _ => return false,
         }
-        self.insert(key, now);
         if segment.flag == Flag::Fin {
-            self.close_key(key, segment);
+            self.close(segment, backend, now);
         }
         self.claim = Some(key);
         true
     }
 
-    pub(super) fn close(&mut self, segment: &Segment) {
-        self.close_key(segment.flow().fingerprint(0), segment);
+    pub(super) fn close(&mut self, segment: &Segment, backend: Option<HostId>, now: Time) {
+        let key = key(segment, backend);
+        if self.open.contains_key(&key)
+            && self.store(key, handshake::closing(key, segment.sequence.wrapping_add(1)), now)
+        {
+            self.open.remove(&key);
+        }
     }
 
-    fn close_key(&mut self, key: u64, segment: &Segment) {
-        if self.open.remove(&key).is_some() {
-            self.handshakes.insert(
-                handshake::index(key) % self.indexes,
-                (key, handshake::closing(key, segment.sequence), 0),
-            );
-        }
+    fn group(&mut self, key: u64) -> &mut Group {
+        let index = handshake::index(key) as usize % self.handshakes.len();
+        &mut self.handshakes[index]
+    }
+
+    fn entry(&mut self, key: u64) -> Option<&mut u64> {
+        let group = self.group(key);
+        handshake::find(group, key).map(|position| &mut group[position])
+    }
+
+    fn store(&mut self, key: u64, entry: u64, now: Time) -> bool {
+        let group = self.group(key);
+        let position = handshake::find(group, key).or_else(|| handshake::vacancy(group, ticks(now)));
+        position.map(|position| group[position] = handshake::stamped(entry, ticks(now))).is_some()
     }
 
     fn insert(&mut self, key: u64, now: Time) {
@@ -77,20 +92,44 @@ impl Records {
 
     /// Returns true if the program at egress drops the stack's reset for the current packet.
     pub(crate) fn withholds_reset(&mut self) -> bool {
-        self.claim.take().map(|key| self.open.remove(&key)).is_some()
+        self.claim.take().map(|key| self.forget(key)).is_some()
+    }
+
+    /// Whether a record claims the segment's ports for a backend without an agent.
+    pub(crate) fn claim_for(&self, segment: &Segment, backend: HostId) -> bool {
+        let key = key(segment, Some(backend));
+        self.open.contains_key(&key)
+            || self.handshakes.iter().any(|group| handshake::find(group, key).is_some())
+    }
+
+    pub(super) fn forget_for(&mut self, segment: &Segment, backend: HostId) {
+        self.forget(key(segment, Some(backend)));
+    }
+
+    fn forget(&mut self, key: u64) {
+        self.open.remove(&key);
+        self.entry(key).into_iter().for_each(|entry| *entry = 0);
     }
 
     pub(crate) fn read(&self) -> scan::Records {
-        scan::Records {
-            seed: 0,
-            capacity: self.capacity,
-            fingerprints: self.open.keys().map(|key| (*key, true)).collect(),
-        }
+        scan::Records { seed: 0, capacity: self.capacity, fingerprints: self.open.keys().copied().collect() }
     }
 
     pub(crate) fn edit(&mut self, edits: Edits, now: Time) {
-        edits.remove.iter().for_each(|key| _ = self.open.remove(key));
+        for key in edits.remove {
+            if !self.entry(key).is_some_and(|entry| handshake::is_opening(*entry, ticks(now))) {
+                self.open.remove(&key);
+            }
+        }
         edits.add.into_iter().for_each(|key| self.insert(key, now));
         self.has_overflowed |= self.open.len() >= self.capacity / 2;
     }
+}
+
+fn key(segment: &Segment, backend: Option<HostId>) -> u64 {
+    segment.flow().fingerprint(backend.map_or(0, |host| (host as u64 + 1) << 56))
+}
+
+fn ticks(now: Time) -> u16 {
+    ((now * 1_000_000) >> handshake::TICK_SHIFT) as u16
 }

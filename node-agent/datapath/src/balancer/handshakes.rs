@@ -1,49 +1,43 @@
-//! Reads and changes the records of SYNs and of closing connections (`ebpf/src/balance/connections.rs`).
+//! Reads and migrates the records of opening and closing connections (`ebpf/abi/src/handshake.rs`).
 
-use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
 
-use sluice_abi::handshake::{self, CLOSING};
+use nix::time::{ClockId, clock_gettime};
+use sluice_abi::handshake::{self, Group, TICK_SHIFT};
 
 use crate::bpf;
 
-pub struct Handshakes(pub(crate) OwnedFd);
+/// The pin of releases up to 0.5.0. Its map has one entry for each group, without a time.
+pub const FORMER_HANDSHAKES: &str = "handshakes";
 
-/// How many calls of [`Handshakes::expire`] in a row have found each SYN.
-#[derive(Default)]
-pub struct HandshakeAges(BTreeMap<u64, u32>);
-
-impl Handshakes {
-    /// Removes the SYNs that the last `lifetime` calls have also found. The client has sent this node no second packet for them.
-    pub fn expire(&self, ages: &mut HandshakeAges, lifetime: u32) -> io::Result<()> {
-        let before = std::mem::take(&mut ages.0);
-        for (_, syn) in self.entries()?.into_iter().filter(|(_, entry)| entry & CLOSING == 0) {
-            match before.get(&syn).copied().unwrap_or(0) {
-                age if age < lifetime => _ = ages.0.insert(syn, age + 1),
-                _ => self.remove(syn)?,
-            }
+pub fn migrate_handshakes(former: BorrowedFd<'_>, groups: BorrowedFd<'_>) -> io::Result<()> {
+    let now = now()?;
+    let values = bpf::array_values(former)?;
+    let entries = values.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word));
+    for (index, entry) in (0..handshake::GROUPS).zip(entries).filter(|(_, entry)| *entry != 0) {
+        let mut group = read(groups, index)?;
+        if let (None, Some(position)) = (handshake::find(&group, entry), handshake::vacancy(&group, now)) {
+            group[position] = handshake::stamped(entry, now);
+            bpf::update(groups, &index.to_ne_bytes(), bytemuck::bytes_of(&group))?;
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    pub(super) fn fingerprints(&self) -> io::Result<impl Iterator<Item = u64>> {
-        Ok(self.entries()?.into_iter().map(|(index, entry)| handshake::key(entry, index)))
-    }
+/// Whether the program has just recorded a SYN with this key.
+pub fn is_opening(groups: BorrowedFd<'_>, key: u64) -> io::Result<bool> {
+    let (group, now) = (read(groups, handshake::index(key))?, now()?);
+    Ok(handshake::find(&group, key).is_some_and(|position| handshake::is_opening(group[position], now)))
+}
 
-    pub(super) fn remove(&self, fingerprint: u64) -> io::Result<()> {
-        let (index, mut entry) = (handshake::index(fingerprint).to_ne_bytes(), [0; 8]);
-        bpf::lookup(self.0.as_fd(), &index, &mut entry)?;
-        if handshake::is_of(u64::from_ne_bytes(entry), fingerprint) {
-            bpf::update(self.0.as_fd(), &index, &[0; 8])?;
-        }
-        Ok(())
-    }
+fn read(groups: BorrowedFd<'_>, index: u32) -> io::Result<Group> {
+    let mut group = Group::default();
+    bpf::lookup(groups, &index.to_ne_bytes(), bytemuck::bytes_of_mut(&mut group))?;
+    Ok(group)
+}
 
-    /// Returns the entries in use, each with its index.
-    fn entries(&self) -> io::Result<Vec<(u32, u64)>> {
-        let values = bpf::array_values(self.0.as_fd())?;
-        let entries = values.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word));
-        Ok((0..).zip(entries).filter(|(_, entry)| *entry != 0).collect())
-    }
+fn now() -> io::Result<u16> {
+    Ok((Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE)?).as_nanos() >> TICK_SHIFT) as u16)
 }

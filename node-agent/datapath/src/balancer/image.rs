@@ -1,6 +1,7 @@
 //! Lays out the balancer image of one interface. `ebpf/abi/src/balance.rs` describes the format. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 
 use bytemuck::Pod;
@@ -9,7 +10,6 @@ use sluice_abi::{
     target,
 };
 use sluice_balance::forwarding::{Detours, Port, SlotTable, planned_rings, ports};
-use sluice_plan::protocol::TCP;
 use sluice_plan::{BalancerPart, Balancers};
 
 use super::address_table;
@@ -30,8 +30,6 @@ pub struct Site {
     pub detours: BTreeMap<String, Detours>,
     /// The [`proxy`](sluice_abi::proxy) flags for this node's pongs.
     pub proxies: u16,
-    /// The program records the new connections of Services in all slots.
-    pub records_all_slots: bool,
 }
 
 /// The counter slots of a plan's balancers, in the order of [`CounterNames`](crate::CounterNames).
@@ -102,20 +100,17 @@ impl<'a> Image<'a> {
         }
         own.iter().for_each(|&address| self.add_peer(address, role::OWN));
         let (vip, settings) = (&port.part.vips[port.position.0 as usize], &port.part.settings);
-        let is_recorded = self.site.records_all_slots && settings.is_service && vip.protocol == TCP;
         let mut service = Service {
             first: u32::from(vip.protocol) << 16 | u32::from(vip.port),
             span: settings.end_port(port.position.0).map_or(0, |last| last.saturating_sub(vip.port)),
             slot: self.slots.vips[port.position.1] as u16,
-            roles: roles
-                | flag(settings.has_client_affinity, role::AFFINITY)
-                | flag(is_recorded, role::RECORDED),
+            roles: roles | flag(settings.has_client_affinity, role::AFFINITY),
             ..Service::default()
         };
         if let Some(ring) = ring {
             let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
             let detours = self.site.detours.get(&port.part.policy.uid);
-            let SlotTable { slots, previous, hands_off, .. } =
+            let SlotTable { slots, previous, holders, is_incomplete, hands_off, .. } =
                 SlotTable::new(port, &planned[..=ring.mask as usize], detours, own.first().copied());
             let mut targets: Vec<Target> = port
                 .targets
@@ -125,6 +120,8 @@ impl<'a> Image<'a> {
             let this_node =
                 Target { hop: local_hop(), slot: service.slot, index: NO_BACKEND, ..Target::default() };
             targets.extend(hands_off.then_some(this_node));
+            service.roles |= flag(is_incomplete, role::INCOMPLETE);
+            service.holders = if holders.is_empty() { 0 } else { self.append(&holders) };
             service.mask = slots.len() as u32 - 1;
             (service.ring, service.previous, service.targets) =
                 (self.append_ring(slots), self.append(&previous), self.append(&targets));
@@ -180,6 +177,7 @@ impl<'a> Image<'a> {
         let vips = vips.map(|(address, (slot, services))| (address, self.vip(slot, services))).collect();
         [header.vips, header.peers] = [address_table::build(&vips), address_table::build(&self.peers)]
             .map(|(table, entries)| AddressTable { offset: self.append(&entries), ..table });
+        header.version = BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.bytes);
         self.bytes[..size_of::<ImageHeader>()].copy_from_slice(bytemuck::bytes_of(&header));
         self.bytes
     }

@@ -100,6 +100,7 @@ impl Datapath {
         mut outcomes: Vec<InterfaceOutcome>,
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
+        self.pinned.migrate()?;
         self.mark_headroom.renew(self.pinned.stats.as_fd(), running_xdp(&self.links))?;
         let mut policies = policies(&staged, &outcomes, &self.mark_headroom, &self.node_maps.site.next_hops)?;
         interface_warnings::add(&staged.plan, &staged.interfaces, &mut policies);

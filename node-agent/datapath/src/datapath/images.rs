@@ -6,13 +6,11 @@ use std::sync::Arc;
 
 use sluice_abi::{NextHop, SharedMap};
 use sluice_balance::forwarding::Detours;
-use sluice_plan::{BalancerPart, Hash, Hook, NodePlan};
+use sluice_plan::{Hash, Hook, NodePlan};
 
 use super::loaded_program::{LoadedProgram, Serving};
 use super::{Datapath, Staged};
-use crate::balancer::{
-    ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Handshakes, Image, KernelImage,
-};
+use crate::balancer::{ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Image, KernelImage};
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
 use crate::probes::ProbeRegistry;
@@ -35,12 +33,6 @@ impl Datapath {
     /// Sets the [`proxy`](sluice_abi::proxy) flags that this node's pongs carry.
     pub fn set_proxies(&mut self, proxies: u16) -> Result<()> {
         self.node_maps.site.proxies = proxies;
-        self.refresh_images()
-    }
-
-    /// Makes the program record the new connections of Services in all slots, until the next process adopts it.
-    pub fn record_all_slots(&mut self) -> Result<()> {
-        self.node_maps.site.records_all_slots = true;
         self.refresh_images()
     }
 
@@ -80,28 +72,13 @@ impl Datapath {
             .collect()
     }
 
-    /// Returns the connection records, or `None` if they may include other nodes' connections. While a
-    /// backend without an agent takes part in a drain or a detour, the node also records that backend's
-    /// connections.
-    pub fn own_connection_records(&self) -> Option<ConnectionRecords> {
-        let records_others = |part: &BalancerPart| {
-            let is_changing = !part.settings.drains.is_empty()
-                || self.node_maps.site.detours.contains_key(&part.policy.uid);
-            part.balances
-                && is_changing
-                && part.targets.iter().any(|one| part.settings.agents.binary_search(&one.backend).is_err())
-        };
-        self.current.as_ref().filter(|current| !current.plan.balancers.parts.iter().any(records_others))?;
+    /// Returns `None` if no load balancer has run on this node.
+    pub fn connection_records(&self) -> Option<ConnectionRecords> {
         Some(ConnectionRecords {
             seed: self.state.limit_seed,
             connections: self.pinned.on_demand(SharedMap::Connections)?,
-            handshakes: self.handshakes()?,
+            handshakes: self.pinned.on_demand(SharedMap::Handshakes)?,
         })
-    }
-
-    /// Returns the recorded SYNs of all backends, or `None` if no load balancer has run on this node.
-    pub fn handshakes(&self) -> Option<Handshakes> {
-        self.pinned.on_demand(SharedMap::Handshakes).map(Handshakes)
     }
 
     /// Returns the program's own record of the slots in use, if another program may forward connections without conntrack.

@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use etherparse::{PacketBuilder, TcpOptionElement};
+use sluice_balance::forwarding::{Detour, Detours};
 use sluice_balance::rings::Flow;
-use sluice_datapath::{Datapath, HandshakeAges, LocalInterface};
-use sluice_plan::{Drain, NodePlan};
+use sluice_datapath::{Datapath, LocalInterface};
+use sluice_plan::{Drain, HealthCheck, NodePlan};
 use sluice_policy::{Backend, VipPort};
 
 use crate::balancer::{BACKEND, VIP, balancer, plan_of};
@@ -103,7 +104,7 @@ fn only_a_reset_that_answers_a_claimed_segment_is_dropped() {
         let eth = interface(world);
         let _cni = attach_last_at_egress(&eth[0]);
         let datapath = node_after(world, &eth, Some([10, 9, 0, 2].into()));
-        let recorded = || datapath.own_connection_records().unwrap().fingerprints().unwrap().len();
+        let recorded = || datapath.connection_records().unwrap().read().unwrap().fingerprints.len();
         connect_from(5000);
         acknowledge_from(5000, false);
         assert!(reset_leaves(1, true), "a server aborts its connection");
@@ -163,7 +164,7 @@ fn beside_another_program_connections_are_recorded_in_slots_that_do_not_drain() 
         let (_cni, datapath) = (attach_last_at_egress(&eth[0]), node(world, &eth));
         let recorded_after = |is_last| {
             acknowledge_from(5000, is_last);
-            datapath.own_connection_records().unwrap().fingerprints().unwrap().len()
+            datapath.connection_records().unwrap().read().unwrap().fingerprints.len()
         };
         assert_eq!(recorded_after(false), 0, "an ACK without a SYN");
         connect_from(5000);
@@ -172,41 +173,50 @@ fn beside_another_program_connections_are_recorded_in_slots_that_do_not_drain() 
 }
 
 #[test]
-fn only_a_syn_without_a_second_packet_expires() {
+fn no_reset_leaves_while_a_backend_cannot_be_asked() {
     world::run(|world| {
-        let eth = interface(world);
-        let (_cni, datapath) = (attach_last_at_egress(&eth[0]), node(world, &eth));
-        let mut ages = HandshakeAges::default();
-        let mut recorded_after = |calls| {
-            (0..calls).for_each(|_| datapath.handshakes().unwrap().expire(&mut ages, 4).unwrap());
-            datapath.own_connection_records().unwrap().fingerprints().unwrap().len()
-        };
-        [5000, 5001].into_iter().for_each(connect_from);
-        assert_eq!(recorded_after(4), 2);
-        acknowledge_from(5000, false);
-        assert_eq!(recorded_after(1), 1, "the slow handshake stays");
-        connect_from(5001);
-        assert_eq!([4, 1, 10].map(recorded_after), [2, 1, 1], "a repeated SYN gets a new lifetime");
+        let (eth, silent) = (interface(world), IpAddr::from([10, 9, 0, 2]));
+        let mut plan = plan_after(Some(silent));
+        let part = &mut plan.balancers.parts[0];
+        part.settings.drains[0].previous.push(BACKEND.into());
+        part.check = Some(HealthCheck { port: 80, interval_ms: 1, timeout_ms: 1, rise: 1, fall: 1 });
+        let uid = part.policy.uid.clone();
+        let mut datapath = node_with(world, &eth, &plan);
+        for has_connections in [true, false] {
+            let backends = [(silent, Detour { is_over: false, has_connections })].into();
+            datapath.set_detours([(uid.clone(), Detours { backends, ..Detours::default() })].into()).unwrap();
+            // The first search after a change is incomplete too.
+            acknowledge_from(5000, false);
+            world::eventually("the claim's expiry", || reset_leaves(1, false));
+            world::eventually("the expected reply", || {
+                acknowledge_from(5000, false);
+                reset_leaves(1, false) != has_connections
+            });
+        }
     });
 }
 
 #[test]
-fn without_another_program_a_service_is_recorded_in_all_slots_only_on_request() {
+fn a_handshake_that_release_0_5_0_recorded_completes() {
     world::run(|world| {
-        let (eth, mut plan) = (interface(world), plan_after(None));
-        plan.balancers.parts[0].settings.is_service = true;
-        let mut datapath = node_with(world, &eth, &plan);
-        let records = datapath.own_connection_records().unwrap();
-        let open_after = |port, is_last| {
-            acknowledge_from(port, is_last);
-            records.fingerprints().unwrap().into_values().filter(|is_open| *is_open).count()
+        let (eth, mut datapath) = (interface(world), world.open());
+        let flow = Flow {
+            source: CLIENT.into(),
+            source_port: 5000,
+            destination: VIP.into(),
+            destination_port: 80,
+            protocol: 6,
         };
-        connect_from(5000);
-        assert_eq!(open_after(5000, false), 0);
-        datapath.record_all_slots().unwrap();
-        datapath.leave();
-        assert_eq!(open_after(5001, false), 0, "an ACK without a SYN");
-        connect_from(5001);
-        assert_eq!([false, true].map(|is_last| open_after(5001, is_last)), [1, 0]);
+        let (key, pin) = (flow.fingerprint(datapath.state().limit_seed), world.root().join("handshakes"));
+        let mut former = aya::maps::Array::<_, u64>::create(1 << 16, 0).unwrap();
+        former.set(sluice_abi::handshake::index(key), key, 0).unwrap();
+        former.pin(&pin).unwrap();
+        datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
+        datapath.apply(&plan_after(Some([10, 9, 0, 2].into())), &eth).unwrap();
+        acknowledge_from(5000, false);
+        assert_eq!(
+            (datapath.connection_records().unwrap().read().unwrap().fingerprints, pin.exists()),
+            ([key].into(), false)
+        );
     });
 }

@@ -10,6 +10,7 @@ mod filters;
 pub mod frames;
 mod gue_checksum;
 mod robustness;
+mod search;
 mod stack;
 mod tables;
 mod tunnel;

@@ -22,12 +22,12 @@ pub struct Scans {
 impl Scans {
     pub async fn start(&mut self, scan: Scan, kernel: &DatapathHandle) -> anyhow::Result<()> {
         let (records, active) =
-            kernel.call(|datapath| (datapath.own_connection_records(), datapath.active_slots())).await?;
+            kernel.call(|datapath| (datapath.connection_records(), datapath.active_slots())).await?;
         // A CNI's eBPF program may bypass conntrack, even while kube-proxy runs beside it.
         let records = records.filter(|_| scan.needs_records() && active.is_none());
         self.running.spawn_blocking(move || match with_cpu_time(|| run(&scan, records, active)) {
             (Ok(scanned), cpu_time) => (Input::Scanned(scanned, cpu_time), Ok(())),
-            (Err(error), cpu_time) => (Input::Scanned(scan.failed(), cpu_time), Err(error)),
+            (Err(error), cpu_time) => (Input::Scanned(Scanned::default(), cpu_time), Err(error)),
         });
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Follows packets between a balancer and its backends while ring slots drain.
 
-use sluice_abi::{MAX_HANDSHAKES, signal};
+use sluice_abi::{handshake, signal};
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::{Drain, NodePlan};
 use sluice_policy::Tunnel;
@@ -60,7 +60,7 @@ impl Fleet {
 
     fn deliver_segment(&self, segment: &[u8]) -> usize {
         let mut frame = to_vip().frame(segment);
-        for _ in 0..4 {
+        for _ in 0..5 {
             let sent = run(&self.balancer.loaded, &frame);
             let backend = self.balancer.backend_of(sent.trace.target);
             let number = self.addresses.iter().position(|address| ip(address) == backend).expect("a backend");
@@ -185,7 +185,7 @@ fn a_syn_flood_displaces_no_connection() {
     fleet.set(&[1, 0]);
     (1000..1100).for_each(|port| assert_eq!(fleet.connect(port), 1));
     let mut syn = to_vip().frame(&tcp(1, 80, SYN));
-    for source in 0..MAX_HANDSHAKES {
+    for source in 0..handshake::GROUPS {
         syn[26..30].copy_from_slice(&(0x0b00_0000 + source).to_be_bytes());
         run(&fleet.balancer.loaded, &syn);
     }

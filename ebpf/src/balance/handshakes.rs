@@ -1,0 +1,37 @@
+//! Accesses the records of opening and closing connections. `ebpf/abi/src/handshake.rs` describes them.
+
+use sluice_abi::handshake::{self, Group, TICK_SHIFT, WAYS};
+
+use crate::barrier::opaque;
+use crate::clock::coarse_ns;
+use crate::maps::HANDSHAKES;
+
+#[inline(always)]
+pub fn now() -> u16 {
+    (coarse_ns() >> TICK_SHIFT) as u16
+}
+
+#[inline(always)]
+pub fn entry(key: u64) -> Option<&'static mut u64> {
+    let group = group(key)?;
+    handshake::find(group, key).map(|position| at(group, position))
+}
+
+/// Writes the key's entry. Returns false if its group has no room.
+#[inline(always)]
+pub fn store(key: u64, entry: u64) -> bool {
+    let (now, Some(group)) = (now(), group(key)) else { return false };
+    let position = handshake::find(group, key).or_else(|| handshake::vacancy(group, now));
+    position.map(|position| *at(group, position) = handshake::stamped(entry, now)).is_some()
+}
+
+#[inline(always)]
+fn at(group: &mut Group, position: usize) -> &mut u64 {
+    &mut group[opaque(position as u64) as usize % WAYS]
+}
+
+#[inline(always)]
+fn group(key: u64) -> Option<&'static mut Group> {
+    // SAFETY: aligned words of which any value is valid. Another CPU can at worst overwrite one entry.
+    HANDSHAKES.get_ptr_mut(handshake::index(key)).map(|group| unsafe { &mut *group })
+}

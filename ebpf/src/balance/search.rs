@@ -1,0 +1,131 @@
+//! Searches the backends for the connection of a packet in an unsettled ring slot.
+//!
+//! The balancer asks the backends that the slot names, then itself, and then all others. It keeps no state: a returned packet continues
+//! behind the backend that returned it.
+
+use aya_ebpf::bindings::xdp_md;
+use sluice_abi::handshake::TICK_SHIFT;
+use sluice_abi::search::{self, ASKS_PER_SECOND, BURST, Header, NAMED};
+use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Target, role, signal, target};
+
+use super::connections::{self, Answer, THIS_NODE, has_connection, is_syn};
+use crate::barrier::opaque;
+use crate::clock::coarse_ns;
+use crate::constants::enabled;
+use crate::image::Image;
+use crate::packet::Packet;
+use crate::scratch;
+use crate::tunnel::headers::words;
+
+/// Returns the packet's next target and signal. The target is `NO_BACKEND` for a SYN that cannot be recorded.
+#[inline(always)]
+pub fn next_receiver(
+    context: *mut xdp_md,
+    packet: &Packet,
+    image: Image,
+    service: &Service,
+    first: u16,
+    list: u64,
+) -> (u16, u32) {
+    if is_syn(packet) {
+        forget_earlier(packet, service, list);
+    }
+    let mut skips = packet.decapsulated == signal::RETURNED;
+    let (mut number, mut rest) = (first, list >> 16 | (NO_BACKEND as u64) << 48);
+    if service.holders != 0 {
+        rest = list >> 16 | (Header(image.holder(service, 0)).own() as u64) << 48;
+    }
+    for _ in 0..=NAMED {
+        let target = image.target(service, number);
+        let is_local = target.hop.state == HopState::Local as u8;
+        match number {
+            NO_BACKEND => {}
+            _ if skips => skips = !is_sender(target),
+            _ if !is_local && target.flags & target::RETURNS != 0 => return (number, signal::ASK),
+            _ => match has_connection(
+                context,
+                packet,
+                if is_local { THIS_NODE } else { connections::id(target) },
+            ) {
+                Answer::NO => {}
+                Answer::YES => return (number, signal::NONE),
+                _ => return (NO_BACKEND, signal::NONE),
+            },
+        }
+        (number, rest) = (rest as u16, rest >> 16);
+    }
+    let found = among_all(service, image.header().version, list, first as u32, skips as u32);
+    (found as u16, found >> 16)
+}
+
+/// Removes this node's records of an earlier connection with the SYN's ports, for the listed backends that have no agent. Nothing
+/// else would refute them. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn forget_earlier(packet: *const Packet, service: *const Service, list: u64) -> u32 {
+    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
+    let (Some(packet), Some(service)) = (unsafe { (packet.as_ref(), service.as_ref()) }) else { return 0 };
+    let Some(image) = enabled(Feature::Balancer).then(Image::current).flatten() else { return 0 };
+    for number in
+        (0..NAMED).map(|place| (list >> (16 * place)) as u16).take_while(|number| *number != NO_BACKEND)
+    {
+        let target = image.target(service, number);
+        if target.flags & target::RETURNS == 0 {
+            connections::forget(connections::packet_key(packet, connections::id(target)));
+        }
+    }
+    1
+}
+
+#[inline(always)]
+fn is_sender(target: &Target) -> bool {
+    scratch::tunnel_sender().is_some_and(|sender| {
+        let (sender, backend) = (words(&sender.address), words(&target.address));
+        sender[0] == backend[0] && sender[1] == backend[1]
+    })
+}
+
+/// Continues the search beyond the backends that the slot names. Returns the signal above the target's number.
+///
+/// The slot's last receiver takes a packet that no backend claims. It may reset the connection only if the search was complete.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn among_all(
+    service: *const Service,
+    version: u64,
+    list: u64,
+    first: u32,
+    has_begun: u32,
+) -> u32 {
+    let (last, quietly) = (list as u16 as u32, signal::QUIET << 16 | list as u16 as u32);
+    // SAFETY: the caller passes a valid port. The verifier requires the null check.
+    let Some(service) = (unsafe { service.as_ref() }).filter(|_| enabled(Feature::Balancer)) else {
+        return last;
+    };
+    // The port's offsets are valid only in the caller's image.
+    let Some(image) = Image::current().filter(|image| image.header().version == version) else {
+        return quietly;
+    };
+    // SAFETY: the element is this CPU's own while the program runs.
+    let Some(scratch) = scratch::balancer().map(|scratch| unsafe { &mut *scratch }) else { return quietly };
+    if service.holders != 0 {
+        let after =
+            if has_begun != 0 { search::entry(words(&scratch.sender.address), NO_BACKEND) } else { 0 };
+        let next = search::next(|at| image.holder(service, at), opaque, after, list & !0xffff | first as u64);
+        if next != NO_BACKEND {
+            let count = Header(image.holder(service, 0)).count() as u64;
+            let may_ask = has_begun != 0 || scratch.searching.take_many(count, ASKS_PER_SECOND, BURST);
+            return if may_ask { signal::ASK << 16 | next as u32 } else { quietly };
+        }
+    }
+    // A packet that was on its way when the order changed may have skipped a backend.
+    let now = coarse_ns();
+    if scratch.image[0] != version {
+        scratch.image = [version, now];
+    }
+    if service.roles & role::INCOMPLETE != 0 || now.wrapping_sub(scratch.image[1]) >> TICK_SHIFT == 0 {
+        quietly
+    } else {
+        last
+    }
+}
