@@ -108,9 +108,9 @@ test-cni: build-tests ## filters, Services and protection on real Cilium and on 
 	./setup.sh cni
 	$(NEXTEST) --workspace --profile cni $(TESTS)
 
-test-chaos: build-tests ## random histories of overlapping events under traffic (SEEDS=1-30 EVENTS=15 CNI=cilium ONLY=2,5 SHRINK=0)
+test-chaos: build-tests ## random histories of overlapping events under traffic (SEEDS=1-30 EVENTS=15 NODES=5 DELAY=80 CNI=cilium ONLY=2,5 SHRINK=0)
 	$(if $(filter cilium,$(CNI)),./setup.sh cni)
-	$(if $(filter cilium,$(CNI)),,$(WITH_FORMER)) $(foreach name,SEEDS EVENTS CNI ONLY SHRINK,SLUICE_CHAOS_$(name)=$($(name))) \
+	$(if $(filter cilium,$(CNI)),,$(WITH_FORMER)) $(foreach name,SEEDS EVENTS NODES DELAY CNI ONLY SHRINK,SLUICE_CHAOS_$(name)='$($(name))') \
 	  cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
 
 test-simulation: ## random histories of the load balancer, without a kernel (SIMULATION='--count 10000')

@@ -33,7 +33,7 @@ SUITES = {
 }
 # With one of these variables, a suite could pass without testing everything.
 NARROWING = re.compile(
-    r"MAKEFLAGS|TESTS|EVENTS|ONLY|CNI|FORMER|PREBUILT|REGISTRY|TAG|NEXTEST_.*|SLUICE_(?!CACHE|KUBERNETES).*"
+    r"MAKEFLAGS|TESTS|EVENTS|NODES|DELAY|ONLY|CNI|FORMER|PREBUILT|REGISTRY|TAG|NEXTEST_.*|SLUICE_(?!CACHE|KUBERNETES).*"
 )
 PASS_LINE = re.compile(r" +(?:PASS|LEAK) \[.*\] (?:\(.*\) )?(\S+ \S+)\n")
 USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")

@@ -58,8 +58,8 @@ pub fn values() -> Vec<&'static str> {
 }
 
 /// Gives every node a volume for an operator replica, and the label that the examples select.
-pub fn prepare_nodes(cluster: &Cluster) {
-    for node in NODES {
+pub fn prepare_nodes(cluster: &Cluster, nodes: &[&str]) {
+    for &node in nodes {
         cluster.on_node(node, &["/usr/bin/mkdir", "-p", "/var/lib/sluice-operator"]).unwrap();
         cluster.apply(&volume(node)).unwrap();
         cluster.kubectl(&["label", "node", node, "role=edge"]).unwrap();
@@ -68,7 +68,7 @@ pub fn prepare_nodes(cluster: &Cluster) {
 
 /// Installs the previous chart with an existing CA.
 pub fn install(cluster: &Cluster, directory: &Path) {
-    prepare_nodes(cluster);
+    prepare_nodes(cluster, &NODES);
     let (chart, values) = (previous_chart(), values());
     let install = [&["install", "sluice", &chart][..], &values].concat();
     cluster.kubectl(&["create", "namespace", NAMESPACE]).unwrap();

@@ -6,10 +6,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use sluice_e2e::harness::cluster::{Cluster, output};
+use sluice_testkit::delay_line::{DelayLine, Path};
 use sluice_testkit::netns::{End, Netns, connect};
 use socket2::{Domain, Socket, Type};
-
-use super::NODES;
 
 pub const CLIENT: Ipv4Addr = Ipv4Addr::new(172, 30, 0, 100);
 /// Allows for one lost SYN.
@@ -35,19 +34,30 @@ pub struct Connection {
 impl Client {
     /// The veth pairs keep their default settings, with which XDP cannot transmit.
     pub fn join_lan(cluster: &Cluster) -> Client {
+        Client::join_lan_with_delay(cluster, Duration::ZERO).0
+    }
+
+    /// Delays all frames of the client, unless `round_trip` is zero. Dropping the line disconnects the client.
+    pub fn join_lan_with_delay(cluster: &Cluster, round_trip: Duration) -> (Client, Option<DelayLine>) {
         let (switch, netns) = (cluster.netns("cp"), Netns::create(cluster.netns("client").name()).unwrap());
         let address = format!("{CLIENT}/24");
         let port = End { netns: &switch, interface: "v-client", addresses: &[] };
-        connect(port, End { netns: &netns, interface: "eth0", addresses: &[&address] }).unwrap();
+        let host = End { netns: &netns, interface: "eth0", addresses: &[&address] };
+        let line = if round_trip.is_zero() {
+            connect(port, host).unwrap();
+            None
+        } else {
+            Some(DelayLine::connect(port, host, Path::lossless(round_trip)).unwrap())
+        };
         switch.ip(&["link", "set", "v-client", "master", "br0"]).unwrap();
-        Client(netns)
+        (Client(netns), line)
     }
 
     /// Makes the veth pairs behave like NICs. XDP does not complete offloaded checksums, and a veth receives `XDP_TX` frames only if
     /// it has GRO on.
-    pub fn enable_tunnels(cluster: &Cluster) {
+    pub fn enable_tunnels(cluster: &Cluster, nodes: &[&str]) {
         let switch = cluster.netns("cp");
-        for host in NODES.into_iter().chain(["client"]) {
+        for host in nodes.iter().copied().chain(["client"]) {
             output(cluster.netns(host).command("ethtool").args(["-K", "eth0", "tx", "off"])).unwrap();
             let port = format!("v-{host}");
             output(switch.command("ethtool").args(["-K", &port, "tx", "off", "gro", "on"])).unwrap();

@@ -31,14 +31,16 @@ use std::time::{Duration, Instant};
 
 use sluice_e2e::harness::cluster::{Cluster, Release};
 
-const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
+/// The nodes of the largest cluster, in the order of their addresses. A smaller cluster has the first ones.
+const NODE_NAMES: &[&str] = &["node-a", "node-b", "node-c", "node-d", "node-e", "node-f", "node-g", "node-h"];
+const NODES: [&str; 3] = [NODE_NAMES[0], NODE_NAMES[1], NODE_NAMES[2]];
 const NAMESPACE: &str = "sluice-system";
 /// Twice the longest wait that was observed on two shared CPUs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns the address of a node's eth0.
 fn address(node: &str) -> Ipv4Addr {
-    let (last, _) = (11..).zip(NODES).find(|(_, name)| *name == node).expect("a known node");
+    let (last, _) = (11..).zip(NODE_NAMES).find(|(_, name)| **name == node).expect("a known node");
     Ipv4Addr::new(172, 30, 0, last)
 }
 

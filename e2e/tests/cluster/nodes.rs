@@ -112,7 +112,7 @@ fn tainted_cluster_without_dns_is_installed_used_and_uninstalled() {
     let cluster = Cluster::with_nodes("sld", &NODES, &[Release::this().unwrap()]).unwrap();
     cluster.script("control-plane.sh", &["stop", "dns"]).unwrap();
     cluster.kubectl(&["taint", "nodes", "--all", "sluice.dev/agent-not-ready=:NoSchedule"]).unwrap();
-    install::prepare_nodes(&cluster);
+    install::prepare_nodes(&cluster, &NODES);
     let chart = install::chart();
     let command = ["install", "sluice", &chart, "--create-namespace"];
     let values = ["--set=agent.readinessTaint=true", "--set=ca.existingSecret="];

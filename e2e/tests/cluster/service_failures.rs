@@ -46,7 +46,7 @@ impl Lan {
             Cluster::with_nodes(name, &[options, &NODES].concat(), &[Release::this().unwrap()]).unwrap();
         let client = Client::join_lan(&cluster);
         if with_tunnels {
-            Client::enable_tunnels(&cluster);
+            Client::enable_tunnels(&cluster, &NODES);
         }
         smoke::install_with_defaults(&cluster);
         kubectl(&cluster, &["create", "namespace", "lan"]);

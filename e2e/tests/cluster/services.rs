@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::Cluster;
 use sluice_testkit::process::eventually;
 
-use super::PATIENCE;
 use super::lan_client::{CLIENT, Client, Connection};
+use super::{NODES, PATIENCE};
 
 /// Enough connections to reach each of six pods almost always.
 const CONNECTIONS: usize = 60;
@@ -24,7 +24,7 @@ struct Web<'a> {
 /// The short path, for the smoke test.
 pub fn a_deployment_answers_through_a_restart(cluster: &Cluster) {
     let client = Client::join_lan(cluster);
-    Client::enable_tunnels(cluster);
+    Client::enable_tunnels(cluster, &NODES);
     kubectl(cluster, &["create", "namespace", "lan"]);
     let web = Web::expose(cluster, &client, 2);
     web.restart();

@@ -9,7 +9,7 @@ use super::{NAMESPACE, NODES, checks, default_drop, install, services};
 
 /// Installs one operator replica with a CA that the chart generates. The long test covers three replicas and an existing CA.
 pub fn install_with_defaults(cluster: &Cluster) {
-    install::prepare_nodes(cluster);
+    install::prepare_nodes(cluster, &NODES);
     let chart = install::chart();
     let command = ["install", "sluice", &chart, "--namespace", NAMESPACE, "--create-namespace"];
     let wait = ["--wait", "--timeout", install::PATIENT_HELM];

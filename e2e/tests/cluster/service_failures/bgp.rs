@@ -15,7 +15,7 @@ const OBJECTS: &str = "
 #[test]
 fn services_behind_a_router() {
     let lan = Lan::start("slr", true);
-    let _bird = router::start(&lan.client.0);
+    let _bird = router::start(&lan.client.0, &NODES);
     OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
     lan.run(&[
         ("joining", a_new_or_restarted_node_attracts_nothing_until_the_plans_agree),

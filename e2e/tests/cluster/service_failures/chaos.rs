@@ -13,32 +13,46 @@ mod traffic;
 mod world;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use checks::Fault;
-use history::{Event, History};
+use history::{Event, History, Setup};
 use world::World;
+
+use crate::cluster::{NODE_NAMES, NODES};
 
 /// The runs that one failure may spend on shortening its history, unless `SHRINK` says otherwise.
 const SHRINK_RUNS: usize = 8;
+const DEFAULT_NODES: usize = 5;
+const DEFAULT_DELAY_MS: usize = 80;
+/// A lost SYN and three round trips (ARP, the handshake and the request) must fit into [`traffic::CONNECT_TIMEOUT`].
+const MAX_DELAY_MS: usize = 200;
 
 #[test]
 fn a_short_fixed_history_keeps_the_guarantees() {
-    let history = History::generate(history::SHORT_SEED, history::SHORT_LENGTH, false);
+    let history = History::generate(history::SHORT_SEED, history::SHORT_LENGTH, Setup::SMALL);
     assert!(run(&history).is_empty(), "replay it with: {}", history.command());
 }
 
 #[test]
 #[ignore = "`make test-chaos` runs it"]
 fn random_histories_keep_the_guarantees() {
+    let nodes = number_in("NODES", NODES.len()..=NODE_NAMES.len(), "nodes").unwrap_or(DEFAULT_NODES);
+    let delay = number_in("DELAY", 0..=MAX_DELAY_MS, "milliseconds").unwrap_or(DEFAULT_DELAY_MS);
+    let setup = Setup {
+        nodes: &NODE_NAMES[..nodes],
+        delay: Duration::from_millis(delay as u64),
+        has_cilium: setting("CNI") == "cilium",
+    };
     let length = numbers("EVENTS").first().map_or(15, |length| *length as usize);
     let budget = numbers("SHRINK").first().map_or(SHRINK_RUNS, |runs| *runs as usize);
     let (mut seeds, only) = (numbers("SEEDS"), numbers("ONLY"));
     seeds.extend(seeds.is_empty().then(|| u64::from(rand::random::<u32>())));
     let mut failed = Vec::new();
     for seed in seeds {
-        let mut history = History::generate(seed, length, setting("CNI") == "cilium");
+        let mut history = History::generate(seed, length, setup);
         history.steps.retain(|step| only.is_empty() || only.contains(&(step.number as u64)));
         if let Some(first) = run(&history).first() {
             let shortest = history::shorten(history, budget, |shorter| {
@@ -83,6 +97,19 @@ fn run(history: &History) -> Vec<Fault> {
 
 fn setting(name: &str) -> String {
     std::env::var(format!("SLUICE_CHAOS_{name}")).unwrap_or_default()
+}
+
+/// Parses a setting that is a single number. Returns `None` if it is not set.
+fn number_in(name: &str, range: RangeInclusive<usize>, unit: &str) -> Option<usize> {
+    let text = setting(name);
+    let number = text.parse::<usize>().ok().filter(|number| range.contains(number));
+    assert!(
+        text.is_empty() || number.is_some(),
+        "{name}={text}: write a number of {unit} from {} to {}",
+        range.start(),
+        range.end()
+    );
+    number
 }
 
 /// Parses a setting such as `3,7-9`.

@@ -8,7 +8,7 @@ use etherparse::PacketBuilder;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sluice_datapath::PacketSocket;
-use sluice_testkit::netns::mac;
+use sluice_testkit::netns::{Netns, mac};
 
 use super::Lan;
 use crate::cluster::NODES;
@@ -27,12 +27,24 @@ pub enum Packets {
 impl Lan {
     /// Sends packets from random sources to the first node for as long as `work` runs.
     pub(super) fn while_sending(&self, packets: Packets, target: SocketAddr, work: impl FnOnce()) {
+        self.while_sending_from(&self.client.0, "eth0", packets, target, work);
+    }
+
+    /// Like [`Self::while_sending`], from any interface on the LAN. The frames still have the client's MAC address.
+    pub(super) fn while_sending_from(
+        &self,
+        netns: &Netns,
+        interface: &'static str,
+        packets: Packets,
+        target: SocketAddr,
+        work: impl FnOnce(),
+    ) {
         let SocketAddr::V4(target) = target else { panic!("{target} is not IPv4") };
         let macs = [&self.client.0, &self.cluster.netns(NODES[0])].map(|host| mac(host, "eth0").unwrap());
         let (running, stopped) = mpsc::channel::<()>();
-        let sender = self.client.0.spawn(move || {
+        let sender = netns.spawn(move || {
             let (socket, ifindex) =
-                (PacketSocket::open(0).unwrap(), nix::net::if_::if_nametoindex("eth0").unwrap());
+                (PacketSocket::open(0).unwrap(), nix::net::if_::if_nametoindex(interface).unwrap());
             let mut random = StdRng::seed_from_u64(u64::from(target.port()) + packets as u64);
             for _ in (0..MAX_BATCHES)
                 .take_while(|_| stopped.recv_timeout(BATCH.1) == Err(RecvTimeoutError::Timeout))

@@ -11,7 +11,7 @@ use super::super::floods::Packets;
 use super::history::{Event, Node};
 use super::journal::State;
 use super::world::{AGENT_LABEL, World};
-use crate::cluster::{NAMESPACE, NODES, address, install};
+use crate::cluster::{NAMESPACE, address, install};
 
 /// The time between the end of a drain and the power-off.
 const MAINTENANCE_DELAY: Duration = Duration::from_secs(8);
@@ -62,13 +62,22 @@ impl World {
                     "--namespace={NAMESPACE} rollout status daemonset/sluice-agent --timeout=60s"
                 ));
             }),
-            Event::Flood => self.lan.while_sending(
-                Packets::Datagrams,
-                SocketAddr::from((address(NODES[0]), 30_999)),
-                wait,
-            ),
+            Event::Flood => self.flood(wait),
             _ => unreachable!("{event:?} changes objects"),
         }
+    }
+
+    /// A flood could overflow the delay line and displace the checked traffic, so the switch sends it for a delayed client.
+    fn flood(&self, wait: impl FnOnce()) {
+        let (host, interface) = if self.delay_line.is_some() { ("cp", "br0") } else { ("client", "eth0") };
+        let target = SocketAddr::from((address(self.nodes[0]), 30_999));
+        self.lan.while_sending_from(
+            &self.lan.cluster.netns(host),
+            interface,
+            Packets::Datagrams,
+            target,
+            wait,
+        );
     }
 
     fn cordoned(&self, node: Node, work: impl FnOnce()) {
@@ -81,7 +90,7 @@ impl World {
     fn unplugged(&self, node: Node, work: impl FnOnce()) {
         let (switch, port) = (self.lan.cluster.netns("cp"), format!("v-{node}"));
         // A NIC ignores frames for another MAC address, but a veth gives them to XDP.
-        for other in NODES.map(|other| format!("v-{other}")) {
+        for other in self.nodes.iter().map(|other| format!("v-{other}")) {
             switch.ip(&["link", "set", &other, "type", "bridge_slave", "flood", "off"]).unwrap();
         }
         switch.ip(&["link", "set", &port, "nomaster"]).unwrap();

@@ -83,19 +83,32 @@ pub struct Step {
     pub lasts: Duration,
 }
 
+/// The properties of the cluster that the seed does not choose.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    pub nodes: &'static [Node],
+    /// The client's added round-trip time.
+    pub delay: Duration,
+    pub has_cilium: bool,
+}
+
+impl Setup {
+    pub const SMALL: Setup = Setup { nodes: &NODES, delay: Duration::ZERO, has_cilium: false };
+}
+
 #[derive(Clone, Debug)]
 pub struct History {
     pub seed: u64,
     length: usize,
     pub network: Network,
-    pub has_cilium: bool,
+    pub setup: Setup,
     pub steps: Vec<Step>,
 }
 
 impl Event {
-    fn random(random: &mut StdRng) -> Event {
+    fn random(random: &mut StdRng, nodes: &[Node]) -> Event {
         use Object::*;
-        let node = *NODES.choose(random).unwrap();
+        let node = *nodes.choose(random).unwrap();
         let mut any = |objects: &[Object]| *objects.choose(random).unwrap();
         let of_objects = [
             (3, Event::Edit(any(&[Filter, Set, Protection, Service, Service, Pool, Peer]))),
@@ -145,17 +158,21 @@ impl Event {
 impl History {
     /// An odd seed uses BGP. A seed that ends in 0 or 5 begins with an upgrade, except on Cilium, for which the Makefile does not
     /// build the previous release.
-    pub fn generate(seed: u64, length: usize, has_cilium: bool) -> History {
+    pub fn generate(seed: u64, length: usize, setup: Setup) -> History {
         let mut random = StdRng::seed_from_u64(seed);
-        let upgrades = seed.is_multiple_of(5) && !has_cilium;
+        let upgrades = seed.is_multiple_of(5) && !setup.has_cilium;
         let step = |number| Step {
             number,
             pause: Duration::from_millis(random.random_range(500..8_000)),
-            event: if number == 1 && upgrades { Event::Upgrade } else { Event::random(&mut random) },
+            event: if number == 1 && upgrades {
+                Event::Upgrade
+            } else {
+                Event::random(&mut random, setup.nodes)
+            },
             lasts: Duration::from_secs(random.random_range(3..=30)),
         };
         let network = if seed.is_multiple_of(2) { Network::Arp } else { Network::Bgp };
-        History { seed, length, network, has_cilium, steps: (1..=length).map(step).collect() }
+        History { seed, length, network, setup, steps: (1..=length).map(step).collect() }
     }
 
     pub fn upgrades(&self) -> bool {
@@ -165,8 +182,14 @@ impl History {
     pub fn command(&self) -> String {
         let numbers: Vec<_> = self.steps.iter().map(|step| step.number.to_string()).collect();
         let only = (numbers.len() < self.length).then(|| format!(" ONLY={}", numbers.join(",")));
-        let cni = if self.has_cilium { " CNI=cilium" } else { "" };
-        format!("make test-chaos SEEDS={} EVENTS={}{cni}{}", self.seed, self.length, only.unwrap_or_default())
+        let (nodes, delay) = (self.setup.nodes.len(), self.setup.delay.as_millis());
+        let cni = if self.setup.has_cilium { " CNI=cilium" } else { "" };
+        format!(
+            "make test-chaos SEEDS={} EVENTS={} NODES={nodes} DELAY={delay}{cni}{}",
+            self.seed,
+            self.length,
+            only.unwrap_or_default()
+        )
     }
 }
 
@@ -205,6 +228,6 @@ pub fn shorten(mut history: History, mut runs: usize, mut fails: impl FnMut(&His
 fn shortening_keeps_only_the_steps_that_the_fault_needs() {
     let has = |history: &History, number| history.steps.iter().any(|step| step.number == number);
     let shortest =
-        shorten(History::generate(1, 15, false), 40, |history| has(history, 4) && has(history, 11));
-    assert_eq!(shortest.command(), "make test-chaos SEEDS=1 EVENTS=15 ONLY=4,11");
+        shorten(History::generate(1, 15, Setup::SMALL), 40, |history| has(history, 4) && has(history, 11));
+    assert_eq!(shortest.command(), "make test-chaos SEEDS=1 EVENTS=15 NODES=3 DELAY=0 ONLY=4,11");
 }

@@ -115,6 +115,7 @@ pub struct Pod {
 
 #[derive(Clone, Debug, Default)]
 pub struct Entries {
+    pub nodes: &'static [Node],
     pub operator_node: Node,
     pub notes: Vec<(f64, String)>,
     pub spans: Vec<Span>,

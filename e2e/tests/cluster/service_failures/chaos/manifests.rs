@@ -24,6 +24,7 @@ pub const SECOND_PORT: u16 = 443;
 #[derive(Clone, Debug)]
 pub struct Repository {
     pub network: Network,
+    pub node_count: usize,
     pub renames: [u8; 8],
     pub edits: [u8; 8],
 }
@@ -121,8 +122,9 @@ impl Repository {
             Object::StagedFilter => {
                 let mut staged = filter(name, "Drop", &[STAGED]);
                 let steps = json!([{"nodes": "1", "hold": "3s"}, {"nodes": "2", "hold": "3s"}]);
+                let all_but_one = (self.node_count - 1).to_string();
                 staged["spec"]["rollout"] =
-                    json!({"steps": steps, "maxUnreachable": "2", "autoRollback": false});
+                    json!({"steps": steps, "maxUnreachable": all_but_one, "autoRollback": false});
                 staged
             }
             Object::Filter => {

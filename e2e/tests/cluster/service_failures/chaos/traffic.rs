@@ -17,7 +17,7 @@ use super::journal::{Attempt, Datagram, Interruption, Journal, NEVER};
 use super::manifests::PORTS;
 use super::world::World;
 use crate::cluster::lan_client::CLIENT;
-use crate::cluster::{NODES, address};
+use crate::cluster::{NODE_NAMES, address};
 
 /// Each VIP gets a new connection this often. The other traffic uses multiples of it.
 const TICK: Duration = Duration::from_millis(125);
@@ -37,9 +37,9 @@ pub struct Traffic(Option<DropGuard>, Vec<JoinHandle<()>>);
 
 pub fn start(world: &World) -> Traffic {
     let (stop, cluster) = (CancellationToken::new(), &world.lan.cluster);
-    let receiver = |node| run_in(&cluster.netns(node), &stop, receive(world.journal.clone()));
-    let mut threads = Vec::from(NODES.map(receiver));
-    threads.push(run_in(&world.lan.client.0, &stop, send(world.journal.clone())));
+    let receiver = |node: Node| run_in(&cluster.netns(node), &stop, receive(world.journal.clone()));
+    let mut threads = Vec::from_iter(world.nodes.iter().copied().map(receiver));
+    threads.push(run_in(&world.lan.client.0, &stop, send(world.journal.clone(), world.nodes)));
     Traffic(Some(stop.drop_guard()), threads)
 }
 
@@ -78,16 +78,18 @@ async fn receive(journal: Journal) {
     std::future::pending().await
 }
 
-async fn send(journal: Journal) {
+async fn send(journal: Journal, nodes: &'static [Node]) {
     let (socket, mut ticks) = (UdpSocket::bind((CLIENT, 0)).await.unwrap(), interval(TICK));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut ports = CLIENT_PORTS.cycle();
+    // The period shares no factor with the number of nodes, so that every node port gets long-lived connections.
+    let hold_period: usize = if nodes.len().is_multiple_of(2) { 31 } else { 32 };
     // The receivers bind their sockets meanwhile.
     sleep(Duration::from_millis(500)).await;
     for tick in 0..MAX_TICKS {
         ticks.tick().await;
-        // The nodes take turns.
-        let node = NODES[tick % NODES.len()];
+        // The nodes take turns, so the total traffic does not depend on their number.
+        let node = nodes[tick % nodes.len()];
         for port in PORTS {
             let position = {
                 let mut entries = journal.write();
@@ -100,7 +102,7 @@ async fn send(journal: Journal) {
         for (position, target) in targets.iter().enumerate().filter(|(_, target)| target.until == NEVER) {
             for (node, server) in [(None, target.vip), (Some(node), (address(node), target.node_port).into())]
             {
-                let holds = tick % if node.is_none() { 16 } else { 32 } == position % 16;
+                let holds = tick % if node.is_none() { 16 } else { hold_period } == position % 16;
                 tokio::spawn(connect(journal.clone(), position, node, ports.next().unwrap(), server, holds));
             }
         }
@@ -172,5 +174,5 @@ async fn request(stream: &mut BufReader<TcpStream>) -> io::Result<(String, Ipv4A
 fn carrier(source: Ipv4Addr) -> Option<Node> {
     let is_own =
         |node: &Node| source == address(node) || source.octets()[..3] == [10, 244, address(node).octets()[3]];
-    NODES.into_iter().find(is_own)
+    NODE_NAMES.iter().copied().find(is_own)
 }

@@ -11,17 +11,18 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::{Cluster, Release};
 use sluice_testkit::bird::Bird;
+use sluice_testkit::delay_line::DelayLine;
 use sluice_testkit::process::Process;
 use tempfile::TempDir;
 
 use super::super::{Lan, router};
 use super::checks::{Fault, FaultKind, QUIET_END};
-use super::history::{Event, History, Network, Step};
+use super::history::{Event, History, Network, Node, Setup, Step};
 use super::journal::{Journal, Wanted};
 use super::manifests::{self, BACKUP, COMMITTED, EDITED, PORTS, Repository};
 use super::observer::Observer;
 use crate::cluster::lan_client::Client;
-use crate::cluster::{NAMESPACE, NODES, install, upgrades};
+use crate::cluster::{NAMESPACE, install, upgrades};
 
 /// The longest time for a command that waits for the API server, and for convergence.
 const PATIENCE: f64 = 150.0;
@@ -34,12 +35,14 @@ pub const AGENT_LABEL: &str = "example.com/agent";
 pub struct World {
     pub journal: Journal,
     pub repository: Mutex<Repository>,
+    pub nodes: &'static [Node],
     pub has_cilium: bool,
     seed: u64,
     /// One lock for each thing that only one event may change at a time.
     locks: Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
     observer: Option<Observer>,
     _router: Option<Bird>,
+    pub delay_line: Option<DelayLine>,
     capture: Process,
     directory: TempDir,
     pub(super) lan: Lan,
@@ -47,34 +50,44 @@ pub struct World {
 
 impl World {
     pub fn start(history: &History) -> World {
+        let Setup { nodes, delay, has_cilium } = history.setup;
         let mut releases = vec![Release::this().unwrap()];
         if let Some(programs) = std::env::var_os("SLUICE_CHAOS_PROGRAMS").filter(|path| !path.is_empty()) {
             releases[0].programs = programs.into();
         }
         releases[0].images = &["operator", "agent"];
         releases.extend(history.upgrades().then(|| upgrades::previous_release().unwrap()));
-        let options: &[&str] =
-            if history.has_cilium { &["--cni", "cilium", "--proxy-mode", "none"] } else { &[] };
-        let cluster = Cluster::with_nodes("slx", &[options, &NODES].concat(), &releases).unwrap();
-        let (client, directory) = (Client::join_lan(&cluster), tempfile::tempdir().unwrap());
-        Client::enable_tunnels(&cluster);
+        let options: &[&str] = if has_cilium { &["--cni", "cilium", "--proxy-mode", "none"] } else { &[] };
+        let cluster = Cluster::with_nodes("slx", &[options, nodes].concat(), &releases).unwrap();
+        let (client, delay_line) = Client::join_lan_with_delay(&cluster, delay);
+        let directory = tempfile::tempdir().unwrap();
+        Client::enable_tunnels(&cluster, nodes);
         cluster.netns("cp").ip(&["route", "add", "blackhole", "100.64.0.0/10"]).unwrap();
         let mut world = World {
             journal: Journal::new(),
-            repository: Mutex::new(Repository { network: history.network, renames: [0; 8], edits: [0; 8] }),
-            has_cilium: history.has_cilium,
+            repository: Mutex::new(Repository {
+                network: history.network,
+                node_count: nodes.len(),
+                renames: [0; 8],
+                edits: [0; 8],
+            }),
+            nodes,
+            has_cilium,
             seed: history.seed,
             locks: Mutex::default(),
             observer: None,
-            _router: (history.network == Network::Bgp).then(|| router::start(&client.0)),
+            _router: (history.network == Network::Bgp).then(|| router::start(&client.0, nodes)),
+            delay_line,
             capture: start_capture(&cluster, directory.path()),
             directory,
             lan: Lan { client, image: cluster.load_web_image().unwrap(), cluster },
         };
         world.install(history.upgrades());
         world.journal = Journal::new();
+        world.journal.write().nodes = nodes;
         let operator_node = world.lan.operator_node();
-        world.journal.write().operator_node = NODES.into_iter().find(|node| *node == operator_node).unwrap();
+        world.journal.write().operator_node =
+            nodes.iter().copied().find(|node| *node == operator_node).unwrap();
         world.journal.note(format!("the operator runs on {operator_node}"));
         let is_open = |port| [PORTS[0], EDITED, BACKUP, COMMITTED].contains(&port);
         world.journal.intend(
@@ -86,7 +99,7 @@ impl World {
     }
 
     fn install(&self, is_previous: bool) {
-        install::prepare_nodes(&self.lan.cluster);
+        install::prepare_nodes(&self.lan.cluster, self.nodes);
         self.kubectl(&format!("label nodes --all {AGENT_LABEL}=yes"));
         self.helm("install", &if is_previous { upgrades::previous_chart() } else { install::chart() });
         self.kubectl("create namespace lan");

@@ -4,7 +4,6 @@ use super::super::history::Node;
 use super::super::journal::{Datagram, Entries, Intent, Span, State, Wanted};
 use super::super::manifests::{COMMITTED, EDITED, LISTED, PORTS, STAGED, VISITED};
 use super::{CHANGE_TIME, Fault, FaultKind};
-use crate::cluster::NODES;
 
 /// The holds of the staged filter's waves.
 const ROLLOUT_TIME: f64 = 6.0;
@@ -20,7 +19,7 @@ const RESTORE_TIME: f64 = 10.0;
 pub fn faults(journal: &Entries) -> Vec<Fault> {
     let end = journal.datagrams.last().map_or(0.0, |last| last.at - 1.0);
     let mut faults = Vec::new();
-    for (node, port) in NODES.into_iter().flat_map(|node| PORTS.map(|port| (node, port))) {
+    for (node, port) in journal.nodes.iter().flat_map(|&node| PORTS.map(|port| (node, port))) {
         let mut lost = 0;
         for datagram in
             journal.datagrams.iter().filter(|one| (one.node, one.port) == (node, port) && one.at < end)
@@ -98,12 +97,9 @@ fn only_the_time_of_a_change_excuses_a_leak() {
     let intent = |wanted, from| Intent { port: PORTS[0], wanted, from, applied: from };
     let intents =
         vec![intent(Wanted::Blocked, 0.0), intent(Wanted::Open, 10.0), intent(Wanted::Blocked, 20.0)];
-    let datagrams = [5.0, 12.0, 24.0, 26.0, 99.0].map(|at| Datagram {
-        at,
-        node: NODES[0],
-        port: PORTS[0],
-        has_arrived: true,
-    });
-    let faults = faults(&Entries { intents, datagrams: datagrams.into(), ..Entries::default() });
+    let datagrams =
+        [5.0, 12.0, 24.0, 26.0, 99.0].map(|at| Datagram { at, node: "a", port: PORTS[0], has_arrived: true });
+    let faults =
+        faults(&Entries { nodes: &["a"], intents, datagrams: datagrams.into(), ..Entries::default() });
     assert_eq!(Vec::from_iter(faults.iter().map(|fault| fault.from)), [5.0, 26.0]);
 }

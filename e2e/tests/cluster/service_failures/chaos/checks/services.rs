@@ -7,7 +7,6 @@ use super::super::history::Node;
 use super::super::journal::{Attempt, Entries, Interruption, Pod, Span, State, Target};
 use super::super::traffic::CONNECT_TIMEOUT;
 use super::{CHANGE_TIME, Fault, FaultKind};
-use crate::cluster::NODES;
 
 /// The time in which a VIP and its slots leave a silent node.
 const FAILOVER_TIME: f64 = 2.0;
@@ -168,7 +167,7 @@ fn lacks_agents(journal: &Entries, from: f64, until: f64) -> bool {
             matches!(span.state, State::AgentStopped(_)) && (span.from..end).contains(&at)
         };
         let are_all_out =
-            NODES.into_iter().all(|node| states().any(|state| state.outdated_node() == Some(node)));
+            journal.nodes.iter().all(|&node| states().any(|state| state.outdated_node() == Some(node)));
         states().any(|state| state.silent_node().is_some())
             && (are_all_out || journal.spans.iter().any(is_restarting))
     };
@@ -176,10 +175,11 @@ fn lacks_agents(journal: &Entries, from: f64, until: f64) -> bool {
     starts.chain([from]).any(has_none)
 }
 
-/// Whether a rebooted node is still without its plan while one other node is silent, and the last one has no agent or no proxy.
+/// Whether a rebooted node is still without its plan while one other node is silent, and the rest have no agent or no proxy.
 fn relies_on_outdated_node(journal: &Entries, at: f64) -> bool {
-    let now = |holds: fn(State) -> bool| {
-        journal.spans.iter().any(|span| holds(span.state) && span.touches(at, at, 0.0))
+    let states = || journal.spans.iter().filter(|span| span.touches(at, at, 0.0)).map(|span| span.state);
+    let is_stopped = |node: Node| {
+        states().any(|state| state == State::ProxyStopped(node) || state == State::AgentStopped(node))
     };
     let is_outdated = |span: &Span| {
         let updated = journal.operator_reacts(span.until);
@@ -188,8 +188,8 @@ fn relies_on_outdated_node(journal: &Entries, at: f64) -> bool {
             && (span.until..updated).contains(&at)
     };
     journal.spans.iter().any(is_outdated)
-        && now(|state| state.silent_node().is_some())
-        && now(|state| matches!(state, State::ProxyStopped(_) | State::AgentStopped(_)))
+        && states().any(|state| state.silent_node().is_some())
+        && journal.nodes.iter().filter(|&&node| !is_stopped(node)).count() <= 2
 }
 
 /// A Service with the policy Cluster must not send new connections through a cordoned node, while another one can serve.
@@ -214,7 +214,7 @@ fn was_avoidable(journal: &Entries, one: &Interruption, node: Node) -> bool {
     };
     journal.targets[one.target].service != "own"
         && journal.spans.iter().any(was_cordoned)
-        && NODES.into_iter().any(|other| other != node && can_serve(other))
+        && journal.nodes.iter().any(|&other| other != node && can_serve(other))
 }
 
 /// Returns the first time at which a VIP has been down for long, although the operator works and its Service is Ready.
