@@ -36,7 +36,7 @@ impl<'a> ServiceReports<'a> {
         pod_losses: &'a PodLosses,
         now: i64,
     ) -> ServiceReports<'a> {
-        let connected = || registry.nodes().values().filter(|node| node.connected);
+        let connected = || voters(snapshot, registry);
         let expects_kube_proxy = connected().any(|node| node.has_kube_proxy == Some(true));
         let (expects_cilium, sightings) =
             (connected().any(|node| node.has_cilium), sightings(snapshot, registry));
@@ -143,14 +143,21 @@ pub fn local_services(snapshot: &Snapshot) -> Vec<&Balancer> {
         .collect()
 }
 
+/// Returns the connected nodes. An agent may outlive its Node object, but it then has no class and the others ignore its pings.
+fn voters<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> impl Iterator<Item = &'a NodeState> {
+    let nodes = registry
+        .nodes()
+        .iter()
+        .filter(|(name, node)| node.connected && snapshot.node_class.contains_key(*name));
+    nodes.map(|(_, node)| &**node)
+}
+
 /// Adds up the connected nodes' reports about other nodes, by balancer uid.
 fn sightings<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> BTreeMap<&'a str, Sightings> {
     let mut all = BTreeMap::<&str, Sightings>::new();
     let parse =
         |texts: &[String]| Vec::<IpAddr>::from_iter(texts.iter().filter_map(|text| text.parse().ok()));
-    for (uid, state) in
-        registry.nodes().values().filter(|node| node.connected).flat_map(|node| node.services.iter())
-    {
+    for (uid, state) in voters(snapshot, registry).flat_map(|node| node.services.iter()) {
         let sightings = all.entry(uid).or_default();
         parse(&state.silent_backends).into_iter().for_each(|backend| sightings.add_silent(backend));
         parse(&state.recovered_backends).into_iter().for_each(|backend| sightings.add_bypassed(backend));
@@ -208,6 +215,7 @@ mod tests {
         service.backends.truncate(2);
         for ((name, weight), backend) in ["a", "b"].into_iter().zip(ready).zip(&mut service.backends) {
             backend.weight = weight;
+            snapshot.node_class.insert(name.to_owned(), String::new());
             snapshot.backend_nodes.insert(backend.address, vec![name.to_owned()]);
         }
         snapshot.service_facts.insert("/shop".to_owned(), ServiceFacts { health_port, is_empty: false });
@@ -247,6 +255,22 @@ mod tests {
                 assert_eq!([1_000, 4_000].map(|now| losses.next_expiry(now)), [Some(4_000), None]);
             }
         }
+    }
+
+    #[test]
+    fn a_node_whose_object_is_gone_has_no_vote() {
+        let (mut snapshot, mut registry) = (with_pods([1, 1], 0), connected_nodes());
+        let Balancer { object, backends, .. } = &*snapshot.balancers[0];
+        let state = ServiceState {
+            policy_uid: object.uid.clone(),
+            silent_backends: vec![backends[0].address.to_string()],
+            ..ServiceState::default()
+        };
+        let services = Some(ServiceStates { services: vec![state], ..ServiceStates::default() });
+        registry.report("b", &Report { services, ..Report::default() }, 0);
+        assert_eq!(sightings(&snapshot, &registry).len(), 1);
+        snapshot.node_class.remove("b");
+        assert!(sightings(&snapshot, &registry).is_empty());
     }
 
     #[test]
