@@ -91,11 +91,11 @@ impl Agent {
         }
     }
 
-    pub fn set_checks(&mut self, wanted: Checks) {
+    /// The first attempts of new checks are spread out.
+    pub fn set_checks(&mut self, wanted: Checks, now: Time) {
         let mut known = BTreeMap::from_iter(std::mem::take(&mut self.checks));
-        for (id, check) in wanted {
-            let new =
-                RunningCheck { check, state: CheckState::default(), due: 0, started: None, proxies: None };
+        for ((id, check), due) in wanted.into_iter().zip((now..now + 100).step_by(25).cycle()) {
+            let new = RunningCheck { check, state: CheckState::default(), due, started: None, proxies: None };
             let running = known.remove(&id).unwrap_or(new);
             self.checks.push((id, running));
         }

@@ -50,6 +50,10 @@ impl Cluster {
         self.leader.wake();
         for host in &mut self.hosts {
             if before.has(Event::Reboot(host.id)) || self.faults.has(Event::Reboot(host.id)) {
+                if before.setup.replaces_nodes {
+                    *host = Host::new(host.id, before.setup);
+                    self.leader.forget(host);
+                }
                 (host.agent, host.program) = (None, None);
                 host.stack = Stack::starting_at(clock.now + self.random.random_range(0..8 * SECOND));
             }

@@ -52,6 +52,8 @@ pub struct Setup {
     pub scan_time: Time,
     /// The nodes below this number run the eBPF program of release 0.5.0.
     pub old_nodes: usize,
+    /// A new node with an empty disk takes the place of one that reboots.
+    pub replaces_nodes: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +124,7 @@ impl Setup {
             has_small_tables: random.random_ratio(1, 10),
             scan_time: pick(random, &[(8, 1), (1, 300)]),
             old_nodes: if random.random_ratio(1, 10) { random.random_range(1..nodes) } else { 0 },
+            replaces_nodes: random.random_ratio(1, 4),
         }
     }
 

@@ -98,7 +98,7 @@ impl Host {
         }
         while let Some(output) = agent.node.poll_output(clock.node()) {
             match output {
-                Output::Checks(checks) => agent.set_checks(checks),
+                Output::Checks(checks) => agent.set_checks(checks, now),
                 Output::Proxies(proxies) => program.proxies = proxies,
                 Output::Detours(mut detours) => {
                     trace.note(now, format_args!("host {id} has {:?}", detours.get(UID)));

@@ -79,6 +79,12 @@ impl Leader {
         self.due = 0;
     }
 
+    pub fn forget(&mut self, host: &Host) {
+        if let Some(node) = self.nodes.get_mut(host.id) {
+            *node = Known::default();
+        }
+    }
+
     pub fn disconnect(&mut self, host: &Host, clock: &Clock) {
         if let Some(node) = self.nodes.get_mut(host.id).filter(|node| node.is_connected) {
             (node.is_connected, node.deadline, self.due) = (false, clock.leader() + UNREACHABLE_MS, 0);

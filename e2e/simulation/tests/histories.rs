@@ -13,6 +13,7 @@ const SETUP: Setup = Setup {
     has_small_tables: false,
     scan_time: 1,
     old_nodes: 0,
+    replaces_nodes: false,
 };
 
 /// Each event has its first and last second. Only a backend's own failure may reset a connection.
