@@ -46,3 +46,9 @@ pub unsafe fn prefetch<T>(address: *const T) {
     // SAFETY: the caller vouches for the address.
     unsafe { (&raw mut sink).write_volatile(address.cast::<u8>().read_volatile()) };
 }
+
+/// Counts up to a bound that only the verifier knows, so that the compiler does not unroll the loop.
+#[inline(always)]
+pub fn rolled(count: u32) -> core::ops::Range<u64> {
+    0..opaque(count as u64)
+}

@@ -27,22 +27,22 @@ pub const fn index(key: u64) -> u32 {
     ((key & INDEX) >> 32) as u32
 }
 
-/// Returns the position of the key's entry.
+/// Returns the position of the key's entry among those of its group.
 #[inline(always)]
-pub fn find(group: &Group, key: u64) -> Option<usize> {
-    group.iter().position(|entry| (entry ^ key) & !(INDEX | TIME | CLOSING) == 0)
+pub fn find(group: impl IntoIterator<Item = u64>, key: u64) -> Option<usize> {
+    group.into_iter().position(|entry| (entry ^ key) & !(INDEX | TIME | CLOSING) == 0)
 }
 
 /// Returns the position for a new entry: an empty one, or else the oldest. Returns `None` if all entries are protected.
 #[inline(always)]
-pub fn vacancy(group: &Group, now: u16) -> Option<usize> {
+pub fn vacancy(group: impl IntoIterator<Item = u64>, now: u16) -> Option<usize> {
     let (mut oldest, mut position) = (PROTECTED_TICKS, WAYS);
-    for (at, entry) in group.iter().enumerate() {
-        if *entry == 0 {
+    for (at, entry) in group.into_iter().enumerate() {
+        if entry == 0 {
             return Some(at);
         }
-        if age(*entry, now) > oldest {
-            (oldest, position) = (age(*entry, now), at);
+        if age(entry, now) > oldest {
+            (oldest, position) = (age(entry, now), at);
         }
     }
     (position < WAYS).then_some(position)
@@ -88,16 +88,16 @@ mod tests {
     fn an_entry_is_found_in_any_state() {
         for entry in [stamped(KEY, 7), stamped(closing(KEY, 0xfedc_ba98), u16::MAX)] {
             let group = [0, 0, entry, 0, 0, 0, 0, 0];
-            assert_eq!([KEY, KEY + (1 << 17)].map(|key| find(&group, key)), [Some(2), None]);
+            assert_eq!([KEY, KEY + (1 << 17)].map(|key| find(group, key)), [Some(2), None]);
         }
     }
 
     #[test]
     fn only_the_oldest_unprotected_entry_is_displaced() {
         let mut group = [3, 2, u16::MAX, 4, 5, 1, 6, 7].map(|time| stamped(KEY, time));
-        assert_eq!([7, 8, 100].map(|now| vacancy(&group, now)), [None, Some(2), Some(2)]);
+        assert_eq!([7, 8, 100].map(|now| vacancy(group, now)), [None, Some(2), Some(2)]);
         group[5] = 0;
-        assert_eq!([7, 100].map(|now| vacancy(&group, now)), [Some(5); 2]);
+        assert_eq!([7, 100].map(|now| vacancy(group, now)), [Some(5); 2]);
     }
 
     #[test]

@@ -2,8 +2,6 @@
 //!
 //! The list is an array of `u64`. A [`Header`] comes first. The entries follow in ascending order, and then copies of [`END`].
 
-use crate::NO_BACKEND;
-
 /// A slot names this many backends to ask.
 pub const NAMED: usize = 4;
 /// Each CPU starts searches for this many asks per second, which bounds the work that forged packets cause.
@@ -11,13 +9,14 @@ pub const ASKS_PER_SECOND: u64 = 200_000;
 /// Enough for one search of the longest list.
 pub const BURST: u64 = 1 << MAX_BITS;
 pub const END: u64 = u64::MAX >> 1;
-const MAX_BITS: u32 = 13;
+/// The list's span is at most this power of two.
+pub const MAX_BITS: u32 = 13;
 
 #[derive(Clone, Copy)]
 pub struct Header(pub u64);
 
 impl Header {
-    /// `own` is the target that is this node, or [`NO_BACKEND`]. It has no entry.
+    /// `own` is the target that is this node, or [`NO_BACKEND`](crate::NO_BACKEND). It has no entry.
     pub const fn new(count: u16, own: u16) -> Header {
         Header((count as u64 + 1).next_power_of_two() << 32 | (count as u64) << 16 | own as u64)
     }
@@ -45,23 +44,4 @@ pub const fn entry([first, second]: [u64; 2], number: u16) -> u64 {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     (first.wrapping_mul(MULTIPLIER).rotate_left(32) ^ second).wrapping_mul(MULTIPLIER) >> 17 << 16
         | number as u64
-}
-
-/// Returns the first target whose entry is above `after` and that is not among the `named` ones, or [`NO_BACKEND`].
-///
-/// `at` reads the array. `opaque` hides a value from the compiler, so that the binary search has no branches for the verifier to walk.
-#[inline(always)]
-pub fn next(at: impl Fn(u32) -> u64, opaque: impl Fn(u64) -> u64, after: u64, named: u64) -> u16 {
-    let (mut position, mut step) = (0, Header(at(0)).span());
-    for _ in 0..MAX_BITS {
-        step >>= 1;
-        position += step & (opaque(after.wrapping_sub(at(position + step)) >> 63) as u32).wrapping_sub(1);
-    }
-    for skipped in 1..=NAMED as u32 + 1 {
-        let number = at(position + skipped) as u16;
-        if number == NO_BACKEND || (0..NAMED).all(|place| (named >> (16 * place)) as u16 != number) {
-            return number;
-        }
-    }
-    NO_BACKEND
 }

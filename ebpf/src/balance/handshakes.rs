@@ -1,9 +1,11 @@
 //! Accesses the records of opening and closing connections. `ebpf/abi/src/handshake.rs` describes them.
 
+use sluice_abi::Feature;
 use sluice_abi::handshake::{self, Group, TICK_SHIFT, WAYS};
 
-use crate::barrier::opaque;
+use crate::barrier::{opaque, rolled};
 use crate::clock::coarse_ns;
+use crate::constants::enabled;
 use crate::maps::HANDSHAKES;
 
 #[inline(always)]
@@ -14,15 +16,28 @@ pub fn now() -> u16 {
 #[inline(always)]
 pub fn entry(key: u64) -> Option<&'static mut u64> {
     let group = group(key)?;
-    handshake::find(group, key).map(|position| at(group, position))
+    handshake::find(entries(group), key).map(|position| at(group, position))
 }
 
 /// Writes the key's entry. Returns false if its group has no room.
 #[inline(always)]
 pub fn store(key: u64, entry: u64) -> bool {
-    let (now, Some(group)) = (now(), group(key)) else { return false };
-    let position = handshake::find(group, key).or_else(|| handshake::vacancy(group, now));
-    position.map(|position| *at(group, position) = handshake::stamped(entry, now)).is_some()
+    store_handshake(key, entry) != 0
+}
+
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn store_handshake(key: u64, entry: u64) -> u32 {
+    // Older kernels verify this function whether it is called or not.
+    let Some(group) = enabled(Feature::Balancer).then(|| group(key)).flatten() else { return 0 };
+    let now = now();
+    let position = handshake::find(entries(group), key).or_else(|| handshake::vacancy(entries(group), now));
+    position.map(|position| *at(group, position) = handshake::stamped(entry, now)).is_some() as u32
+}
+
+#[inline(always)]
+fn entries(group: &Group) -> impl Iterator<Item = u64> {
+    rolled(WAYS as u32).map(|position| group[position as usize % WAYS])
 }
 
 #[inline(always)]

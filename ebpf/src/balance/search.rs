@@ -5,11 +5,11 @@
 
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::handshake::TICK_SHIFT;
-use sluice_abi::search::{self, ASKS_PER_SECOND, BURST, Header, NAMED};
+use sluice_abi::search::{self, ASKS_PER_SECOND, BURST, Header, MAX_BITS, NAMED};
 use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Target, role, signal, target};
 
 use super::connections::{self, Answer, THIS_NODE, has_connection, is_syn};
-use crate::barrier::opaque;
+use crate::barrier::{opaque, rolled};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::image::Image;
@@ -66,8 +66,9 @@ pub extern "C" fn forget_earlier(packet: *const Packet, service: *const Service,
     // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
     let (Some(packet), Some(service)) = (unsafe { (packet.as_ref(), service.as_ref()) }) else { return 0 };
     let Some(image) = enabled(Feature::Balancer).then(Image::current).flatten() else { return 0 };
-    for number in
-        (0..NAMED).map(|place| (list >> (16 * place)) as u16).take_while(|number| *number != NO_BACKEND)
+    for number in rolled(NAMED as u32)
+        .map(|place| (list >> (16 * place)) as u16)
+        .take_while(|number| *number != NO_BACKEND)
     {
         let target = image.target(service, number);
         if target.flags & target::RETURNS == 0 {
@@ -111,7 +112,7 @@ pub extern "C" fn among_all(
     if service.holders != 0 {
         let after =
             if has_begun != 0 { search::entry(words(&scratch.sender.address), NO_BACKEND) } else { 0 };
-        let next = search::next(|at| image.holder(service, at), opaque, after, list & !0xffff | first as u64);
+        let next = next_holder(image, service, after, list & !0xffff | first as u64);
         if next != NO_BACKEND {
             let count = Header(image.holder(service, 0)).count() as u64;
             let may_ask = has_begun != 0 || scratch.searching.take_many(count, ASKS_PER_SECOND, BURST);
@@ -128,4 +129,24 @@ pub extern "C" fn among_all(
     } else {
         last
     }
+}
+
+/// Returns the first target whose entry is above `after` and that is not among the `named` ones, or `NO_BACKEND`.
+#[inline(always)]
+fn next_holder(image: Image, service: &Service, after: u64, named: u64) -> u16 {
+    let (mut position, mut step) = (0, Header(image.holder(service, 0)).span());
+    // The binary search has no branches for the verifier to walk.
+    for _ in rolled(MAX_BITS) {
+        step >>= 1;
+        position += step
+            & (opaque(after.wrapping_sub(image.holder(service, position + step)) >> 63) as u32)
+                .wrapping_sub(1);
+    }
+    for skipped in rolled(NAMED as u32 + 1) {
+        let number = image.holder(service, position + 1 + skipped as u32) as u16;
+        if number == NO_BACKEND || (0..NAMED).all(|place| (named >> (16 * place)) as u16 != number) {
+            return number;
+        }
+    }
+    NO_BACKEND
 }

@@ -71,12 +71,12 @@ impl Records {
 
     fn entry(&mut self, key: u64) -> Option<&mut u64> {
         let group = self.group(key);
-        handshake::find(group, key).map(|position| &mut group[position])
+        handshake::find(*group, key).map(|position| &mut group[position])
     }
 
     fn store(&mut self, key: u64, entry: u64, now: Time) -> bool {
         let group = self.group(key);
-        let position = handshake::find(group, key).or_else(|| handshake::vacancy(group, ticks(now)));
+        let position = handshake::find(*group, key).or_else(|| handshake::vacancy(*group, ticks(now)));
         position.map(|position| group[position] = handshake::stamped(entry, ticks(now))).is_some()
     }
 
@@ -99,7 +99,7 @@ impl Records {
     pub(crate) fn claim_for(&self, segment: &Segment, backend: HostId) -> bool {
         let key = key(segment, Some(backend));
         self.open.contains_key(&key)
-            || self.handshakes.iter().any(|group| handshake::find(group, key).is_some())
+            || self.handshakes.iter().any(|group| handshake::find(*group, key).is_some())
     }
 
     pub(super) fn forget_for(&mut self, segment: &Segment, backend: HostId) {

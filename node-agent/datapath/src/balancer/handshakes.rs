@@ -18,7 +18,7 @@ pub fn migrate_handshakes(former: BorrowedFd<'_>, groups: BorrowedFd<'_>) -> io:
     let entries = values.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word));
     for (index, entry) in (0..handshake::GROUPS).zip(entries).filter(|(_, entry)| *entry != 0) {
         let mut group = read(groups, index)?;
-        if let (None, Some(position)) = (handshake::find(&group, entry), handshake::vacancy(&group, now)) {
+        if let (None, Some(position)) = (handshake::find(group, entry), handshake::vacancy(group, now)) {
             group[position] = handshake::stamped(entry, now);
             bpf::update(groups, &index.to_ne_bytes(), bytemuck::bytes_of(&group))?;
         }
@@ -29,7 +29,7 @@ pub fn migrate_handshakes(former: BorrowedFd<'_>, groups: BorrowedFd<'_>) -> io:
 /// Whether the program has just recorded a SYN with this key.
 pub fn is_opening(groups: BorrowedFd<'_>, key: u64) -> io::Result<bool> {
     let (group, now) = (read(groups, handshake::index(key))?, now()?);
-    Ok(handshake::find(&group, key).is_some_and(|position| handshake::is_opening(group[position], now)))
+    Ok(handshake::find(group, key).is_some_and(|position| handshake::is_opening(group[position], now)))
 }
 
 fn read(groups: BorrowedFd<'_>, index: u32) -> io::Result<Group> {
