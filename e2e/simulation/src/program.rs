@@ -100,12 +100,14 @@ impl Program {
         now: Time,
     ) -> Action {
         self.records.claim = None;
+        let is_served =
+            self.part().is_some_and(|part| part.settings.is_service) || self.has_backend(self.host);
         let action = match tunnel {
             None => self.balance(segment, None, socket, now),
             Some((sender, signal::RETURNED)) if self.has_backend(sender) => {
                 self.balance(segment, Some(sender), socket, now)
             }
-            Some((_, signal)) if signal == signal::RETURNED || !self.has_backend(self.host) => Action::Drop,
+            Some((_, signal)) if signal == signal::RETURNED || !is_served => Action::Drop,
             Some((sender, signal::ASK)) => self
                 .look_up(segment, self.host, socket, now)
                 .unwrap_or(Action::Send(sender, signal::RETURNED)),

@@ -92,7 +92,7 @@ pub struct AddressEntry {
 pub mod role {
     /// A VIP or port that this interface balances.
     pub const BALANCED: u32 = 1;
-    /// A VIP of which this node is a backend.
+    /// A VIP for which this node can act as a backend.
     pub const SERVED: u32 = 2;
     /// An address of a node that may send tunnel packets.
     pub const BALANCER: u32 = 4;

@@ -94,7 +94,9 @@ impl<'a> Image<'a> {
             .map(|(target, _)| target.backend)
             .filter(|backend| self.site.addresses.contains(backend));
         let own: Vec<IpAddr> = own.collect();
-        let roles = flag(ring.is_some(), role::BALANCED) | flag(!own.is_empty(), role::SERVED);
+        // Other nodes may already, or still, use this one as a backend. Its kube-proxy knows every Service.
+        let is_served = !own.is_empty() || (ring.is_some() && port.part.settings.is_service);
+        let roles = flag(ring.is_some(), role::BALANCED) | flag(is_served, role::SERVED);
         if roles == 0 {
             return;
         }
