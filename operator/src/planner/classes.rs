@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sluice_compile::{BalancerInput, ClassInput, CompileError, compile, restrict_ports};
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
-use sluice_plan::{Balancers, Format, Hash, NodePlan, NodeSampling, Schema, Sections};
+use sluice_plan::{Balancers, Format, Hash, NodePlan, NodeSampling, Schema, Section, Sections};
 use sluice_policy::Balancer;
 use sluice_raft::{ClassKey, Plan, State, set_name};
 
@@ -324,17 +324,20 @@ impl Planner<'_> {
             health_port: facts.health_port,
             is_empty: facts.is_empty,
             pools: &self.snapshot.pools,
-            agents: if chosen.balances && (!drains.is_empty() || chosen.balancer.is_checked()) {
-                self.agents(&chosen.balancer)
-            } else {
-                BTreeSet::new()
-            },
+            agents: if chosen.balances { self.agents(&chosen.balancer) } else { BTreeSet::new() },
         }
     }
 
     /// Returns the backends whose agent can return the packets of connections that they do not have.
     fn agents(&self, balancer: &Balancer) -> BTreeSet<IpAddr> {
-        let is_capable = |node: &String| reads_balancing(self.capabilities(node).format());
+        let is_asked =
+            balancer.options.service.is_some() || !self.drains.get(&balancer.object.uid).is_empty();
+        // Detours ask static backends from release 0.6.0 on, which added this section. Older fleets keep their plans.
+        let is_capable = |node: &String| {
+            let capabilities = self.capabilities(node);
+            reads_balancing(capabilities.format())
+                && (is_asked || capabilities.sections.contains(Section::Bans))
+        };
         let has_agent = |backend: &IpAddr| {
             self.snapshot.backend_nodes.get(backend).is_some_and(|nodes| nodes.iter().all(is_capable))
         };
