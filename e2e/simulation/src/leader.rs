@@ -51,6 +51,7 @@ pub struct Leader {
     pub commits: Vec<Time>,
     /// The last time at which the ring had no backend.
     pub empty_at: Time,
+    released_at: BTreeMap<HostId, Time>,
     nodes: Vec<Known>,
     spec: Option<Balancer>,
     pod_losses: PodLosses,
@@ -73,6 +74,11 @@ impl Leader {
 
     pub fn owner(&self, segment: &Segment) -> Option<HostId> {
         self.rings.values().next()?.backend(&segment.flow()).map(host_at)
+    }
+
+    /// Whether the leader has not taken the host out of use since then.
+    pub fn has_kept(&self, host: HostId, since: Time) -> bool {
+        self.released_at.get(&host).is_none_or(|at| *at < since)
     }
 
     pub fn wake(&mut self) {
@@ -119,7 +125,8 @@ impl Leader {
         let unhealthy = self.unhealthy(&balancer, &votes);
         let backends = self.backends(&balancer, &unhealthy, &votes, faults, now);
         (self.rings, self.drains) = backends.advance(&self.rings, &self.drains, &balancer, &unhealthy, now);
-        self.held = held_backends(&self.rings, &self.drains);
+        let before = std::mem::replace(&mut self.held, held_backends(&self.rings, &self.drains));
+        self.released_at.extend(before.difference(&self.held).map(|backend| (host_at(*backend), clock.now)));
         if self.rings.values().all(Ring::is_empty) {
             self.empty_at = clock.now;
         }

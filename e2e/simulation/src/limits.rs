@@ -2,7 +2,7 @@
 
 use crate::client::{Client, Opening};
 use crate::cluster::Cluster;
-use crate::history::{Backends, Event, History, Step};
+use crate::history::{Backends, Event, History, Routing, Step};
 use crate::network::{HostId, SECOND, Time};
 use crate::outcome::Symptom;
 
@@ -65,9 +65,17 @@ impl Incident<'_> {
             *until = step.until.max(*until);
             Some((*from, *until))
         });
+        // A node that has failed too cannot tell when the silence began.
+        let lacks_witness = |from: Time| {
+            let has_failed =
+                |node| self.since(from.saturating_sub(35 * SECOND)).any(|step| impairs(step.event, node));
+            !self.cluster.leader.has_kept(holder, at) && (0..self.history.setup.nodes).all(has_failed)
+        };
         !self.cluster.hosts[holder].stack.has(&self.client.segment)
             || self.cluster.leader.empty_at >= at
-            || outages.any(|(from, until)| at <= until + recovery && until.min(self.now()) - from >= limit)
+            || outages.any(|(from, until)| {
+                at <= until + recovery && (until.min(self.now()) - from >= limit || lacks_witness(from))
+            })
             || (!is_service
                 && self.since(at).any(|step| matches!(step.event, Event::Pause { minutes: 12.. })))
     }
@@ -121,7 +129,10 @@ impl Incident<'_> {
     /// The router uses a node whose agent is down or has just started. That node follows no change.
     fn lacks_agent(&self) -> bool {
         let Some(&ingress) = self.path.first() else { return false };
-        self.recent(2 * SECOND)
+        // A graceful restart does not end while the new agent is cut off.
+        let is_restarting =
+            self.history.setup.routing == Routing::BgpGraceful && !self.cluster.faults.is_online(ingress);
+        self.recent(if is_restarting { 120 * SECOND } else { 2 * SECOND })
             .any(|step| [Event::StopAgent(ingress), Event::CrashAgent(ingress)].contains(&step.event))
     }
 

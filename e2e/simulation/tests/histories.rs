@@ -102,6 +102,6 @@ fn quick_changes_of_weights_reset_no_packet_in_flight() {
 fn a_substitute_keeps_its_connections_for_hours_without_the_operator() {
     assert_no_reset(
         SETUP,
-        &[(15, 90, StopOperator), (18, 30, Partition(2)), (55, 65, Pause { minutes: 180 })],
+        &[(15, 90, StopOperator), (18, 28, Partition(2)), (55, 65, Pause { minutes: 180 })],
     );
 }

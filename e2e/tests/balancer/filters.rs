@@ -48,7 +48,11 @@ pub fn a_pass_reaches_the_balancer_and_a_drop_does_not(shop: &Shop) {
     })
     .unwrap_or_else(|error| {
         let (passed, balanced) = (shop.counted("edge-1", "web", "pass"), balanced("80/TCP") - before);
-        panic!("{error:#}: {passed} passed, {balanced} balanced{}", shop.log_tails())
+        panic!(
+            "{error:#}: {passed} passed, {balanced} balanced in {:?}{}",
+            shop.fleet.counters(),
+            shop.log_tails()
+        )
     });
     std::fs::remove_file(shop.fleet.policies().join("front.yaml")).unwrap();
     // The node drops datagrams until it has applied the deletion, and later steps count every datagram.

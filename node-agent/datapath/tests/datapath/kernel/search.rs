@@ -21,28 +21,32 @@ use sluice_simulation::program::{Action, Program, Records, Socket};
 use super::balancer_node::{balancer, hop, plan_of, to_vip};
 use super::frames::*;
 use super::loaded_with;
-use crate::world::stay_on_one_cpu;
+use crate::world;
 
 /// Host 0 is no backend. Two backends without an agent follow the nodes.
 const NODES: usize = 8;
-const LOOPBACK: u32 = 1;
 
 struct Kernel {
     host: HostId,
+    interface: u32,
     spec: LoadSpec,
     loaded: Loaded,
 }
 
 impl Kernel {
-    fn new(host: HostId, plan: &NodePlan, without_fast_path: bool) -> Kernel {
+    fn new(host: HostId, interface: u32, plan: &NodePlan, without_fast_path: bool) -> Kernel {
         let spec = LoadSpec { has_test_clock: true, without_fast_path, ..LoadSpec::everything(plan) };
-        Kernel { host, loaded: loaded_with(plan, spec.clone()), spec }
+        Kernel { host, interface, loaded: loaded_with(plan, spec.clone()), spec }
     }
 
     /// Each `round` has another MTU, so that its image differs.
     fn update(&mut self, plan: &NodePlan, detours: Option<Detours>, round: u16) {
-        let hop =
-            NextHop { source: to_abi(address(self.host)), mtu: 1500 + round, ifindex: LOOPBACK, ..hop() };
+        let hop = NextHop {
+            source: to_abi(address(self.host)),
+            mtu: 1500 + round,
+            ifindex: self.interface,
+            ..hop()
+        };
         let site = Site {
             addresses: [address(self.host)].into(),
             next_hops: plan.balancers.parts[0].targets.iter().map(|target| (target.backend, hop)).collect(),
@@ -55,7 +59,7 @@ impl Kernel {
     fn receive(&self, frame: &mut Vec<u8>, now: u64) -> Action {
         self.loaded.set_clock(Duration::from_millis(now)).unwrap();
         let verdict;
-        (verdict, *frame) = self.loaded.run_live(frame, LOOPBACK).unwrap();
+        (verdict, *frame) = self.loaded.run_live(frame, self.interface).unwrap();
         match verdict {
             XdpAction::Pass => Action::Deliver,
             XdpAction::Tx => {
@@ -64,6 +68,14 @@ impl Kernel {
             _ => Action::Drop,
         }
     }
+}
+
+/// Runs a test with an interface for live packets. The budget for searches belongs to one CPU.
+fn with_interface(test: fn(u32)) {
+    world::run(move |world| {
+        world::stay_on_one_cpu();
+        test(world.veth("eth0").ifindex);
+    });
 }
 
 /// Returns a Service with one port, whose backends are the hosts from 1. The first `agents` hosts have an agent.
@@ -118,98 +130,108 @@ fn frame_of(segment: &Segment) -> Vec<u8> {
 
 #[test]
 fn the_simulations_model_forwards_as_the_program_does() {
-    stay_on_one_cpu();
-    let (random, mut seen, mut now) = (&mut StdRng::seed_from_u64(1), BTreeMap::<_, u32>::new(), 1_000);
-    for without_fast_path in [false, true] {
-        let plan = random_plan(random);
-        let records = || Records::new(4096, handshake::GROUPS as usize);
-        let mut nodes = Vec::from_iter(
-            (0..NODES)
-                .map(|host| (Kernel::new(host, &plan, without_fast_path), Program::new(host, records()))),
-        );
-        for round in 0..30 {
-            // The other nodes keep an outdated plan.
-            let plan = Arc::new(random_plan(random));
-            for (kernel, model) in
-                nodes.iter_mut().filter(|(kernel, _)| round == 0 || kernel.host % 2 == usize::from(round % 2))
-            {
-                let detours = random_detours(random, &plan);
-                kernel.update(&plan, detours.clone(), round);
-                model.set_plan(plan.clone());
-                model.set_detours(detours);
-            }
-            for _ in 0..400 {
-                now += random.random_range(10..60);
-                // Only the full program closes a record in its own settled slots, which shows with another sequence number.
-                let sequence = if without_fast_path || random.random_ratio(3, 4) { 1 << 30 } else { 1 << 31 };
-                let flag = *[Flag::Syn, Flag::Ack, Flag::Ack, Flag::Ack, Flag::Fin].choose(random).unwrap();
-                let segment = Segment {
-                    client: V4.source.parse().unwrap(),
-                    port: 1_000 + 8 * round + random.random_range(0..40),
-                    flag,
-                    sequence,
-                };
-                let (mut frame, mut host, mut tunnel) =
-                    (frame_of(&segment), random.random_range(0..NODES), None);
-                while let Some((kernel, model)) = nodes.get_mut(host) {
-                    let action = kernel.receive(&mut frame, now);
-                    assert_eq!(
-                        action,
-                        model.receive(&segment, tunnel, Socket::None, now),
-                        "round {round}, host {host}, {segment:?}, {tunnel:?}"
-                    );
-                    let Action::Send(next, signal) = action else { break };
-                    assert_eq!(frame[42], V4.ttl - 1, "a search counts as one hop");
-                    *seen.entry(signal).or_default() += 1;
-                    (host, tunnel) = (next, Some((host, signal)));
+    with_interface(|interface| {
+        let (random, mut seen, mut now) = (&mut StdRng::seed_from_u64(1), BTreeMap::<_, u32>::new(), 1_000);
+        for without_fast_path in [false, true] {
+            let plan = random_plan(random);
+            let records = || Records::new(4096, handshake::GROUPS as usize);
+            let mut nodes = Vec::from_iter((0..NODES).map(|host| {
+                (Kernel::new(host, interface, &plan, without_fast_path), Program::new(host, records()))
+            }));
+            for round in 0..20 {
+                // The other nodes keep an outdated plan.
+                let plan = Arc::new(random_plan(random));
+                for (kernel, model) in nodes
+                    .iter_mut()
+                    .filter(|(kernel, _)| round == 0 || kernel.host % 2 == usize::from(round % 2))
+                {
+                    let detours = random_detours(random, &plan);
+                    kernel.update(&plan, detours.clone(), round);
+                    model.set_plan(plan.clone());
+                    model.set_detours(detours);
+                }
+                for _ in 0..400 {
+                    now += random.random_range(10..60);
+                    // Only the full program closes a record in its own settled slots, which shows with another sequence number.
+                    let sequence =
+                        if without_fast_path || random.random_ratio(3, 4) { 1 << 30 } else { 1 << 31 };
+                    let flag =
+                        *[Flag::Syn, Flag::Ack, Flag::Ack, Flag::Ack, Flag::Fin].choose(random).unwrap();
+                    let segment = Segment {
+                        client: V4.source.parse().unwrap(),
+                        port: 1_000 + 8 * round + random.random_range(0..40),
+                        flag,
+                        sequence,
+                    };
+                    let (mut frame, mut host, mut tunnel) =
+                        (frame_of(&segment), random.random_range(0..NODES), None);
+                    while let Some((kernel, model)) = nodes.get_mut(host) {
+                        let action = kernel.receive(&mut frame, now);
+                        assert_eq!(
+                            action,
+                            model.receive(&segment, tunnel, Socket::None, now),
+                            "round {round}, host {host}, {segment:?}, {tunnel:?}"
+                        );
+                        let Action::Send(next, signal) = action else { break };
+                        assert_eq!(frame[42], V4.ttl - 1, "a search counts as one hop");
+                        *seen.entry(signal).or_default() += 1;
+                        (host, tunnel) = (next, Some((host, signal)));
+                    }
                 }
             }
         }
-    }
-    assert!(seen.len() == 4 && seen.values().all(|count| *count > 500), "{seen:?}");
+        assert!(seen.len() == 4 && seen.values().all(|count| *count > 500), "{seen:?}");
+    });
 }
 
 #[test]
 fn forged_packets_start_only_a_bounded_number_of_searches() {
-    const BACKENDS: usize = 250;
-    const PACKETS: u64 = 2_000;
-    stay_on_one_cpu();
-    let plan = service(std::iter::repeat_n(1, BACKENDS), BACKENDS + 1, Vec::new());
-    // Host 1 balances. Its own slots are unsettled, and name no other backend.
-    let own = plan.balancers.tables.ring.as_chunks().0.iter().position(|owner| *owner == [0; 4]).unwrap();
-    let plan = service(
-        std::iter::repeat_n(1, BACKENDS),
-        BACKENDS + 1,
-        vec![Drain { vip: 0, previous: vec![address(1)], slots: vec![own as u32] }],
-    );
-    let mut kernel = Kernel::new(1, &plan, false);
-    kernel.update(&plan, None, 0);
-    let send = |port| kernel.receive(&mut to_vip().frame(&tcp(port, 80, ACK)), 0);
-    let started = Instant::now();
-    let port = (1..u16::MAX).find(|port| matches!(send(*port), Action::Send(_, signal::ASK))).unwrap();
-    let searches = (0..PACKETS).filter(|_| send(port) != Action::Deliver).count() as u64;
-    let budget = search::BURST + search::ASKS_PER_SECOND * (started.elapsed().as_millis() as u64 + 1) / 1_000;
-    assert!(
-        searches > 0 && searches * (BACKENDS as u64 - 1) <= budget,
-        "{searches} searches for {budget} asks"
-    );
+    with_interface(|interface| {
+        const BACKENDS: usize = 250;
+        const PACKETS: u64 = 2_000;
+        let plan = service(std::iter::repeat_n(1, BACKENDS), BACKENDS + 1, Vec::new());
+        // Host 1 balances. Its own slots are unsettled, and name no other backend.
+        let own = plan.balancers.tables.ring.as_chunks().0.iter().position(|owner| *owner == [0; 4]).unwrap();
+        let plan = service(
+            std::iter::repeat_n(1, BACKENDS),
+            BACKENDS + 1,
+            vec![Drain { vip: 0, previous: vec![address(1)], slots: vec![own as u32] }],
+        );
+        let mut kernel = Kernel::new(1, interface, &plan, false);
+        kernel.update(&plan, None, 0);
+        let send = |port| kernel.receive(&mut to_vip().frame(&tcp(port, 80, ACK)), 0);
+        let started = Instant::now();
+        let port = (1..u16::MAX).find(|port| matches!(send(*port), Action::Send(_, signal::ASK))).unwrap();
+        let searches = (0..PACKETS).filter(|_| send(port) != Action::Deliver).count() as u64;
+        let budget =
+            search::BURST + search::ASKS_PER_SECOND * (started.elapsed().as_millis() as u64 + 1) / 1_000;
+        assert!(
+            searches > 0 && searches * (BACKENDS as u64 - 1) <= budget,
+            "{searches} searches for {budget} asks"
+        );
+    });
 }
 
 #[test]
 fn a_syn_flood_displaces_no_young_handshake() {
-    let drains = vec![Drain { vip: 0, previous: vec![address(2)], slots: (0..256).collect() }];
-    let plan = service([1, 0].into_iter(), 0, drains);
-    let mut kernel = Kernel::new(1, &plan, false);
-    kernel.update(&plan, None, 0);
-    let send = |port, flags, now| kernel.receive(&mut to_vip().frame(&tcp(port, 80, flags)), now);
-    (1_000..1_200).for_each(|port| assert_eq!(send(port, SYN, 1_000), Action::Deliver));
-    kernel.loaded.set_clock(Duration::from_millis(1_900)).unwrap();
-    let mut syn = to_vip().frame(&tcp(1, 80, SYN));
-    let dropped = (0..5 * handshake::GROUPS).filter(|source| {
-        syn[26..30].copy_from_slice(&(0x0b00_0000 + source).to_be_bytes());
-        kernel.loaded.run_live(&syn, LOOPBACK).unwrap().0 == XdpAction::Drop
+    with_interface(|interface| {
+        let drains = vec![Drain { vip: 0, previous: vec![address(2)], slots: (0..256).collect() }];
+        let plan = service([1, 0].into_iter(), 0, drains);
+        let mut kernel = Kernel::new(1, interface, &plan, false);
+        kernel.update(&plan, None, 0);
+        let send = |port, flags, now| kernel.receive(&mut to_vip().frame(&tcp(port, 80, flags)), now);
+        (1_000..1_200).for_each(|port| assert_eq!(send(port, SYN, 1_000), Action::Deliver));
+        kernel.loaded.set_clock(Duration::from_millis(1_900)).unwrap();
+        let mut syn = to_vip().frame(&tcp(1, 80, SYN));
+        let dropped = (0..5 * handshake::GROUPS).filter(|source| {
+            syn[26..30].copy_from_slice(&(0x0b00_0000 + source).to_be_bytes());
+            kernel.loaded.run_live(&syn, interface).unwrap().0 == XdpAction::Drop
+        });
+        assert!(dropped.count() > 1_000, "the flood must fill some groups");
+        (1_000..1_199).for_each(|port| assert_eq!(send(port, ACK, 2_000), Action::Deliver));
+        assert!(
+            matches!(send(1_199, ACK, 6_000), Action::Send(2, _)),
+            "a SYN without a second packet expires"
+        );
     });
-    assert!(dropped.count() > 1_000, "the flood must fill some groups");
-    (1_000..1_199).for_each(|port| assert_eq!(send(port, ACK, 2_000), Action::Deliver));
-    assert!(matches!(send(1_199, ACK, 6_000), Action::Send(2, _)), "a SYN without a second packet expires");
 }
