@@ -105,3 +105,21 @@ fn a_substitute_keeps_its_connections_for_hours_without_the_operator() {
         &[(15, 90, StopOperator), (18, 28, Partition(2)), (55, 65, Pause { minutes: 180 })],
     );
 }
+
+#[test]
+fn a_restarted_agent_soon_bypasses_a_node_that_failed_meanwhile() {
+    for node in 0..3 {
+        assert_no_reset(
+            Setup { nodes: 3, ..SETUP },
+            &[(15, 60, StopOperator), (20, 23, StopAgent(node)), (21, 50, Reboot((node + 1) % 3))],
+        );
+    }
+}
+
+#[test]
+fn a_rebooted_node_finds_the_connections_of_its_substitutes_without_the_operator() {
+    assert_no_reset(
+        Setup { routing: Routing::Bgp, ..SETUP },
+        &[(15, 130, StopOperator), (20, 50, Reboot(2))],
+    );
+}

@@ -20,8 +20,6 @@ const PATIENCE: Duration = Duration::from_mins(1);
 /// The owners of a VIP have settled their claims this long after a partition. A node that still owns it then has its clients'
 /// connections, so it must not give way to a node that returns later or has an older plan.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
-/// The first check of a tunnel finishes within this time.
-const CHECK_WAIT: Duration = Duration::from_secs(6);
 
 pub struct Standing {
     /// A neighbour has newer load balancers.
@@ -107,8 +105,7 @@ impl Standing {
         let is_waiting = self.is_new == Some(true) && is_patient && lacks_answers;
         let holds_back = !self.has_joined && (self.tunnels_have_worked || is_waiting);
         let is_checking = states.contains(&None) || has_backend(BackendState::Unknown);
-        self.has_decided |=
-            self.has_current_plan || holds_back || !is_checking || now >= self.since + CHECK_WAIT;
+        self.has_decided |= self.has_current_plan || holds_back || !is_checking;
         self.has_decided.then(|| if holds_back { tunnelled_vips(&view.plan) } else { BTreeSet::new() })
     }
 }
