@@ -28,7 +28,7 @@ use crate::packet::{Packet, SPECIAL};
 use crate::scratch;
 use crate::tunnel::encapsulate::encapsulate;
 use choice::Choice;
-use connections::{Answer, THIS_NODE, has_connection};
+use connections::{Answer, THIS_NODE, has_connection, packet_key};
 use hash::Flow;
 
 /// Returns a [`Choice`].
@@ -63,7 +63,6 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
     let (current, previous) = image.slot(service, hash);
     if current == NO_BACKEND {
         count_stat(packet, Stat::NoBackend);
-        return Some(at_vip(packet, service.slot as u32, XDP_DROP));
     }
     let (number, signal) = match previous {
         0 => (current, signal::NONE),
@@ -109,11 +108,16 @@ fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Optio
         delivery::record(context, packet, service, packet.decapsulated);
         return None;
     }
-    if answer == Answer::NO_ROOM {
-        return Some(at_vip(packet, service.slot as u32, XDP_DROP));
-    }
-    let entropy = Flow::of(packet).ring_hash(service) as u32;
-    let verdict = encapsulate(context, packet, scratch::tunnel_sender()?, entropy, signal::RETURNED);
+    let verdict = match answer {
+        Answer::NO => encapsulate(
+            context,
+            packet,
+            scratch::tunnel_sender()?,
+            packet_key(packet, THIS_NODE) as u32,
+            signal::RETURNED,
+        ),
+        _ => XDP_DROP,
+    };
     let (verdict, counted) =
         if verdict == XDP_TX { (XDP_TX, Counted::Next) } else { (XDP_DROP, Counted::Drop) };
     count(packet, service.slot as u32, counted);

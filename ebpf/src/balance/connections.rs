@@ -162,10 +162,13 @@ fn key(flow: &Flow, backend: u64) -> u64 {
     flow.hash(flow.ports() ^ backend ^ limit_seed()) & !handshake::CLOSING
 }
 
-/// Test runs have records of their own.
-#[inline(always)]
-pub fn packet_key(packet: &Packet, backend: u64) -> u64 {
-    key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63)
+/// Returns the key of the packet's record. Test runs have records of their own.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn packet_key(packet: *const Packet, backend: u64) -> u64 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    unsafe { packet.as_ref() }
+        .map_or(0, |packet| key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63))
 }
 
 /// Moves the record of a SYN to `CONNECTIONS`, at the client's second packet. Returns false for any other entry.
