@@ -54,8 +54,8 @@ pub struct Image<'a> {
     /// Each VIP with its counter slot and its services.
     vips: BTreeMap<IpAddr, (u32, Vec<Service>)>,
     peers: BTreeMap<IpAddr, AddressEntry>,
-    /// The offset of each distinct ring of the current load balancer.
-    rings: BTreeMap<Vec<u32>, u32>,
+    /// The offset of each distinct ring or list of the current load balancer.
+    shared: BTreeMap<Vec<u8>, u32>,
 }
 
 impl<'a> Image<'a> {
@@ -68,13 +68,13 @@ impl<'a> Image<'a> {
         cookie: u64,
     ) -> Vec<u8> {
         let bytes = vec![0; size_of::<ImageHeader>()];
-        let (vips, peers, rings) = Default::default();
-        let mut image = Image { plan, site, slots, bytes, vips, peers, rings };
+        let (vips, peers, shared) = Default::default();
+        let mut image = Image { plan, site, slots, bytes, vips, peers, shared };
         let rings: BTreeMap<usize, Vip> = planned_rings(plan).map(|vip| (vip.slot as usize, vip)).collect();
         let (mut first_vip, mut first_target, mut address_slots) = (0, 0, slots.addresses.iter().copied());
         for (position, part) in plan.parts.iter().enumerate() {
             let balances = mask.contains(position);
-            image.rings.clear();
+            image.shared.clear();
             let address_slots: BTreeMap<IpAddr, u32> =
                 part.addresses().into_iter().zip(&mut address_slots).collect();
             for port in ports(part, first_vip, first_target) {
@@ -123,10 +123,10 @@ impl<'a> Image<'a> {
                 Target { hop: local_hop(), slot: service.slot, index: NO_BACKEND, ..Target::default() };
             targets.extend(hands_off.then_some(this_node));
             service.roles |= flag(is_incomplete, role::INCOMPLETE);
-            service.holders = if holders.is_empty() { 0 } else { self.append(&holders) };
+            service.holders = if holders.is_empty() { 0 } else { self.append_shared(&holders) };
             service.mask = slots.len() as u32 - 1;
             (service.ring, service.previous, service.targets) =
-                (self.append_ring(slots), self.append(&previous), self.append(&targets));
+                (self.append_shared(&slots), self.append_shared(&previous), self.append(&targets));
         }
         let slot = address_slots.get(&vip.address).copied().unwrap_or(0);
         self.vips.entry(vip.address).or_insert((slot, Vec::new())).1.push(service);
@@ -184,10 +184,11 @@ impl<'a> Image<'a> {
         self.bytes
     }
 
-    /// Ports with equal rings share one.
-    fn append_ring(&mut self, slots: Vec<u32>) -> u32 {
-        let offset = self.rings.get(&slots).copied().unwrap_or_else(|| self.append(&slots));
-        self.rings.insert(slots, offset);
+    /// Ports with equal rings or lists share them.
+    fn append_shared<T: Pod>(&mut self, elements: &[T]) -> u32 {
+        let bytes: &[u8] = bytemuck::cast_slice(elements);
+        let offset = self.shared.get(bytes).copied().unwrap_or_else(|| self.append(elements));
+        self.shared.insert(bytes.to_vec(), offset);
         offset
     }
 
