@@ -82,7 +82,6 @@ impl Attractor {
         let readiness = Readiness::of(view, &Backends { has_path: &has_path, assessment });
         let serving = readiness.serving(self.served.as_ref().unwrap_or(&readiness.unknown));
         self.served = Some(serving.clone());
-        self.standing.is_behind = self.is_behind;
         let held_back = self.standing.held_back(view, assessment, self.is_connected, now);
         // Losing the operator does not by itself make the plan outdated, because all nodes may have lost it.
         let last_resort =

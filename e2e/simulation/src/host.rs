@@ -60,6 +60,13 @@ impl Host {
         targets.any(|target| target.healthy && target.backend == address(other))
     }
 
+    pub fn has_never_reached(&self, other: HostId) -> bool {
+        let detours = self.program.as_ref().and_then(|program| program.detours.as_ref());
+        detours
+            .and_then(|detours| detours.backends.get(&address(other)))
+            .is_some_and(|detour| !detour.has_connections)
+    }
+
     pub fn start_agent(&mut self, clock: &Clock) {
         let detours: BTreeMap<String, Detours> = decode(&self.stored_detours).unwrap_or_default();
         let has_booted = self.program.is_none();

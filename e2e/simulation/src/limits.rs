@@ -99,7 +99,8 @@ impl Incident<'_> {
         };
         let can_attract = || {
             (0..hosts.len()).any(can_serve)
-                && (0..hosts.len()).any(|host| faults.has_agent(host) && !is_impaired(host))
+                && (0..hosts.len())
+                    .any(|host| faults.has_agent(host) && hosts[host].updated_at > 0 && !is_impaired(host))
         };
         faults.has(Event::Loss)
             || !is_reachable
@@ -139,6 +140,11 @@ impl Incident<'_> {
     /// The packet has reached a node that lacks the leader's plan. A node that knows of its outage must leave the traffic to a better one.
     fn is_outdated(&self) -> bool {
         let (Some(&ingress), cluster) = (self.path.first(), self.cluster) else { return false };
+        // A new node that has yet to reach a backend assumes that the network passes no tunnel.
+        if self.client.opening.is_some_and(|opening| cluster.hosts[ingress].has_never_reached(opening.holder))
+        {
+            return self.history.setup.replaces_nodes;
+        }
         let Some(since) = cluster.outdated_since(ingress) else {
             return self.now() < cluster.hosts[ingress].updated_at + SECOND / 10;
         };

@@ -41,7 +41,7 @@ pub enum Action {
 pub struct Program {
     host: HostId,
     plan: Arc<NodePlan>,
-    detours: Option<Detours>,
+    pub(crate) detours: Option<Detours>,
     /// Most nodes get no packet between two changes.
     table: OnceCell<Rc<SlotTable>>,
     pub(crate) records: Records,

@@ -123,3 +123,14 @@ fn a_rebooted_node_finds_the_connections_of_its_substitutes_without_the_operator
         &[(15, 130, StopOperator), (20, 50, Reboot(2))],
     );
 }
+
+#[test]
+fn a_returning_node_attracts_nothing_until_it_has_the_plan() {
+    for (backends, outage) in [Backends::Local, Backends::Static]
+        .into_iter()
+        .flat_map(|one| [(one, Partition(2)), (one, Reboot(2))])
+    {
+        let events = [(20, 32, outage), (20, 48, LoseOperator(2)), (22, 80, Scale(1))];
+        assert_no_reset(Setup { backends, routing: Routing::Bgp, ..SETUP }, &events);
+    }
+}

@@ -13,7 +13,7 @@ use sluice_plan::{BalancerPart, Epoch, NodePlan, TargetRef};
 use crate::assessment::{Assessment, BackendState, BalancerState};
 use crate::view::View;
 
-/// The operator sends nothing if the stored plan is current, so the plan counts as current after this time on a connection.
+/// The operator sends nothing if the stored plan is current, so the plan counts as current after this time on a new connection.
 const UPDATE_WAIT: Duration = Duration::from_secs(5);
 /// A node waits this long for the operator, or for its first pong. An agent reconnects in half of this time.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -22,10 +22,8 @@ const PATIENCE: Duration = Duration::from_mins(1);
 const SETTLING_TIME: Duration = Duration::from_secs(5);
 
 pub struct Standing {
-    /// A neighbour has newer load balancers.
-    pub is_behind: bool,
-    /// The node has been cut off, so its connection to the operator may be in a long backoff.
-    has_had_outage: bool,
+    /// The connection to the operator has been through an outage. TCP may be in a long backoff, so its silence proves nothing.
+    is_backed_off: bool,
     /// The start of the wait, and the node's epoch at that time.
     since: Instant,
     stored_epoch: Epoch,
@@ -44,8 +42,7 @@ impl Standing {
     /// `stored` has the plan from before the agent's start.
     pub fn new(stored: &View, now: Instant) -> Standing {
         Standing {
-            is_behind: false,
-            has_had_outage: false,
+            is_backed_off: false,
             since: now,
             stored_epoch: stored.epoch,
             is_new: relevant(&stored.plan).next().map(|_| false),
@@ -88,15 +85,15 @@ impl Standing {
         self.tunnels_have_worked |= tunnels_work;
         if self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead) {
             (self.since, self.stored_epoch, self.connected_at) = (now, view.epoch, None);
-            (self.has_current_plan, self.has_joined, self.has_had_outage) = (false, false, true);
+            (self.has_current_plan, self.has_joined, self.is_backed_off) = (false, false, true);
             let backends = states.iter().flatten().flat_map(|state| &state.backends);
             let dead =
                 backends.filter(|(_, state)| **state == BackendState::Dead).map(|(backend, _)| backend);
             self.was_cut_off |= BTreeSet::from_iter(dead).len() > 1;
         }
         let is_patient = now < self.since + PATIENCE;
-        let is_connected = is_connected && !(self.has_had_outage && self.is_behind);
-        self.connected_at = is_connected.then(|| self.connected_at.unwrap_or(now));
+        self.is_backed_off &= is_connected;
+        self.connected_at = (is_connected && !self.is_backed_off).then(|| self.connected_at.unwrap_or(now));
         self.has_current_plan |= view.epoch != self.stored_epoch
             || self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT)
             || !is_patient;
@@ -194,9 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_cut_off_waits_again() {
-        let steps = [(0, "++"), (90, "--"), (100, "--"), (101, "++"), (106, "++")];
-        assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, 'u'))), ".CCC.");
+    fn a_node_that_was_cut_off_waits_for_a_plan_or_a_new_connection() {
+        let outage = [(0, "++", 'c'), (5, "++", 'c'), (100, "--", 'c'), (101, "++", 'c'), (110, "++", 'c')];
+        for rest in [
+            [(111, "++", 'c'), (112, "++", 'c'), (113, "++", 'u')],
+            [(111, "++", '-'), (112, "++", 'c'), (117, "++", 'c')],
+        ] {
+            assert_eq!(standings(false, &[&outage[..], &rest].concat()), "H.CCHHH.");
+        }
     }
 
     #[test]
