@@ -15,6 +15,8 @@ pub struct Opening {
     pub holder: HostId,
     /// The leader had another owner for the slot.
     pub was_diverted: bool,
+    /// The ingress had lacked a plan for more than a second.
+    pub was_outdated: bool,
     /// The leader was using the holder as a backend.
     pub was_planned: bool,
 }

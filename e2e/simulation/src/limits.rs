@@ -112,6 +112,12 @@ impl Incident<'_> {
         let is_new = self.symptom == Symptom::Unanswered;
         self.since(0).any(|step| {
             let time = match step.event {
+                // A second owner that could not hear the first one redirects the router only with its next broadcast.
+                Event::Partition(host) | Event::Reboot(host)
+                    if self.path == [host] && self.had_rival(host, step.from) =>
+                {
+                    31
+                }
                 Event::StopProxy(_) if is_new => 16,
                 Event::Scale(_) if is_new => 9,
                 Event::Partition(_) | Event::CutLink(..) | Event::Reboot(_)
@@ -127,6 +133,13 @@ impl Incident<'_> {
         })
     }
 
+    fn had_rival(&self, owner: HostId, at: Time) -> bool {
+        self.history.setup.routing == Routing::Arp
+            && self
+                .since(at.saturating_sub(SECOND))
+                .any(|step| matches!(step.event, Event::CutLink(from, _) if from == owner))
+    }
+
     /// The router uses a node whose agent is down or has just started. That node follows no change.
     fn lacks_agent(&self) -> bool {
         let Some(&ingress) = self.path.first() else { return false };
@@ -140,6 +153,12 @@ impl Incident<'_> {
     /// The packet has reached a node that lacks the leader's plan. A node that knows of its outage must leave the traffic to a better one.
     fn is_outdated(&self) -> bool {
         let (Some(&ingress), cluster) = (self.path.first(), self.cluster) else { return false };
+        // Such a node also causes no record, so its connections are unknown until the next scan.
+        if self.client.opening.is_some_and(|opening| {
+            opening.was_outdated && opening.was_diverted && self.now() < opening.at + 20 * SECOND
+        }) {
+            return true;
+        }
         // A new node that has yet to reach a backend assumes that the network passes no tunnel.
         if self.client.opening.is_some_and(|opening| cluster.hosts[ingress].has_never_reached(opening.holder))
         {
@@ -163,7 +182,12 @@ impl Incident<'_> {
                     .since(outage.from.saturating_sub(60 * SECOND))
                     .any(|step| impairs(step.event, *host) || step.event == Event::StopProxy(*host))
         };
-        (0..self.history.setup.nodes).filter(is_better).count() < 2
+        // A node that was cut off keeps its VIP for some seconds if its successor has failed.
+        let mut others = (0..self.history.setup.nodes).filter(|host| *host != ingress);
+        let keeps_vip = self.history.setup.routing == Routing::Arp
+            && self.now() < outage.until + 10 * SECOND
+            && others.any(|host| self.since(outage.until - 2 * SECOND).any(|step| impairs(step.event, host)));
+        keeps_vip || (0..self.history.setup.nodes).filter(is_better).count() < 2
     }
 
     /// The connection has moved from a node that chose its backend alone, and that has not reached the leader since.

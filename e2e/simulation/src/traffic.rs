@@ -134,12 +134,13 @@ impl<'a> Traffic<'a> {
         match (reply, segment.flag) {
             (Reply::Answer, Flag::Syn) => {
                 let (ingress, holder) = (path[0], path[path.len() - 1]);
+                let was_outdated = cluster.outdated_since(ingress).is_some_and(|since| since + SECOND < now);
                 let (was_diverted, was_planned) = (
                     cluster.leader.owner(segment) != Some(holder),
                     cluster.leader.held.contains(&address(holder)),
                 );
                 self.clients[port].opening =
-                    Some(Opening { at: now, ingress, holder, was_diverted, was_planned });
+                    Some(Opening { at: now, ingress, holder, was_outdated, was_diverted, was_planned });
                 self.outcome.connections += 1;
             }
             (Reply::Answer, _) => {}
