@@ -3,6 +3,7 @@
 mod backend;
 mod outages;
 mod proxies;
+mod release;
 #[cfg(test)]
 mod tests;
 mod troubles;
@@ -18,7 +19,7 @@ use crate::checks::Paths;
 use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
 use crate::checks::routes::{check_id, is_ping};
 use crate::checks::{CheckId, Checks, Health};
-use crate::forwarding::{Detour, Detours, settled_owners};
+use crate::forwarding::{Detour, Detours};
 use backend::Planned;
 use outages::Outages;
 use proxies::Proxies;
@@ -166,24 +167,6 @@ impl Assessor {
         self.troubles.values().any(|trouble| !trouble.detour.is_over)
             || self.proxy_closed_at.is_some()
             || !self.awaited.is_empty()
-    }
-
-    /// Forgets each ended detour once the plan has unsettled the backend's slots. Returns true if there was any.
-    ///
-    /// `has_strays` tells whether a load balancer may still have connections here from before a time, which only this node would find.
-    pub fn release(&mut self, plan: &NodePlan, has_strays: impl Fn(&str, Instant) -> bool) -> bool {
-        let may_go =
-            |(uid, _): &Key, trouble: &Trouble| trouble.detour.is_over && !has_strays(uid, trouble.since);
-        let uids = BTreeSet::from_iter(
-            self.troubles.iter().filter(|(key, trouble)| may_go(key, trouble)).map(|(key, _)| key.0.as_str()),
-        );
-        if uids.is_empty() {
-            return false;
-        }
-        let settled = settled_owners(&plan.balancers, |uid| uids.contains(uid));
-        let is_planned =
-            |(uid, backend): &Key| settled.get(uid.as_str()).is_none_or(|owners| !owners.contains(backend));
-        self.troubles.extract_if(.., |key, trouble| may_go(key, trouble) && is_planned(key)).count() > 0
     }
 
     /// `own` are this node's addresses.

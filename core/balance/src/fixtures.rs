@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use sluice_plan::{BalancerPart, NodePlan, TargetRef, VipRef};
+use sluice_plan::{BalancerPart, BalancerTables, NodePlan, TargetRef, VipRef};
 use sluice_policy::{Backend, Balancer, BalancerOptions, VipPort};
 
 use crate::view::View;
@@ -39,4 +39,10 @@ pub fn service() -> Balancer {
         health_check: None,
         options: BalancerOptions { service: Some("shop".to_owned()), ..BalancerOptions::default() },
     }
+}
+
+/// Returns a ring for the first port, with one slot that [`BACKEND`] owns.
+pub fn one_slot() -> BalancerTables {
+    let vips = vec![0; size_of::<sluice_abi::VipKey>() + size_of::<sluice_abi::Vip>()];
+    BalancerTables { vips, ring: vec![0; 4], targets: crate::checks::to_abi(ip(BACKEND)).into() }
 }

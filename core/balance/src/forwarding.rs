@@ -6,6 +6,6 @@ mod receivers;
 mod table;
 
 pub use detours::{Detour, Detours};
-pub(crate) use ports::settled_owners;
+pub(crate) use ports::TcpRing;
 pub use ports::{Port, planned_rings, ports};
 pub use table::SlotTable;

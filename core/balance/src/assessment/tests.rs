@@ -245,10 +245,7 @@ fn an_ended_detour_lasts_until_the_plan_has_unsettled_the_slots_and_no_stray_is_
     node.assess(0, &[ping(BACKEND, false), ping(OTHER, true)]);
     node.assess(0, &[ping(BACKEND, true), ping(OTHER, true)]);
     let mut plan = NodePlan::clone(&node.plan);
-    // The ring has one slot, which the first backend owns.
-    let tables = &mut plan.balancers.tables;
-    tables.vips = vec![0; size_of::<sluice_abi::VipKey>() + size_of::<sluice_abi::Vip>()];
-    (tables.ring, tables.targets) = (vec![0; 4], crate::checks::to_abi(ip(BACKEND)).into());
+    plan.balancers.tables = crate::fixtures::one_slot();
     assert!(!node.assessor.release(&plan, |_, _| false));
     plan.balancers.parts[0].settings.drains.push(Drain { vip: 0, previous: vec![ip(OTHER)], slots: vec![0] });
     assert_eq!(

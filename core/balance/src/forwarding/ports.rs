@@ -1,6 +1,6 @@
 //! Finds the ports and the rings in a plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_abi::{Vip, VipKey};
@@ -54,27 +54,54 @@ pub fn planned_rings(plan: &Balancers) -> impl Iterator<Item = Vip> {
     entries.map(|entry| bytemuck::pod_read_unaligned(&entry[size_of::<VipKey>()..]))
 }
 
-/// Returns the backends that own a settled TCP slot, by the uid of each `wanted` load balancer.
-pub fn settled_owners(plan: &Balancers, wanted: impl Fn(&str) -> bool) -> BTreeMap<&str, BTreeSet<IpAddr>> {
-    let rings: BTreeMap<u32, Vip> = planned_rings(plan).map(|ring| (ring.slot, ring)).collect();
-    let (slots, addresses) = (plan.tables.ring.as_chunks().0, plan.tables.targets.as_chunks().0);
-    let ports = plan
-        .parts
-        .iter()
-        .flat_map(|part| (0..).zip(&part.vips).map(move |(position, vip)| (part, position, vip)));
-    let mut owners = BTreeMap::<_, BTreeSet<_>>::new();
-    for (index, (part, position, vip)) in (0..).zip(ports) {
-        let Some(ring) = rings.get(&index).filter(|_| vip.protocol == TCP && wanted(&part.policy.uid)) else {
-            continue;
-        };
-        let drains = part.settings.drains.iter().filter(|drain| drain.vip == position);
-        let unsettled: SlotSet = drains.flat_map(|drain| &drain.slots).map(|slot| slot & ring.mask).collect();
-        let settled = (0..=ring.mask)
-            .filter(|slot| !unsettled.contains(*slot))
-            .filter_map(|slot| slots.get((ring.ring + slot) as usize));
-        let backends = settled
-            .filter_map(|target| addresses.get(u32::from_ne_bytes(*target) as usize).copied().map(from_abi));
-        owners.entry(part.policy.uid.as_str()).or_default().extend(backends);
+/// The ring of a TCP port whose slots can be unsettled.
+pub struct TcpRing<'a> {
+    plan: &'a Balancers,
+    pub part: &'a BalancerPart,
+    /// The port's position in the part.
+    pub position: u32,
+    location: Vip,
+}
+
+impl TcpRing<'_> {
+    pub fn all(plan: &Balancers) -> impl Iterator<Item = TcpRing<'_>> {
+        let rings: BTreeMap<u32, Vip> = planned_rings(plan).map(|ring| (ring.slot, ring)).collect();
+        let ports = plan
+            .parts
+            .iter()
+            .flat_map(|part| (0..).zip(&part.vips).map(move |(position, vip)| (part, position, vip)));
+        (0..).zip(ports).filter_map(move |(index, (part, position, vip))| {
+            let location =
+                *rings.get(&index).filter(|_| vip.protocol == TCP && !part.service.without_tunnel)?;
+            Some(TcpRing { plan, part, position, location })
+        })
     }
-    owners
+
+    pub fn owner(&self, slot: u32) -> Option<IpAddr> {
+        let target = self
+            .plan
+            .tables
+            .ring
+            .as_chunks()
+            .0
+            .get((self.location.ring + (slot & self.location.mask)) as usize)?;
+        self.plan
+            .tables
+            .targets
+            .as_chunks()
+            .0
+            .get(u32::from_ne_bytes(*target) as usize)
+            .copied()
+            .map(from_abi)
+    }
+
+    /// Returns the owner of each settled slot.
+    pub fn settled_owners(&self) -> impl Iterator<Item = IpAddr> {
+        let drains = self.part.settings.drains.iter().filter(|drain| drain.vip == self.position);
+        let unsettled: SlotSet =
+            drains.flat_map(|drain| &drain.slots).map(|slot| slot & self.location.mask).collect();
+        (0..=self.location.mask)
+            .filter(move |slot| !unsettled.contains(*slot))
+            .filter_map(|slot| self.owner(slot))
+    }
 }

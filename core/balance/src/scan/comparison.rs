@@ -97,11 +97,7 @@ impl Comparison<'_> {
     pub fn note(&mut self, flow: &Flow) {
         let fingerprint = flow.fingerprint(self.records.seed);
         let is_recorded = self.records.fingerprints.remove(&fingerprint);
-        self.slots.note(flow);
-        if !is_recorded
-            && self.unrecorded.len() < self.room
-            && flow.protocol == TCP
-            && self.slots.slot_of(flow).is_some()
+        if self.slots.note(flow) && !is_recorded && self.unrecorded.len() < self.room && flow.protocol == TCP
         {
             self.unrecorded.push(fingerprint);
         }

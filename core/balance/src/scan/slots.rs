@@ -8,7 +8,7 @@ use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, NodePlan, SlotSet};
 
 use crate::assessment::Assessment;
-use crate::forwarding::planned_rings;
+use crate::forwarding::{TcpRing, planned_rings};
 use crate::rings::Flow;
 
 /// Without conntrack, a slot is busy for this long after a packet. Cilium forgets an idle TCP connection after 8,000 s.
@@ -46,6 +46,8 @@ struct Port<'a> {
     /// The ring's size.
     size: u32,
     slots: BTreeSet<u32>,
+    /// Those that this node owns. A report covers all ports, so their connections would keep another ring's slots unsettled.
+    owned: SlotSet,
 }
 
 impl<'a> UnsettledSlots<'a> {
@@ -69,13 +71,25 @@ impl<'a> UnsettledSlots<'a> {
                 draining.add(part, position, size, 0..size);
             }
         }
+        for ring in TcpRing::all(&plan.balancers) {
+            let vip = &ring.part.vips[ring.position as usize];
+            if let Some(port) = draining.ports.get_mut(&(vip.address, TCP, vip.port)) {
+                let own = states.get(&ring.part.policy.uid).and_then(|state| state.own_backend);
+                port.owned = port
+                    .slots
+                    .iter()
+                    .copied()
+                    .filter(|slot| own.is_some() && ring.owner(*slot) == own)
+                    .collect();
+            }
+        }
         draining
     }
 
     fn add(&mut self, part: &'a BalancerPart, position: u32, size: u32, slots: impl Iterator<Item = u32>) {
         let Some(vip) = part.vips.get(position as usize) else { return };
         let last = part.settings.end_port(position).unwrap_or(vip.port);
-        let port = Port { part, last, size, slots: BTreeSet::new() };
+        let port = Port { part, last, size, slots: BTreeSet::new(), owned: SlotSet::default() };
         self.ports.entry((vip.address, vip.protocol, vip.port)).or_insert(port).slots.extend(slots);
     }
 
@@ -83,24 +97,32 @@ impl<'a> UnsettledSlots<'a> {
         self.ports.is_empty()
     }
 
-    /// Returns the balancer uid and the slot of a connection in one of these slots.
-    pub fn slot_of(&self, connection: &Flow) -> Option<(&'a str, u32)> {
+    /// Returns the port and the slot of a connection in one of these slots.
+    fn slot_of(&self, connection: &Flow) -> Option<(&Port<'a>, u32)> {
         let flow @ Flow { destination: vip, destination_port, protocol, .. } = *connection;
         let before = self.ports.range((vip, protocol, 0)..=(vip, protocol, destination_port)).next_back();
         let (_, port) = before.filter(|(_, port)| destination_port <= port.last)?;
         let hashed = if port.part.settings.has_client_affinity { flow.with_client_affinity() } else { flow };
         let slot = hashed.slot(port.size);
-        port.slots.contains(&slot).then_some((&port.part.policy.uid, slot))
+        port.slots.contains(&slot).then_some((port, slot))
     }
 
-    pub fn note(&mut self, connection: &Flow) {
-        self.busy.extend(self.slot_of(connection).map(|(uid, slot)| (uid, slot, connection.protocol)));
+    /// Returns whether the connection is in one of these slots.
+    pub fn note(&mut self, connection: &Flow) -> bool {
+        let Some((&Port { part, ref owned, .. }, slot)) = self.slot_of(connection) else { return false };
+        if !owned.contains(slot) {
+            self.busy.insert((&part.policy.uid, slot, connection.protocol));
+        }
+        true
     }
 
     pub fn note_activity(&mut self, active: &ActiveSlot) {
         let idle_time = if active.protocol == TCP { TCP_IDLE_TIME } else { UDP_IDLE_TIME };
         let Some(port) = self.ports.get(&(active.vip, active.protocol, active.port)) else { return };
-        if active.quiet_for < idle_time && port.slots.contains(&active.slot) {
+        if active.quiet_for < idle_time
+            && port.slots.contains(&active.slot)
+            && !port.owned.contains(active.slot)
+        {
             self.busy.insert((&port.part.policy.uid, active.slot, active.protocol));
         }
     }
@@ -123,7 +145,10 @@ impl<'a> UnsettledSlots<'a> {
         for ((_, protocol, _), port) in &self.ports {
             let uid = port.part.policy.uid.as_str();
             let [all, udp] = idle.entry(uid).or_default();
-            let without_udp = port.slots.iter().filter(|slot| !self.busy.contains(&(uid, **slot, UDP)));
+            let without_udp = port
+                .slots
+                .iter()
+                .filter(|slot| !port.owned.contains(**slot) && !self.busy.contains(&(uid, **slot, UDP)));
             all.extend(without_udp.clone().filter(|slot| !self.busy.contains(&(uid, **slot, TCP))));
             udp.extend(without_udp.filter(|_| *protocol == UDP));
         }
@@ -187,6 +212,30 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_in_an_owned_slot_does_not_keep_another_rings_slot_busy() {
+        let view = view(|part| {
+            part.settings.is_service = true;
+            part.vips.push(sluice_plan::VipRef { port: 81, ..part.vips[0].clone() });
+            part.settings.drains.extend([0, 1].map(|vip| Drain {
+                vip,
+                previous: vec![ip(BACKEND)],
+                slots: vec![0],
+            }));
+        });
+        // Only the ring of port 80 has this node as the owner of its one slot.
+        let mut plan = NodePlan::clone(&view.plan);
+        plan.balancers.tables = crate::fixtures::one_slot();
+        let states =
+            [(String::new(), BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() })]
+                .into();
+        for (port, is_idle) in [(80, true), (81, false)] {
+            let mut slots = UnsettledSlots::of(&plan, &states);
+            assert!(slots.note(&flow(VIP, port, TCP)));
+            assert_eq!(slots.idle()[""][0].contains(0), is_idle);
+        }
+    }
+
+    #[test]
     fn tcp_traffic_does_not_keep_a_slot_busy_for_udp() {
         let view = view(|part| {
             (part.settings.is_service, part.service.slots, part.service.drains_udp) = (true, 256, true);
@@ -213,7 +262,7 @@ mod tests {
         let state = BalancerState { own_backend: Some(ip(BACKEND)), ..BalancerState::default() };
         let mut draining = UnsettledSlots::of(&view.plan, &[(String::new(), state)].into());
         let [tcp, udp] = [6, 17].map(|protocol| flow(VIP, 80, protocol));
-        [&tcp, &udp].into_iter().for_each(|connection| draining.note(connection));
+        [&tcp, &udp].into_iter().for_each(|connection| _ = draining.note(connection));
         let idle = &draining.idle()[""][0];
         assert_eq!(Vec::from_iter((0..256).filter(|slot| !idle.contains(*slot))), [udp.slot(256)]);
     }
