@@ -134,3 +134,10 @@ fn a_returning_node_attracts_nothing_until_it_has_the_plan() {
         assert_no_reset(Setup { backends, routing: Routing::Bgp, ..SETUP }, &events);
     }
 }
+
+#[test]
+fn an_agent_that_starts_during_a_partition_does_not_take_the_vip_on_its_return() {
+    let mut history = History::generate(100_764);
+    history.steps.retain(|step| [2, 3, 4, 7, 9].contains(&step.number));
+    assert_eq!(run(&history, false).failure, None);
+}

@@ -82,7 +82,11 @@ impl Standing {
             (self.since, self.is_new) = (now, Some(lacks_answers && !any(&|state| state.has_slots)));
         }
         let tunnels_work = has_working_tunnel(&view.plan, assessment);
-        self.tunnels_have_worked |= tunnels_work;
+        // An agent that starts during an outage knows that from its detours.
+        self.tunnels_have_worked |= tunnels_work
+            || any(&|state| {
+                state.silent.iter().chain(&state.bypassed).any(|backend| Some(*backend) != state.own_backend)
+            });
         if self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead) {
             (self.since, self.stored_epoch, self.connected_at) = (now, view.epoch, None);
             (self.has_current_plan, self.has_joined, self.is_backed_off) = (false, false, true);
