@@ -28,6 +28,7 @@ impl Incident<'_> {
         };
         !self.cluster.hosts[holder].stack.has(&self.client.segment)
             || self.cluster.leader.empty_at >= at
+            || lacks_witness(at)
             || outages.any(|(from, until)| {
                 at <= until + recovery && (until.min(self.now()) - from >= limit || lacks_witness(from))
             })
