@@ -61,10 +61,11 @@ impl Incident<'_> {
     }
 
     fn had_rival(&self, owner: HostId, at: Time) -> bool {
-        self.history.setup.routing == Routing::Arp
-            && self
-                .since(at.saturating_sub(SECOND))
-                .any(|step| matches!(step.event, Event::CutLink(from, _) if from == owner))
+        let hides_owner = |step: &Step| {
+            step.from < at
+                && matches!(step.event, Event::CutLink(from, _) | Event::Partition(from) if from == owner)
+        };
+        self.history.setup.routing == Routing::Arp && self.since(at.saturating_sub(SECOND)).any(hides_owner)
     }
 
     /// A kube-proxy is catching up after a partition that the packet's balancer could not attribute to it.
