@@ -192,7 +192,11 @@ impl Election {
         if has_new_rival || has_rejoined {
             tenure.rebroadcast();
         }
-        if tenure.holder().is_some_and(|holder| peers.is_sluice_node(holder)) {
+        // The end of a conflict starts broadcasts, so it waits until the holder is known to have no better claim.
+        if tenure
+            .holder()
+            .is_some_and(|holder| peers.is_sluice_node(holder) && peers.has_all_claims_of(holder))
+        {
             tenure.dismiss_conflict(now);
         }
         tenure.advance(now);
