@@ -46,7 +46,7 @@ impl Incident<'_> {
                     31
                 }
                 Event::StopProxy(_) if is_new => 16,
-                Event::Scale(_) if is_new => 9,
+                Event::Scale(host) if is_new || self.recent(0).any(|other| isolates(other.event, host)) => 9,
                 Event::Partition(_) | Event::CutLink(..) | Event::Reboot(_)
                     if !self.history.setup.is_service() =>
                 {
