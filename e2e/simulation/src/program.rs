@@ -171,6 +171,7 @@ impl Program {
                 return Action::Send(next, signal::ASK);
             }
             Some(_) => false,
+            None if holders.is_empty() => !table.is_incomplete,
             None => now > *self.unclaimed_at.get_or_insert(now) + CHANGE_TIME && !table.is_incomplete,
         };
         Action::Send(last, if is_complete || self.is_old { signal::NONE } else { signal::QUIET })

@@ -118,17 +118,16 @@ pub extern "C" fn among_all(
             let may_ask = has_begun != 0 || scratch.searching.take_many(count, ASKS_PER_SECOND, BURST);
             return if may_ask { signal::ASK << 16 | next as u32 } else { quietly };
         }
+        // A packet that was on its way when the order changed may have skipped a backend.
+        let now = coarse_ns();
+        if scratch.image[0] != version {
+            scratch.image = [version, now];
+        }
+        if now.wrapping_sub(scratch.image[1]) >> TICK_SHIFT == 0 {
+            return quietly;
+        }
     }
-    // A packet that was on its way when the order changed may have skipped a backend.
-    let now = coarse_ns();
-    if scratch.image[0] != version {
-        scratch.image = [version, now];
-    }
-    if service.roles & role::INCOMPLETE != 0 || now.wrapping_sub(scratch.image[1]) >> TICK_SHIFT == 0 {
-        quietly
-    } else {
-        last
-    }
+    if service.roles & role::INCOMPLETE != 0 { quietly } else { last }
 }
 
 /// Returns the first target whose entry is above `after` and that is not among the `named` ones, or `NO_BACKEND`.
