@@ -21,7 +21,7 @@ const BUDGET: u64 = 500 * ASK_COST;
 /// A search is incomplete for this long after a change.
 const CHANGE_TIME: Time = 134;
 
-/// What the node's own stack has for a segment.
+/// The result of a segment's socket lookup on this node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Socket {
     None,
