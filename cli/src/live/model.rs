@@ -7,6 +7,7 @@ pub mod fixtures;
 mod fleet_traffic;
 mod interval;
 mod nodes;
+mod optional_rate;
 mod origins;
 mod policies;
 mod rates;

@@ -1,6 +1,6 @@
 //! Adds up the traffic of all nodes. A balanced packet counts once, although both its balancer and its backend receive it.
 
-use super::rates::add;
+use super::optional_rate::add;
 use crate::live::view::Traffic;
 
 /// Takes each node's traffic, and the packets per second that the node received from a load balancer's tunnel.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use sluice_crds::Kind;
 use sluice_proto::v1::{HealthProblem, PolicyStatus};
 
-use super::rates::{CounterKey, Counters, add, qualified_name};
+use super::optional_rate::add;
+use super::rates::{CounterKey, Counters, qualified_name};
 use crate::health;
 use crate::live::view::{Backend, Balancer, Policy, Rollout, Rule, RuleSample};
 

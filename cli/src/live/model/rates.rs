@@ -6,6 +6,7 @@ use sluice_proto::v1::{NodeCounters, NodeStatus};
 
 use super::fleet_traffic;
 use super::interval::{REPORT_WAIT_MS, Times};
+use super::optional_rate::add;
 use crate::counters::MEASURED_AT;
 use crate::live::view::Traffic;
 
@@ -26,11 +27,6 @@ pub struct CounterKey {
 
 pub fn qualified_name(namespace: &str, name: &str) -> String {
     if namespace.is_empty() { name.to_owned() } else { format!("{namespace}/{name}") }
-}
-
-/// Adds the rates that are known.
-pub fn add(a: Option<f64>, b: Option<f64>) -> Option<f64> {
-    a.into_iter().chain(b).reduce(|a, b| a + b)
 }
 
 #[derive(Clone, Copy, Debug, Default)]

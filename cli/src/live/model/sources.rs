@@ -10,7 +10,8 @@ use etherparse::{LaxNetSlice, LaxSlicedPacket};
 use ipnet::IpNet;
 use sluice_proto::v1::DropBatch;
 
-use super::rates::{CounterKey, Rates, add, qualified_name};
+use super::optional_rate::add;
+use super::rates::{CounterKey, Rates, qualified_name};
 use crate::drops::packet::summary;
 use crate::live::view::{RuleSample, Source, Sources};
 
