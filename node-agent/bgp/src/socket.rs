@@ -12,7 +12,6 @@ use tokio::net::{TcpSocket, TcpStream};
 use crate::PeerConfig;
 use crate::failure::Failure;
 
-pub const MAX_TTL: u8 = 255;
 /// DSCP CS6, as a traffic class.
 const NETWORK_CONTROL: u32 = 0xc0;
 /// Longer than the 3 seconds in which ARP gives up, so that an absent host is not mistaken for a wrong password.

@@ -7,7 +7,8 @@ use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::sys::socket::SockaddrStorage;
 
 use crate::PeerConfig;
-use crate::socket::MAX_TTL;
+
+pub const MAX_TTL: u8 = 255;
 
 /// A router with TTL security (RFC 5082) accepts only the highest TTL, and other routers accept any.
 /// An eBGP router outside the node's subnets gets a TTL of 1, so that only `multihop` lets a session cross a gateway.

@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::packet::Packet;
-use crate::socket::{self, MAX_TTL};
+use crate::socket;
+use crate::ttl::MAX_TTL;
 
 pub const SINGLE_HOP_PORT: u16 = 3784;
 pub const MULTIHOP_PORT: u16 = 4784;
