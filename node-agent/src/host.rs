@@ -3,6 +3,7 @@
 pub mod capabilities;
 pub mod interfaces;
 mod memory;
+pub mod nic_roles;
 pub mod node_facts;
 pub mod pods;
 pub mod reply_sources;

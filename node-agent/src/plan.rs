@@ -2,6 +2,7 @@
 
 pub mod commit_confirm;
 pub mod lost_interfaces;
+pub mod manifests;
 pub mod persisted;
 pub mod schedule;
 pub mod sets;

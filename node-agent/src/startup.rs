@@ -17,9 +17,10 @@ use crate::datapath_thread::DatapathHandle;
 use crate::engine::{RestoredPlan, Started, endpoints};
 use crate::host::interfaces;
 use crate::plan::commit_confirm::{self, Confirmation};
+use crate::plan::manifests::Manifests;
 use crate::plan::persisted::{self, PersistedPlan};
 use crate::plan::schedule::now;
-use crate::plan::sets::{self, Manifests};
+use crate::plan::sets;
 use crate::storage::keys::{DATAPATH, DETOURS, OPERATORS};
 use crate::store::{SUCCESSORS, Store, open_or_replace};
 

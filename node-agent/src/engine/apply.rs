@@ -19,8 +19,9 @@ use crate::host::interfaces;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
 use crate::plan::lost_interfaces;
+use crate::plan::manifests::{self, Manifests};
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
-use crate::plan::sets::{self, Manifests};
+use crate::plan::sets;
 use crate::steering::Node;
 use crate::storage::keys::{CLUSTER, DATAPATH, OFFERED};
 use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan};
@@ -42,7 +43,7 @@ pub(super) struct DesiredPlan {
 
 impl DesiredPlan {
     pub fn new(schedule: PlanSchedule, manifests: Manifests) -> DesiredPlan {
-        let manifests = Arc::new(sets::of_plan(manifests, &schedule.first().plan));
+        let manifests = Arc::new(manifests::of_plan(manifests, &schedule.first().plan));
         DesiredPlan { schedule, manifests }
     }
 
@@ -62,7 +63,7 @@ impl Engine {
         self.applied.nonce = update.nonce;
         self.deferred = None;
         let before = self.applied.manifests.clone();
-        let manifests = sets::after(&update, &before);
+        let manifests = manifests::after(&update, &before);
         let epoch = update.epoch;
         self.span = step("apply", &update.traces);
         self.span.record("epoch", display(epoch));
@@ -220,7 +221,7 @@ impl Engine {
     }
 
     fn reject(&mut self, epoch: Epoch, hash: Hash, manifests: &Manifests, problem: Problem) {
-        let sets = sets::changed(manifests, &self.applied.manifests);
+        let sets = manifests::changed(manifests, &self.applied.manifests);
         tracing::error!(%epoch, %hash, reason = problem.reason, "plan rejected: {}", problem.detail);
         self.applied.reject(RejectedPlan { epoch, hash, sets, problem });
     }

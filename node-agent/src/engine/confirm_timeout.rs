@@ -11,8 +11,8 @@ use super::Engine;
 use super::apply::DesiredPlan;
 use super::state::RejectedPlan;
 use crate::plan::commit_confirm::{Confirmation, PlanBundle, not_confirmed, persist, policies_of};
+use crate::plan::manifests::{self, Manifests};
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
-use crate::plan::sets;
 
 /// The time that a newly started agent needs to connect to a reachable operator, in milliseconds.
 const DIALLED: i64 = 10_000;
@@ -157,7 +157,7 @@ impl Engine {
         let (provenance, schedule, manifests) = match to {
             Some(to) => (to.provenance(), to.schedule.clone().at(now()), to.sets.clone()),
             // There is no previous plan. The stored empty plan has no valid signature, so a restarted agent requests a plan.
-            None => (newest.provenance(), PlanSchedule::default(), sets::Manifests::new()),
+            None => (newest.provenance(), PlanSchedule::default(), Manifests::new()),
         };
         let wanted = DesiredPlan::new(schedule, manifests);
         let hash = wanted.hash();
@@ -183,9 +183,9 @@ impl Engine {
 
     /// Deletes the shards that no plan may still need.
     pub(super) async fn forget_shards(&self) -> anyhow::Result<()> {
-        let mut used: BTreeSet<Hash> = sets::shards(&self.applied.manifests);
+        let mut used: BTreeSet<Hash> = manifests::shards(&self.applied.manifests);
         if let Some(other) = self.confirmation.as_ref().and_then(Confirmation::other) {
-            used.extend(sets::shards(&other.sets));
+            used.extend(manifests::shards(&other.sets));
         }
         let shard_store = self.shards.clone();
         Ok(spawn_blocking(move || shard_store.retain(used)).await?)

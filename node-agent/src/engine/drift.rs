@@ -4,7 +4,7 @@ use sluice_datapath::{Applied, Datapath, Drift, attached};
 use sluice_netdev::{Event, Facts};
 
 use super::{Engine, RECHECK_SETS};
-use crate::host::{interfaces, node_facts, pods};
+use crate::host::{interfaces, nic_roles, pods};
 use crate::report;
 
 /// An interface was set down or lost its carrier. The agent's program is still attached.
@@ -76,7 +76,7 @@ impl Engine {
         let Facts { nics, addresses, .. } = &self.facts;
         let is_there = |index: u32| now.nics.binary_search_by_key(&index, |nic| nic.index).is_ok();
         let went = nics.iter().filter(|nic| !is_there(nic.index) && self.runs_on(nic.index));
-        let ended = went.filter(|nic| node_facts::is_of_pod(nic, addresses)).map(|nic| nic.name.clone());
+        let ended = went.filter(|nic| nic_roles::is_of_pod(nic, addresses)).map(|nic| nic.name.clone());
         let ended: Vec<String> = ended.collect();
         self.removed_pod_interfaces.extend(ended);
         let plan = &self.applied.plan;
@@ -127,7 +127,7 @@ impl Engine {
     fn is_of_pod(&self, interface: &str) -> bool {
         let Facts { nics, addresses, .. } = &self.facts;
         self.removed_pod_interfaces.contains(interface)
-            || nics.iter().any(|nic| nic.name == interface && node_facts::is_of_pod(nic, addresses))
+            || nics.iter().any(|nic| nic.name == interface && nic_roles::is_of_pod(nic, addresses))
     }
 
     fn runs_on(&self, index: u32) -> bool {

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::{Engine, FACTS_EVERY};
 use crate::engine::apply::DesiredPlan;
+use crate::plan::manifests::Manifests;
 use crate::plan::schedule::now;
-use crate::plan::sets::Manifests;
 use crate::plan::timetables;
 
 /// The agent detects a change of the wall clock within this time.

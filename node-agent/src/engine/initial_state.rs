@@ -11,8 +11,8 @@ use sluice_plan::ControlEndpoint;
 use crate::datapath_thread::DatapathHandle;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::Confirmation;
+use crate::plan::manifests::Manifests;
 use crate::plan::schedule::PlanSchedule;
-use crate::plan::sets::Manifests;
 use crate::store::Store;
 
 /// The state that is ready before the agent connects to the operator.

@@ -10,8 +10,8 @@ use sluice_proto::{PLAN, set_key, timetable_of, v1};
 
 use super::initial_state::RestoredPlan;
 use crate::plan::Provenance;
+use crate::plan::manifests::Manifests;
 use crate::plan::schedule::{HashedPlan, PlanSchedule};
-use crate::plan::sets::Manifests;
 use crate::report::apply_results;
 
 #[derive(Default)]

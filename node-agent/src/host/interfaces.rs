@@ -11,7 +11,7 @@ use sluice_netdev::{
 };
 use sluice_plan::NodePlan;
 
-use crate::host::node_facts::{may_be_of_pod, of_services};
+use crate::host::nic_roles::{may_be_of_pod, of_services};
 use crate::host::stacking::loses_vlan_tags;
 
 /// The kernel's limit on the depth of stacked devices.

@@ -1,11 +1,13 @@
 //! Builds the protobuf description of this node: its NICs, addresses and attached XDP programs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use sluice_datapath::{Applied, Attached, LinkMode, attached};
-use sluice_netdev::{Facts, Nic, NodeAddr};
+use sluice_netdev::{Facts, Nic};
 use sluice_plan::Hook;
 use sluice_proto::v1;
+
+use crate::host::nic_roles::{is_of_pod, of_services};
 
 mod details;
 
@@ -34,24 +36,6 @@ pub fn node_facts(facts: &Facts, ours: &BTreeMap<u32, OwnProgram>) -> v1::NodeFa
         softnet_dropped: softnet.dropped,
         softnet_time_squeeze: softnet.time_squeeze,
     }
-}
-
-/// Returns the interface that holds every Service address when kube-proxy runs in IPVS mode. All nodes have those addresses.
-pub fn of_services(facts: &Facts) -> Option<u32> {
-    facts.nics.iter().find(|nic| nic.name == "kube-ipvs0").map(|nic| nic.index)
-}
-
-/// Whether this is the host end of a pod's interface. A node can have hundreds of these, and they change often. Some CNIs
-/// give them an address, but never a subnet. The driver alone is not enough, because a node in a container has the same
-/// kind of uplink.
-pub fn is_of_pod(nic: &Nic, addresses: &BTreeSet<NodeAddr>) -> bool {
-    let has_network = || addresses.iter().any(|own| own.index == nic.index && own.global && !own.is_single());
-    may_be_of_pod(nic) && !has_network()
-}
-
-/// Whether the interface is a pod's, provided that it has no subnet.
-pub fn may_be_of_pod(nic: &Nic) -> bool {
-    matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route
 }
 
 /// Returns the agent's XDP programs by interface index, as of the last apply.
@@ -123,7 +107,7 @@ fn foreign(
 #[cfg(test)]
 mod tests {
     use sluice_datapath::AttachedMode;
-    use sluice_netdev::{AttachedXdp, XdpMode};
+    use sluice_netdev::{AttachedXdp, NodeAddr, XdpMode};
 
     use super::*;
 

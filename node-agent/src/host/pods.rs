@@ -7,7 +7,7 @@ use sluice_netdev::{Facts, Nic};
 use sluice_plan::NodePlan;
 
 use super::interfaces::interfaces;
-use super::node_facts::is_of_pod;
+use super::nic_roles::is_of_pod;
 
 pub fn is_ignored(nic: &Nic, facts: &Facts, plan: &NodePlan) -> bool {
     // The ports of an uplink's bridge or bond determine its features and its guests.

@@ -7,7 +7,7 @@ use sluice_datapath::ReplySource;
 use sluice_netdev::{Facts, FdbEntry, Nic, vlan_stripping_fix};
 
 use super::interfaces::members;
-use super::node_facts::is_of_pod;
+use super::nic_roles::is_of_pod;
 use super::stacking::{loses_vlan_tags, with_upper_devices};
 
 /// A bridge puts untagged frames into this VLAN by default.

@@ -11,9 +11,9 @@ use sluice_seal::PlanSignature;
 
 use crate::Config;
 use crate::plan::Provenance;
+use crate::plan::manifests::Manifests;
 use crate::plan::persisted;
 use crate::plan::schedule::PlanSchedule;
-use crate::plan::sets::Manifests;
 use crate::store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
 /// Written in the same transaction as the active plan.

@@ -8,8 +8,8 @@ use sluice_seal::{SignedPayload, TrustAnchors};
 
 use crate::Config;
 use crate::plan::Provenance;
+use crate::plan::manifests::Manifests;
 use crate::plan::schedule::{HashedPlan, PlanSchedule};
-use crate::plan::sets::Manifests;
 use crate::storage::keys::CLUSTER;
 use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan, StoredSuccessors};
 

@@ -3,7 +3,7 @@
 use sluice_address_set::{AddressSet, Manifest, Timetable};
 use sluice_proto::{TIMETABLE, timetable_of};
 
-use crate::plan::sets::Manifests;
+use crate::plan::manifests::Manifests;
 use crate::store::Store;
 
 /// The node expires an entry this many milliseconds late. A running operator has sent new contents by then, so the set is

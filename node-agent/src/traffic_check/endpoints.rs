@@ -6,7 +6,7 @@ use sluice_netdev::{Facts, Nic, NodeAddr, XdpMode, physical_ports, resets_link, 
 use sluice_proto::v1::CheckEndpoint;
 
 use crate::host::interfaces::members;
-use crate::host::node_facts::is_of_pod;
+use crate::host::nic_roles::is_of_pod;
 use crate::host::stacking::{loses_vlan_tags, with_upper_devices};
 
 /// Returns one address of each family on each device at or above a defended interface. Without any, it uses the default routes.
