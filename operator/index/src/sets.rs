@@ -13,7 +13,6 @@ use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, Policy};
 use crate::hosts::HostState;
 use crate::timetables::Timetables;
-use crate::unloaded_sets::may_start;
 
 /// The latest result of each feed.
 pub type Feeds = BTreeMap<Feed, ListState>;
@@ -130,28 +129,6 @@ pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
 /// Returns the host names of existing sets.
 pub(crate) fn hosts(entry: &BTreeMap<ObjectKey, IndexEntry>) -> impl Iterator<Item = &String> {
     definitions(entry, false).flat_map(|(_, definition)| &definition.lists).filter_map(ListRef::host)
-}
-
-/// Returns the newest version of a filter whose sets are available. If that is not the newest valid version, also returns the
-/// reason.
-pub(crate) fn usable<'a>(
-    entry: &'a IndexEntry,
-    known: &BTreeMap<&str, bool>,
-    unloaded: &BTreeSet<String>,
-) -> (Option<&'a Filter>, Option<SetReferenceError>) {
-    let Some(Policy::Filter(newest)) = entry.last_valid.as_ref().filter(|_| !entry.deleted) else {
-        return (None, None);
-    };
-    // The active version keeps its sets, even if their objects were deleted.
-    let in_force = entry.active_filter();
-    if in_force.is_some_and(|known| known.object.generation == newest.object.generation) {
-        return (Some(newest), None);
-    }
-    match check_sets(newest, known) {
-        None => (Some(newest), None),
-        Some(_) if may_start(entry, newest, known, unloaded) => (Some(newest), None),
-        refused => (in_force, refused),
-    }
 }
 
 /// Returns an error for the first unusable set of a filter. `known` maps each existing set to whether it has contents.

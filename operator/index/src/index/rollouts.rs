@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Index;
 use crate::entry::IndexEntry;
 use crate::rollout::NodeObservation;
-use crate::sets;
+use crate::usable_version;
 
 /// How long a retried rollout waits for nodes to report on other rollouts, in milliseconds since the last wave began. The wait is
 /// limited because some nodes may never report.
@@ -17,13 +17,13 @@ impl Index {
     pub fn begin_rollouts(&mut self, now: i64) {
         let nodes: Vec<_> = self.nodes().collect();
         let known = self.sets.known(&self.state.entries);
-        let rollout_state = |entry: &IndexEntry| match sets::usable(entry, &known, &self.state.unloaded_sets)
-        {
-            (None, _) if !entry.deleted => entry.rollout.clone(),
-            // A rolled-back version must not be retried just because its sets disappear and return.
-            (_, Some(_)) if entry.is_rolled_back() => entry.rollout.clone(),
-            (newest, _) => entry.rolling_to(newest, &nodes, now),
-        };
+        let rollout_state =
+            |entry: &IndexEntry| match usable_version::usable(entry, &known, &self.state.unloaded_sets) {
+                (None, _) if !entry.deleted => entry.rollout.clone(),
+                // A rolled-back version must not be retried just because its sets disappear and return.
+                (_, Some(_)) if entry.is_rolled_back() => entry.rollout.clone(),
+                (newest, _) => entry.rolling_to(newest, &nodes, now),
+            };
         let rollout_state: Vec<_> = self.state.entries.values().map(rollout_state).collect();
         for (entry, rollout_state) in self.state.entries.values_mut().zip(rollout_state) {
             entry.rollout = rollout_state;

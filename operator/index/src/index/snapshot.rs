@@ -21,7 +21,7 @@ use crate::pools::restrict;
 use crate::state::IndexState;
 use crate::upstream::{Protected, UpstreamRequest, with_announcements};
 use crate::version_assignment::Versions;
-use crate::{cluster_addresses, sets};
+use crate::{cluster_addresses, sets, usable_version};
 
 impl Index {
     pub fn snapshot(&self) -> Snapshot {
@@ -56,7 +56,7 @@ impl Index {
         }
         let known = self.sets.known(&self.state.entries);
         let versions = |entry| {
-            let (usable, why) = sets::usable(entry, &known, &self.state.unloaded_sets);
+            let (usable, why) = usable_version::usable(entry, &known, &self.state.unloaded_sets);
             if let Some(why) = why {
                 rejected.insert(entry.uid.clone(), Rejection::Set(why));
             }
