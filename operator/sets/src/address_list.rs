@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sluice_address_set::AddressSet;
 
 use crate::database::{Database, SelectionTooLarge};
+use crate::error::ListError;
 use crate::selection::Selection;
 
 /// The addresses of one file, ConfigMap or download.
@@ -60,8 +61,47 @@ impl AddressList {
             self.addresses = self.addresses.union(&addresses);
             self.entries += entries;
         }
-        self.absent = selection.absent_from(&self);
+        self.absent = self.absent_codes(selection);
         Ok(self)
+    }
+
+    /// # Errors
+    /// The list would add addresses that the set has not selected, or cannot have any that it has.
+    pub fn check_selection(&self, selection: &Selection) -> Result<(), ListError> {
+        if !selection.is_empty() && self.entries > 0 {
+            return Err(ListError::NoOrigins);
+        }
+        for database in
+            self.databases.iter().filter(|database| !database.is_empty() && !selection.lookup_only)
+        {
+            let (countries, asns) = (database.countries.len(), database.asns.len());
+            match (selection.countries.is_empty(), selection.asns.is_empty()) {
+                (false, true) if countries == 0 => {
+                    return Err(ListError::WrongDatabase("country codes", "countries"));
+                }
+                (true, false) if asns == 0 => return Err(ListError::WrongDatabase("AS numbers", "asns")),
+                _ => {}
+            }
+        }
+        if !selection.is_empty() {
+            return Ok(());
+        }
+        let mut countries = self.databases.iter().flat_map(|database| &database.countries);
+        let mut asns = self.databases.iter().flat_map(|database| &database.asns);
+        let (country, asn) = (countries.next(), asns.next());
+        match countries.any(|other| Some(other) != country) || asns.any(|other| Some(other) != asn) {
+            true => Err(ListError::NothingSelected),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the selected codes, such as `NL` and `AS64500`, that none of the list's databases has.
+    pub(crate) fn absent_codes(&self, selection: &Selection) -> Vec<String> {
+        let databases = || self.databases.iter();
+        let countries =
+            selection.countries.iter().filter(|code| !databases().any(|one| one.countries.contains(*code)));
+        let asns = selection.asns.iter().filter(|asn| !databases().any(|one| one.asns.contains(*asn)));
+        countries.cloned().chain(asns.map(|asn| format!("AS{asn}"))).collect()
     }
 }
 

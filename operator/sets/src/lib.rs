@@ -7,6 +7,7 @@
 mod address_list;
 mod contents;
 mod database;
+mod error;
 mod fast_parse;
 mod guard;
 mod list;
@@ -18,10 +19,10 @@ mod unpack;
 pub use address_list::{AddressList, ListState};
 pub use contents::Contents;
 pub use database::{Database, MAX_DATABASE_ORIGINS, MAX_DATABASE_RANGES, SelectionTooLarge, origin_of};
+pub use error::ListError;
 pub use guard::check_reading;
 pub use list::{
-    ListError, UnmergedList, read_columns, read_complete_list, read_database, read_download, read_list,
-    read_unmerged,
+    UnmergedList, read_columns, read_complete_list, read_database, read_download, read_list, read_unmerged,
 };
 pub use resolve::{Resolution, Unresolved, resolve};
 pub use selection::Selection;

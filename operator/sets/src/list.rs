@@ -7,11 +7,11 @@ mod columns;
 mod delegation;
 mod ends;
 mod entry;
-mod error;
 mod header;
 mod ipset;
 mod json;
 mod lines;
+mod listed_prefixes;
 mod mmdb;
 mod neighbor;
 mod origin;
@@ -25,11 +25,11 @@ use sluice_crds::MAX_FEED_BYTES;
 use sluice_policy::{Feed, ListFormat};
 
 use crate::address_list::AddressList;
+use crate::error::ListError;
 use crate::selection::Selection;
 use crate::text::{to_utf8, with_line_feeds};
 use crate::unpack::unpack;
 use collector::Collector;
-pub use error::ListError;
 use lines::Line;
 pub use unmerged::{UnmergedList, read_unmerged};
 pub(crate) use unselected::EVERY_ROW;
@@ -91,7 +91,7 @@ pub fn read_database(bytes: &[u8], columns: &[String]) -> Result<AddressList, Li
 /// Reads a feed's download, and selects the feed's countries and AS numbers.
 ///
 /// # Errors
-/// Those of [`read_columns`], [`Selection::check`] and [`AddressList::select`].
+/// Those of [`read_columns`], [`AddressList::check_selection`] and [`AddressList::select`].
 pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
     let bytes = &*unpack(bytes, feed.max_bytes).map_err(|error| error.to_string())?;
     // A download from Spamhaus must have its closing line, whichever format the feed declares.
@@ -104,7 +104,7 @@ pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
         keeps_unmerged: false,
     };
     let list = read(bytes, format, options).map_err(|error| error.to_string())?;
-    selection.check(&list).map_err(|error| error.to_string())?;
+    list.check_selection(&selection).map_err(|error| error.to_string())?;
     list.select(&selection).map_err(|error| error.to_string())
 }
 

@@ -10,7 +10,8 @@ use sluice_policy::{ListRef, SetDefinition, Unselected};
 use crate::address_list::{AddressList, ListState};
 use crate::contents::{Contents, Parts};
 use crate::database::SelectionTooLarge;
-use crate::list::{EVERY_ROW, ListError};
+use crate::error::ListError;
+use crate::list::EVERY_ROW;
 use crate::selection::{Selection, describe_absent};
 
 /// What became of a set.
@@ -142,7 +143,7 @@ impl Work<'_> {
         if let Some(cycle) = self.cycle(name) {
             return Err(Unresolved::Cycle(cycle));
         }
-        let mut absent = parts.selection.absent_from(&AddressList::default());
+        let mut absent = AddressList::default().absent_codes(&parts.selection);
         for wanted in definition.list_keys() {
             let state = (self.list)(definition, &wanted).unwrap_or_default();
             if let (Some(fault), Some(_)) = (&state.fault, &state.good) {
@@ -166,9 +167,9 @@ impl Work<'_> {
                     list: wanted.to_string(),
                     why: why.to_string(),
                 };
-                parts.selection.check(&list).map_err(mismatch)?;
+                list.check_selection(&parts.selection).map_err(mismatch)?;
                 parts.databases.extend(list.databases.iter().cloned());
-                parts.selection.absent_from(&list)
+                list.absent_codes(&parts.selection)
             };
             absent.retain(|code| lacks.contains(code));
             let warnings = list

@@ -2,9 +2,6 @@
 
 use sluice_policy::{Feed, Origin, SetDefinition};
 
-use crate::address_list::AddressList;
-use crate::list::ListError;
-
 /// A warning names at most this many codes.
 const MAX_NAMED: usize = 12;
 
@@ -54,43 +51,6 @@ impl Selection {
             Some(asn) if self.has_asn(origin) => format!("AS{asn}"),
             _ => origin.country.clone().unwrap_or_default(),
         }
-    }
-
-    /// # Errors
-    /// The list would add addresses that the set has not selected, or cannot have any that it has.
-    pub fn check(&self, list: &AddressList) -> Result<(), ListError> {
-        if !self.is_empty() && list.entries > 0 {
-            return Err(ListError::NoOrigins);
-        }
-        for database in list.databases.iter().filter(|database| !database.is_empty() && !self.lookup_only) {
-            let (countries, asns) = (database.countries.len(), database.asns.len());
-            match (self.countries.is_empty(), self.asns.is_empty()) {
-                (false, true) if countries == 0 => {
-                    return Err(ListError::WrongDatabase("country codes", "countries"));
-                }
-                (true, false) if asns == 0 => return Err(ListError::WrongDatabase("AS numbers", "asns")),
-                _ => {}
-            }
-        }
-        if !self.is_empty() {
-            return Ok(());
-        }
-        let mut countries = list.databases.iter().flat_map(|database| &database.countries);
-        let mut asns = list.databases.iter().flat_map(|database| &database.asns);
-        let (country, asn) = (countries.next(), asns.next());
-        match countries.any(|other| Some(other) != country) || asns.any(|other| Some(other) != asn) {
-            true => Err(ListError::NothingSelected),
-            false => Ok(()),
-        }
-    }
-
-    /// Returns the selected codes, such as `NL` and `AS64500`, that none of the list's databases has.
-    pub(crate) fn absent_from(&self, list: &AddressList) -> Vec<String> {
-        let databases = || list.databases.iter();
-        let countries =
-            self.countries.iter().filter(|code| !databases().any(|one| one.countries.contains(*code)));
-        let asns = self.asns.iter().filter(|asn| !databases().any(|one| one.asns.contains(*asn)));
-        countries.cloned().chain(asns.map(|asn| format!("AS{asn}"))).collect()
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
 
-use crate::list::ListError;
+use crate::error::ListError;
 
 /// Returns other input unchanged. A few packed bytes can stand for gigabytes, so it stops after `limit` bytes.
 ///

@@ -7,7 +7,7 @@ use sluice_policy::Origin;
 
 use super::Database;
 use super::span::{Span, Spans, append};
-use crate::list::ListError;
+use crate::error::ListError;
 
 pub const MAX_DATABASE_RANGES: usize = 5_000_000;
 /// The most distinct combinations of a country, an AS number and its name.

@@ -5,9 +5,9 @@ use sluice_address_set::{AddressSet, MAX_PREFIXES};
 
 use super::ends::{Ends, Field};
 use super::entry::Entry;
-use super::error::ListError;
-use super::unmerged::Unmerged;
+use super::listed_prefixes::Unmerged;
 use crate::address_list::AddressList;
+use crate::error::ListError;
 
 /// Limits memory use: one short line with an IPv6 range can stand for 254 prefixes.
 const MAX_PREFIXES_OF_RANGES: usize = 2 * MAX_PREFIXES;

@@ -6,10 +6,10 @@ use ipnet::IpNet;
 
 use super::cells::{Row, Separator};
 use super::entry::{Entry, Range, rejection};
-use super::error::ListError;
 use super::header::{Column, Header};
 use super::lines::Line;
 use super::neighbor::{Neighbors, SEVERAL_ADDRESSES};
+use crate::error::ListError;
 use crate::text::is_space;
 
 const NOT_A_PREFIX_LENGTH: &str = "has a length that does not fit its address as a prefix length: write the first address of the \

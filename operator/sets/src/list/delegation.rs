@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 use sluice_policy::Origin;
 
 use super::entry::{Entry, Range};
-use super::error::ListError;
 use super::lines::{self, Line};
 use crate::address_list::AddressList;
 use crate::database::Builder;
+use crate::error::ListError;
 
 const REGISTRIES: [&str; 7] = ["afrinic", "apnic", "arin", "iana", "lacnic", "ripencc", "nro"];
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 
-use super::error::ListError;
+use crate::error::ListError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::collector::Collector;
 use super::entry::Entry;
-use super::error::{ListError, quote};
 use super::lines::{self, Line};
 use crate::address_list::AddressList;
+use crate::error::{ListError, quote};
 
 pub fn is_command(line: &str) -> bool {
     matches!(line.split_whitespace().next(), Some("create" | "flush" | "add" | "-N" | "-A"))

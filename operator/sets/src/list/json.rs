@@ -10,9 +10,9 @@ use serde::de::DeserializeSeed;
 use serde_json::error::Category;
 
 use super::collector::Collector;
-use super::error::ListError;
 use super::lines;
 use crate::address_list::AddressList;
+use crate::error::ListError;
 use records::Records;
 use visitor::Entries;
 

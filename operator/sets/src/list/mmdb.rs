@@ -8,10 +8,10 @@ use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader, WithinOptions
 use serde::Deserialize;
 use sluice_policy::{Origin, parse_asn};
 
-use super::error::{ListError, quote};
 use super::origin;
 use crate::address_list::AddressList;
 use crate::database::Builder;
+use crate::error::{ListError, quote};
 
 const MARKER: &[u8] = b"\xab\xcd\xefMaxMind.com";
 /// The specification's limit for the metadata, which begins with the marker and ends the file.

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 
 use super::cells::Separator;
 use super::entry::{Entry, Range, bits, with_netmask};
-use super::error::ListError;
+use crate::error::ListError;
 
 pub const SEVERAL_ADDRESSES: &str = "has more than one address: choose a column with spec.columns, or write one \
     entry on each line, a range as 192.0.2.1-192.0.2.9, or a header with the columns start and end";

@@ -3,17 +3,19 @@
 
 mod addresses;
 mod layout;
+mod row;
 mod rows;
 
 use super::collector::Collector;
 use super::entry::rejection;
-use super::error::{ListError, quote};
 use super::table::{MAX_PREAMBLE, check_last_line, looks_like_entry};
 use crate::address_list::AddressList;
 use crate::database::Builder;
+use crate::error::{ListError, quote};
 use addresses::Addresses;
 use layout::Layout;
-use rows::{Rows, TableRow};
+use row::TableRow;
+use rows::Rows;
 
 /// The number of rows whose values show the meaning of the columns. The first rows often have neither a country nor an AS.
 const SAMPLE: usize = 1000;

@@ -6,10 +6,10 @@ use super::collector::Collector;
 use super::columns::Columns;
 use super::ends::{Field, Value};
 use super::entry::{Entry, rejection};
-use super::error::{ListError, quote};
 use super::header::{Column, Header};
 use super::lines::{self, Line};
 use crate::address_list::AddressList;
+use crate::error::{ListError, quote};
 use crate::fast_parse::plain_v4;
 
 /// The most lines of titles and column names before the first entry.

@@ -1,12 +1,9 @@
 //! Reads a list for a caller that keeps each entry apart, so that it can remove one of them later.
 
-use std::collections::HashMap;
-
 use ipnet::IpNet;
 use sluice_policy::ListFormat;
 
 use super::collector::CHECK_LENGTH;
-use super::entry::Entry;
 use super::{EVERY_ROW, Options, read};
 use crate::selection::Selection;
 use crate::unpack::unpack;
@@ -31,7 +28,7 @@ pub fn read_unmerged(bytes: &[u8], columns: &[String], max_bytes: u64) -> Result
     let several =
         "has networks of several countries or autonomous systems: select from it with an XdpAddressSet";
     if !list.databases.is_empty() {
-        Selection::default().check(&list).or(Err(several))?;
+        list.check_selection(&Selection::default()).or(Err(several))?;
         list = list.select(&Selection::default()).map_err(|error| error.to_string())?;
         list.unmerged = list.addresses.iter().collect();
     }
@@ -45,36 +42,4 @@ pub fn read_unmerged(bytes: &[u8], columns: &[String], max_bytes: u64) -> Result
     }
     let too_wide = wide.first().map(|warning| warning.replace(EVERY_ROW, several));
     Ok(UnmergedList { prefixes: list.unmerged, warnings, too_wide })
-}
-
-/// The prefixes of a list in their order.
-#[derive(Default)]
-pub(super) struct Unmerged {
-    prefixes: Vec<IpNet>,
-    /// For each address, the number of times that it was only an end of a wider entry.
-    ends: HashMap<IpNet, usize>,
-}
-
-impl Unmerged {
-    pub fn push(&mut self, net: IpNet) {
-        let is_address = net.prefix_len() == net.max_prefix_len();
-        self.prefixes.push(if is_address { net.addr().to_canonical().into() } else { net.trunc() });
-    }
-
-    /// Removes the addresses that were read before they turned out to be parts of `whole`.
-    pub fn remove_ends(&mut self, whole: Entry) {
-        let (first, last) = whole.ends();
-        for end in [Some(first), matches!(whole, Entry::Range(_)).then_some(last)].into_iter().flatten() {
-            *self.ends.entry(end.into()).or_default() += 1;
-        }
-    }
-
-    pub fn finish(mut self) -> Vec<IpNet> {
-        self.prefixes.retain(|net| {
-            let Some(count @ 1..) = self.ends.get_mut(net) else { return true };
-            *count -= 1;
-            false
-        });
-        self.prefixes
-    }
 }

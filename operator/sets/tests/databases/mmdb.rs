@@ -61,7 +61,12 @@ fn a_database_may_be_packed_or_end_with_a_line_break() {
 #[test]
 fn a_database_needs_a_selection_and_something_to_select() {
     let list = read_list(&with(json!({"country_code": "NL"})), ListFormat::Plain).expect("a database");
-    assert!(Selection::default().check(&list).expect_err("no choice").to_string().contains("spec.countries"));
+    assert!(
+        list.check_selection(&Selection::default())
+            .expect_err("no choice")
+            .to_string()
+            .contains("spec.countries")
+    );
     assert!(
         select(mmdb(&[("198.18.0.0/24", json!({"kind": "proxy"}))]), "NL")
             .starts_with("has no country codes or AS")

@@ -23,7 +23,8 @@ fn selection(codes: &str) -> Selection {
 /// Returns the selected prefixes, or the error.
 fn select(bytes: impl AsRef<[u8]>, codes: &str) -> String {
     let selection = selection(codes);
-    match read_database(bytes.as_ref(), &[]).and_then(|list| selection.check(&list).map(|()| list)) {
+    match read_database(bytes.as_ref(), &[]).and_then(|list| list.check_selection(&selection).map(|()| list))
+    {
         Ok(list) => shown(&list.select(&selection).expect("few prefixes")),
         Err(error) => error.to_string(),
     }

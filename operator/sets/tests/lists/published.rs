@@ -108,9 +108,14 @@ fn delegation_file_is_filtered_by_country() {
     let list = read_list(text.as_bytes(), ListFormat::Plain).expect("a list");
     let dutch = Selection { countries: vec!["NL".to_owned()], ..Selection::default() };
     assert_eq!(shown(&list.clone().select(&dutch).expect("few")), "10.0.0.0/23 10.0.2.0/24 2001:db8::/32");
-    assert!(Selection::default().check(&list).expect_err("no choice").to_string().contains("spec.countries"));
+    assert!(
+        list.check_selection(&Selection::default())
+            .expect_err("no choice")
+            .to_string()
+            .contains("spec.countries")
+    );
     let cut = &text[..text.rfind("ripencc").expect("a last line")];
     assert_rejected(&[(cut, "declares 5 records, but the list has 4")]);
     let plain = read_list(b"192.0.2.7\n", ListFormat::Plain).expect("a list");
-    assert!(dutch.check(&plain).is_err());
+    assert!(plain.check_selection(&dutch).is_err());
 }

@@ -6,10 +6,10 @@ use serde::de::Error;
 
 use super::record::normalize;
 use crate::address_list::AddressList;
+use crate::error::{ListError, quote};
 use crate::list::collector::Collector;
 use crate::list::ends::{Field, Value};
 use crate::list::entry::Entry;
-use crate::list::error::{ListError, quote};
 
 const MAX_NAMED_KEYS: usize = 12;
 

@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use super::record::{CONTAINER_KEYS, LIST_KEYS, Record, normalize};
 use super::records::{Records, Scalar};
+use crate::error::quote;
 use crate::list::ends;
 use crate::list::entry::Entry;
-use crate::list::error::quote;
 use crate::list::header::is_remark;
 use crate::list::role::Role;
 

@@ -4,9 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use super::rows::TableRow;
+use super::row::TableRow;
+use crate::error::ListError;
 use crate::list::entry::{Entry, Range, bits, rejection};
-use crate::list::error::ListError;
 use crate::list::header::{Column, column};
 use crate::list::neighbor::{MAYBE_LENGTH, SEVERAL_ADDRESSES, fits_network, with_mask};
 

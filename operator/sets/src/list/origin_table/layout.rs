@@ -3,9 +3,9 @@
 use sluice_policy::Origin;
 
 use super::addresses::Addresses;
-use super::rows::TableRow;
+use super::row::TableRow;
+use crate::error::{ListError, quote};
 use crate::list::entry::{Entry, bits};
-use crate::list::error::{ListError, quote};
 use crate::list::header::{Column, column};
 use crate::list::origin::{self, is_unknown};
 

@@ -1,26 +1,15 @@
 //! Splits a table with one delimiter into rows.
 
 use super::addresses::Addresses;
+use super::row::TableRow;
+use crate::error::ListError;
 use crate::list::cells::{Row, Separator};
 use crate::list::entry::Entry;
-use crate::list::error::ListError;
 use crate::list::lines::{self, Line};
 use crate::list::table::{MAX_PREAMBLE, OPEN_QUOTE, is_semicolon_row};
 
 /// The most bytes of a row that spans several lines.
 const MAX_ROW: usize = 4096;
-
-pub struct TableRow<'a> {
-    pub line: Line<'a>,
-    /// At least one.
-    pub cells: Vec<String>,
-}
-
-impl TableRow<'_> {
-    pub fn error(&self, problem: impl Into<String>) -> ListError {
-        ListError::at(self.line.number, &self.line.text, problem)
-    }
-}
 
 /// Yields the rows that are neither empty nor comments.
 pub struct Rows<'a> {

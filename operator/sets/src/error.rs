@@ -68,15 +68,15 @@ pub enum ListError {
 }
 
 impl ListError {
-    pub(super) fn no_prefix(line: usize, found: &str) -> ListError {
+    pub(crate) fn no_prefix(line: usize, found: &str) -> ListError {
         ListError::NoPrefix { line, found: quote(found) }
     }
 
-    pub(super) fn at(line: usize, found: &str, problem: impl Into<String>) -> ListError {
+    pub(crate) fn at(line: usize, found: &str, problem: impl Into<String>) -> ListError {
         ListError::Line { line, found: quote(found), problem: problem.into() }
     }
 }
 
-pub(super) fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     printable(&text.chars().take(MAX_QUOTED).collect::<String>()).into_owned()
 }
