@@ -15,6 +15,7 @@
 mod agent;
 mod faults;
 mod invariants;
+mod names;
 mod replica;
 mod transport;
 mod world;
@@ -58,23 +59,23 @@ fn run(seed: u64) {
     let world = World::new(seed);
     for index in 0..REPLICAS {
         let world = world.clone();
-        sim.host(world::replica(index), move || replica::run(world.clone(), index));
+        sim.host(names::replica(index), move || replica::run(world.clone(), index));
     }
     for index in 0..AGENTS {
         let world = world.clone();
-        sim.host(world::agent(index), move || agent::run(world.clone(), index));
+        sim.host(names::agent(index), move || agent::run(world.clone(), index));
     }
     let mut chaos = FaultInjector::new(seed, world.clone());
     while sim.elapsed() < TROUBLE {
         chaos.next(&mut sim);
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        world.record.check(&world, seed);
+        world.record.check(&world.leaders(), seed);
     }
     chaos.heal_all(&mut sim);
     let mut missing = String::new();
     while sim.elapsed() < TROUBLE + PEACE {
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        world.record.check(&world, seed);
+        world.record.check(&world.leaders(), seed);
         missing = match world.missing() {
             None => return,
             Some(missing) => missing,

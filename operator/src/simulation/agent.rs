@@ -18,8 +18,9 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::REPLICAS;
+use super::names::{agent, replica};
 use super::transport::{PORT, STREAM, dial, talk};
-use super::world::{World, agent, replica};
+use super::world::World;
 
 pub async fn run(world: World, index: usize) -> turmoil::Result {
     let starts = {

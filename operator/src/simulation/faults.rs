@@ -7,7 +7,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use super::world::{self, Edited, World, agent, replica};
+use super::names::{agent, replica};
+use super::world::{self, Edited, World};
 use super::{AGENTS, REPLICAS};
 
 pub struct FaultInjector {

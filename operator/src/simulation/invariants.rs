@@ -9,7 +9,7 @@ use sluice_proto::{PLAN, set_key};
 use sluice_raft::State;
 
 use super::AGENTS;
-use super::world::{World, agent, replica};
+use super::names::{agent, replica};
 use crate::reconciler::index_store;
 
 #[derive(Default)]
@@ -69,15 +69,8 @@ impl Invariants {
     }
 
     /// Panics if there are several leaders now, or if a violation was recorded.
-    pub fn check(&self, world: &World, seed: u64) {
-        let running = world.running();
-        let decide = running.iter().enumerate().filter(|(_, one)| {
-            one.as_ref().is_some_and(|one| {
-                !one.failed && one.view.has_changed().is_ok() && one.view.borrow().is_leader
-            })
-        });
-        let decide: Vec<usize> = decide.map(|(index, _)| index).collect();
-        assert!(decide.len() <= 1, "seed {seed}: replicas {decide:?} are all leaders");
+    pub fn check(&self, leaders: &[usize], seed: u64) {
+        assert!(leaders.len() <= 1, "seed {seed}: replicas {leaders:?} are all leaders");
         let wrong = self.seen().violations.join("; ");
         assert!(wrong.is_empty(), "seed {seed}: {wrong}");
     }

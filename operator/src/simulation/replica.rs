@@ -17,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 use turmoil::net::TcpListener;
 
 use super::REPLICAS;
+use super::names::replica;
 use super::transport::{CALL, PORT, RELAY, STREAM, SimulatedTransport, Wire, frames, talk};
-use super::world::{Running, World, replica};
+use super::world::{Running, World};
 use crate::fleet_status::FleetStatus;
 use crate::leader::LeaderLoop;
 use crate::publish::StatusSink;

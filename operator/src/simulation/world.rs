@@ -16,6 +16,7 @@ use sluice_raft::simulated::Disk;
 use tokio::sync::watch;
 
 use super::invariants::{Invariants, wanted_of};
+use super::names::agent;
 use super::{AGENTS, REPLICAS};
 use crate::fleet_status::FleetStatus;
 
@@ -62,14 +63,6 @@ pub struct Running {
     pub failed: bool,
 }
 
-pub fn replica(index: usize) -> String {
-    format!("replica-{index}")
-}
-
-pub fn agent(index: usize) -> String {
-    format!("edge-{index}")
-}
-
 thread_local! {
     static JUMPED: Cell<i64> = const { Cell::new(0) };
 }
@@ -105,6 +98,17 @@ impl World {
 
     pub fn running(&self) -> MutexGuard<'_, Vec<Option<Running>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the indices of the replicas that act as leader.
+    pub fn leaders(&self) -> Vec<usize> {
+        let running = self.running();
+        let leaders = running.iter().enumerate().filter(|(_, one)| {
+            one.as_ref().is_some_and(|one| {
+                !one.failed && one.view.has_changed().is_ok() && one.view.borrow().is_leader
+            })
+        });
+        leaders.map(|(index, _)| index).collect()
     }
 
     /// Writes a policy's next version to the source. A `port` of `None` deletes the policy.
