@@ -19,7 +19,7 @@ use core::mem::MaybeUninit;
 
 use sluice_abi::{Counted, Entry, EntryAction, Feature, entry_flags};
 
-use crate::barrier::opaque;
+use crate::branchless::lowest;
 use crate::constants::{enabled, mask, words};
 use crate::count::count;
 use crate::frame::Context;
@@ -27,9 +27,9 @@ use crate::maps::ENTRIES;
 use crate::packet::Packet;
 use bitmaps::Rows;
 
-pub use bitmaps::{special, used};
+pub use bitmaps::special;
 pub use inline::classify_among_few;
-pub use search::{borrow, flag, search32, search64, starts_at_or_below};
+pub use search::{search32, search64};
 pub use tree::classify_among_many;
 
 const PASS: u64 = 1;
@@ -171,15 +171,4 @@ fn effective(packet: &Packet, entry: &Entry) -> EntryAction {
     } else {
         EntryAction::Next
     }
-}
-
-/// Returns the index of the lowest set bit by a branchless count of the bits below it. Without the barrier,
-/// the compiler would use a lookup table, and the verifier would explore every possible value.
-#[inline(always)]
-pub fn lowest(bits: u64) -> u32 {
-    let below = opaque(!bits & bits.wrapping_sub(1));
-    let pairs = below - (below >> 1 & 0x5555_5555_5555_5555);
-    let nibbles = (pairs & 0x3333_3333_3333_3333) + (pairs >> 2 & 0x3333_3333_3333_3333);
-    let bytes = (nibbles + (nibbles >> 4)) & 0x0f0f_0f0f_0f0f_0f0f;
-    (bytes.wrapping_mul(0x0101_0101_0101_0101) >> 56) as u32 & 63
 }

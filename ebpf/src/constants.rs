@@ -7,7 +7,7 @@ use aya_ebpf::Global;
 use sluice_abi::ban::{self, BanRule};
 use sluice_abi::{
     Config, Dimension, FailsafePort, FailsafeSource, Feature, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES,
-    MAX_SETS, MAX_STRAIGHT, Origin, Straight, TREES, WORDS, dimension, failsafe_bit, family, table,
+    MAX_SETS, MAX_STRAIGHT, Origin, Straight, TREES, WORDS, dimension, failsafe_bit, family, features, table,
 };
 
 use crate::barrier::opaque;
@@ -69,6 +69,11 @@ pub fn root(family: u32, tree: usize) -> u32 {
     let index = opaque(family as u64 * TREES as u64 + tree as u64) as usize & (ROOTS - 1);
     // SAFETY: the index is within the array.
     unsafe { read_volatile((&raw const (*config()).roots).cast::<u32>().add(index)) }
+}
+
+#[inline(always)]
+pub fn used<const DIMENSION: usize>() -> bool {
+    uses_any(features::dimension(DIMENSION))
 }
 
 #[inline(always)]

@@ -12,8 +12,7 @@ mod sets;
 
 use sluice_abi::{Row, WORDS, dimension::*, features};
 
-use crate::classify::used;
-use crate::constants::{uses_any, words};
+use crate::constants::{used, uses_any, words};
 use crate::frame::{Context, Frame};
 use crate::maps::{DIRECT, ROWS};
 use crate::packet::{Packet, connection};

@@ -27,6 +27,8 @@ mod balance;
 mod balancer_scratch;
 #[cfg(target_arch = "bpf")]
 mod barrier;
+#[cfg(target_arch = "bpf")]
+mod branchless;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod challenge;
 #[cfg(target_arch = "bpf")]

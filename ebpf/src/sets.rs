@@ -10,8 +10,8 @@ use sluice_abi::{
     set_place,
 };
 
-use crate::classify::{lowest, used};
-use crate::constants::{self, dimension, enabled};
+use crate::branchless::lowest;
+use crate::constants::{self, dimension, enabled, used};
 use crate::packet::Packet;
 use address::{Address, V4, V6};
 use blocks::Blocks;

@@ -14,8 +14,8 @@ use sluice_abi::{
 
 use crate::balance::forwarded::note_forwarding;
 use crate::barrier::{computed, opaque};
+use crate::branchless::lowest;
 use crate::challenge::challenge_syn;
-use crate::classify::lowest;
 use crate::constants::enabled;
 use crate::count::count_live;
 use crate::flow_table::unknown::{note_unknown_flow, test_retry};

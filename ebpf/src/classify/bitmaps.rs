@@ -5,7 +5,7 @@ use core::mem::MaybeUninit;
 use sluice_abi::{ABSENT, Row, dimension::*, features, kind};
 
 use super::search::{search_v4, search32, search128};
-use crate::constants::{dimension as constants, mask, uses_any};
+use crate::constants::{dimension as constants, mask, used, uses_any};
 use crate::maps::{
     DESTINATION_TRIE, DIRECT, DPORT, DST4, DST6, ICMP as ICMP_BOUNDS, ROWS, SOURCE_TRIE, SPORT, SRC4, SRC6,
 };
@@ -142,11 +142,6 @@ impl Rows {
         }
         bits
     }
-}
-
-#[inline(always)]
-pub fn used<const DIMENSION: usize>() -> bool {
-    uses_any(features::dimension(DIMENSION))
 }
 
 #[inline(always)]

@@ -5,7 +5,7 @@
 
 use sluice_abi::{Bound32, Bound64, Bound128, trie};
 
-use crate::barrier::opaque;
+use crate::branchless::{borrow, flag, starts_at_or_below};
 use crate::constants::dimension;
 use crate::table::Table;
 
@@ -79,23 +79,4 @@ pub fn search128<const DIMENSION: usize, const TABLE: usize>(
         length -= half;
     }
     table.get(first).row
-}
-
-/// Returns 1 if `start <= value`, else 0. Both must be below 2^63.
-#[inline(always)]
-pub fn starts_at_or_below(start: u64, value: u64) -> u32 {
-    flag(opaque(value.wrapping_sub(start)) >> 63 ^ 1)
-}
-
-/// Returns the bit for use as a factor. Newer verifiers would fork on a mask that is either all ones or zero.
-#[inline(always)]
-pub fn flag(bit: u64) -> u32 {
-    opaque(bit) as u32
-}
-
-/// 1 if `one - other - carried` is below zero (Hacker's Delight, 2-13).
-#[inline(always)]
-pub fn borrow(one: u64, other: u64, carried: u64) -> u64 {
-    let difference = opaque(one.wrapping_sub(other).wrapping_sub(carried));
-    opaque(((!one & other) | ((!one | other) & difference)) >> 63)
 }

@@ -12,7 +12,8 @@ use core::mem::MaybeUninit;
 use sluice_abi::{Counted, Feature, TREES, WORDS, kind, leaf};
 
 use super::bitmaps::{self, Rows};
-use super::{DROP, NO_ENTRY, PASS, checks, decide, decision, first, lowest, non_terminal, nothing};
+use super::{DROP, NO_ENTRY, PASS, checks, decide, decision, first, non_terminal, nothing};
+use crate::branchless::lowest;
 use crate::constants::{enabled, mask, root, wide_words, words};
 use crate::count::count;
 use crate::frame::Context;

@@ -3,7 +3,8 @@
 use sluice_abi::{ABSENT, Bound32, dimension::*};
 
 use super::Details;
-use crate::classify::{search32, search64, special, used};
+use crate::classify::{search32, search64, special};
+use crate::constants::used;
 use crate::frame::Frame;
 use crate::maps::{
     DESTINATION_MAC as DESTINATION_BOUNDS, ETHER_TYPE as ETHER_TYPE_BOUNDS, INNER_VLAN as INNER_BOUNDS,

@@ -3,7 +3,8 @@
 use sluice_abi::{ABSENT, dimension::*, kind};
 
 use super::Details;
-use crate::classify::{search32, special, used};
+use crate::classify::{search32, special};
+use crate::constants::used;
 use crate::frame::Frame;
 use crate::maps::{DIRECT, LENGTH as LENGTH_BOUNDS};
 use crate::packet::Packet;

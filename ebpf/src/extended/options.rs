@@ -7,8 +7,8 @@ use sluice_abi::{ABSENT, dimension::*, features, ip_options, kind};
 
 use super::Details;
 use crate::barrier::opaque;
-use crate::classify::{special, used};
-use crate::constants::uses_any;
+use crate::classify::special;
+use crate::constants::{used, uses_any};
 use crate::frame::{Context, Frame};
 use crate::maps::DIRECT;
 use crate::packet::Packet;

@@ -9,8 +9,7 @@ use sluice_abi::{
 
 use super::Details;
 use crate::barrier::opaque;
-use crate::classify::used;
-use crate::constants::{dimension, uses_any};
+use crate::constants::{dimension, used, uses_any};
 use crate::frame::{Context, Frame, OFFSET_MASK};
 use crate::maps::{DIRECT, PATTERNS};
 use crate::packet::{Packet, SPECIAL, protocol};

@@ -4,8 +4,8 @@
 use sluice_abi::{Row, dimension::*};
 
 use super::Details;
-use crate::classify::{lowest, used};
-use crate::constants::dimension;
+use crate::branchless::lowest;
+use crate::constants::{dimension, used};
 use crate::maps::{DIRECT, ROWS};
 use crate::packet::Packet;
 use crate::scratch;

@@ -4,7 +4,7 @@ use sluice_abi::{BucketV4, BucketV6, SetNode};
 
 use super::blocks::Blocks;
 use crate::barrier::opaque;
-use crate::classify::{borrow, flag, starts_at_or_below};
+use crate::branchless::{borrow, flag, starts_at_or_below};
 
 pub trait Address: Copy {
     type Bound: Copy;

@@ -5,7 +5,7 @@ use sluice_abi::{Feature, MAX_LEAF, Record, RecordV4, RecordV6, WORDS, leaf, rec
 
 use super::{Matched, first};
 use crate::barrier::opaque;
-use crate::classify::search::borrow;
+use crate::branchless::borrow;
 use crate::constants::enabled;
 use crate::maps::{RECORDS4, RECORDS6};
 use crate::packet::{FIELD_LATER, Packet};

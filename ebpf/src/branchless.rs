@@ -1,0 +1,33 @@
+//! Compares numbers and finds set bits without branches.
+
+use crate::barrier::opaque;
+
+/// Returns 1 if `start <= value`, else 0. Both must be below 2^63.
+#[inline(always)]
+pub fn starts_at_or_below(start: u64, value: u64) -> u32 {
+    flag(opaque(value.wrapping_sub(start)) >> 63 ^ 1)
+}
+
+/// Returns the bit for use as a factor. Newer verifiers would fork on a mask that is either all ones or zero.
+#[inline(always)]
+pub fn flag(bit: u64) -> u32 {
+    opaque(bit) as u32
+}
+
+/// 1 if `one - other - carried` is below zero (Hacker's Delight, 2-13).
+#[inline(always)]
+pub fn borrow(one: u64, other: u64, carried: u64) -> u64 {
+    let difference = opaque(one.wrapping_sub(other).wrapping_sub(carried));
+    opaque(((!one & other) | ((!one | other) & difference)) >> 63)
+}
+
+/// Returns the index of the lowest set bit by a branchless count of the bits below it. Without the barrier,
+/// the compiler would use a lookup table, and the verifier would explore every possible value.
+#[inline(always)]
+pub fn lowest(bits: u64) -> u32 {
+    let below = opaque(!bits & bits.wrapping_sub(1));
+    let pairs = below - (below >> 1 & 0x5555_5555_5555_5555);
+    let nibbles = (pairs & 0x3333_3333_3333_3333) + (pairs >> 2 & 0x3333_3333_3333_3333);
+    let bytes = (nibbles + (nibbles >> 4)) & 0x0f0f_0f0f_0f0f_0f0f;
+    (bytes.wrapping_mul(0x0101_0101_0101_0101) >> 56) as u32 & 63
+}
