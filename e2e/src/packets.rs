@@ -8,6 +8,7 @@ mod ipv6;
 mod layer4;
 mod link;
 mod malformed;
+mod named;
 mod network;
 pub mod patterns;
 mod random;
@@ -16,7 +17,8 @@ pub mod simple;
 pub mod typical;
 
 pub use build::{Extension, Ipv4, Ipv6, ethernet, icmp, tcp, udp};
-pub use corpus::{Named, corpus};
+pub use corpus::corpus;
+pub use named::Named;
 pub use random::{Generator, MACS, VLANS, addresses, ports};
 pub use sluice_frames as build;
 

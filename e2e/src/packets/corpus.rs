@@ -1,29 +1,7 @@
 //! Assembles the fixed corpus of named test frames.
 
-use std::collections::BTreeSet;
-
+use super::named::{Corpus, Named};
 use super::{failsafe, fragments, ipv4, ipv6, layer4, link, malformed, network, patterns, services};
-
-#[derive(Clone, Debug)]
-pub struct Named {
-    pub name: String,
-    pub frame: Vec<u8>,
-}
-
-/// Collects frames; names are unique.
-#[derive(Default)]
-pub(super) struct Corpus {
-    frames: Vec<Named>,
-    names: BTreeSet<String>,
-}
-
-impl Corpus {
-    pub fn add(&mut self, name: impl Into<String>, frame: Vec<u8>) {
-        let name = name.into();
-        assert!(self.names.insert(name.clone()), "two frames are named {name:?}");
-        self.frames.push(Named { name, frame });
-    }
-}
 
 pub fn corpus() -> Vec<Named> {
     let mut corpus = Corpus::default();
@@ -37,7 +15,7 @@ pub fn corpus() -> Vec<Named> {
     failsafe::add(&mut corpus);
     services::add(&mut corpus);
     patterns::add(&mut corpus);
-    corpus.frames
+    corpus.into_frames()
 }
 
 #[cfg(test)]

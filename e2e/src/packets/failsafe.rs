@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use super::build::{
     Extension, HOST, Ipv4, Ipv6, SENDER, ethernet, ethernet_to, icmp, patched, tag, tcp, udp, udp_of,
 };
-use super::corpus::Corpus;
+use super::named::Corpus;
 use super::place::{ADMIN_PORT, CLIENT4, NODE4, NODE6, PEER_PORT, PEER4, PEER6, VIP4, VIP6};
 
 const SYN: u8 = 0x02;

@@ -1,7 +1,7 @@
 //! Test frames with IPv4 and IPv6 fragments.
 
 use super::build::{Extension, Ipv4, Ipv6, icmp, ported, tcp, udp};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 const MORE: u16 = 0x2000;
 

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::build::{Ipv4, Ipv6, ported, tag, tcp, udp};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 pub(super) fn add(corpus: &mut Corpus) {
     options(corpus);

@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 
 use super::build::{Extension, Ipv6, icmp, ported, tcp, udp};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 /// All extension headers that the parser skips.
 const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];

@@ -1,7 +1,7 @@
 //! Test frames for ports, TCP flags and ICMP types.
 
 use super::build::{Ipv4, Ipv6, icmp, ported, tcp, tcp_with, udp, udp_with};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 pub(super) fn add(corpus: &mut Corpus) {
     ports(corpus);

@@ -1,7 +1,7 @@
 //! Test frames for VLAN tags and non-IP Ethernet protocols.
 
 use super::build::{Ipv4, Ipv6, ethernet, ethernet_to, patched, tag, tcp, udp};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 const BRIDGE: [u8; 6] = [0x01, 0x80, 0xc2, 0, 0, 0];
 

@@ -1,7 +1,7 @@
 //! Test frames that are truncated or have inconsistent headers.
 
 use super::build::{Extension, Ipv4, Ipv6, ethernet, patched, tag, tcp, tcp_with, udp, udp_of};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 const LONGEST_CUT: usize = 128;
 

@@ -1,7 +1,7 @@
 //! Test frames for TTL or hop limit, DSCP, ECN and packet length.
 
 use super::build::{Extension, Ipv4, Ipv6, udp, udp_of};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 pub(super) fn add(corpus: &mut Corpus) {
     for limit in [2, 31, 32, 63, 65, 127, 128, 129, 254] {

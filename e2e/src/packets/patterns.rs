@@ -2,7 +2,7 @@
 
 use super::build::clients::dns_query_for;
 use super::build::{Extension, Ipv4, Ipv6, patched, tag, tcp, udp_carrying};
-use super::corpus::Corpus;
+use super::named::Corpus;
 
 const DONT_FRAGMENT: u16 = 0x4000;
 const MORE_FRAGMENTS: u16 = 0x2000;

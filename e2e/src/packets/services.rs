@@ -1,7 +1,7 @@
 //! Test frames that are addressed to VIPs or narrowly miss them.
 
 use super::build::{Extension, Ipv4, Ipv6, icmp, ported, tag, tcp, udp};
-use super::corpus::Corpus;
+use super::named::Corpus;
 use super::place::{CLIENT4, CLIENT6, NODE4, VIP4, VIP6};
 
 pub(super) fn add(corpus: &mut Corpus) {
