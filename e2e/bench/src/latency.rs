@@ -7,7 +7,6 @@ mod counters;
 mod cpus;
 mod curve;
 mod generator;
-mod policy;
 mod receiver;
 mod report;
 mod sampling;
@@ -20,10 +19,10 @@ use std::time::Duration;
 use anyhow::Context;
 
 pub use curve::{Cliff, Curve, Point};
-pub use policy::example_filters;
 pub use report::Report;
 pub use traffic::{FloodKind, Traffic};
 
+use crate::policy;
 use crate::report::machine;
 use cpus::Cpus;
 use curve::{Sample, is_complete};

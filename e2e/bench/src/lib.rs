@@ -18,6 +18,7 @@ mod former;
 pub mod idle;
 pub mod latency;
 pub mod overload;
+mod policy;
 pub mod programs;
 pub mod report;
 mod sampling;

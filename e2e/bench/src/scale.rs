@@ -10,10 +10,12 @@ mod fleet;
 mod handshakes;
 mod leader;
 mod operator;
+mod options;
 mod policies;
 pub mod report;
 mod run;
 pub mod samples;
 mod writes;
 
-pub use run::{Options, measure};
+pub use options::Options;
+pub use run::measure;

@@ -82,7 +82,7 @@ pub fn subjects() -> anyhow::Result<Vec<Subject>> {
 
 /// `added` follows the example's rules. A protection without mitigations has no rules, and only turns sampling on.
 fn node(blocked: &AddressSet, added: Vec<Rule>) -> anyhow::Result<Node> {
-    let mut filters = crate::latency::example_filters()?;
+    let mut filters = crate::policy::example_filters()?;
     filters[0].rules.extend(added);
     let sources = Some(PrefixSet { sets: vec!["blocked".to_owned()], ..PrefixSet::default() });
     let listed = rule("blocked", Action::Drop, Match { sources, ..Match::default() });

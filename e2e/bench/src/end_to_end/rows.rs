@@ -6,9 +6,9 @@ use sluice_datapath::bench::{Repeatable, pass};
 use sluice_e2e::packets::typical::udp;
 use sluice_testkit::process::run;
 
-use super::counters::Counts;
 use super::observer::Observer;
 use super::receiver::{PASSED, Receiver};
+use super::row::{Family, Row, Verdict};
 use super::sender::{Sender, Source};
 use super::syn_rows;
 use crate::cases::{self, Label, Objects};
@@ -20,56 +20,6 @@ pub const DROPPED: u16 = 1000;
 const SOURCE: [u8; 4] = [64, 0, 191, 255];
 /// Assumes an Ethernet header and an IPv4 header without options.
 const UDP_CHECKSUM: std::ops::Range<usize> = 40..42;
-
-pub struct Row {
-    pub label: Label,
-    pub family: Family,
-    pub verdict: Verdict,
-    pub sender: Sender,
-    pub receiver: Receiver,
-    pub observer: Option<Observer>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Family {
-    Drops,
-    /// The receiver sends a reply.
-    Answers,
-    /// The frames reach the UDP socket.
-    Passes,
-}
-
-impl Family {
-    /// Returns the runs in one sample, and the frames in one run. A UDP socket has to be read before it is full.
-    pub fn shape(self, source: Source) -> (u32, u32) {
-        match (self, source) {
-            (Family::Drops, Source::LiveFrames) => (2, 50_000),
-            (Family::Drops, Source::PacketSocket) | (Family::Answers, _) => (2, 2_000),
-            (Family::Passes, _) => (8, 1_000),
-        }
-    }
-}
-
-/// The point in the receive path at which frames are consumed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    BeforeTheStack,
-    InTheStack,
-    AtTheListener,
-    AtTheSocket,
-}
-
-impl Verdict {
-    /// Returns the expected counters after `total` frames.
-    pub fn counts(self, total: u64) -> Counts {
-        let (received, delivered) = match self {
-            Verdict::BeforeTheStack => (0, 0),
-            Verdict::InTheStack => (total, 0),
-            Verdict::AtTheListener | Verdict::AtTheSocket => (total, total),
-        };
-        Counts { device: total, received, delivered }
-    }
-}
 
 pub struct Rows {
     /// The baseline: an empty native XDP program that drops.
@@ -211,16 +161,6 @@ fn row(source: Source, name: &str, ours: bool, verdict: Verdict, receiver: Recei
         receiver,
         observer: None,
     })
-}
-
-impl Row {
-    /// Sends frames, and returns how many datagrams the receiver read.
-    pub fn run(&self, frames: u32) -> anyhow::Result<u64> {
-        self.sender.send(frames)?;
-        let read = self.receiver.read(if self.family == Family::Passes { frames } else { 0 })?;
-        self.observer.iter().try_for_each(Observer::read)?;
-        Ok(read)
-    }
 }
 
 /// The frame has no UDP checksum, because the generator varies the source address.

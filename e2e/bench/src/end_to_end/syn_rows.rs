@@ -4,7 +4,7 @@ use sluice_datapath::bench::Repeatable;
 use sluice_e2e::packets::typical::DESTINATION;
 
 use super::receiver::Receiver;
-use super::rows::{Family, Row, Verdict};
+use super::row::{Family, Row, Verdict};
 use super::sender::Sender;
 use crate::cases::{self, Label};
 

@@ -7,8 +7,8 @@ use sluice_testkit::process::eventually;
 
 use super::fleet::Fleet;
 use super::operator::{Operator, policies};
+use super::options::Options;
 use super::policies::{ALL, Policies};
-use super::run::Options;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

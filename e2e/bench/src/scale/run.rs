@@ -11,6 +11,7 @@ use super::fleet::Fleet;
 use super::handshakes::Port;
 use super::leader;
 use super::operator::{Operator, Usage, policies};
+use super::options::Options;
 use super::policies::{ALL, Policies, SET};
 use super::report::{Full, Report, Stage};
 use super::writes::Writes;
@@ -22,20 +23,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(300);
 const QUIET_PERIOD: Duration = Duration::from_secs(8);
 /// Long enough for all writes that an edit causes.
 const SETTLE_TIME: Duration = Duration::from_secs(4);
-
-pub struct Options {
-    /// Sizes of the fleets.
-    pub agents: Vec<usize>,
-    pub classes: usize,
-    /// The number of policies for the last fleet.
-    pub policies: usize,
-    pub set_prefixes: usize,
-    pub edits: usize,
-    /// The duration of the steady-state measurement.
-    pub steady: Duration,
-    /// The number of agents for the failover measurement with three replicas. 0 skips it.
-    pub replicated: usize,
-}
 
 /// An operator in directory mode and its fleet.
 struct Testbed {

@@ -14,7 +14,7 @@ use sluice_sets::{ListState, resolve};
 use sluice_source::directory::{Document, Lists, parse_documents};
 
 const DEFAULT_NAME: &str = "docs/examples/xdpfilter.yaml";
-const DEFAULT_TEXT: &str = include_str!("../../../../docs/examples/xdpfilter.yaml");
+const DEFAULT_TEXT: &str = include_str!("../../../docs/examples/xdpfilter.yaml");
 
 pub struct Compiled {
     /// The file's name and the number of rules.
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_filter_that_allows_the_cluster_gets_an_empty_cluster() {
-        let policy = compiled(include_str!("../../../../docs/examples/xdpfilter-default-drop.yaml")).unwrap();
+        let policy = compiled(include_str!("../../../docs/examples/xdpfilter-default-drop.yaml")).unwrap();
         assert_eq!(policy.node.world.sets[CLUSTER].len(), 0);
     }
 
