@@ -4,8 +4,8 @@
 //! rule for the VIP, and the packet would circle until its TTL ends. It drops the kernel's ICMP redirect for that packet too,
 //! which would send a client on the LAN to the node's gateway for minutes.
 //!
-//! Finally, it drops a reset for a connection that another backend may have, and removes any record that kept the segment here. The
-//! client's next packet can then reach that backend.
+//! Finally, it drops a reset for a connection that another backend may have. In both cases it removes any record that kept the segment
+//! here, so that the client's next packet can reach that backend.
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
@@ -33,7 +33,13 @@ const MAX_OPTIONS: usize = 8;
 #[classifier]
 #[inline(always)]
 pub fn sluice_clamp(context: TcContext) -> i32 {
-    if is_routed_back(&context).is_some() || is_redirect(&context).is_some() {
+    if is_routed_back(&context).is_some() {
+        if let Some(key) = claims::unserved(&context) {
+            connections::forget(key);
+        }
+        return DROP;
+    }
+    if is_redirect(&context).is_some() {
         return DROP;
     }
     if let Some(key) = claims::refuted(&context) {

@@ -18,6 +18,8 @@ const SHUTDOWN_TIME: Time = 3 * SECOND;
 pub enum Reply {
     Answer,
     Reset,
+    /// Without kube-proxy's rules, the node routes the packet back out, and the program at egress drops it.
+    RoutedBack,
     None,
 }
 
@@ -94,7 +96,8 @@ impl Stack {
                 _ = self.connections.insert(segment.port, (*segment, true))
             }
             Flag::Ack | Flag::Fin if self.rules.is_some() => return Reply::Reset,
-            _ => return Reply::None,
+            Flag::Ack | Flag::Fin => return Reply::RoutedBack,
+            Flag::Syn => return Reply::None,
         }
         Reply::Answer
     }

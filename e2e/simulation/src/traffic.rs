@@ -119,8 +119,8 @@ impl<'a> Traffic<'a> {
             Action::Deliver if segment.port < CLIENTS => host.stack.receive(&segment, now),
             Action::Deliver | Action::Drop => Reply::None,
         };
-        let is_withheld = reply == Reply::Reset
-            && host.program.as_mut().is_some_and(|program| program.records.withholds_reset());
+        let is_withheld = matches!(reply, Reply::Reset | Reply::RoutedBack)
+            && host.program.as_mut().is_some_and(|program| program.records.refute_claim());
         self.finish(cluster, &packet, if is_withheld { Reply::None } else { reply });
     }
 
@@ -146,12 +146,12 @@ impl<'a> Traffic<'a> {
             (Reply::Answer, _) => {}
             (Reply::Reset, _) => self.judge(cluster, port, path, Symptom::Reset),
             (Reply::None, Flag::Syn) => self.judge(cluster, port, path, Symptom::Unanswered),
-            (Reply::None, _) => self.judge(cluster, port, path, Symptom::Stall),
+            (Reply::None | Reply::RoutedBack, _) => self.judge(cluster, port, path, Symptom::Stall),
         }
         let client = &mut self.clients[port];
         let pause = match reply {
             Reply::Answer => client.on_answer(now),
-            Reply::None => Some(client.on_loss()),
+            Reply::None | Reply::RoutedBack => Some(client.on_loss()),
             Reply::Reset => None,
         };
         let pause = pause.unwrap_or_else(|| {

@@ -41,11 +41,27 @@ pub fn refuted(context: &TcContext) -> Option<u64> {
         _ => return None,
     };
     (context.load::<u8>(transport + 13).ok()? & (RST | ACK) == RST).then_some(())?;
-    let sequence = u32::from_be(context.load(transport + 4).ok()?);
+    find(u32::from_be(context.load(transport + 4).ok()?))
+}
+
+/// Returns the noted key for a client's segment that the node routes back out.
+#[inline(always)]
+pub fn unserved(context: &TcContext) -> Option<u64> {
+    let is_tcp = |at| context.load::<u8>(NETWORK + at).is_ok_and(|number| number as u32 == protocol::TCP);
+    let transport = match context.load::<u8>(NETWORK).ok()? {
+        0x45 if is_tcp(9) => NETWORK + 20,
+        0x60..=0x6f if is_tcp(6) => NETWORK + 40,
+        _ => return None,
+    };
+    find(u32::from_be(context.load(transport + 8).ok()?))
+}
+
+#[inline(always)]
+fn find(acknowledgment: u32) -> Option<u64> {
     // SAFETY: plain numbers, which other CPUs may overwrite.
-    let claim = unsafe { CLAIMS.get_ptr(sequence % MAX_CLAIMS)?.read_volatile() };
+    let claim = unsafe { CLAIMS.get_ptr(acknowledgment % MAX_CLAIMS)?.read_volatile() };
     // A claim lasts 134 to 268 ms. Later resets pass, so a client still learns of a lost connection.
-    (claim.acknowledgment == sequence && now().wrapping_sub(claim.time) <= 1).then_some(claim.key)
+    (claim.acknowledgment == acknowledgment && now().wrapping_sub(claim.time) <= 1).then_some(claim.key)
 }
 
 #[inline(always)]

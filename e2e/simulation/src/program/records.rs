@@ -90,8 +90,8 @@ impl Records {
         }
     }
 
-    /// Returns true if the program at egress drops the stack's reset for the current packet.
-    pub(crate) fn withholds_reset(&mut self) -> bool {
+    /// Removes the record that has kept the current packet. Returns true if the program at egress drops a reset for that packet.
+    pub(crate) fn refute_claim(&mut self) -> bool {
         self.claim.take().map(|key| self.forget(key)).is_some()
     }
 

@@ -121,6 +121,24 @@ fn only_a_reset_that_answers_a_claimed_segment_is_dropped() {
 }
 
 #[test]
+fn a_node_without_rules_for_the_vip_gives_up_its_record() {
+    world::run(|world| {
+        let eth = interface(world);
+        let datapath = node_after(world, &eth, Some([10, 9, 0, 2].into()));
+        let recorded = || datapath.connection_records().unwrap().read().unwrap().fingerprints.len();
+        connect_from(5000);
+        acknowledge_from(5000, false);
+        assert_eq!(recorded(), 1);
+        world::ip(&["link", "set", "eth0", "address", "04:04:04:04:04:04", "arp", "off"]);
+        world::ip(&["address", "add", "192.0.2.2/24", "dev", "eth0"]);
+        world::ip(&["route", "add", &VIP.to_string(), "dev", "eth0"]);
+        std::fs::write("/proc/sys/net/ipv4/conf/eth0/forwarding", "1").unwrap();
+        acknowledge_from(5000, false);
+        assert_eq!(recorded(), 0);
+    });
+}
+
+#[test]
 fn only_the_mss_for_a_client_of_the_vip_is_lowered() {
     world::run(|world| {
         let eth = interface(world);
