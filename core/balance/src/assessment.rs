@@ -50,7 +50,7 @@ pub struct BalancerState {
     pub may_have_strays: bool,
     /// This node has slots.
     pub has_slots: bool,
-    /// A backend that is in use has never answered this node's pings.
+    /// A backend that is in use has never answered this node's pings, or its first health check is running.
     pub lacks_answers: bool,
 }
 
@@ -179,10 +179,9 @@ impl Assessor {
         own: &[IpAddr],
         now: Instant,
     ) -> Findings {
-        let id = |health: &Health| CheckId { policy: health.policy.clone(), backend: health.address };
         let results: Results = found
             .iter()
-            .map(|health| (id(health), health))
+            .map(|health| (health.check_id(), health))
             .filter(|(id, _)| checks.contains_key(id))
             .collect();
         self.reached_before.retain(|id| checks.contains_key(id) && !self.passed.contains(id));
@@ -238,7 +237,7 @@ impl Assessor {
                 state.has_slots |= planned.has_slots(address);
             }
             let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
-            state.lacks_answers |= backend.owes_pong;
+            state.lacks_answers |= backend.owes_answer;
             state.backends.extend(backend.will_be_checked.then_some((address, backend.state)));
             let trouble = self.update_trouble(&planned, &backend, round);
             let may_return =

@@ -178,6 +178,8 @@ impl Node {
             routes::fail_pings(&mut self.checks, fault);
         }
         self.checks.extend(kube_proxy::checks(&self.view.plan, &self.paths, &self.view.addresses));
+        // A backend that is added again must not get the result of its earlier check.
+        self.results.retain(|health| self.checks.contains_key(&health.check_id()));
         self.outputs.push_back(Output::Checks(self.checks.clone()));
     }
 

@@ -53,8 +53,8 @@ pub struct Observed {
     pub check: CheckId,
     pub state: BackendState,
     pub will_be_checked: bool,
-    /// The backend is in use, and has never answered this node's pings.
-    pub owes_pong: bool,
+    /// The backend is in use, and has never answered this node's pings or has yet to finish its first check.
+    pub owes_answer: bool,
     /// The backend fails its pings.
     pub is_silent: bool,
     /// The backend passes its check.
@@ -77,8 +77,8 @@ impl Assessor {
         let route = &round.checks.get(&check).filter(|_| part.balances)?.route;
         let will_be_checked = *route != Route::Unknown || !round.paths.contains_key(&address);
         let has_passed = self.passed.contains(&check);
-        let owes_pong =
-            planned.sends_pings() && will_be_checked && planned.uses(address) && !is_own && !has_passed;
+        let is_awaited = will_be_checked && planned.uses(address) && !is_own && !has_passed;
+        let owes_pong = is_awaited && planned.sends_pings();
         // The backend failed before this agent started, and other nodes have sent it connections.
         let is_missed = owes_pong && round.working_tunnels.contains(&check.policy);
         let state = match round.results.get(&check) {
@@ -97,7 +97,8 @@ impl Assessor {
             check,
             state,
             will_be_checked,
-            owes_pong,
+            owes_answer: owes_pong
+                || (is_awaited && !part.settings.is_service && state == BackendState::Unknown),
             is_silent,
             is_own,
             has_connections,

@@ -67,6 +67,10 @@ pub struct Health {
 }
 
 impl Health {
+    pub(crate) fn check_id(&self) -> CheckId {
+        CheckId { policy: self.policy.clone(), backend: self.address }
+    }
+
     /// Whether a direct check failed before it had a connection.
     pub fn cannot_connect(&self) -> bool {
         self.detail.starts_with(CANNOT_CONNECT)
