@@ -16,13 +16,19 @@ pub struct Vote {
     pub all: usize,
     /// The error of the first failed check.
     pub reason: String,
-    /// Another node still reaches the backend, or no vote is current. An unhealthy backend then keeps its connections.
-    pub is_disputed: bool,
+    /// Another node still reaches the backend, or no vote is current.
+    pub may_be_reachable: bool,
 }
 
 impl Vote {
     pub fn fails_half(&self) -> bool {
         self.down > 0 && self.down * 2 >= self.all
+    }
+
+    /// Whether an unhealthy backend keeps its connections. One node alone does not overrule the backend's own check, because that
+    /// node may have been cut off.
+    fn is_disputed(&self) -> bool {
+        self.may_be_reachable || self.down * 2 <= self.all
     }
 
     /// Half of the checking nodes take a backend out, unless the decision `needs_all` of them.
@@ -42,11 +48,7 @@ pub enum Voter {
 
 /// Returns the `unhealthy` backends that keep their connections.
 pub fn disputed(unhealthy: &BTreeSet<IpAddr>, votes: &BackendVotes) -> BTreeSet<IpAddr> {
-    unhealthy
-        .iter()
-        .copied()
-        .filter(|backend| votes.get(backend).is_some_and(|vote| vote.is_disputed))
-        .collect()
+    unhealthy.iter().copied().filter(|backend| votes.get(backend).is_some_and(Vote::is_disputed)).collect()
 }
 
 /// Collects the votes on the backends of one balancer.
@@ -61,7 +63,7 @@ impl Ballot {
     pub fn cast(&mut self, backend: IpAddr, failure: Option<&str>, voter: Voter) {
         let votes = if voter == Voter::Unreachable { &mut self.outdated } else { &mut self.current };
         let vote = votes.entry(backend).or_default();
-        vote.is_disputed |= voter == Voter::Unreachable || (voter == Voter::Other && failure.is_none());
+        vote.may_be_reachable |= voter == Voter::Unreachable || (voter == Voter::Other && failure.is_none());
         vote.all += 1;
         vote.down += usize::from(failure.is_some());
         if let Some(failure) = failure.filter(|_| vote.reason.is_empty()) {
