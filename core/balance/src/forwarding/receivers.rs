@@ -20,6 +20,8 @@ pub struct Receivers<'a> {
     usable: Vec<IpAddr>,
     /// Those of them that have had no detour.
     untroubled: Vec<IpAddr>,
+    /// The backends that have slots and no agent. A search finds their connections only in the slots that name them.
+    agentless: Vec<IpAddr>,
     /// This node, if it can hold connections. Its number follows the targets if it is not one of them.
     pub own: Option<u16>,
     /// The other backends that may hold connections and can be asked.
@@ -49,6 +51,7 @@ impl<'a> Receivers<'a> {
             detours,
             usable: with_slots().filter(|backend| !detours.avoids(*backend)).collect(),
             untroubled: with_slots().filter(|backend| !detours.backends.contains_key(backend)).collect(),
+            agentless: with_slots().filter(|backend| !port.has_agent(*backend)).collect(),
             own: own.map(|own| numbers[&own]).or(port
                 .part
                 .settings
@@ -99,7 +102,21 @@ impl<'a> Receivers<'a> {
                 named.push(number);
             }
         }
+        // A slot that is unsettled without a move has had a detour. Its substitute may have failed too.
+        while named.len() < NAMED
+            && last == owner
+            && let Some(next) = self.next_agentless(slot, owner, &named)
+        {
+            named.push(next);
+        }
         (named, if is_unreached(last) { first } else { last })
+    }
+
+    /// Returns the owner's most likely substitute among the backends without an agent that are not `named`.
+    fn next_agentless(&self, slot: u32, owner: u16, named: &[u16]) -> Option<u16> {
+        let known = Vec::from_iter(named.iter().chain([&owner]).filter_map(|number| self.address(*number)));
+        let others = self.agentless.iter().copied().filter(|backend| !known.contains(backend));
+        standby(slot, others).map(|backend| self.numbers[&backend])
     }
 
     /// The balancer itself answers for a backend without an agent, so only other nodes can be silent.
