@@ -85,7 +85,7 @@ impl Cluster {
         if let Some(request) = self.router.request(clock.now) {
             self.broadcast(None, &request);
         }
-        if self.router.tick(&self.hosts, &self.faults, clock.now) {
+        if self.router.tick(&self.hosts, &self.faults, &clock) {
             self.trace.note(clock.now, format_args!("next hops: {:?}", self.router.next_hops));
         }
     }

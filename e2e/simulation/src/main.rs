@@ -19,6 +19,9 @@ struct Arguments {
     /// The number of histories [default: 1 with --seed, otherwise 1000]
     #[arg(long)]
     count: Option<u32>,
+    /// Skip the seeds that draw more nodes. Small clusters run faster, and lose their redundancy more often
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u8).range(2..))]
+    max_nodes: u8,
     /// Keep only the events with these numbers
     #[arg(long, value_delimiter = ',')]
     only: Vec<usize>,
@@ -31,12 +34,13 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, count, only, trace, shrink } = Arguments::parse();
+    let Arguments { seed, count, max_nodes, only, trace, shrink } = Arguments::parse();
     let (first, count) =
         (u64::from(seed.unwrap_or_else(rand::random)), count.unwrap_or(seed.map_or(1_000, |_| 1)));
     let (mut total, mut failed, started) = (Outcome::default(), 0, Instant::now());
-    for (done, seed) in (1..=count).zip(first..) {
-        let mut history = History::generate(seed);
+    let histories =
+        (first..).map(History::generate).filter(|history| history.setup.nodes <= max_nodes.into());
+    for (done, mut history) in (1..=count).zip(histories) {
         history.steps.retain(|step| only.is_empty() || only.contains(&step.number));
         let outcome = run(&history, trace);
         print!("{}", outcome.trace);

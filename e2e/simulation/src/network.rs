@@ -65,7 +65,7 @@ pub(crate) struct Clock {
     pub origin: Instant,
     /// The time of packets, checks and elections.
     pub now: Time,
-    /// The hours of a pause pass only for the leader and the nodes' state machines, which have all of the long timers.
+    /// The hours of a pause pass only for the leader, the nodes' state machines and BGP, which have all of the long timers.
     pub skipped: Time,
 }
 

@@ -8,7 +8,7 @@ use sluice_election::{Mac, frames};
 use crate::faults::Faults;
 use crate::history::{Event, Routing};
 use crate::host::Host;
-use crate::network::{HostId, SECOND, Segment, Time, VIP};
+use crate::network::{Clock, HostId, SECOND, Segment, Time, VIP};
 
 pub const ROUTER_MAC: Mac = [2, 0, 0, 0, 1, 0];
 const BFD_TIME: Time = 900;
@@ -36,9 +36,9 @@ struct Session {
 
 impl Router {
     /// Returns true if the next hops have changed.
-    pub fn tick(&mut self, hosts: &[Host], faults: &Faults, now: Time) -> bool {
+    pub fn tick(&mut self, hosts: &[Host], faults: &Faults, clock: &Clock) -> bool {
         for host in hosts.iter().filter(|_| faults.setup.routing != Routing::Arp) {
-            self.sessions.entry(host.id).or_default().follow(host, faults, now);
+            self.sessions.entry(host.id).or_default().follow(host, faults, clock.now + clock.skipped);
         }
         let best = self.sessions.values().filter_map(|session| session.route).min();
         let routed = self.sessions.iter().filter(|(_, session)| best.is_some() && session.route == best);

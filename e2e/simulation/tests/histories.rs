@@ -33,6 +33,13 @@ fn assert_no_reset(setup: Setup, events: &[(u64, u64, Event)]) {
     );
 }
 
+/// Runs the steps with these numbers from a generated history.
+fn assert_passes(seed: u64, numbers: &[usize]) {
+    let mut history = History::generate(seed);
+    history.steps.retain(|step| numbers.contains(&step.number));
+    assert_eq!(run(&history, false).failure, None, "\n{history}");
+}
+
 #[test]
 fn fixed_seeds_keep_their_connections() {
     for history in (1..=12).map(History::generate) {
@@ -137,7 +144,30 @@ fn a_returning_node_attracts_nothing_until_it_has_the_plan() {
 
 #[test]
 fn an_agent_that_starts_during_a_partition_does_not_take_the_vip_on_its_return() {
-    let mut history = History::generate(100_764);
-    history.steps.retain(|step| [2, 3, 4, 7, 9].contains(&step.number));
-    assert_eq!(run(&history, false).failure, None);
+    assert_passes(100_764, &[2, 3, 4, 7, 9]);
+}
+
+#[test]
+fn a_node_without_kube_proxy_keeps_no_connection_from_its_backend() {
+    assert_passes(300_473, &[1, 2, 4, 5, 9, 10, 12]);
+}
+
+#[test]
+fn a_backend_that_is_added_again_gets_a_new_check() {
+    assert_passes(300_590, &[1, 2, 3, 4, 5, 7, 8, 9, 10, 11]);
+}
+
+#[test]
+fn a_restarted_agent_checks_static_backends_before_it_attracts_traffic() {
+    assert_passes(301_125, &[4, 5, 6, 11]);
+}
+
+#[test]
+fn the_vote_of_one_returning_node_ends_no_connection() {
+    assert_passes(301_996, &[3, 10, 11]);
+}
+
+#[test]
+fn a_short_partition_keeps_the_connections_of_backends_without_an_agent() {
+    assert_passes(302_131, &[8, 15]);
 }

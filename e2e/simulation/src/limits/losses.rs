@@ -25,9 +25,10 @@ impl Incident<'_> {
             None => (0..hosts.len()).any(can_serve),
         };
         let can_attract = || {
-            (0..hosts.len()).any(can_serve)
-                && (0..hosts.len())
-                    .any(|host| faults.has_agent(host) && hosts[host].updated_at > 0 && !is_impaired(host))
+            let has_backend = |node: HostId| {
+                (0..hosts.len()).any(|host| can_serve(host) && hosts[node].has_slots_for(host))
+            };
+            (0..hosts.len()).any(|node| faults.has_agent(node) && !is_impaired(node) && has_backend(node))
         };
         faults.has(Event::Loss)
             || !is_reachable

@@ -36,13 +36,15 @@ impl Incident<'_> {
                 && self.since(at).any(|step| matches!(step.event, Event::Pause { minutes: 12.. })))
     }
 
-    /// The router uses a node whose agent is down or has just started. That node follows no change.
+    /// The router uses a node whose agent is down or has not finished its first checks. That node follows no change.
     pub(super) fn lacks_agent(&self) -> bool {
         let Some(&ingress) = self.path.first() else { return false };
         // A graceful restart does not end while the new agent is cut off.
         let is_restarting =
             self.history.setup.routing == Routing::BgpGraceful && !self.cluster.faults.is_online(ingress);
-        self.recent(if is_restarting { 120 * SECOND } else { 2 * SECOND })
+        let first_checks =
+            if self.history.setup.is_service() || self.symptom == Symptom::Reset { 2 } else { 6 };
+        self.recent(if is_restarting { 120 } else { first_checks } * SECOND)
             .any(|step| [Event::StopAgent(ingress), Event::CrashAgent(ingress)].contains(&step.event))
     }
 
@@ -50,9 +52,11 @@ impl Incident<'_> {
     pub(super) fn is_outdated(&self) -> bool {
         let (Some(&ingress), cluster) = (self.path.first(), self.cluster) else { return false };
         // Such a node also causes no record, so its connections are unknown until the next scan.
-        if self.client.opening.is_some_and(|opening| {
-            opening.was_outdated && opening.was_diverted && self.now() < opening.at + 20 * SECOND
-        }) {
+        if self
+            .client
+            .opening
+            .is_some_and(|opening| opening.was_outdated && self.now() < opening.at + 20 * SECOND)
+        {
             return true;
         }
         // A new node that has yet to reach a backend assumes that the network passes no tunnel.
@@ -119,7 +123,7 @@ impl Incident<'_> {
         !opening.was_planned
     }
 
-    /// Only the node that received the SYN has the record of a backend without an agent, and no reset refutes a stale one. A slot
+    /// Only a current node that received the SYN has the record of a backend without an agent. No reset refutes a stale one. A slot
     /// must also name the backend, which overlapping changes can prevent.
     pub(super) fn is_external(&self, opening: &Opening) -> bool {
         let (setup, program) = (&self.history.setup, self.cluster.hosts[opening.ingress].program.as_ref());
@@ -135,6 +139,7 @@ impl Incident<'_> {
         };
         setup.backends == Backends::External
             && (self.client.has_moved
+                || opening.was_outdated
                 || self.path.last().is_some_and(is_stale)
                 || self.since(opening.at).any(|step| step.event == Event::Reboot(opening.ingress))
                 || self.since(opening.at.saturating_sub(35 * SECOND)).filter(changes_backends).count() > 1)
