@@ -169,7 +169,7 @@ bench-agent: ## measure an idle agent and its time to arm a rule, and update the
 
 bench-bans: ## measure blocking 10,000 addresses, and one more on a full list, and update the docs (BANS=--json)
 	cargo build --release
-	cargo run -q --release --bin bench -- bans $(or $(BANS),--write docs/guides/blocking-addresses.md)
+	cargo run -q --release --bin bench -- bans $(or $(BANS),--write docs/design/bans.md)
 
 bench-bgp: ## measure announcing 2,000 VIPs to BIRD, and update the docs (BGP=--json)
 	./setup.sh bench
