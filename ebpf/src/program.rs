@@ -233,7 +233,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     outcome
 }
 
-/// Real clients pass the armed rules, so those also apply at the ports that the failsafe opens to all sources. Capacities do not.
+/// The armed rules admit clients that retry, so they also apply at the ports that the failsafe opens to all sources. Capacities do not.
 #[inline(always)]
 #[cfg_attr(feature = "tc", allow(unused_variables, reason = "only XDP programs have armed rules"))]
 fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {

@@ -1,10 +1,11 @@
 //! The failsafe's rate limit, with one token bucket per hash of the source. The buckets are a fixed array, so
-//! a flood with forged sources allocates no memory and evicts no entries.
+//! a flood with forged sources allocates no memory and evicts no entries. The hash has a secret seed, so that
+//! nobody can choose an address in an administrator's bucket.
 
 use sluice_abi::FAILSAFE_BUCKETS;
 
 use crate::clock::coarse_ns;
-use crate::constants::failsafe_rate;
+use crate::constants::{failsafe_rate, limit_seed};
 use crate::hash::mix;
 use crate::maps::BUCKETS;
 use crate::packet::Packet;
@@ -16,7 +17,7 @@ const SECOND: u64 = 1_000_000_000;
 pub fn has_token(packet: &Packet, is_charged: bool) -> bool {
     let (rate, burst) = failsafe_rate();
     let Some(interval) = SECOND.checked_div(rate as u64) else { return false };
-    let index = (mix(mix(0, packet.source[0]), packet.source[1]) as u32) % FAILSAFE_BUCKETS;
+    let index = (mix(mix(limit_seed(), packet.source[0]), packet.source[1]) as u32) % FAILSAFE_BUCKETS;
     let Some(bucket) = BUCKETS.get_ptr_mut(packet.staged * FAILSAFE_BUCKETS + index) else { return false };
     // The coarse clock suffices, because a bucket holds more than a few milliseconds of tokens.
     let now = coarse_ns();

@@ -3,14 +3,14 @@
 
 use sluice_abi::dimension::{DIRECT_PROTOCOL, PROTOCOL};
 use sluice_abi::{EntryAction, Stage, Stat};
-use sluice_datapath::load::Loaded;
+use sluice_datapath::load::{LoadSpec, Loaded};
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::{ControlEndpoint, Exception, FailsafeEntry, NodePlan};
 
 use super::balancer_node;
 use super::frames::*;
 use super::tables::Tables;
-use super::{loaded, run, stage};
+use super::{loaded, loaded_with, run, stage};
 
 const NODE: &str = "203.0.113.1";
 const PEER: &str = "198.51.100.1";
@@ -194,6 +194,23 @@ fn a_source_above_the_failsafe_rate_is_filtered() {
     assert!((20..=25).contains(&passed), "{passed} of a burst of 20 passed");
     assert_eq!(node.staged_stat(Stat::FailsafeLimited).expect("a statistic"), 40 - passed as u64);
     assert!(verdicts("192.0.2.2") >= 20, "another source has a rate of its own");
+}
+
+#[test]
+fn the_sources_that_share_a_bucket_depend_on_the_seed() {
+    let mut plan = plan();
+    (plan.failsafe.packets_per_second, plan.failsafe.burst) = (1, 1);
+    let [first, second] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344].map(|limit_seed| {
+        let node = loaded_with(&plan, LoadSpec { limit_seed, ..LoadSpec::everything(&plan) });
+        node.set_surroundings(&plan, &[NODE.parse().unwrap()]).unwrap();
+        let mut frame = V4.frame(&tcp(4711, 22, SYN));
+        Vec::from_iter((0..1_000u16).filter(|source| {
+            frame[28..30].copy_from_slice(&source.to_be_bytes());
+            run(&node, &frame).verdict == XdpAction::Drop
+        }))
+    });
+    let in_both = first.iter().filter(|source| second.contains(source)).count();
+    assert!(in_both < first.len() / 2, "{first:?} and {second:?}");
 }
 
 #[test]
