@@ -5,7 +5,7 @@
 # On arm64, add --build-arg BIN=target/aarch64-unknown-linux-gnu/release. .dockerignore admits only these two directories.
 #
 # `make image` packs the same stages without an engine. Its script, e2e/cluster/images.py, supports only FROM scratch, ARG, LABEL,
-# COPY, USER and the exec form of ENTRYPOINT.
+# COPY, ENV, USER and the exec form of ENTRYPOINT.
 #
 # The licence labels cover Sluice's own code. /licenses/NOTICES.txt also covers the libraries.
 
@@ -23,6 +23,8 @@ ARG BIN=target/x86_64-unknown-linux-gnu/release
 LABEL org.opencontainers.image.title="sluice-agent" org.opencontainers.image.licenses="Apache-2.0 AND (MIT OR GPL-2.0-only)"
 COPY ${BIN}/sluice-agent /sluice-agent
 COPY ${BIN}/NOTICES.txt /licenses/NOTICES.txt
+# Messages tell users to run `sluice-agent pause`, which must work with kubectl exec.
+ENV PATH=/
 ENTRYPOINT ["/sluice-agent"]
 
 FROM scratch AS cli

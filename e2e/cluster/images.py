@@ -37,6 +37,8 @@ def stages(bin_dir: str) -> dict[str, dict]:
         elif instruction == "COPY":
             source, target = rest.replace("${BIN}", bin_dir).split()
             stage["files"][target] = source
+        elif instruction == "ENV":
+            stage["config"]["Env"] = shlex.split(rest)
         elif instruction == "USER":
             stage["config"]["User"] = rest
         elif instruction == "ENTRYPOINT":

@@ -30,6 +30,17 @@ fn helm_install_enforces_the_examples_on_real_frames() {
     install::agents_run_unprivileged(&cluster);
     let report = cluster.helm(&["test", "sluice", "--namespace", NAMESPACE, "--logs"]).unwrap();
     assert!(report.contains("connected"), "{report}");
+    cluster
+        .kubectl(&[
+            "exec",
+            "--namespace",
+            NAMESPACE,
+            "daemonset/sluice-agent",
+            "--",
+            "sluice-agent",
+            "resume",
+        ])
+        .unwrap();
     let _backends = install::serve_backends(&cluster);
     checks::apply_examples(&cluster);
     let [viewer, ..] = User::create(&cluster, directory.path());
