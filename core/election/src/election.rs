@@ -1,6 +1,6 @@
 //! Elects the owner of one VIP on one link.
 //!
-//! Only the owner makes a claim. A standby claims the VIP when it has no owner, when the owner is a last resort and the standby is
+//! Only the owner makes a claim. A candidate claims the VIP when it has no owner, when the owner is a last resort and the candidate is
 //! not, or when the owner's plan is stale. Of two claims, the lower one yields.
 
 use std::net::IpAddr;
@@ -14,14 +14,14 @@ use crate::{Epoch, Mac};
 /// A new candidate listens for an owner for this long, or up to [`MAX_LISTEN`] while it lacks some claims of its peers.
 const LISTEN: Duration = Duration::from_millis(600);
 const MAX_LISTEN: Duration = Duration::from_secs(2);
-/// The extra wait of the lowest priority. It lets one standby claim first.
+/// The extra wait of the lowest priority. It lets one candidate claim first.
 const MAX_SKEW: Duration = Duration::from_millis(250);
-/// A fit standby waits this long for a last-resort owner to become fit too.
+/// A fit candidate waits this long for a last-resort owner to become fit too.
 const UNFIT_AFTER: Duration = Duration::from_millis(500);
-/// An owner that was alone waits this long before it broadcasts again. A fit standby has replaced a dead successor by then: it needs
+/// An owner that was alone waits this long before it broadcasts again. A fit candidate has replaced a dead successor by then: it needs
 /// [`SILENCE`], [`UNFIT_AFTER`] and [`MAX_SKEW`].
 const REJOIN_WAIT: Duration = Duration::from_millis(2500);
-/// An owner is stale once it has lacked a standby's plan for this long.
+/// An owner is stale once it has lacked a candidate's plan for this long.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 /// A lost claim stays visible for this long.
 const YIELD_NOTICE: Duration = Duration::from_millis(1500);
@@ -32,7 +32,7 @@ const DEMAND: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug)]
 pub struct Candidacy {
     pub is_fit: bool,
-    /// The node takes the VIP from no owner, and lets all other standbys claim first.
+    /// The node takes the VIP from no owner, and lets all other candidates claim first.
     pub holds_back: bool,
     pub revision: u32,
 }
@@ -61,7 +61,7 @@ pub struct Election {
 
 #[derive(Debug)]
 enum Role {
-    Standby(Standby),
+    Candidate(Candidate),
     Owner {
         tenure: Tenure,
         since: u32,
@@ -73,7 +73,7 @@ enum Role {
 }
 
 #[derive(Debug, Default)]
-struct Standby {
+struct Candidate {
     /// The most recent owner.
     owner: Option<Contender>,
     /// The end of this node's notice that it has yielded.
@@ -86,7 +86,7 @@ struct Standby {
 
 impl Election {
     pub fn new(vip: IpAddr, candidacy: Candidacy, now: Instant) -> Election {
-        let role = Role::Standby(Standby::default());
+        let role = Role::Candidate(Candidate::default());
         Election { vip, candidacy, candidate_since: now, role, asked_at: None, legacy_owner: None }
     }
 
@@ -99,7 +99,7 @@ impl Election {
     }
 
     pub fn is_vacant(&self) -> bool {
-        matches!(self.role, Role::Standby(Standby { vacant_since: Some(_), .. }))
+        matches!(self.role, Role::Candidate(Candidate { vacant_since: Some(_), .. }))
     }
 
     /// Returns the time of the last request, if the VIP is in demand.
@@ -122,7 +122,7 @@ impl Election {
     /// An agent of release 0.3.0 cannot hear this node's claims, so it always wins. Returns true if this node was the owner.
     pub fn on_legacy_heartbeat(&mut self, sender: Mac, now: Instant) -> bool {
         self.legacy_owner = Some((sender, now));
-        matches!(std::mem::replace(&mut self.role, Role::Standby(Standby::default())), Role::Owner { .. })
+        matches!(std::mem::replace(&mut self.role, Role::Candidate(Candidate::default())), Role::Owner { .. })
     }
 
     /// Handles a frame in which `sender` uses the VIP as its own address. Returns true if this node is the owner.
@@ -143,10 +143,10 @@ impl Election {
     pub fn has_work_by(&self, time: Instant) -> bool {
         match &self.role {
             Role::Owner { tenure, rejoined_at, .. } => rejoined_at.is_some() || tenure.has_work_by(time),
-            Role::Standby(standby) => {
-                standby.vacant_since.or(standby.unfit_since).is_some()
-                    || standby.behind.is_some_and(|(_, since)| since + STALE_AFTER <= time)
-                    || (standby.owner.is_none()
+            Role::Candidate(candidate) => {
+                candidate.vacant_since.or(candidate.unfit_since).is_some()
+                    || candidate.behind.is_some_and(|(_, since)| since + STALE_AFTER <= time)
+                    || (candidate.owner.is_none()
                         && self.legacy_owner.is_some_and(|(_, at)| at + SILENCE <= time))
             }
         }
@@ -158,11 +158,11 @@ impl Election {
         if self.tenure().is_some() {
             self.poll_owner(&own, context);
         } else {
-            self.poll_standby(&own, context);
+            self.poll_candidate(&own, context);
         }
         let has_claim = match &self.role {
             Role::Owner { .. } => true,
-            Role::Standby(standby) => standby.notice_until.is_some_and(|until| context.now < until),
+            Role::Candidate(candidate) => candidate.notice_until.is_some_and(|until| context.now < until),
         };
         has_claim.then(|| self.claim(context.now))
     }
@@ -171,7 +171,7 @@ impl Election {
         let (stage, since) = match &self.role {
             Role::Owner { tenure, since, .. } if tenure.is_active() => (Stage::Active, *since),
             Role::Owner { since, .. } => (Stage::Pending, *since),
-            Role::Standby(_) => (Stage::Yielded, 0),
+            Role::Candidate(_) => (Stage::Yielded, 0),
         };
         let Candidacy { is_fit, revision, .. } = self.candidacy;
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
@@ -182,14 +182,18 @@ impl Election {
         let wins = |other: &Contender| other.claim.stage != Stage::Yielded && other.outranks(own, self.vip);
         if let Some(winner) = peers.contenders(self.vip).find(wins) {
             let notice_until = tenure.answers(now).then(|| now + YIELD_NOTICE);
-            self.role = Role::Standby(Standby { owner: Some(winner), notice_until, ..Standby::default() });
+            self.role =
+                Role::Candidate(Candidate { owner: Some(winner), notice_until, ..Candidate::default() });
             return;
         }
         let stages = peers.contenders(self.vip).map(|other| other.claim.stage);
         let redirecting = stages.filter(|stage| *stage != Stage::Pending).max();
-        let has_new_rival = std::mem::replace(rival, redirecting) != redirecting && redirecting.is_some();
+        let before = std::mem::replace(rival, redirecting);
+        // A rival that disappears without yielding has answered requests until then.
+        let may_be_redirected =
+            before != redirecting && (redirecting.is_some() || before == Some(Stage::Active));
         let has_rejoined = rejoined_at.take_if(|at| now >= *at + REJOIN_WAIT).is_some();
-        if has_new_rival || has_rejoined {
+        if may_be_redirected || has_rejoined {
             tenure.rebroadcast();
         }
         // The end of a conflict starts broadcasts, so it waits until the holder is known to have no better claim.
@@ -202,26 +206,27 @@ impl Election {
         tenure.advance(now);
     }
 
-    fn poll_standby(&mut self, own: &Contender, context: &Context) {
-        let (Role::Standby(standby), now) = (&mut self.role, context.now) else { return };
+    fn poll_candidate(&mut self, own: &Contender, context: &Context) {
+        let (Role::Candidate(candidate), now) = (&mut self.role, context.now) else { return };
         if self.legacy_owner.is_some_and(|(_, at)| now < at + SILENCE) {
             return;
         }
         let claims = context.peers.contenders(self.vip).filter(|other| other.claim.stage != Stage::Yielded);
         let owner = claims.reduce(|best, other| if other.outranks(&best, self.vip) { other } else { best });
-        let Some(due) = standby.observe(owner, own, context) else { return };
+        let Some(due) = candidate.observe(owner, own, context) else { return };
         if self.candidacy.holds_back && owner.is_some() {
             return;
         }
         let listened = self.candidate_since + if context.has_all_claims { LISTEN } else { MAX_LISTEN };
-        // All fit standbys with a current plan get their turn before the others.
-        let is_worse = !own.claim.is_fit || standby.owner.is_some_and(|owner| owner.has_newer_plan_than(own));
+        // All fit candidates with a current plan get their turn before the others.
+        let is_worse =
+            !own.claim.is_fit || candidate.owner.is_some_and(|owner| owner.has_newer_plan_than(own));
         let handicap = MAX_SKEW * if self.candidacy.holds_back { 2 } else { is_worse.into() };
         let skew = MAX_SKEW * u32::from(u16::MAX - priority(self.vip, own.mac)) / u32::from(u16::MAX);
         if now < due.max(listened) + handicap + skew {
             return;
         }
-        let previous = standby.owner.map(|owner| owner.claim);
+        let previous = candidate.owner.map(|owner| owner.claim);
         if previous.is_some_and(|claim| claim.is_in_demand) {
             // The previous owner got requests that this node did not see. Those that it saw still come first.
             self.asked_at = self.demand(now).or(now.checked_sub(DEMAND / 2)).or(Some(now));
@@ -232,7 +237,7 @@ impl Election {
     }
 }
 
-impl Standby {
+impl Candidate {
     /// Records the current owner. Returns the time from which this node may claim the VIP if nothing changes.
     fn observe(&mut self, owner: Option<Contender>, own: &Contender, context: &Context) -> Option<Instant> {
         let now = context.now;

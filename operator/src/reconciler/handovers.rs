@@ -9,7 +9,7 @@ use sluice_status::NodeRegistry;
 
 use crate::planner::FleetPlan;
 
-/// Longer than a standby needs to take over a VIP on a LAN, in milliseconds after the node has confirmed its plan.
+/// Longer than a candidate needs to take over a VIP on a LAN, in milliseconds after the node has confirmed its plan.
 const HANDOVER_MS: i64 = 2_500;
 /// The limit for a node that does not confirm it.
 const MAX_HANDOVER_MS: i64 = 15_000;

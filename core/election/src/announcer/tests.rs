@@ -5,7 +5,7 @@ use crate::frames::tests::legacy_heartbeat;
 const HOST: Mac = [2, 0, 0, 0, 2, 0];
 
 /// Returns a LAN on which node 0 owns every VIP.
-fn with_standbys(count: usize) -> Lan {
+fn with_candidates(count: usize) -> Lan {
     let mut lan = Lan::settled(1);
     for _ in 0..count {
         lan.join();
@@ -31,7 +31,7 @@ fn set_fit(lan: &mut Lan, node: usize, is_fit: bool) {
 }
 
 #[test]
-fn standbys_share_the_vips_of_a_dead_node_after_two_seconds() {
+fn candidates_share_the_vips_of_a_dead_node_after_two_seconds() {
     let mut lan = Lan::settled(4);
     let before = lan.known_owners();
     assert!(BTreeSet::from_iter(&before).len() > 2, "{before:?}");
@@ -46,7 +46,7 @@ fn standbys_share_the_vips_of_a_dead_node_after_two_seconds() {
 
 #[test]
 fn two_lost_heartbeats_in_a_row_cause_no_takeover() {
-    let mut lan = with_standbys(2);
+    let mut lan = with_candidates(2);
     // Without kernels that answer, only heartbeats count.
     lan.hosts.clear();
     lan.lost_of_three = 2;
@@ -56,7 +56,7 @@ fn two_lost_heartbeats_in_a_row_cause_no_takeover() {
 
 #[test]
 fn a_joining_node_takes_nothing_and_sends_no_arp() {
-    let lan = with_standbys(3);
+    let lan = with_candidates(3);
     assert!(lan.nodes[1..].iter().all(|node| node.arp.is_empty()));
 }
 
@@ -77,7 +77,7 @@ fn a_node_keeps_its_vips_while_its_agent_restarts() {
 #[test]
 fn a_node_without_an_agent_loses_its_vips_after_ten_seconds_or_when_it_dies() {
     for (is_dying, wait) in [(false, 7500), (true, 2050)] {
-        let mut lan = with_standbys(2);
+        let mut lan = with_candidates(2);
         lan.nodes[0].agent = None;
         lan.run(3000);
         if is_dying {
@@ -90,7 +90,7 @@ fn a_node_without_an_agent_loses_its_vips_after_ten_seconds_or_when_it_dies() {
 
 #[test]
 fn a_restarted_agent_releases_the_vips_that_it_no_longer_serves() {
-    let mut lan = with_standbys(1);
+    let mut lan = with_candidates(1);
     lan.start(0);
     lan.run(200);
     lan.edit(0, |wanted| wanted.vips.clear());
@@ -100,7 +100,7 @@ fn a_restarted_agent_releases_the_vips_that_it_no_longer_serves() {
 
 #[test]
 fn an_agent_in_a_crash_loop_loses_its_vips() {
-    let mut lan = with_standbys(1);
+    let mut lan = with_candidates(1);
     for _ in 0..40 {
         lan.start(0);
         lan.run(400);
@@ -110,7 +110,7 @@ fn an_agent_in_a_crash_loop_loses_its_vips() {
 
 #[test]
 fn a_withdrawn_vip_moves_at_once() {
-    let mut lan = with_standbys(1);
+    let mut lan = with_candidates(1);
     lan.edit(0, |wanted| *wanted = Announcements::default());
     lan.run(450);
     assert_eq!(lan.owners(), [1; 16]);
@@ -121,7 +121,7 @@ fn a_withdrawn_vip_moves_at_once() {
 #[test]
 fn the_senior_owner_wins_after_a_partition_and_corrects_the_router() {
     for isolated in [0, 1] {
-        let mut lan = with_standbys(1);
+        let mut lan = with_candidates(1);
         lan.nodes[isolated].side = 1;
         lan.run(10_000);
         assert_eq!([0, 1].map(|node| lan.outcome(node).announced.len()), [16, 16]);
@@ -133,7 +133,7 @@ fn the_senior_owner_wins_after_a_partition_and_corrects_the_router() {
 
 /// Cuts node 0 off until node 1 has taken its VIPs over. Node 2 is no candidate, and only sends heartbeats.
 fn with_isolated_owner() -> Lan {
-    let mut lan = with_standbys(2);
+    let mut lan = with_candidates(2);
     let vips = BTreeSet::from_iter(lan.vips.iter().copied());
     lan.edit(2, |wanted| wanted.vips.clear());
     lan.nodes[0].side = 1;
@@ -172,7 +172,7 @@ fn an_isolated_owner_attracts_no_traffic_if_a_fit_node_can_serve_when_it_returns
 
 #[test]
 fn a_last_resort_owner_yields_only_to_a_fit_node() {
-    let mut lan = with_standbys(2);
+    let mut lan = with_candidates(2);
     for node in 0..3 {
         set_fit(&mut lan, node, false);
         lan.run(200);
@@ -195,7 +195,7 @@ fn a_last_resort_owner_yields_only_to_a_fit_node() {
 
 #[test]
 fn a_node_that_holds_back_keeps_its_vips_and_takes_others_last() {
-    let mut lan = with_standbys(2);
+    let mut lan = with_candidates(2);
     let vips = BTreeSet::from_iter(lan.vips.iter().copied());
     for node in [0, 1] {
         lan.edit(node, |wanted| wanted.held_back.clone_from(&vips));
@@ -211,7 +211,7 @@ fn a_node_that_holds_back_keeps_its_vips_and_takes_others_last() {
 
 #[test]
 fn an_owner_that_was_cut_off_yields_even_with_a_newer_plan() {
-    let mut lan = with_standbys(1);
+    let mut lan = with_candidates(1);
     let vips = BTreeSet::from_iter(lan.vips.iter().copied());
     set_plan(&mut lan, 1, 1, 1);
     set_plan(&mut lan, 0, 2, 2);
@@ -222,7 +222,7 @@ fn an_owner_that_was_cut_off_yields_even_with_a_newer_plan() {
 
 #[test]
 fn a_stale_owner_yields_after_five_seconds() {
-    let mut lan = with_standbys(2);
+    let mut lan = with_candidates(2);
     set_plan(&mut lan, 2, 1, 1);
     lan.run(4900);
     assert_owner(&lan, 0);
@@ -235,7 +235,7 @@ fn a_stale_owner_yields_after_five_seconds() {
 
 #[test]
 fn an_unaffected_or_slightly_late_owner_is_not_stale() {
-    let mut lan = with_standbys(1);
+    let mut lan = with_candidates(1);
     set_plan(&mut lan, 1, 1, 0);
     lan.run(20_000);
     assert_owner(&lan, 0);
@@ -250,7 +250,7 @@ fn an_unaffected_or_slightly_late_owner_is_not_stale() {
 
 #[test]
 fn an_agent_of_the_previous_release_owns_its_vips_until_it_is_silent() {
-    let mut lan = with_standbys(1);
+    let mut lan = with_candidates(1);
     for _ in 0..10 {
         for vip in lan.vips.clone() {
             lan.deliver(0, &frames::broadcast(vip, HOST));
@@ -387,8 +387,8 @@ fn a_requested_vip_is_probed_before_it_is_answered() {
 }
 
 #[test]
-fn a_standby_answers_for_an_owner_whose_agent_is_down() {
-    let mut lan = with_standbys(3);
+fn a_candidate_answers_for_an_owner_whose_agent_is_down() {
+    let mut lan = with_candidates(3);
     lan.nodes[0].agent = None;
     lan.run(3000);
     lan.cache.clear();
