@@ -94,8 +94,10 @@ pub fn unhealthy<'a>(
         let weighted = backends.iter().filter(|backend| backend.weight > 0);
         let votes: Vec<&Vote> = weighted.filter_map(|backend| said.get(&backend.address)).collect();
         // A Service's new backend waits for the slowest node, which needs a detour if its tunnel fails.
-        let voters = votes.iter().map(|vote| vote.all).max().filter(|_| balancer.options.service.is_some());
-        let is_complete = |vote: &Vote| Some(vote.all) >= voters;
+        let voters = votes.iter().map(|vote| vote.all).max().unwrap_or_default();
+        let is_complete = |vote: &Vote| balancer.options.service.is_none() || vote.all >= voters;
+        // Otherwise the slower nodes could vote a new backend out again after it has taken connections.
+        let is_admitted = |vote: &Vote| is_complete(vote) && vote.all * 2 >= voters;
         // If no backend would be left, the checking nodes have most likely lost their routes.
         let all_fail = votes.iter().filter(|vote| is_complete(vote)).all(|vote| vote.fails_half());
         let one_is_healthy = votes.iter().any(|vote| !vote.is_down(all_fail));
@@ -108,7 +110,7 @@ pub fn unhealthy<'a>(
                 && rings.is_some_and(|rings| holds_no_slot(backend.address, rings))
         };
         let is_out = |backend: &Backend| match said.get(&backend.address) {
-            Some(vote) => vote.is_down(all_fail) || (!is_complete(vote) && waits(backend)),
+            Some(vote) => vote.is_down(all_fail) || (!is_admitted(vote) && waits(backend)),
             None => waits(backend),
         };
         unhealthy.extend(backends.iter().filter(|backend| is_out(backend)).map(|backend| backend.address));
