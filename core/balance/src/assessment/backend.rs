@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use sluice_abi::proxy::KUBE_PROXY;
 use sluice_plan::{BalancerPart, Probe};
 
 use super::troubles::{Trouble, follow};
@@ -120,7 +121,9 @@ impl Assessor {
         if round.results.get(&id).is_some_and(is_closed) {
             return BackendState::Closed;
         }
-        health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags))
+        // The flags of a node without a running agent may be outdated, whereas the Service's port proves that its proxy works.
+        let proven = if round.results.get(&id).is_some_and(|pods| pods.healthy) { KUBE_PROXY } else { 0 };
+        health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags | proven))
     }
 
     /// Stores and returns the backend's failure state.
