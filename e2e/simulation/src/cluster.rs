@@ -1,5 +1,7 @@
 //! Advances the control plane: the hosts, their checks and announcements, the leader and the router.
 
+use std::ops::Range;
+
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use sluice_balance::Input;
@@ -25,6 +27,8 @@ pub struct Cluster {
     pub leader: Leader,
     pub router: Router,
     pub trace: Trace,
+    /// For each replaced node, the time between its last report and its end.
+    pub lost_reports: Vec<(HostId, Range<Time>)>,
     random: StdRng,
 }
 
@@ -33,8 +37,16 @@ impl Cluster {
         let hosts = (0..history.setup.hosts()).map(|id| Host::new(id, history.setup)).collect();
         let (leader, router) = Default::default();
         let random = StdRng::seed_from_u64(history.seed);
-        let mut cluster =
-            Cluster { clock, faults: Faults::at(history, 0), hosts, leader, router, trace, random };
+        let mut cluster = Cluster {
+            clock,
+            faults: Faults::at(history, 0),
+            hosts,
+            leader,
+            router,
+            trace,
+            lost_reports: Vec::new(),
+            random,
+        };
         cluster.leader.restart(&history.setup, &clock);
         cluster.set_faults(Faults::at(history, 0));
         cluster
@@ -51,6 +63,8 @@ impl Cluster {
         for host in &mut self.hosts {
             if before.has(Event::Reboot(host.id)) || self.faults.has(Event::Reboot(host.id)) {
                 if before.setup.replaces_nodes {
+                    self.lost_reports
+                        .extend((host.reported_at > 0).then_some((host.id, host.reported_at..clock.now)));
                     *host = Host::new(host.id, before.setup);
                     self.leader.forget(host);
                 }

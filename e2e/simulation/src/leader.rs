@@ -52,6 +52,8 @@ pub struct Leader {
     /// The last time at which the ring had no backend.
     pub empty_at: Time,
     released_at: BTreeMap<HostId, Time>,
+    /// The time at which each backend entered the plan. Nodes check it from then on.
+    pub listed_at: BTreeMap<HostId, Time>,
     nodes: Vec<Known>,
     spec: Option<Balancer>,
     pod_losses: PodLosses,
@@ -146,6 +148,14 @@ impl Leader {
             .min()
             .unwrap_or(i64::MAX);
         if plan != *self.plan {
+            let listed = plan
+                .balancers
+                .parts
+                .iter()
+                .flat_map(|part| &part.targets)
+                .map(|target| host_at(target.backend));
+            self.listed_at =
+                listed.map(|host| (host, *self.listed_at.get(&host).unwrap_or(&clock.now))).collect();
             self.commits.push(clock.now);
             (self.plan, self.due) = (plan.into(), 0);
             let hosts = |set: &BTreeSet<IpAddr>| Vec::from_iter(set.iter().copied().map(host_at));

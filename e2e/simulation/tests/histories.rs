@@ -171,3 +171,18 @@ fn the_vote_of_one_returning_node_ends_no_connection() {
 fn a_short_partition_keeps_the_connections_of_backends_without_an_agent() {
     assert_passes(302_131, &[8, 15]);
 }
+
+#[test]
+fn a_new_static_backend_waits_for_the_checks_of_other_nodes() {
+    assert_passes(700_334, &[3, 5, 7, 9]);
+}
+
+#[test]
+fn an_owner_redirects_the_router_after_its_rival_has_failed() {
+    assert_passes(702_054, &[2, 5]);
+}
+
+#[test]
+fn a_pod_is_used_although_its_agent_stopped_before_kube_proxy_was_healthy() {
+    assert_passes(705_164, &[3, 9, 10, 12, 13]);
+}

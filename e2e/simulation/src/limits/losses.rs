@@ -17,6 +17,7 @@ impl Incident<'_> {
         let can_serve = |host: HostId| {
             hosts[host].stack.accepts(self.now() + SECOND)
                 && !is_impaired(host)
+                && (host >= faults.setup.nodes || hosts[host].updated_at > 0)
                 && faults.weight(host) > 0
                 && self.path.first().is_none_or(|ingress| hosts[*ingress].has_slots_for(host))
         };
@@ -71,7 +72,7 @@ impl Incident<'_> {
 
     /// A kube-proxy is catching up after a partition that the packet's balancer could not attribute to it.
     pub(super) fn meets_outdated_proxy(&self) -> bool {
-        let (Some(&ingress), Some(&last), Cluster { hosts, .. }) =
+        let (Some(&ingress), Some(&last), Cluster { hosts, leader, .. }) =
             (self.path.first(), self.path.last(), self.cluster)
         else {
             return false;
@@ -84,7 +85,11 @@ impl Incident<'_> {
             let others = (0..hosts.len()).filter(|host| {
                 ![ingress, last].contains(host) && hosts[ingress].has_slots_for(*host) && !is_impaired(*host)
             });
-            !is_impaired(ingress) && !is_impaired(last) && others.count() > usize::from(ingress == last)
+            let was_checked = leader.listed_at.get(&last).is_some_and(|at| *at < outage.from);
+            was_checked
+                && !is_impaired(ingress)
+                && !is_impaired(last)
+                && others.count() > usize::from(ingress == last)
         };
         self.symptom == Symptom::Unanswered && outages.any(|outage| !has_witness(outage))
     }

@@ -92,11 +92,16 @@ impl Incident<'_> {
 
     /// The connection has moved from a node that chose its backend alone, and that has not reached the leader since.
     pub(super) fn is_unreported(&self, opening: &Opening) -> bool {
-        let is_settled = self.path.len() <= 2;
+        let (is_settled, report_due) = (self.path.len() <= 2, opening.at + SECOND / 10);
+        let has_moved = self.path.first() != Some(&opening.ingress);
+        let is_lost = self
+            .cluster
+            .lost_reports
+            .iter()
+            .any(|(host, time)| *host == opening.ingress && time.contains(&report_due));
         opening.was_diverted
             && is_settled
-            && self.path.first() != Some(&opening.ingress)
-            && self.cluster.hosts[opening.ingress].reported_at < opening.at + SECOND / 10
+            && (is_lost || (has_moved && self.cluster.hosts[opening.ingress].reported_at < report_due))
     }
 
     /// The backend's table is full, or a stalled handshake or close has outlasted its record.
