@@ -17,7 +17,7 @@ spec:
   nodeSelector: {matchLabels: {role: edge}}
   interfaces: {names: [eth0]}
   rules:
-  - {name: web, action: Pass, match: {protocols: [TCP], destinationPorts: [\"80\"]}}
+  - {name: web, action: Pass, match: {destinations: {cidrs: [203.0.113.10/32]}, protocols: [TCP], destinationPorts: [\"80\"]}}
   - {name: no-dns, action: Drop, match: {protocols: [UDP], destinationPorts: [\"53\"]}}
 ";
 
@@ -34,6 +34,9 @@ pub fn a_pass_reaches_the_balancer_and_a_drop_does_not(shop: &Shop) {
     shop.expect("packets that the filter drops", 500, |shop| shop.counted("edge-1", "no-dns", "drop"));
     assert_eq!(balanced("53/UDP"), before, "a dropped packet reaches no backend");
 
+    // Connections of the earlier steps may have sent their last packets since the filter was loaded.
+    let passed_before = shop.counted("edge-1", "web", "pass");
+    let passed = || shop.counted("edge-1", "web", "pass") - passed_before;
     let (before, clients) = (
         balanced("80/TCP"),
         Clients::start(&shop.fleet.hub, Shop::vip("IPv4"), 21_000..21_020, Duration::from_millis(1)),
@@ -43,11 +46,11 @@ pub fn a_pass_reaches_the_balancer_and_a_drop_does_not(shop: &Shop) {
     drop(clients);
     // The balancer must forward every packet that the rule passed.
     eventually(PATIENCE, || {
-        let passed = shop.counted("edge-1", "web", "pass");
+        let passed = passed();
         Ok((passed >= 100 && balanced("80/TCP") - before == passed).then_some(()))
     })
     .unwrap_or_else(|error| {
-        let (passed, balanced) = (shop.counted("edge-1", "web", "pass"), balanced("80/TCP") - before);
+        let (passed, balanced) = (passed(), balanced("80/TCP") - before);
         panic!(
             "{error:#}: {passed} passed, {balanced} balanced in {:?}{}",
             shop.fleet.counters(),
