@@ -8,7 +8,8 @@
 # hierarchies: "CONTROLLERS OWN-PATH" per v1 hierarchy; nothing on a machine with v2 alone.
 hierarchies() { awk -F: '$2 != "" {sub("^name=", "", $2); sub("/$", "", $3); print $2, $3}' /proc/self/cgroup; }
 
-cgroup_version() { if hierarchies | grep -q .; then echo 1; else echo 2; fi; }
+# A VPN client or an old container may mount a v1 hierarchy on a v2 machine, so the main mount decides.
+cgroup_version() { if [ -e /sys/fs/cgroup/cgroup.controllers ]; then echo 2; else echo 1; fi; }
 
 # make_cgroups NAME: prints the directories it made.
 make_cgroups() {

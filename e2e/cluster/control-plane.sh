@@ -24,9 +24,17 @@ run() {
 start_etcd() {
   run etcd --data-dir "$STATE/etcd" --unsafe-no-fsync --log-level warn \
     --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380
+  # The API server exits if it has to wait for etcd.
+  await_start etcd storage_logs is_ready $! socat -u /dev/null TCP:127.0.0.1:2379
 }
 
-ready() { in_netns "$CONTROL_PLANE" "$BIN/kubectl" --kubeconfig "$pki/admin.kubeconfig" --server https://127.0.0.1 get --raw /readyz; }
+storage_logs() { printf '%s\n' "$STATE"/{etcd,kube-apiserver}.log; }
+
+# is_ready PID PROBE...
+is_ready() {
+  ! gone "$1" || return 255
+  in_netns "$CONTROL_PLANE" "${@:2}"
+}
 
 start_kube-apiserver() {
   local from=$EPOCHREALTIME services=10.96.0.0/16
@@ -54,7 +62,7 @@ YAML
     --proxy-client-cert-file="$pki/front-proxy-client.crt" --proxy-client-key-file="$pki/front-proxy-client.key" \
     --audit-policy-file="$STATE/audit.yaml" --audit-log-path="$STATE/audit.log" \
     --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --allow-privileged=true --profiling=false
-  await 60 ready || { tail -n 20 "$STATE/kube-apiserver.log" >&2; die "the API server is not ready after 60 s"; }
+  await_start "the API server" storage_logs is_ready $! "$SRC/k" get --raw /readyz
   say "API server ready after $(since "$from") s"
 }
 

@@ -13,7 +13,7 @@ if [ "${1:-}" = --import ]; then
   mount -t tmpfs tmpfs /run
   printf 'version = 3\ndisabled_plugins = ["io.containerd.cri.v1.runtime", "io.containerd.internal.v1.opt", "io.containerd.nri.v1.nri"]\n' >/run/config.toml
   "$BIN/containerd" --config /run/config.toml --root "$stores/new" &
-  await 30 test -S /run/containerd/containerd.sock
+  await_start containerd true test -S /run/containerd/containerd.sock
   for archive in "$STATE"/images/*.tar; do "$BIN/ctr" -n k8s.io images import --local --snapshotter overlayfs "$archive"; done
   kill $!
   wait $!

@@ -2,6 +2,7 @@
 # Sourced by every script here.
 #
 #   CLUSTER        name of the cluster: its namespaces and cgroups are called CLUSTER.NODE (default "sluice")
+#   CLUSTER_PATIENCE   seconds without progress after which a start fails (default 120)
 #   SLUICE_CACHE   what is expensive to make and worth keeping (default ~/.cache/sluice)
 #   SLUICE_KUBERNETES   source of Kubernetes and Helm: "conda" (the default where micromamba is installed) or "go"
 #
@@ -42,6 +43,8 @@ await() {
     sleep 0.1
   done
 }
+
+. "$SRC/progress.sh"
 
 # gone PID: ended, with the last thread that may hold a socket; whoever is to reap it may take its time.
 gone() {

@@ -21,7 +21,7 @@ supervise() {
 }
 
 supervise containerd --config /etc/kubernetes/containerd.toml &
-for _ in $(seq 100); do ctr version >/dev/null 2>&1 && break; sleep 0.1; done
+until ctr version >/dev/null 2>&1; do sleep 0.1; done
 mkdir -p /var/lib/imported
 for archive in /opt/cluster/images/*.tar /opt/images/*.tar; do
   # A node that boots again has them on its disk.

@@ -50,16 +50,23 @@ done
 [ "$cni" != cilium ] || "$SRC/cilium/configure.sh" "${cilium[@]}"
 for node in "$@"; do "$SRC/node.sh" start "$node"; done
 
+node_logs() { printf '%s\n' "$STATE"/nodes/*/{init,root/var/log/{containerd,kubelet,cilium}}.log; }
+
 # Cilium takes a node's pod range from its Node, and compiles its programs before the node becomes Ready.
-last=10 patience=120
+last=10
 [ "$cni" != cilium ] || for node in "$@"; do
-  last=$((last + 1)) patience=300
-  await 60 "$SRC/k" patch node "$node" --patch "{\"spec\": {\"podCIDR\": \"10.244.$last.0/24\"}}" ||
-    die "node $node has not registered"
+  last=$((last + 1))
+  await_start "node $node" node_logs "$SRC/k" patch node "$node" --patch "{\"spec\": {\"podCIDR\": \"10.244.$last.0/24\"}}"
 done
 
-all_ready() { [ "$("$SRC/k" get nodes --no-headers | awk '$2 == "Ready"' | wc -l)" = "$1" ]; }
-await $patience all_ready $# || { "$SRC/k" get nodes >&2; tail -n 5 "$STATE"/nodes/*/root/var/log/{kubelet,cilium}.log >&2; die "not every node is Ready after $patience s"; }
+all_ready() {
+  local node conditions ready='.status.conditions[?(@.type=="Ready")]'
+  for node in "$@"; do ! gone "$(<"$STATE/nodes/$node/pid")" || return 255; done
+  conditions=$("$SRC/k" get nodes --output "jsonpath={range .items[*]}{.metadata.name} Ready={$ready.status}: {$ready.message}{'\n'}{end}")
+  echo "${conditions:-no node has registered}"
+  [ "$(grep -c ' Ready=True' <<<"$conditions")" = $# ]
+}
+await_start "the nodes" node_logs all_ready "$@"
 say "$# nodes Ready after $(since "$from") s"
 trap - EXIT
 echo "KUBECONFIG=$STATE/pki/root.kubeconfig"

@@ -1,5 +1,6 @@
 //! Tests how the workspace builds and runs its tests.
 
+mod cluster_start;
 mod scripts;
 
 use std::fs;

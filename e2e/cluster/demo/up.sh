@@ -42,6 +42,21 @@ connect_client() {
   ip -n "$CONTROL_PLANE" route add blackhole 100.64.0.0/10
 }
 
+pod_logs() { printf '%s\n' "$STATE"/nodes/*/root/var/log/pods/*/*/*.log; }
+
+# has_rolled_out NAMESPACE WORKLOADS
+has_rolled_out() {
+  kubectl rollout status --namespace "$1" "$2" --timeout 10s && return
+  kubectl get events,pods --namespace "$1"
+  return 1
+}
+
+service_answers() {
+  kubectl wait service/web --for condition=sluice.dev/Ready --timeout 10s && client curl -sS --max-time 2 172.30.0.200 && return
+  kubectl get service/web --output 'jsonpath={.status.conditions[*].message}'
+  return 1
+}
+
 scratch=$(mktemp -d)
 trap 'say "taking down what was started"; rm -rf "$scratch"; dismantle' EXIT
 trap 'exit 130' INT TERM
@@ -61,14 +76,13 @@ eval "$("$SRC/demo/env.sh")"
 step "installing the Helm chart"
 "$SRC/node-exec.sh" node-a /usr/bin/mkdir /var/lib/sluice-operator
 kubectl apply -f "$SRC/demo/storage.yaml" >/dev/null
-helm install sluice "$SRC/../../charts/sluice" --namespace sluice-system --create-namespace --wait --timeout 5m \
-  --values "$SRC/demo/values.yaml" >/dev/null
+helm install sluice "$SRC/../../charts/sluice" --namespace sluice-system --create-namespace --values "$SRC/demo/values.yaml" >/dev/null
+await_start Sluice pod_logs has_rolled_out sluice-system statefulsets,daemonsets
 
 step "exposing a web server"
 kubectl apply -f "$SRC/demo/web.yaml" >/dev/null
-kubectl rollout status deployment/web --timeout 2m >/dev/null
-kubectl wait service/web --for condition=sluice.dev/Ready --timeout 2m >/dev/null
-await 30 client curl --max-time 2 172.30.0.200 || die "the Service does not answer the client"
+await_start "the web server" pod_logs has_rolled_out default deployment/web
+await_start "the Service" pod_logs service_answers
 
 trap 'rm -rf "$scratch"' EXIT
 step "ready"
