@@ -112,7 +112,7 @@ fn a_plan_is_enforced_proven_counted_and_taken_away() {
         assert_eq!(facts.nics[0].name, "eth0");
         assert_eq!(facts.addresses, ["10.93.0.2", "10.94.0.2"]);
         let takes = hello.capabilities.expect("capabilities");
-        assert!(takes.kernel.contains('.') && takes.tcx, "{takes:?}");
+        assert!(takes.kernel.contains('.') && takes.tcx == sluice_datapath::tcx(), "{takes:?}");
         assert!(takes.entries == 10_240 && takes.set_prefixes.is_power_of_two(), "{takes:?}");
         assert!(network.edge_answers());
 
