@@ -80,7 +80,7 @@ pub fn measure(options: &Options, progress: impl Fn(&str)) -> anyhow::Result<Rep
     let testbeds = testbeds.collect::<anyhow::Result<Vec<_>>>()?;
     let curves = sweep(&testbeds, options, progress)?;
     Ok(Report {
-        kernel: nix::sys::utsname::uname()?.release().to_string_lossy().into_owned(),
+        kernel: crate::report::kernel()?,
         machine: machine(),
         policy: policy.description,
         nftables: match &options.nftables {

@@ -97,7 +97,7 @@ pub fn gather(
     let wire = even(wire, |one| one.same, uneven)?;
     let costs = costs(&packets, &wire);
     Ok(Report {
-        kernel: nix::sys::utsname::uname()?.release().to_string_lossy().into_owned(),
+        kernel: kernel()?,
         machine: machine(),
         load,
         started,
@@ -189,5 +189,15 @@ pub fn machine() -> String {
 /// Names the kernel, the CPUs and the build profile of this run.
 pub fn conditions() -> anyhow::Result<String> {
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
-    Ok(format!("Linux {}, {}, {build} build.", nix::sys::utsname::uname()?.release().display(), machine()))
+    Ok(format!("Linux {}, {}, {build} build.", kernel()?, machine()))
+}
+
+/// Returns the kernel's version without its builder's suffix.
+pub(crate) fn kernel() -> anyhow::Result<String> {
+    Ok(nix::sys::utsname::uname()?
+        .release()
+        .to_string_lossy()
+        .chars()
+        .take_while(|one| *one != '-')
+        .collect())
 }

@@ -89,7 +89,7 @@ impl Report {
     pub fn new() -> anyhow::Result<Report> {
         let load = std::fs::read_to_string("/proc/loadavg")?;
         Ok(Report {
-            kernel: nix::sys::utsname::uname()?.release().to_string_lossy().into_owned(),
+            kernel: crate::report::kernel()?,
             machine: machine(),
             load: load.split(' ').next().unwrap_or_default().parse()?,
             stages: Vec::new(),

@@ -1,4 +1,4 @@
-//! Command that benchmarks the block list; see `docs/guides/blocking-addresses.md`.
+//! Command that benchmarks the block list; see `docs/design/bans.md`.
 //!
 //! Needs root.
 
