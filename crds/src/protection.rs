@@ -71,7 +71,7 @@ pub struct XdpProtectionSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_MITIGATIONS"))]
     pub max_mitigations: Option<u32>,
-    /// The mitigations that need no pattern. In the mode Auto, nodes arm all but heavySources without the operator. All are on
+    /// The mitigations that need no pattern. In the mode Auto, nodes arm them without the operator. All are on
     /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defences: Option<Defences>,

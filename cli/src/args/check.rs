@@ -12,7 +12,7 @@ const CHECK_HELP: &str = "Examples:
   kubectl sluice check --traffic --node edge-1 -o json > report.json
 
 Without --traffic, the command only reads. A result is Unknown if you may not read what it needs. The exit code is 1 if any result is \
-Warning or Failed.
+Warning or Failed, except for a Warning of the check health.
 
 With --traffic, each node sends fewer than 1,000 packets to other nodes and VIPs. You need the permission to patch XdpFilters, and an \
 XdpProtection in mode Auto must select the nodes. The exit code is 1 if any result is Failed or Unknown.";

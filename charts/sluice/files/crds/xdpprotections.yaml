@@ -49,8 +49,8 @@ spec:
             properties:
               defences:
                 description: >-
-                  The mitigations that need no pattern. In the mode Auto, nodes arm all but
-                  heavySources without the operator. All are on by default.
+                  The mitigations that need no pattern. In the mode Auto, nodes arm them without
+                  the operator. All are on by default.
                 nullable: true
                 properties:
                   dnsTruncation:
