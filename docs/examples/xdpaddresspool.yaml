@@ -1,4 +1,4 @@
-# Addresses for the Services of some namespaces. docs/guides/services.md explains the fields.
+# Addresses for the Services of some namespaces. docs/guides/load-balancer.md explains the fields.
 apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressPool
 metadata:
