@@ -3,7 +3,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-simulation test-release
-.PHONY: check-client test-client clients release-clients test-dist-clients
+.PHONY: screenshot test-cgroup-v2 check-client test-client clients release-clients test-dist-clients
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 DEBUG := $(TARGET_DIR)/debug
@@ -21,7 +21,7 @@ CLIENT_BUILD := --package kubectl-sluice --no-default-features
 TOOLS := $(or $(SLUICE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/sluice)/tools
 PYTHON := $(TOOLS)/python/bin/python
 # `make test-release` replaces these two, so that it runs no test twice.
-NEXTEST := cargo nextest run
+NEXTEST := e2e/scripts/run-tests.sh
 TEST_DOCKERFILE := packaging/tests/dockerfile.sh $(DEBUG)
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
@@ -97,6 +97,10 @@ test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 
 	./setup.sh kernels
 	e2e/kernels/run.sh $(TESTS)
 
+test-cgroup-v2: ## start a node and a pod in qemu, with Debian 12's kernel, systemd and cgroup v2
+	./setup.sh cluster kernels packages
+	e2e/kernels/cluster.sh
+
 test-upgrade: build-tests ## upgrade from the programs of the previous release and roll back, under traffic (needs the git history)
 	$(WITH_FORMER) $(NEXTEST) --workspace --profile upgrade $(TESTS)
 
@@ -137,6 +141,10 @@ verify: ## check formatting, lints, layers, licences, advisories, generated file
 docs: ## build the manual as a searchable site in TARGET/site, and check its links
 	./setup.sh docs
 	e2e/scripts/build-site.py $(TARGET_DIR)/site
+
+screenshot: build-demo ## retake the README's screenshot of the live page
+	./setup.sh cluster browser
+	e2e/scripts/screenshot.sh $(DEBUG) docs/live-view.png
 
 fix: ## apply the automatic formatting and clippy fixes
 	cargo fmt --all

@@ -12,6 +12,7 @@
 #   QEMU     the program; if NICS has an igb, the default is the one that qemu.sh finds or downloads
 #   ACCEL    tcg (works everywhere) or kvm
 #   CPUS     qemu's -smp value
+#   MEMORY   qemu's -m value
 #   TIMEOUT  seconds after which the guest is stopped
 #   BEFORE_SYSTEMD  if set, the guest runs this shell command and then boots systemd, which runs COMMAND after multi-user.target
 #
@@ -19,7 +20,7 @@
 set -euo pipefail
 [ $# -ge 2 ] || { echo "usage: $0 KERNEL_VERSION COMMAND..." >&2; exit 2; }
 version=$1; shift
-: "${NICS:=virtio virtio}" "${ACCEL:=tcg}" "${CPUS:=2}" "${TIMEOUT:=600}"
+: "${NICS:=virtio virtio}" "${ACCEL:=tcg}" "${CPUS:=2}" "${MEMORY:=3G}" "${TIMEOUT:=600}"
 if [ -z "${QEMU:-}" ] && [[ $NICS == *igb* ]]; then QEMU=$("$(dirname "$(readlink -f "$0")")/qemu.sh") || exit 125; fi
 : "${QEMU:=qemu-system-x86_64}"
 kernel=$(realpath -m "${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/kernels/$version")
@@ -105,9 +106,10 @@ else
     echo 'mount -t bpf bpf /sys/fs/bpf; mount -t securityfs security /sys/kernel/security; . /run/job/command'
 fi >> "$job/run"
 
+# On a busy host, the guest would distrust its TSC and switch to a clock that is very slow to emulate.
 ip netns exec "$net" timeout "$TIMEOUT" "$QEMU" -nodefaults -display none -no-reboot -M q35 -accel "$ACCEL" -cpu Westmere \
-    -smp "$CPUS" -m 3G -kernel "$kernel"/boot/vmlinuz-* -initrd "$kernel/initramfs" \
-    -append "console=ttyS0 loglevel=5 panic=-1 mitigations=off cryptomgr.notests" -serial "file:$kernel/console.log" \
+    -smp "$CPUS" -m "$MEMORY" -kernel "$kernel"/boot/vmlinuz-* -initrd "$kernel/initramfs" \
+    -append "console=ttyS0 loglevel=5 panic=-1 mitigations=off cryptomgr.notests tsc=reliable" -serial "file:$kernel/console.log" \
     -device virtio-serial-pci -chardev stdio,id=out,signal=off -device virtserialport,chardev=out \
     -virtfs local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap \
     -virtfs "local,path=$job,mount_tag=job,security_model=none" "${cards[@]}" < <(exec tail -f --pid=$$ /dev/null) &
