@@ -32,9 +32,7 @@ impl Report {
     /// Returns the generated part of docs/performance/benchmarks.md.
     pub fn markdown(&self) -> String {
         let mut text = format!("Linux {}, {}. {}\n", self.kernel, self.machine, self.circumstances());
-        let tables = [self.armed(), self.comparisons(), self.against_former(), self.edge()]
-            .into_iter()
-            .chain(self.updates());
+        let tables = [self.armed(), self.comparisons(), self.edge()].into_iter().chain(self.updates());
         tables.for_each(|table| text += &format!("\n{}", table.markdown()));
         self.missing().for_each(|line| text += &format!("\n{line}\n"));
         text
