@@ -186,3 +186,8 @@ fn an_owner_redirects_the_router_after_its_rival_has_failed() {
 fn a_pod_is_used_although_its_agent_stopped_before_kube_proxy_was_healthy() {
     assert_passes(705_164, &[3, 9, 10, 12, 13]);
 }
+
+#[test]
+fn a_static_backend_that_was_cut_off_resets_no_connection_of_its_substitutes() {
+    assert_passes(803_737, &[1, 3, 5]);
+}

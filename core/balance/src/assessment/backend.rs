@@ -44,6 +44,15 @@ impl Planned<'_> {
         self.has_slots(backend) || self.draining.contains(&backend)
     }
 
+    /// Whether all other static backends in use fail this node's checks. They get no pings, so only this reveals a partition.
+    fn fails_elsewhere(&self, round: &Round) -> bool {
+        let others = self.with_slots.iter().filter(|backend| !round.own.contains(backend));
+        let may_pass = |other: &IpAddr| {
+            round.results.get(&check_id(self.part, *other)).is_none_or(|health| health.healthy)
+        };
+        !self.part.settings.is_service && others.map(may_pass).max() == Some(false)
+    }
+
     fn sends_pings(&self) -> bool {
         self.part.settings.probe == Probe::Tunnel && !self.part.service.without_tunnel
     }
@@ -138,7 +147,7 @@ impl Assessor {
         // The other nodes may have routed around this one.
         let is_returning = backend.is_own
             && planned.has_slots(address)
-            && round.was_absent
+            && (round.was_absent || planned.fails_elsewhere(round))
             && !planned.part.service.without_tunnel;
         let trouble = round.troubles.get(&key).copied().or(is_returning.then(|| Trouble::recovered(now)));
         if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {

@@ -70,9 +70,10 @@ impl Incident<'_> {
         let mut outages = self
             .since(since)
             .filter(|step| [Event::Partition(ingress), Event::Reboot(ingress)].contains(&step.event));
-        let Some(outage) =
-            outages.find(|step| step.until - step.from > 9 * SECOND && self.now() < step.until + 50 * SECOND)
-        else {
+        let Some(outage) = outages.find(|step| {
+            step.until - step.from > 9 * SECOND
+                && (step.until..step.until + 50 * SECOND).contains(&self.now())
+        }) else {
             return true;
         };
         let is_better = |host: &HostId| {
