@@ -29,7 +29,7 @@ fn configure(folder: &Path, data: &Path) {
     for (name, text) in [
         ("fail2ban.conf", server.as_str()),
         ("jail.conf", &jails),
-        ("filter.d/denied.conf", "[Definition]\nfailregex = denied <HOST>$\ndatepattern = {NONE}\n"),
+        ("filter.d/denied.conf", "[Definition]\nfailregex = denied <HOST>$\ndatepattern = {^LN-BEG}EPOCH\n"),
         ("action.d/sluice.conf", ACTION),
         ("web.log", ""),
         ("forever.log", ""),
@@ -59,7 +59,9 @@ fn fail2ban_bans_and_unbans_through_the_action() {
     started.unwrap_or_else(|error| panic!("{error}: {}", server.log()));
 
     let mut log = fs::File::options().append(true).open(folder.join("web.log")).unwrap();
-    log.write_all(format!("denied {CLIENT}\n").repeat(2).as_bytes()).unwrap();
+    // At its first read, fail2ban skips the lines that have no recent date.
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    log.write_all(format!("{now} denied {CLIENT}\n").repeat(2).as_bytes()).unwrap();
     let ban = wait_for_entries(1).remove(0);
     assert!(
         ban["reason"] == "fail2ban web" && (3_500..=3_601).contains(&ban["secondsLeft"].as_i64().unwrap()),
