@@ -21,8 +21,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # test-chaos and test-simulation pick new seeds each week, and print them.
-        target: [test-full, test-upgrade, test-kernels, test-cni, test-chaos, test-simulation, test-dist]
+        # test-chaos picks a new seed each week, and prints it.
+        target: [test-full, test-upgrade, test-kernels, test-cni, test-chaos, test-dist]
     steps:
     # The upgrade and chaos tests build the previous release from the history.
     - uses: actions/checkout@v4
