@@ -177,8 +177,8 @@ fn connections_that_nodes_sent_to_a_substitute_survive_the_next_plan() {
     service.unhealthy = [address('A')].into();
     service.advance(10);
     for slot in (0..256).filter(|slot| before.owner(*slot as usize) == Some(address('A'))) {
-        let standby = sluice_plan::standby(slot, ['B', 'C', 'D'].map(address));
-        assert_eq!(Some(service.previous(slot)[0].backend), standby, "slot {slot}");
+        let substitute = sluice_plan::substitute(slot, ['B', 'C', 'D'].map(address));
+        assert_eq!(Some(service.previous(slot)[0].backend), substitute, "slot {slot}");
     }
 }
 

@@ -50,7 +50,7 @@ pub use queue_rule::QueueRule;
 pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, WebhookFormat};
 pub use schema::{Format, Schema};
 pub use section::{Part, Section, Sections};
-pub use slots::{SlotSet, standby};
+pub use slots::{SlotSet, substitute};
 pub use standby::{Approval, Capacity, FlowLimit, GuardSettings, Rejection, Standby, StandbyDefence};
 
 /// Everything for one class of nodes.

@@ -24,7 +24,7 @@ impl FromIterator<u32> for SlotSet {
 }
 
 /// Returns the backend that stands in for a slot's dead owner. Every node and every release must choose the same one.
-pub fn standby(slot: u32, backends: impl IntoIterator<Item = IpAddr>) -> Option<IpAddr> {
+pub fn substitute(slot: u32, backends: impl IntoIterator<Item = IpAddr>) -> Option<IpAddr> {
     // The finalizer of SplitMix64.
     let mix = |value: u64| {
         let value = (value ^ value >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::search::NAMED;
-use sluice_plan::standby;
+use sluice_plan::substitute;
 
 use super::detours::Detours;
 use super::ports::Port;
@@ -116,7 +116,7 @@ impl<'a> Receivers<'a> {
     fn next_agentless(&self, slot: u32, owner: u16, named: &[u16]) -> Option<u16> {
         let known = Vec::from_iter(named.iter().chain([&owner]).filter_map(|number| self.address(*number)));
         let others = self.agentless.iter().copied().filter(|backend| !known.contains(backend));
-        standby(slot, others).map(|backend| self.numbers[&backend])
+        substitute(slot, others).map(|backend| self.numbers[&backend])
     }
 
     /// The balancer itself answers for a backend without an agent, so only other nodes can be silent.
@@ -129,7 +129,7 @@ impl<'a> Receivers<'a> {
     /// All nodes choose the same backend. If there is none, this node's kube-proxy may take its place.
     fn substitute(&self, slot: u32, owner: u16, among: &[IpAddr]) -> Option<u16> {
         let others = among.iter().copied().filter(|other| Some(*other) != self.address(owner));
-        standby(slot, others)
+        substitute(slot, others)
             .map(|backend| self.numbers[&backend])
             .or(self.own.filter(|_| self.detours.may_hand_off))
     }

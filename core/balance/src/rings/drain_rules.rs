@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use sluice_plan::standby;
+use sluice_plan::substitute;
 use sluice_policy::{Balancer, Tunnel};
 
 use super::drains::{Drain, MAX_PREVIOUS, MAX_REPORT_AGE, OPEN_ENDED, Previous, Reports, draining_backends};
@@ -179,7 +179,7 @@ impl<'a> DrainRules<'a> {
             .iter()
             .copied()
             .filter(|other| *other != failed && !self.reports.unhealthy.contains(other));
-        standby(slot % self.before.len() as u32, others)
+        substitute(slot % self.before.len() as u32, others)
     }
 
     fn starting(&self, backend: IpAddr) -> Previous {
