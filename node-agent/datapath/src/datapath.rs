@@ -1,6 +1,7 @@
 //! Manages the data plane of one node: its programs, links, maps and address sets.
 
 mod adopt;
+mod backend_egress;
 mod bans;
 mod capturing;
 mod commit;

@@ -54,6 +54,8 @@ pub mod reason {
     /// A warning: mode Auto fell back to generic XDP. The message gives the cause.
     pub const GENERIC_FALLBACK: &str = "GenericFallback";
     pub const PACKETS_MERGED: &str = "PacketsMerged";
+    /// A warning: a backend cannot attach the program that lowers its MSS and holds back wrong resets.
+    pub const NO_EGRESS_PROGRAM: &str = "NoEgressProgram";
     /// A warning: the filter drops and counts correctly, but cannot mark packets on the interfaces in the
     /// message.
     pub const MARK_NOT_POSSIBLE: &str = "MarkNotPossible";
@@ -334,6 +336,7 @@ mod tests {
             reason::EGRESS_CLOSED,
             reason::GENERIC_FALLBACK,
             reason::PACKETS_MERGED,
+            reason::NO_EGRESS_PROGRAM,
             reason::MARK_NOT_POSSIBLE,
             reason::NO_FLOW_EVIDENCE,
             reason::PAUSED,

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use aya::maps::MapData;
 use sluice_abi::{Target, target};
-use sluice_plan::Balancers;
 use sluice_plan::protocol::TCP;
+use sluice_plan::{BalancerPart, Balancers};
 
 use crate::addresses::address_bytes;
 use crate::balancer::Site;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::load::load_mss_clamp;
 use crate::object::MSS_CLAMP;
 use crate::select::LocalInterface;
@@ -64,6 +64,10 @@ impl Needs {
             .extend(others.filter(|_| !needs.sizes.is_empty()).map(|interface| interface.ifindex));
         needs
     }
+
+    pub fn includes(&self, part: &BalancerPart) -> bool {
+        part.vips.iter().any(|vip| self.sizes.contains_key(&vip.address))
+    }
 }
 
 pub struct MssClamp {
@@ -105,15 +109,16 @@ impl MssClamp {
         Ok(())
     }
 
+    /// Updates the sizes and the attachments, and returns the interfaces that rejected the program.
     /// `filter_of` returns the link of an interface's egress filter.
     pub fn follow<'a>(
         &mut self,
         needs: &Needs,
         filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>,
-    ) -> Result<()> {
+    ) -> Result<Vec<(u32, Error)>> {
         self.hook.retain(|ifindex| needs.interfaces.contains(&ifindex))?;
         let (program, map) = match &mut self.loaded {
-            _ if needs.sizes.is_empty() => return Ok(()),
+            _ if needs.sizes.is_empty() => return Ok(Vec::new()),
             Some(loaded) => loaded,
             missing => missing.insert(load_mss_clamp(&self.root)?),
         };
@@ -128,18 +133,28 @@ impl MssClamp {
             }
         }
         let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the MSS clamp".into())?;
+        let mut failures = Vec::new();
         for &ifindex in &needs.interfaces {
-            // The flow recorder runs before it, so the position does not count.
-            if self
-                .hook
-                .damage(ifindex, id, filter_of(ifindex))
-                .is_some_and(|damage| damage != Damage::Displaced)
+            if self.hook.damage(ifindex, id, filter_of(ifindex)).is_some_and(needs_repair)
+                && let Err(error) = self.hook.attach(ifindex, program.as_fd(), filter_of(ifindex))
             {
-                self.hook.attach(ifindex, program.as_fd(), filter_of(ifindex))?;
+                failures.push((ifindex, error));
             }
         }
-        Ok(())
+        Ok(failures)
     }
+
+    /// Returns the attachments that another process has removed or unpinned.
+    pub fn damage<'a>(&self, filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>) -> Vec<(u32, Damage)> {
+        let id = self.loaded.as_ref().and_then(|(program, _)| bpf::id(program.as_fd(), Kind::Program).ok());
+        let damaged = |ifindex| Some((ifindex, self.hook.damage(ifindex, id?, filter_of(ifindex))?));
+        self.hook.interfaces().filter_map(damaged).filter(|(_, damage)| needs_repair(*damage)).collect()
+    }
+}
+
+/// The flow recorder runs before this program, so its position does not count.
+fn needs_repair(damage: Damage) -> bool {
+    damage != Damage::Displaced
 }
 
 fn set_size(map: &MapData, vip: IpAddr, size: u32) -> Result<()> {

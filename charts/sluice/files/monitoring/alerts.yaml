@@ -84,6 +84,15 @@ groups:
       runbook_url: docs/operations/alerts.md#sluiceservicefiltered
       description: >-
         Clients cannot connect to one of its ports. Run "kubectl sluice status" to see the rule.
+  - alert: SluiceServiceDegraded
+    expr: max by (kind, namespace, name, reason) (sluice_problem{kind="XdpLoadBalancer", reason="NoEgressProgram"})
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: 'A backend of XdpLoadBalancer {{ $labels.namespace }}/{{ $labels.name }} can lose connections'
+      runbook_url: docs/operations/alerts.md#sluiceservicedegraded
+      description: >-
+        It cannot attach its program at tc egress. Run "kubectl sluice status" to see the cause.
   - alert: SluiceObjectNotReady
     expr: >-
       max by (kind, namespace, name, reason) (

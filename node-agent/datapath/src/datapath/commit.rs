@@ -9,7 +9,6 @@ use std::sync::Arc;
 use sluice_abi::NextHop;
 use sluice_plan::Hook;
 
-use super::flow_recording::egress_filter;
 use super::loaded_program::{LoadParams, LoadedProgram};
 use super::{Current, Datapath, Staged, running_xdp};
 use crate::error::Mismatch;
@@ -133,9 +132,7 @@ impl Datapath {
         self.retire_links(&keep, &mut outcomes)?;
         self.marks.retain(&marking)?;
         // The recorder must run first, so it attaches last.
-        if let Err(error) = self.clamp.follow(needs, egress_filter(&self.links)) {
-            tracing::warn!(%error, "cannot clamp the MSS, so uploads to VIPs depend on ICMP");
-        }
+        self.attach_clamp(needs, &mut policies);
         self.attach_recorders()?;
         // A gap that has appeared since staging shows as drift, which makes the agent apply the plan again.
         if let Some(Current { plan, .. }) = &self.current {

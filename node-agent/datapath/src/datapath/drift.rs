@@ -131,7 +131,7 @@ impl Datapath {
         let filters = self.links.values().filter(|link| self.is_displaced(link)).map(|link| link.place().0);
         let displaced: BTreeSet<u32> = filters.chain(self.marks.displaced()).collect();
         found.extend(displaced.iter().map(|ifindex| Drift::Displaced { interface: self.name_of(*ifindex) }));
-        found.extend(self.recorder_drift());
+        found.extend(self.egress_drift());
         found.extend(self.altered.iter().map(|set| Drift::AlteredSet { set: set.clone() }));
         // If the outer map cannot be read, treat its sets as lost.
         let lost = self.pinned.set_places().lost(&self.sets, &self.state.set_places);

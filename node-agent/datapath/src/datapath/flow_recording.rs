@@ -52,8 +52,10 @@ impl Datapath {
         self.interfaces.iter().filter(is_selected).map(|interface| interface.ifindex).collect()
     }
 
-    pub(super) fn recorder_drift(&self) -> impl Iterator<Item = Drift> {
-        let damaged = self.recorders.damage(egress_filter(&self.links)).into_iter();
+    /// Returns the drift of the flow recorder and of a backend's egress program.
+    pub(super) fn egress_drift(&self) -> impl Iterator<Item = Drift> {
+        let filter_of = egress_filter(&self.links);
+        let damaged = self.recorders.damage(&filter_of).into_iter().chain(self.clamp.damage(&filter_of));
         damaged.filter(|(ifindex, _)| is_there(*ifindex)).map(|(ifindex, damage)| {
             let interface = self.name_of(ifindex);
             match damage {

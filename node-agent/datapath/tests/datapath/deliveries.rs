@@ -149,6 +149,37 @@ fn only_the_mss_for_a_client_of_the_vip_is_lowered() {
 }
 
 #[test]
+fn a_removed_egress_program_is_attached_again_or_reported() {
+    world::run(|world| {
+        let tc = |arguments: &str| {
+            let output = std::process::Command::new("tc").args(arguments.split(' ')).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        let (eth, mut datapath) = (interface(world), world.open().recording_without_tcx());
+        let plan = plan_after(None);
+        datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
+        assert_eq!(datapath.apply(&plan, &eth).unwrap().policies.last().unwrap().notes, []);
+
+        tc("filter del dev eth0 egress protocol all prio 1 handle 0x51cf bpf");
+        assert_eq!(datapath.drift(&eth), [sluice_datapath::Drift::LinkGone { interface: "eth0".into() }]);
+        datapath.interfaces_changed(&eth).unwrap();
+        assert!(tc("filter show dev eth0 egress").contains("sluice_clamp"));
+
+        tc("qdisc del dev eth0 clsact");
+        tc("qdisc add dev eth0 ingress");
+        let applied = datapath.apply(&plan, &eth).unwrap();
+        let [note] = &applied.policies.last().unwrap().notes[..] else { panic!("{applied:?}") };
+        assert_eq!(note.reason, "NoEgressProgram");
+        assert!(
+            note.detail.contains("interface eth0: ") && note.detail.contains("ingress qdisc"),
+            "{note:?}"
+        );
+        assert_eq!(datapath.drift(&eth), [], "the agent must not retry in a loop");
+    });
+}
+
+#[test]
 fn the_slots_in_use_are_recorded_only_beside_another_program() {
     world::run(|world| {
         let eth = interface(world);
