@@ -175,6 +175,8 @@ fn a_removed_egress_program_is_attached_again_or_reported() {
             note.detail.contains("interface eth0: ") && note.detail.contains("ingress qdisc"),
             "{note:?}"
         );
+        // The flow recorder has failed too, which changes the program once.
+        datapath.interfaces_changed(&eth).unwrap();
         assert_eq!(datapath.drift(&eth), [], "the agent must not retry in a loop");
     });
 }
