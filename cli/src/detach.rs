@@ -2,6 +2,7 @@
 
 mod nodes;
 mod pods;
+mod services;
 mod uninstall;
 
 use std::collections::BTreeMap;

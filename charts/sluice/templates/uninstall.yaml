@@ -67,6 +67,13 @@ rules:
 - apiGroups: [sluice.dev]
   resources: [xdpfilters/status, xdploadbalancers/status, xdpaddresssets/status, xdpprotections/status, xdpbgppeers/status, xdpaddresspools/status, xdpmitigations/status, xdpnodes/status]
   verbs: [patch]
+# Services must not stay Ready.
+- apiGroups: [""]
+  resources: [services]
+  verbs: [list]
+- apiGroups: [""]
+  resources: [services/status]
+  verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

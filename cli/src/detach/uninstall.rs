@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::nodes::Nodes;
 use super::pods::{POLL, node_of, pods_of};
+use super::services;
 
 const OPERATOR: &str = "sluice-operator";
 /// Longest wait for the operator's pods to exit: their grace period of 30 s, and a margin.
@@ -36,7 +37,12 @@ pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::
             let written = writer.write(&key, "", &found.status).await;
             written.map(drop).with_context(|| format!("writing the status of {key}"))
         })
-        .await
+        .await?;
+    // The role of an earlier chart has no access to Services.
+    if let Err(error) = services::mark_detached(client, CONCURRENT_WRITES).await {
+        eprintln!("warning: Services may still be shown as Ready: {error:#}");
+    }
+    Ok(())
 }
 
 /// Deletes the StatefulSet and waits for its pods, except for those on unreachable nodes, which stay Terminating.

@@ -209,7 +209,29 @@ fn ready_condition(cluster: &Cluster, object: &str) -> String {
     cluster.kubectl(&["get", object, "-o", format]).unwrap()
 }
 
+/// A Service that is Ready during the uninstall. Its endpoint needs no pod, because nothing connects to it.
+const SERVED: &str = "
+apiVersion: sluice.dev/v1alpha1
+kind: XdpAddressPool
+metadata: {name: left}
+spec: {addresses: [172.30.0.200/32]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: left}
+spec: {type: LoadBalancer, loadBalancerClass: sluice.dev/xdp, ports: [{port: 80}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: left, labels: {kubernetes.io/service-name: left}}
+addressType: IPv4
+ports: [{port: 80}]
+endpoints: [{addresses: [10.244.11.99], nodeName: node-a}]
+";
+
 pub fn uninstall_reports_every_node_as_detached(cluster: &Cluster) {
+    cluster.apply(SERVED).unwrap();
+    cluster.kubectl(&["wait", "--for=condition=sluice.dev/Ready", "--timeout=60s", "service/left"]).unwrap();
     cluster.apply(LEFT).unwrap();
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=20s", "xdpfilter/left"]).unwrap();
     cluster.helm(&["uninstall", "sluice", "--namespace", NAMESPACE]).unwrap();
@@ -218,6 +240,10 @@ pub fn uninstall_reports_every_node_as_detached(cluster: &Cluster) {
         filter.starts_with("False Detached") && filter.ends_with("no node enforces this object"),
         "{filter}"
     );
+    let service = &cluster.object("service", "left").unwrap()["status"];
+    let ready = &service["conditions"][0];
+    assert!(ready["status"] == "False" && ready["reason"] == "Detached", "{service}");
+    assert_eq!(service["loadBalancer"]["ingress"][0]["ip"], "172.30.0.200");
     let statuses =
         cluster.kubectl(&["get", "xdpfilters,xdpnodes", "-o", "jsonpath={.items[*].status}"]).unwrap();
     assert!(!statuses.contains("last plan") && !statuses.contains("xdpMode"), "{statuses}");

@@ -1,0 +1,60 @@
+//! Sets Sluice's conditions on Services to False after an uninstall.
+//!
+//! The addresses stay in the status, so that the next load balancer can take them over.
+
+use anyhow::Context;
+use futures::{TryStreamExt, stream};
+use k8s_openapi::api::core::v1::Service;
+use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::{Client, ResourceExt};
+use serde_json::{Value, json};
+
+const PAGE_SIZE: u32 = 200;
+
+pub async fn mark_detached(client: &Client, concurrency: usize) -> anyhow::Result<()> {
+    let services: Api<Service> = Api::all(client.clone());
+    let mut request = ListParams::default().limit(PAGE_SIZE);
+    loop {
+        let page = services.list(&request).await.context("listing the Services")?;
+        stream::iter(page.items.into_iter().map(Ok))
+            .try_for_each_concurrent(concurrency, |service| mark(client, service))
+            .await?;
+        request.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if request.continue_token.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+async fn mark(client: &Client, service: Service) -> anyhow::Result<()> {
+    let conditions = final_conditions(&service);
+    if conditions.is_empty() {
+        return Ok(());
+    }
+    let (namespace, name) = (service.namespace().unwrap_or_default(), service.name_any());
+    let api: Api<Service> = Api::namespaced(client.clone(), &namespace);
+    let patch = Patch::Strategic(json!({"status": {"conditions": conditions}}));
+    match api.patch_status(&name, &PatchParams::default(), &patch).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        result => {
+            result.map(drop).with_context(|| format!("writing the status of Service {namespace}/{name}"))
+        }
+    }
+}
+
+fn final_conditions(service: &Service) -> Vec<Value> {
+    let now = jiff::Timestamp::now().to_string();
+    let all = service.status.iter().flat_map(|status| &status.conditions).flatten();
+    all.filter(|old| old.type_.starts_with("sluice.dev/"))
+        .map(|old| {
+            let since = if old.status == "False" { json!(old.last_transition_time) } else { json!(now) };
+            json!({
+                "type": old.type_,
+                "status": "False",
+                "reason": "Detached",
+                "message": "Sluice was uninstalled, and no longer serves this Service",
+                "lastTransitionTime": since,
+            })
+        })
+        .collect()
+}
