@@ -129,7 +129,8 @@ pub fn short(value: f64) -> String {
         v if v >= 1e9 => format!("{:.1}G", v / 1e9),
         v if v >= 1e6 => format!("{:.1}M", v / 1e6),
         v if v >= 1e4 => format!("{:.1}k", v / 1e3),
-        v => format!("{v:.0}"),
+        // An empty sum is negative zero. Adding zero removes the sign.
+        v => format!("{:.0}", v + 0.0),
     }
 }
 
@@ -171,6 +172,7 @@ mod tests {
     #[test]
     fn large_numbers_are_short() {
         assert_eq!([999.4, 12_345.0, 1_234_567.0, 2e9].map(short), ["999", "12.3k", "1.2M", "2.0G"]);
+        assert_eq!(short(-0.0), "0");
     }
 
     #[test]
