@@ -166,7 +166,9 @@ async fn operator_pods(pods: &Api<Pod>, namespace: &str) -> anyhow::Result<Vec<S
     let list = pods.list(&ListParams::default().labels("app.kubernetes.io/component=operator")).await?;
     let running = running(list.items);
     if running.is_empty() {
-        bail!("no running operator pod in namespace {namespace}: is the chart installed there?");
+        bail!(
+            "no running operator pod in namespace {namespace}: see `kubectl get pods -n {namespace}`, or pass --namespace"
+        );
     }
     Ok(running)
 }
