@@ -62,6 +62,12 @@ pub fn send(arguments: Arguments) -> anyhow::Result<()> {
         frame.len()
     });
     std::thread::sleep(Duration::from_secs(seconds));
-    println!("sent {} packets", sender.stop()?);
+    let sent = sender.stop()?;
+    println!("sent {sent} packets");
+    if sent < rate * seconds / 2 {
+        eprintln!(
+            "warning: this machine is too busy for that rate, so the flood may have stayed below the threshold"
+        );
+    }
     Ok(())
 }
