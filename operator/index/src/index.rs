@@ -126,7 +126,10 @@ impl Index {
                 self.desired.objects.get(key).is_some_and(|old| Arc::ptr_eq(old, object) || old == object);
             if !seen {
                 let (previous, deleted) = (self.state.entries.remove(key), self.state.take_deleted(key));
-                let entry = IndexEntry::admit(previous, deleted, key, object).first_seen_in(this);
+                // An object that returns from a held deletion keeps its age, or it would lose the conflicts that it had won.
+                let held = previous.as_ref().filter(|_| self.state.held_deletions.contains(key));
+                let since = held.map_or(this, |held| held.first_seen);
+                let entry = IndexEntry::admit(previous, deleted, key, object).first_seen_in(since);
                 self.state.entries.insert(key.clone(), entry);
             }
         }

@@ -177,6 +177,25 @@ fn mass_deletion_waits_for_confirmation() {
     assert!(!index.confirm_mass_deletion(), "nothing waits any more");
 }
 
+#[test]
+fn an_object_that_is_restored_after_a_mass_deletion_stays_older_than_its_rival() {
+    let objects = |names: &str, version: u8| {
+        desired(Vec::from_iter(names.split(' ').map(|name| {
+            let mut object = filter(name, "192.0.2.0/24");
+            object["metadata"]["uid"] = json!(format!("{name}-{version}"));
+            object["metadata"]["generation"] = json!(1);
+            object
+        })))
+    };
+    let mut index = Index::default();
+    index.update(objects("a b c", 1));
+    index.update(objects("a b c rival", 1));
+    index.update(desired([]));
+    index.update(objects("a b c", 2));
+    let arrivals = index.snapshot().arrivals;
+    assert!(arrivals["a-2"] < arrivals["rival-1"], "{arrivals:?}");
+}
+
 /// Returns an index that has held the deletion of `b`, `c`, `d` and `e` at time 0. The Pass filter `f` was deleted just before them.
 fn after_a_prune() -> Index {
     let mut index = Index::default();
