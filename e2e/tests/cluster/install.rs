@@ -211,11 +211,6 @@ fn ready_condition(cluster: &Cluster, object: &str) -> String {
 
 /// A Service that is Ready during the uninstall. Its endpoint needs no pod, because nothing connects to it.
 const SERVED: &str = "
-apiVersion: sluice.dev/v1alpha1
-kind: XdpAddressPool
-metadata: {name: left}
-spec: {addresses: [172.30.0.200/32]}
----
 apiVersion: v1
 kind: Service
 metadata: {name: left}
@@ -243,7 +238,7 @@ pub fn uninstall_reports_every_node_as_detached(cluster: &Cluster) {
     let service = &cluster.object("service", "left").unwrap()["status"];
     let ready = &service["conditions"][0];
     assert!(ready["status"] == "False" && ready["reason"] == "Detached", "{service}");
-    assert_eq!(service["loadBalancer"]["ingress"][0]["ip"], "172.30.0.200");
+    assert_eq!(service["loadBalancer"]["ingress"][0]["ip"], "203.0.113.1");
     let statuses =
         cluster.kubectl(&["get", "xdpfilters,xdpnodes", "-o", "jsonpath={.items[*].status}"]).unwrap();
     assert!(!statuses.contains("last plan") && !statuses.contains("xdpMode"), "{statuses}");
