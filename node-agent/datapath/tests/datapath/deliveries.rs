@@ -8,6 +8,7 @@ use sluice_balance::rings::Flow;
 use sluice_datapath::{Datapath, LocalInterface};
 use sluice_plan::{Drain, HealthCheck, NodePlan};
 use sluice_policy::{Backend, VipPort};
+use sluice_testkit::process::run;
 
 use crate::balancer::{BACKEND, VIP, balancer, plan_of};
 use crate::chain::attach_last_at_egress;
@@ -151,11 +152,7 @@ fn only_the_mss_for_a_client_of_the_vip_is_lowered() {
 #[test]
 fn a_removed_egress_program_is_attached_again_or_reported() {
     world::run(|world| {
-        let tc = |arguments: &str| {
-            let output = std::process::Command::new("tc").args(arguments.split(' ')).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
-            String::from_utf8(output.stdout).unwrap()
-        };
+        let tc = |arguments: &str| run("tc", &Vec::from_iter(arguments.split(' '))).unwrap();
         let (eth, mut datapath) = (interface(world), world.open().recording_without_tcx());
         let plan = plan_after(None);
         datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
