@@ -29,6 +29,12 @@ fn filter(port: u16, generation: i64) -> Value {
     })
 }
 
+fn named(name: &str, port: u16) -> Value {
+    let mut filter = filter(port, 1);
+    (filter["metadata"]["name"], filter["metadata"]["uid"]) = (json!(name), json!(name));
+    filter
+}
+
 impl World {
     fn new() -> World {
         let mut index = Index::default();
@@ -39,6 +45,11 @@ impl World {
     }
 
     fn save(&mut self, filters: impl IntoIterator<Item = Value>) {
+        self.update(filters);
+        self.plan();
+    }
+
+    fn update(&mut self, filters: impl IntoIterator<Item = Value>) {
         let objects = filters.into_iter().map(|value| {
             let name = value["metadata"]["name"].as_str().expect("a name");
             let key = ObjectKey::new(Kind::XdpFilter, "", name);
@@ -49,7 +60,6 @@ impl World {
             objects: objects.collect(),
             ..Desired::default()
         }));
-        self.plan();
     }
 
     /// Plans as the reconciler does, then restores the index as a new leader would.
@@ -261,11 +271,6 @@ fn every_node_has_a_renamed_filter_in_every_wave() {
 
 #[test]
 fn a_renamed_filter_passes_to_the_new_filter_that_resembles_it_most() {
-    let named = |name: &str, port: u16| {
-        let mut filter = filter(port, 1);
-        (filter["metadata"]["name"], filter["metadata"]["uid"]) = (json!(name), json!(name));
-        filter
-    };
     for other in ["before", "later"] {
         let mut world = World::new();
         world.save([named("old", 1)]);
@@ -275,6 +280,36 @@ fn a_renamed_filter_passes_to_the_new_filter_that_resembles_it_most() {
         let mut classes = snapshot.classes.values();
         assert!(classes.all(|class| class.filters.iter().any(|filter| filter.object.uid == UID)), "{other}");
     }
+}
+
+/// Returns a world in which the guard holds the deletion of four filters. They drop the ports 1 to 4.
+fn after_a_mass_deletion() -> World {
+    let mut world = World::new();
+    world.save((1..=4).map(|port| named(&format!("port-{port}"), port)));
+    world.index.assume_rolled_out();
+    world.save([]);
+    world
+}
+
+#[test]
+fn a_similar_filter_does_not_replace_one_whose_deletion_is_held() {
+    for port in [1, 9] {
+        let mut world = after_a_mass_deletion();
+        world.save([filter(port, 1)]);
+        world.spread();
+        assert_eq!(world.counts(), [(1, 5 * 7)].into(), "{port}");
+    }
+}
+
+#[test]
+fn a_renamed_filter_stays_on_every_node_when_its_held_deletion_is_confirmed() {
+    let mut world = after_a_mass_deletion();
+    let objects = [filter(1, 1)];
+    world.save(objects.clone());
+    world.update(objects);
+    assert!(world.index.confirm_mass_deletion());
+    world.plan();
+    assert_eq!(world.counts().values().sum::<usize>(), 7);
 }
 
 #[test]

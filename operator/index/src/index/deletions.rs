@@ -99,7 +99,9 @@ impl Index {
         if is_released {
             self.state.held_deletions.clear();
             (self.burst, self.restoration) = Default::default();
-            self.remove_unheld(&self.desired.clone());
+            let desired = self.desired.clone();
+            self.follow_renames(&desired);
+            self.remove_unheld(&desired);
             self.state.update_pools(&self.desired);
         }
         is_released

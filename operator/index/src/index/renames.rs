@@ -38,8 +38,12 @@ impl Index {
         shown
     }
 
+    /// Makes each deleted filter the previous version of the new filter that resembles it most.
+    ///
+    /// A filter that the deletion guard holds is not deleted yet. The user may be about to restore it.
     pub(super) fn follow_renames(&mut self, desired: &Desired) {
-        let absent = self.state.entries.iter().filter(|(key, _)| !desired.names(key));
+        let held = &self.state.held_deletions;
+        let absent = self.state.entries.iter().filter(|(key, _)| !desired.names(key) && !held.contains(key));
         let absent: Vec<_> =
             absent.filter_map(|(key, entry)| Some((key.clone(), entry.settled()?.clone()))).collect();
         for (key, old) in absent {
