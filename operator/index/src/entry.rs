@@ -87,6 +87,14 @@ pub(crate) enum ActiveVersion {
     Earlier(Box<Filter>),
 }
 
+/// The values that decide a conflict in favour of the older object. A new object has the default.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Age {
+    first_seen: i64,
+    /// The creation time of a load balancer that a user wrote.
+    created: Option<i64>,
+}
+
 impl IndexEntry {
     /// Validates a new version of an object. If it is invalid, the last valid version stays. `deleted` is the last generation
     /// of a deleted object with the same name and uid, or 0.
@@ -194,6 +202,19 @@ impl IndexEntry {
             )
             | None => None,
         }
+    }
+
+    pub(crate) fn age(&self) -> Age {
+        let written = self.claim().filter(|_| !self.generated);
+        Age { first_seen: self.first_seen, created: written.map(|claim| claim.newest.created) }
+    }
+
+    pub(crate) fn with_age(mut self, age: Age) -> IndexEntry {
+        self.first_seen = age.first_seen;
+        if let (Some(Policy::Balancer(balancer)), Some(created)) = (&mut self.last_valid, age.created) {
+            balancer.created = created;
+        }
+        self
     }
 
     /// Sets `first_seen` on a new entry, and uses it as the age of a load balancer without a creation time.

@@ -19,7 +19,7 @@ use sluice_sets::Resolution;
 
 use crate::cluster_addresses;
 use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
-use crate::entry::IndexEntry;
+use crate::entry::{Age, IndexEntry};
 use crate::failsafe_ports::choose_failsafe_ports;
 use crate::node::{KnownNode, Node};
 use crate::resolved_service::{ResolvedServices, resolve_services};
@@ -127,10 +127,14 @@ impl Index {
             if !seen {
                 let (previous, deleted) = (self.state.entries.remove(key), self.state.take_deleted(key));
                 // An object that returns from a held deletion keeps its age, or it would lose the conflicts that it had won.
-                let held = previous.as_ref().filter(|_| self.state.held_deletions.contains(key));
-                let since = held.map_or(this, |held| held.first_seen);
-                let entry = IndexEntry::admit(previous, deleted, key, object).first_seen_in(since);
-                self.state.entries.insert(key.clone(), entry);
+                let is_restored = self.state.held_deletions.contains(key);
+                let earlier = previous.as_ref().map(|entry| (entry.uid.clone(), entry.age()));
+                let entry = IndexEntry::admit(previous, deleted, key, object);
+                let age = match earlier {
+                    Some((uid, age)) if is_restored || uid == entry.uid => age,
+                    _ => Age::default(),
+                };
+                self.state.entries.insert(key.clone(), entry.with_age(age).first_seen_in(this));
             }
         }
         let services = std::mem::replace(&mut self.services, resolve_services(&desired));

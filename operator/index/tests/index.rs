@@ -196,6 +196,36 @@ fn an_object_that_is_restored_after_a_mass_deletion_stays_older_than_its_rival()
     assert!(arrivals["a-2"] < arrivals["rival-1"], "{arrivals:?}");
 }
 
+#[test]
+fn a_load_balancer_that_is_restored_after_a_mass_deletion_keeps_its_address() {
+    let mut index = Index::default();
+    // All four want the same address and port. `a` is the oldest at first, and is restored last.
+    for (names, year, generation) in [("abcd", 2020, 1), ("", 2021, 1), ("dcba", 2022, 1), ("dcba", 2022, 2)]
+    {
+        let mut desired = Desired::clone(&desired([]));
+        let pool = json!({"metadata": {"name": "public"}, "spec": {"addresses": ["203.0.113.8/30"]}});
+        let pool = Object::AddressPool(serde_json::from_value(pool).unwrap());
+        desired.objects.insert(ObjectKey::new(Kind::XdpAddressPool, "", "public"), Arc::new(pool));
+        for (second, name) in names.chars().map(String::from).enumerate() {
+            let balancer = json!({
+                "metadata": {
+                    "namespace": "shop", "name": name, "uid": format!("{name}-{year}"), "generation": generation,
+                    "creationTimestamp": format!("{year}-01-01T00:00:0{second}Z"),
+                },
+                "spec": {
+                    "addresses": ["203.0.113.9"], "ports": [{"name": "http", "protocol": "TCP", "port": 80}],
+                    "interfaces": {"names": ["eth0"]}, "backends": {"static": [{"address": "192.0.2.20"}]}
+                }
+            });
+            let balancer = Object::Balancer(serde_json::from_value(balancer).unwrap());
+            desired.objects.insert(ObjectKey::new(Kind::XdpLoadBalancer, "shop", &name), Arc::new(balancer));
+        }
+        index.update(Arc::new(desired));
+        let rejected: String = index.snapshot().rejected.keys().map(|uid| &uid[..1]).collect();
+        assert_eq!(rejected, "bcd", "{year}, generation {generation}");
+    }
+}
+
 /// Returns an index that has held the deletion of `b`, `c`, `d` and `e` at time 0. The Pass filter `f` was deleted just before them.
 fn after_a_prune() -> Index {
     let mut index = Index::default();
