@@ -5,7 +5,9 @@ use std::fmt::Debug;
 
 use anyhow::Context;
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node, PersistentVolumeClaim, Service};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Service,
+};
 use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
 use kube::api::{Api, ListParams};
 use kube::{Client, Resource};
@@ -33,6 +35,7 @@ pub struct Facts {
     /// kube-proxy's configuration, as kubeadm stores it.
     pub kube_proxy: Fact<Option<Value>>,
     pub storage_classes: Fact<Vec<StorageClass>>,
+    pub volumes: Fact<Vec<PersistentVolume>>,
     pub csi_drivers: Fact<Vec<CSIDriver>>,
     /// `None` if Sluice's namespace does not exist.
     pub namespace_labels: Fact<Option<BTreeMap<String, String>>>,
@@ -57,6 +60,7 @@ impl Facts {
             felix: fact("the FelixConfiguration default", cni::felix_config(client).await),
             kube_proxy: kube_proxy_config(client).await,
             storage_classes: list(Api::all(client.clone()), &all).await,
+            volumes: list(Api::all(client.clone()), &all).await,
             csi_drivers: list(Api::all(client.clone()), &all).await,
             namespace_labels: fact("the namespace", found)
                 .map(|found| Some(found?.metadata.labels.unwrap_or_default())),

@@ -1,5 +1,6 @@
 //! Checks that the operator can get its volume. No I/O.
 
+use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
 use kube::ResourceExt;
 
@@ -7,6 +8,7 @@ use super::facts::Facts;
 use super::outcome::{Judged, Verdict, passed, problem, some_of};
 
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// Provisioners that Kubernetes no longer includes, with the CSI drivers that serve their classes.
 const MIGRATED: [(&str, &str); 7] = [
     ("kubernetes.io/aws-ebs", "ebs.csi.aws.com"),
@@ -49,11 +51,34 @@ pub fn storage(facts: &Facts) -> Judged {
         return problem(Verdict::Warning, message, format!("install that driver, or {fix}"));
     }
     match default {
+        Some(class)
+            if class.provisioner == NO_PROVISIONER && !has_free_volume(class, facts.volumes.as_ref()?) =>
+        {
+            let message = format!(
+                "the default StorageClass {} has no provisioner and no free volume",
+                class.name_any()
+            );
+            let fix = "create a PersistentVolume of 1 GiB in that class, or set the Helm value \
+                       operator.persistence.storageClass to another class";
+            problem(Verdict::Warning, message, fix)
+        }
         Some(class) => passed(format!("the default StorageClass is {}", class.name_any())),
         None => {
             problem(Verdict::Warning, "there is no default StorageClass for the operator's 1 GiB volume", fix)
         }
     }
+}
+
+/// A volume that is still bound to the claim of an uninstalled operator counts as free, because the new operator reuses it.
+fn has_free_volume(class: &StorageClass, volumes: &[PersistentVolume]) -> bool {
+    volumes.iter().any(|volume| {
+        let Some(spec) = &volume.spec else { return false };
+        let claim = spec.claim_ref.as_ref().and_then(|claim| claim.name.as_deref());
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        spec.storage_class_name == class.metadata.name
+            && claim.is_none_or(|name| name.starts_with("data-sluice-operator-"))
+            && !matches!(phase, Some("Released" | "Failed"))
+    })
 }
 
 /// Returns `None` for other provisioners, such as `rancher.io/local-path`, because no object shows whether they run.

@@ -33,6 +33,7 @@ fn healthy() -> Facts {
         felix: Ok(None),
         kube_proxy: Ok(Some(json!({"mode": ""}))),
         storage_classes: Ok(vec![object(class)]),
+        volumes: Ok(Vec::new()),
         csi_drivers: Ok(Vec::new()),
         namespace_labels: Ok(Some(
             [("pod-security.kubernetes.io/enforce".into(), "privileged".into())].into(),
@@ -105,6 +106,23 @@ fn nodes_of_another_architecture_are_reported_unless_the_agents_select_them() {
         "spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/arch": "arm64"}}}},
     })));
     assert_eq!(not_passed(&facts), []);
+}
+
+#[test]
+fn a_storage_class_without_a_provisioner_needs_a_free_volume() {
+    let mut facts = healthy();
+    facts.storage_classes.as_mut().unwrap()[0].provisioner = "kubernetes.io/no-provisioner".into();
+    for (class, claim, phase, is_usable) in [
+        ("fast", None, "Available", true),
+        ("slow", None, "Available", false),
+        ("fast", Some("database"), "Bound", false),
+        ("fast", Some("data-sluice-operator-0"), "Bound", true),
+        ("fast", Some("data-sluice-operator-0"), "Released", false),
+    ] {
+        let spec = json!({"storageClassName": class, "claimRef": claim.map(|name| json!({"name": name}))});
+        facts.volumes = Ok(vec![object(json!({"spec": spec, "status": {"phase": phase}}))]);
+        assert_eq!(not_passed(&facts).is_empty(), is_usable, "{class} {claim:?} {phase}");
+    }
 }
 
 #[test]
