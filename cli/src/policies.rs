@@ -19,7 +19,7 @@ use sluice_lint::machine::Regions;
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
 use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, Protection};
-use sluice_source::directory::{Document, lists_failsafe_ports, parse_fleet};
+use sluice_source::directory::Document;
 
 use crate::args::PolicyFiles;
 use files::Found;
@@ -62,6 +62,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     let mut sets = SetFiles::default();
     let mut has_default_ports = true;
     let found = files::read(args, &mut problems)?;
+    let is_only_fleet = matches!(&found[..], [only] if only.fleet.is_some() && only.file.is_file());
     for Found { file, objects, lists, fleet } in found {
         if let Some(found) = fleet {
             (policies.fleet, has_default_ports) = found;
@@ -93,9 +94,8 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     }
     if let Some(file) = &args.fleet {
         let (name, text) = read_text(file)?;
-        match parse_fleet(&name, &text) {
-            Ok(fleet) => (policies.fleet, has_default_ports) = (fleet, !lists_failsafe_ports(&name, &text)),
-            Err(found) => problems.extend(found.iter().map(ToString::to_string)),
+        if let Some(found) = files::read_fleet(&name, &text, &mut problems) {
+            (policies.fleet, has_default_ports) = found;
         }
     }
     if args.no_kubernetes && has_default_ports {
@@ -122,7 +122,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
     if !problems.is_empty() {
         bail!("{}", problems.iter().map(|problem| printable(problem)).collect::<Vec<_>>().join("\n"));
     }
-    if seen.is_empty() {
+    if seen.is_empty() && !is_only_fleet {
         let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
         bail!(
             "{}: no policies found: add XdpFilter or XdpLoadBalancer objects, or pass another file",
@@ -202,7 +202,10 @@ mod tests {
                       rules: [{name: all, action: Drop, match: {protocols: [UDP]}}]\n";
         std::fs::write(without.join("edge.yaml"), filter).expect("written");
         std::fs::write(with.join(FLEET_FILE), "failsafe: {packetsPerSecond: 7}\n").expect("written");
-        for files in [vec![with.clone(), without.clone()], vec![without, with]] {
+        let by_name = vec![with.join(FLEET_FILE), without.clone()];
+        for files in
+            [by_name[..1].to_vec(), by_name, vec![with.clone(), without.clone()], vec![without, with]]
+        {
             let found = read(&PolicyFiles {
                 files,
                 recursive: false,

@@ -8,7 +8,10 @@ use sluice_index::Object;
 use sluice_plan::Fleet;
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
-use sluice_source::directory::{Directory, Document, FLEET_FILE, Lists, manifest_files, parse_documents};
+use sluice_source::directory::{
+    Directory, Document, FLEET_FILE, Lists, lists_failsafe_ports, manifest_files, parse_documents,
+    parse_fleet,
+};
 use sluice_source::manifests::ConfigMapManifests;
 
 use super::read_text;
@@ -21,7 +24,7 @@ pub struct Found {
     pub objects: Vec<Document>,
     /// The lists that the address sets among these objects refer to.
     pub lists: BTreeMap<ListRef, ListState>,
-    /// The directory's fleet configuration, and whether it leaves the failsafe ports at their default.
+    /// The fleet configuration, and whether it leaves the failsafe ports at their default.
     pub fleet: Option<(Fleet, bool)>,
 }
 
@@ -38,7 +41,14 @@ pub fn read(args: &PolicyFiles, problems: &mut Vec<String>) -> anyhow::Result<Ve
         }
         for file in files {
             let (name, text) = read_text(&file)?;
-            all.push(Found { file, ..read_file(&name, &text, problems) });
+            let is_fleet =
+                file == *path && file.ends_with(FLEET_FILE) && parse_documents(&name, &text).is_err();
+            let found = if is_fleet {
+                Found { fleet: read_fleet(&name, &text, problems), ..Found::default() }
+            } else {
+                read_file(&name, &text, problems)
+            };
+            all.push(Found { file, ..found });
             texts.push((name, text));
         }
     }
@@ -80,6 +90,13 @@ fn read_directory(
     });
     let found = Found { file: path.to_owned(), objects: objects.collect(), lists: desired.lists, fleet };
     Ok((found, skipped.into_iter().map(|note| note.place.into()).collect()))
+}
+
+/// Returns the fleet configuration, and whether it leaves the failsafe ports at their default.
+pub fn read_fleet(name: &Path, text: &str, problems: &mut Vec<String>) -> Option<(Fleet, bool)> {
+    let fleet =
+        parse_fleet(name, text).map_err(|found| problems.extend(found.iter().map(ToString::to_string)));
+    Some((fleet.ok()?, !lists_failsafe_ports(name, text)))
 }
 
 fn read_file(name: &Path, text: &str, problems: &mut Vec<String>) -> Found {
