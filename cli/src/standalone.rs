@@ -65,7 +65,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     let agent = sluice_agent::run(agent_config(args, listen, node.clone(), &state.path, token), stop.clone());
     parts.spawn(async move { agent.await.context("agent") });
     print_line(format_args!(
-        "node {node} is loading {}; check it with: kubectl sluice status{}",
+        "node {node} is loading {}; check it with: kubectl-sluice status{}",
         policies.display(),
         flag("--data", &data, &Path::new(STATE).join("operator"))
     ))?;
@@ -77,7 +77,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     }
     telemetry.end();
     print_line(format_args!(
-        "policies stay enforced; to remove them: kubectl sluice standalone --detach{}{}",
+        "policies stay enforced; to remove them: kubectl-sluice standalone --detach{}{}",
         flag("--state", &args.state, Path::new(STATE)),
         flag("--bpffs", &args.bpffs, Path::new(BPFFS))
     ))?;

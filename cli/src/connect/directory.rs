@@ -15,6 +15,7 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:9443";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> anyhow::Result<Operator> {
+    let is_local = address.is_none();
     let written = data.and_then(|data| std::fs::read_to_string(data.join(ADDRESS_FILE)).ok());
     let address = address.or(written.as_deref().map(str::trim)).unwrap_or(DEFAULT_ADDRESS);
     let ca = read(pki, "ca.crt")?;
@@ -27,13 +28,15 @@ pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> 
         .with_context(|| {
             format!("{}: admin.crt and admin.key: copy both from the operator", pki.display())
         })?;
-    let channel =
-        keep_alive(endpoint).connect().await.map_err(|error| connect_error(&error, address, pki))?;
+    let channel = keep_alive(endpoint)
+        .connect()
+        .await
+        .map_err(|error| connect_error(&error, address, pki, is_local))?;
     Ok(admin(channel, Credentials::default()))
 }
 
 /// Distinguishes an unreachable operator from a failed handshake.
-fn connect_error(error: &Error, address: &str, pki: &Path) -> anyhow::Error {
+fn connect_error(error: &Error, address: &str, pki: &Path, is_local: bool) -> anyhow::Error {
     let mut causes = anyhow::Chain::new(error);
     let untrusted = |cause: &(dyn std::error::Error + 'static)| {
         let inner = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
@@ -47,10 +50,12 @@ fn connect_error(error: &Error, address: &str, pki: &Path) -> anyhow::Error {
             root(error)
         );
     }
-    anyhow!(
-        "no operator at {address}: check that it is running and that --operator is correct ({})",
-        root(error)
-    )
+    let advice = if is_local {
+        ", for example with `systemctl status sluice-standalone` or `systemctl status sluice-operator`"
+    } else {
+        " and that --operator is correct"
+    };
+    anyhow!("no operator at {address}: check that it is running{advice} ({})", root(error))
 }
 
 fn root(error: &Error) -> String {

@@ -78,7 +78,7 @@ impl Machine {
         self.starts += 1;
         self.process = Some(Process::start(&name, self.directory.path(), command).unwrap());
         self.until("startup message", |machine| {
-            machine.log().contains("check it with: kubectl sluice status")
+            machine.log().contains("check it with: kubectl-sluice status")
         });
         if self.mounts.is_none() {
             let mounts = format!("/proc/{}/ns/mnt", self.process.as_ref().unwrap().pid());
@@ -174,7 +174,7 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     let mut machine = Machine::new();
     machine.write(5353);
     machine.start();
-    assert!(machine.log().contains("check it with: kubectl sluice status\n"), "{}", machine.log());
+    assert!(machine.log().contains("check it with: kubectl-sluice status\n"), "{}", machine.log());
     assert!(machine.log().contains("mounted the bpf file system"), "{}", machine.log());
     let first = machine.ready("");
     machine.send(5353, 400);
@@ -195,13 +195,13 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     process.signal(Signal::SIGINT).unwrap();
     assert!(process.wait(PATIENCE).unwrap().success(), "{}", machine.log());
     assert!(
-        machine.log().ends_with("to remove them: kubectl sluice standalone --detach\n"),
+        machine.log().ends_with("to remove them: kubectl-sluice standalone --detach\n"),
         "{}",
         machine.log()
     );
     assert!(machine.is_attached());
     machine.send(5354, 250);
-    machine.run("status").fails(1, &["no operator at 127.0.0.1:9443"]);
+    machine.run("status").fails(1, &["no operator at 127.0.0.1:9443", "systemctl status"]);
 
     // After a restart, the counters include the packets that were dropped in between.
     machine.start();
