@@ -35,6 +35,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.warnings[?(@.reason=="Paused")].reason
+      name: Paused
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:

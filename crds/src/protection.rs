@@ -39,6 +39,7 @@ pub const MAX_BASELINE_FACTOR: u32 = 1000;
         priority = "1"
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Paused", type_ = "string", json_path = ".status.warnings[?(@.reason==\"Paused\")].reason"),
     validation = Rule::new("self.metadata.name.size() <= 63")
         .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it")
 )]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sluice_client::fake::{self, FakeAgent, FakeNode, MemoryIdentity};
 use sluice_client::{ShardStore, Update};
 use sluice_plan::Hash;
@@ -28,6 +28,18 @@ fn a_flood_is_mitigated_after_approval_and_while_the_api_server_is_down() {
     let node = Node::start(&server, &operator);
     the_annotation_approves_a_mitigation(&server, &operator, &node);
     a_mitigation_needs_no_api_server(&server, &operator, &node);
+    drop(operator);
+    kubectl_get_shows_a_pause(&server);
+}
+
+fn kubectl_get_shows_a_pause(server: &Server) {
+    let shows_pause = || server.kubectl(&["get", "xdpprotection/manual", "--no-headers"]).contains("Paused");
+    assert!(!shows_pause());
+    let status =
+        json!({"status": {"warnings": [{"reason": sluice_crds::reason::PAUSED, "message": "paused"}]}});
+    let patch = format!("--patch={status}");
+    server.kubectl(&["patch", "xdpprotection/manual", "--subresource=status", "--type=merge", &patch]);
+    assert!(shows_pause());
 }
 
 fn the_annotation_approves_a_mitigation(server: &Server, operator: &Operator, node: &Node) {
