@@ -2,11 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use regex::Regex;
-use serde_json::json;
+use serde_json::{Value, json};
 use sluice_e2e::harness::fleet::Fleet;
 use sluice_testkit::process::eventually;
 
@@ -56,11 +57,15 @@ fn firing(fleet: &Fleet) -> Vec<String> {
         let step = earlier.map_or(0, |earlier| value.saturating_sub(*earlier));
         json!({"series": series, "values": format!("{value}+{step}x20")})
     });
+    evaluate(&Vec::from_iter(continued), &fleet.options.directory)
+}
+
+/// Returns the alerts that fire after 20 minutes of these series.
+fn evaluate(series: &[Value], directory: &Path) -> Vec<String> {
     // promtool prints the alerts only if they differ from the expected ones.
     let query = json!({"expr": "ALERTS{alertstate='firing'}", "eval_time": "20m", "exp_samples": []});
-    let test =
-        json!({"interval": "1m", "input_series": Vec::from_iter(continued), "promql_expr_test": [query]});
-    let file = fleet.options.directory.join("alerts-test.json");
+    let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": [query]});
+    let file = directory.join("alerts-test.json");
     std::fs::write(&file, json!({"rule_files": [RULES], "tests": [test]}).to_string()).unwrap();
     let output = Command::new("promtool").args(["test", "rules"]).arg(file).output().unwrap();
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -71,4 +76,14 @@ fn firing(fleet: &Fleet) -> Vec<String> {
     let mut alerts: Vec<String> = printed.split("__name__").skip(1).map(describe).collect();
     alerts.sort();
     alerts
+}
+
+#[test]
+fn a_backend_without_its_egress_program_fires_an_alert() {
+    let reason = sluice_datapath::reason::NO_EGRESS_PROGRAM;
+    let labels =
+        format!(r#"kind="XdpLoadBalancer",namespace="shop",name="web",reason="{reason}",state="Warning""#);
+    let series = json!({"series": format!("sluice_problem{{{labels}}}"), "values": "1x20"});
+    let firing = evaluate(&[series], tempfile::tempdir().unwrap().path());
+    assert!(firing.contains(&format!("SluiceServiceDegraded web {reason}")), "{firing:?}");
 }
