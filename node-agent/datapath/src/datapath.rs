@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_abi::SamplingRate;
+use sluice_abi::{LIMIT_REGIONS, SamplingRate, SharedMap};
 use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
 
 use crate::addresses::control_endpoint;
@@ -43,6 +43,7 @@ use crate::defences::DefenceHandle;
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
 use crate::excluded::ExcludedFilters;
+use crate::filled_slots::FilledSlots;
 use crate::flow_recorders::{self, FlowRecorders};
 use crate::link::Link;
 use crate::load::ProgramLimits;
@@ -89,6 +90,10 @@ pub struct Datapath {
     inherited: State,
     node_maps: NodeMaps,
     pinned: PinnedMaps,
+    /// The regions that may have a table of buckets.
+    filled_regions: FilledSlots,
+    /// The places that may hold an address set.
+    filled_places: FilledSlots,
     links: BTreeMap<AttachPoint, Link>,
     rejected_modes: BTreeMap<AttachPoint, RejectedMode>,
     resets: link_resets::LinkResets,
@@ -144,11 +149,20 @@ impl Datapath {
     pub fn open(root: PathBuf, state: State) -> Result<Datapath> {
         preflight::check(&root)?;
         make_dirs(&root)?;
+        // Only the maps of an earlier process can have contents.
+        let is_inherited = |map: SharedMap| root.join(map.pin()).exists();
+        let has_sets =
+            [SharedMap::Sets, SharedMap::SetFronts, SharedMap::SetLargeFronts].into_iter().any(is_inherited);
+        let filled_regions =
+            FilledSlots::new(0..if is_inherited(SharedMap::LimitTables) { LIMIT_REGIONS } else { 0 });
         let pinned = PinnedMaps::open(&root).map_err(preflight::explain_first_load)?;
         let links =
             Link::adopt_all(&root.join("links"))?.into_iter().map(|link| (link.place(), link)).collect();
         let mut state = state.seeded();
-        pinned.set_places().claim(&mut state.set_places)?;
+        if has_sets {
+            pinned.set_places().claim(&mut state.set_places)?;
+        }
+        let filled_places = FilledSlots::new(state.set_places.taken());
         let found_peers = readback::read_peers(pinned.peers.set.as_fd())?;
         let marks = Marks::open(root.join("marks"))?;
         let mark_headroom = MarkHeadroom::new(pinned.stats.as_fd())?;
@@ -170,6 +184,8 @@ impl Datapath {
             state,
             node_maps: NodeMaps::default(),
             pinned,
+            filled_regions,
+            filled_places,
             links,
             rejected_modes: BTreeMap::new(),
             resets: link_resets::LinkResets::default(),

@@ -1,10 +1,9 @@
 //! Prepares and frees the token buckets of rate limits. `ebpf/abi/src/limit.rs` describes them.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
-use sluice_abi::{FullAt, LIMIT_BUCKETS, LIMIT_REGIONS, LIMIT_TABLE, Limit};
+use sluice_abi::{FullAt, LIMIT_BUCKETS, LIMIT_TABLE, Limit};
 use sluice_plan::NodePlan;
 
 use crate::bpf;
@@ -27,7 +26,7 @@ impl Buckets<'_> {
                 bytemuck::cast_slice(&full),
                 LIMIT_BUCKETS,
             )?;
-            bpf::remove_inner(self.tables, *region)?;
+            self.free_table(*region)?;
         }
         Ok(())
     }
@@ -51,9 +50,7 @@ impl Buckets<'_> {
         )
     }
 
-    /// Frees the tables of all other regions.
-    pub fn keep_tables(&self, regions: &BTreeSet<u32>) -> io::Result<()> {
-        let mut free = (0..LIMIT_REGIONS).filter(|region| !regions.contains(region));
-        free.try_for_each(|region| bpf::remove_inner(self.tables, region))
+    pub fn free_table(&self, region: u32) -> io::Result<()> {
+        bpf::remove_inner(self.tables, region)
     }
 }

@@ -59,7 +59,8 @@ impl Datapath {
     pub(super) fn clean_up(&mut self) {
         self.offered.clear();
         let (places, owned) = (self.pinned.set_places(), &self.state.set_places);
-        if let Err(error) = places.put(&self.sets, owned).and_then(|()| places.keep(owned)) {
+        let clear_others = |()| self.filled_places.keep(owned.taken(), |place| places.clear(place));
+        if let Err(error) = places.put(&self.sets, owned).and_then(clear_others) {
             tracing::error!(%error, "an address set of the active plan has changed in the kernel");
         }
         if let Err(error) = self.remove_unused_pins() {
@@ -201,11 +202,12 @@ impl Datapath {
         self.defences.tap().gather()?;
         self.pinned.counters.zero(&self.state.slots.retain(owners, &slots))?;
         self.state.regions.retain(limiting, &regions);
-        let kept = self.pinned.buckets().keep_tables(&self.state.regions.taken().collect());
+        let buckets = self.pinned.buckets();
+        let kept = self.filled_regions.keep(self.state.regions.taken(), |region| buckets.free_table(region));
         kept.context(|| "freeing the buckets of rate limits".into())?;
         let sets = self.sets.keys().map(|name| sets::key(name)).collect();
         self.state.set_places.retain(&sets, &places);
-        self.pinned.set_places().keep(&self.state.set_places)
+        self.filled_places.keep(self.state.set_places.taken(), |place| self.pinned.set_places().clear(place))
     }
 
     pub(super) fn narrow_peers(&self) -> Result<()> {

@@ -130,24 +130,26 @@ impl Datapath {
     }
 
     /// Allocates buckets for each rate limit. An existing rule keeps its buckets.
-    fn place_limits(&self, plan: &NodePlan, names: &CounterNames) -> Result<SlotTable> {
+    fn place_limits(&mut self, plan: &NodePlan, names: &CounterNames) -> Result<SlotTable> {
         let (mut regions, buckets) = (self.state.regions.clone(), self.pinned.buckets());
         let given = regions.allocate(&names.limiting(), LIMIT_REGIONS);
         let given = given.map_err(|wanted| Error::LimitRegionsExhausted { wanted })?;
         let of_limits: Vec<u32> = names.limits.iter().filter_map(|key| regions.get(key)).collect();
+        self.filled_regions.add(regions.taken());
         let prepared = buckets.reset(&given).and_then(|()| buckets.add_tables(plan, &of_limits));
         prepared.context(|| "preparing the buckets of rate limits".into())?;
         Ok(regions)
     }
 
     /// Installs the sets at once. A running program sees either the old or the new contents of each.
-    fn place_sets(&self, plan: &NodePlan, names: &CounterNames) -> Result<(KernelSets, SlotTable)> {
+    fn place_sets(&mut self, plan: &NodePlan, names: &CounterNames) -> Result<(KernelSets, SlotTable)> {
         let mut known = self.sets.clone();
         known.extend(self.offered.clone());
         let sets = sets::of_plan(plan, &known)?;
         let mut places = self.state.set_places.clone();
         let given = places.allocate(&names.sets.iter().cloned().collect(), SET_PLACES);
         given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
+        self.filled_places.add(places.taken());
         tracing::info_span!("place-sets").in_scope(|| self.pinned.set_places().put(&sets, &places))?;
         Ok((sets, places))
     }

@@ -69,10 +69,9 @@ impl<'a> SetSlots<'a> {
         Ok(None)
     }
 
-    /// Empties the places that have no owner.
-    pub fn keep(&self, places: &SlotTable) -> Result<()> {
-        let mut elements = free(places).flat_map(|place| self.elements(place));
-        elements
+    pub fn clear(&self, place: u32) -> Result<()> {
+        self.elements(place)
+            .into_iter()
             .try_for_each(|(map, index)| bpf::remove_inner(map, index))
             .context(|| "clearing the slot of a set".into())
     }
