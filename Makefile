@@ -25,8 +25,8 @@ NEXTEST := e2e/scripts/run-tests.sh
 TEST_DOCKERFILE := packaging/tests/dockerfile.sh $(DEBUG)
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
-# The previous release, 0.5.0. Its chart and stores are in e2e/fixtures. FORMER=f08f26a4 upgrades from 0.4.0.
-FORMER ?= cc10c24d
+# The previous release, 0.6.0. Its chart and stores are in e2e/fixtures. FORMER=cc10c24d upgrades from 0.5.0.
+FORMER ?= d2c127c8
 WITH_FORMER = former=$$(e2e/scripts/former.sh $(FORMER) $(1)) && SLUICE_FORMER=$$former
 
 help: ## this list
