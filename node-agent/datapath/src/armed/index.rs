@@ -102,7 +102,8 @@ fn handling(rule: &ArmedRule) -> Option<(u32, u32)> {
 /// Writes an index that is valid until this time.
 ///
 /// The kernel copies a value while packets read it. A changed index is therefore first invalidated and cleared, and every mix of
-/// two consecutive values leaves the packets to the pipeline.
+/// two consecutive values leaves the packets to the pipeline. That holds for any order of a packet's loads, so only the writes need
+/// an order, which [`bpf::update`] gives them.
 pub fn write(map: BorrowedFd, mut index: Box<ArmedIndex>, until: u64) -> io::Result<()> {
     let mut old = Box::new(ArmedIndex::zeroed());
     bpf::lookup(map, &KEY, bytes_of_mut(&mut *old))?;

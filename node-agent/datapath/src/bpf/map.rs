@@ -4,6 +4,7 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{Ordering, fence};
 
 use sluice_abi::MapShape;
 
@@ -70,10 +71,15 @@ pub fn create_map(name: &str, shape: &MapShape) -> io::Result<OwnedFd> {
 }
 
 /// Sets one value of a map that is not per CPU.
+///
+/// Other CPUs can see this thread's earlier writes to any map before they see a part of this one. The words of one value have no order.
 pub fn update(map: BorrowedFd<'_>, key: &[u8], value: &[u8]) -> io::Result<()> {
     let info = map_info(map)?;
     check_len(key.len(), info.key_size)?;
     check_len(value.len(), info.value_size)?;
+    // The kernel copies an array's value with plain stores, which arm64 may reorder, and a system call promises no barrier. It makes
+    // those stores in this thread, so a barrier in user space orders them too.
+    fence(Ordering::SeqCst);
     element(UPDATE_ELEM, map, key, value.as_ptr() as u64)
 }
 
