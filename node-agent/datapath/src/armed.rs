@@ -47,10 +47,20 @@ impl ArmedMaps {
         sets: impl Iterator<Item = &'a ExemptNetworks>,
         until: Duration,
     ) -> io::Result<()> {
+        // The kernel copies the value while packets read it, so no write changes both a rule and its bit. `bpf::update` orders the writes.
+        // The program needs no barrier: it computes a rule's address from the bit, and arm64 keeps such dependent loads in order.
+        let write = |table: &ArmedRules| {
+            bpf::update(self.rules.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(table))
+        };
         let mut table = read_table(self.rules.as_fd())?;
         let rules = &rules[..rules.len().min(MAX_ARMED)];
         let (positions, kept) = positions(&table, rules);
+        let ends_rules = table.armed != kept;
         (table.armed, table.until) = (kept, u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
+        if ends_rules {
+            // A new rule may take the position of one that ends.
+            write(&table)?;
+        }
         (table.capacities, table.open_ports) = (0, [0; 1024]);
         open_ports.iter().for_each(|port| table.open_ports[usize::from(port / 64)] |= 1 << (port % 64));
         let mut exemptions = BTreeSet::new();
@@ -64,10 +74,6 @@ impl ArmedMaps {
             };
             exemptions.extend(listed.iter().map(key));
         }
-        // The kernel copies the value while packets read it, so a new rule gets its bit only with the second write.
-        let write = |table: &ArmedRules| {
-            bpf::update(self.rules.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(table))
-        };
         write(&table)?;
         self.replace_exemptions(&exemptions)?;
         table.armed = positions.iter().fold(0, |armed, position| armed | 1 << position);
