@@ -13,7 +13,7 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    # setup.sh needs Debian 12. The tests create namespaces and load BPF programs.
+    # The tests use Debian 12's packages, create namespaces and load BPF programs.
     container:
       image: rust:1.95-bookworm
       options: --privileged
@@ -24,5 +24,7 @@ jobs:
     steps:
     - uses: actions/checkout@v4
       with: {persist-credentials: false}
+    - uses: mamba-org/setup-micromamba@v2
+      with: {micromamba-version: 2.9.0-0, init-shell: none}
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - run: ${{ matrix.command }}

@@ -14,7 +14,7 @@ jobs:
   suite:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
-    # setup.sh needs Debian 12. The tests create namespaces and load BPF programs.
+    # The tests use Debian 12's packages, create namespaces and load BPF programs.
     container:
       image: rust:1.95-bookworm
       options: --privileged
@@ -27,5 +27,7 @@ jobs:
     # The upgrade and chaos tests build the previous release from the history.
     - uses: actions/checkout@v4
       with: {fetch-depth: 0, persist-credentials: false}
+    - uses: mamba-org/setup-micromamba@v2
+      with: {micromamba-version: 2.9.0-0, init-shell: none}
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - run: make ${{ matrix.target }}
