@@ -5,16 +5,19 @@
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-simulation test-release
 .PHONY: screenshot test-cgroup-v2 check-client test-client clients release-clients test-dist-clients
 
+export PATH := $(shell packaging/toolchain.sh path)
+AS_ROOT := e2e/scripts/as-root.sh
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 DEBUG := $(TARGET_DIR)/debug
 # The workspace has no examples. The flag makes cargo enable the features that the tests need, so all targets share one build.
 BUILD := cargo build --workspace --examples
-ARCH := $(shell uname -m)-unknown-linux-gnu
-STATIC := $(TARGET_DIR)/$(ARCH)/release
+ARCH := $(or $(SLUICE_TARGET),$(shell uname -m)-unknown-linux-gnu)
+STATIC_PROFILE := $(or $(filter dev demo,$(PROFILE)),release)
+STATIC := $(TARGET_DIR)/$(ARCH)/$(STATIC_PROFILE:dev=debug)
+PINNED_RUST := PATH="$$(packaging/toolchain.sh directory)/rust:$$PATH"
 DIST := $(TARGET_DIR)/dist
 # PREBUILT=DIRECTORY makes `release`, `push` and `test-dist` take the three programs from there, and compile nothing.
 PROGRAMS := $(or $(PREBUILT),$(STATIC))
-ARM64 := ARCH=aarch64-unknown-linux-gnu DIST=$(DIST)-arm64
 # CLIENTS has no default, because it also holds the arguments of `bench-clients`.
 PLATFORMS := $(or $(CLIENTS),darwin-arm64 darwin-amd64 windows-amd64)
 CLIENT_BUILD := --package kubectl-sluice --no-default-features
@@ -44,20 +47,22 @@ build-demo:
 	$(BUILD) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice --bin demo
 
 demo: build-demo ## show DDoS protection, a filter and a load balancer on three nodes in network namespaces, then clean up
-	$(DEBUG)/demo
+	./setup.sh demo
+	$(AS_ROOT) $(DEBUG)/demo
 
 demo-up: build-demo ## start the demo's nodes and leave them running
-	$(DEBUG)/demo up
+	./setup.sh demo
+	$(AS_ROOT) $(DEBUG)/demo up
 
 demo-down: build-demo ## remove the demo's nodes
-	$(DEBUG)/demo down
+	$(AS_ROOT) $(DEBUG)/demo down
 
 demo-cluster: build-demo ## start a Kubernetes cluster in namespaces, with Sluice, a Service and a client, and leave it running
 	./setup.sh cluster
 	CLUSTER=sluice-demo e2e/cluster/demo/up.sh $(DEBUG)
 
 demo-cluster-down: ## remove that cluster
-	CLUSTER=sluice-demo e2e/cluster/down.sh
+	CLUSTER=sluice-demo $(AS_ROOT) e2e/cluster/down.sh
 
 build-tests: ## build every program and test
 	./setup.sh test
@@ -118,6 +123,7 @@ test-chaos: build-tests ## random histories of overlapping events under traffic 
 	  cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
 
 test-simulation: ## random histories of the load balancer, without a kernel (SIMULATION='--count 10000')
+	./setup.sh build
 	cargo run -q --release -p sluice-simulation -- $(SIMULATION)
 
 test-conformance: build-tests ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
@@ -157,13 +163,14 @@ generate: ## regenerate the CRDs and their reference page
 	$(PYTHON) e2e/scripts/crd-reference.py crds/generated docs/reference/crds.md
 
 fuzz: build ## random packets through kernel and interpreter until they disagree (PACKETS=10000000)
+	./setup.sh demo
 	$(DEBUG)/fuzz --number $(or $(PACKETS),10000000)
 
 fuzz-decoders: ## fuzz every decoder of network input with libFuzzer (SECONDS=60 for each)
 	./setup.sh build fuzz
 	fuzz/run.sh $(or $(SECONDS),60)
 
-soak: build ## run the longest tests (docs/development/test-suites.md)
+soak: build-tests ## run the longest tests (docs/development/test-suites.md)
 	SLUICE_REPLACEMENTS=200 cargo test --workspace --test datapath -- replace:: --nocapture
 	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
 	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test e2e -- decoders:: $(ALONE)
@@ -172,10 +179,12 @@ soak: build ## run the longest tests (docs/development/test-suites.md)
 	$(MAKE) fuzz PACKETS=1000000
 
 bench-agent: ## measure an idle agent and its time to arm a rule, and update the docs (AGENT=--json)
+	./setup.sh bench
 	cargo build --release
 	cargo run -q --release --bin bench -- agent $(or $(AGENT),--write docs/performance/agent.md)
 
 bench-bans: ## measure blocking 10,000 addresses, and one more on a full list, and update the docs (BANS=--json)
+	./setup.sh bench
 	cargo build --release
 	cargo run -q --release --bin bench -- bans $(or $(BANS),--write docs/design/bans.md)
 
@@ -221,9 +230,10 @@ bench-import: ## measure how the time of the MetalLB import grows with its input
 
 static: ## build the operator, agent and CLI as static release programs, with their licence notices
 	./setup.sh build
-	RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \
-		cargo build --locked --release --target $(ARCH) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice
-	packaging/notices.py $(STATIC)/NOTICES.txt
+	e2e/scripts/system-tools.sh static-libc
+	$(PINNED_RUST) RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \
+		cargo build --locked --profile $(STATIC_PROFILE) --target $(ARCH) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice
+	$(PINNED_RUST) packaging/notices.py $(STATIC)/NOTICES.txt
 
 image: static ## build the operator, agent and CLI images in TARGET/images, without a container engine
 	e2e/cluster/images.py $(STATIC) $(TARGET_DIR)/images
@@ -247,13 +257,14 @@ release: check-release $(if $(PREBUILT),,static) ## build the packages, images, 
 
 release-arm64: ## cross-compile the same for arm64, in TARGET/dist-arm64
 	./setup.sh build release arm64
-	packaging/arm64/env.sh $(MAKE) release $(ARM64)
+	packaging/cross/env.sh arm64 $(MAKE) release DIST=$(DIST)-arm64
 
 check-client: ## lint the plugin's client build, which has no daemons and no eBPF program
+	./setup.sh build
 	cargo clippy $(CLIENT_BUILD) -- -D warnings
 
 test-client: build ## compare the client build for Linux with the full build, and operate a node with it
-	./setup.sh packages
+	./setup.sh demo packages
 	cargo build $(CLIENT_BUILD) --target-dir $(TARGET_DIR)/client
 	packaging/tests/client.sh $(DEBUG)/kubectl-sluice $(TARGET_DIR)/client/debug/kubectl-sluice
 

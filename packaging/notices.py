@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 """notices.py OUT: writes the licences of Sluice and of everything that its static programs contain to the file OUT.
 
-The texts come from the crates' sources and from this machine's Debian packages, so run it where the programs are built.
-For a cross build, packaging/arm64/env.sh sets SLUICE_TARGET, SLUICE_SYSROOT and RUSTC.
-For macOS and Windows, packaging/client/build.sh sets SLUICE_TARGET, LIBPCAP_SOURCE and RUSTC.
+The texts come from the sources and from the pinned toolchain. glibc is the C compiler's, so run this where the programs are built.
+For a cross build, packaging/cross/env.sh sets SLUICE_TARGET and SLUICE_SYSROOT, and packaging/client/build.sh sets SLUICE_TARGET.
 """
 
 import json
@@ -24,10 +23,9 @@ TARGETS = (os.environ.get("SLUICE_TARGET", f"{platform.machine()}-unknown-linux-
 IS_CLIENT = "linux" not in TARGETS[0]
 SYSROOT = Path(os.environ.get("SLUICE_SYSROOT", "/"))
 RUSTC = os.environ.get("RUSTC", "rustc")
-GLIBC, LIBPCAP = "libc6-dev", "libpcap0.8-dev"
+GLIBC = "libc6-dev"
 # Searched at any depth, because crates bundle other projects, such as jemalloc.
 LICENCE_FILE = re.compile(r"((un)?licen[sc]e|copying|copyright|notice)(?!.*\.(rs|ya?ml)$)", re.IGNORECASE)
-COMMON = Path("/usr/share/common-licenses")
 RULE = "=" * 120
 
 Package = dict[str, Any]
@@ -47,8 +45,19 @@ def run(*command: str) -> str:
     return subprocess.check_output(command, cwd=ROOT, text=True)
 
 
-def dpkg_query(*arguments: str) -> str:
-    return run("dpkg-query", f"--admindir={SYSROOT / 'var/lib/dpkg'}", *arguments)
+def toolchain() -> Path:
+    return Path(run("packaging/toolchain.sh", "directory").strip())
+
+
+def libpcap_source() -> Path:
+    return Path(os.environ.get("LIBPCAP_SOURCE") or toolchain() / "libpcap")
+
+
+def debian_record(package: str) -> str:
+    """Returns the package's entry in dpkg's database. It is empty if this system has no such package or database."""
+    database = SYSROOT / "var/lib/dpkg/status"
+    records = read(database).split("\n\n") if database.exists() else []
+    return next((record for record in records if record.startswith(f"Package: {package}\n")), "")
 
 
 def mit(holder: str) -> str:
@@ -91,28 +100,52 @@ def crate_component(crate: Package) -> Component:
     return Component(f"{crate['name']} {crate['version']} ({crate['license']})", texts or [standard_text(crate)])
 
 
-def debian_component(package: str, licence: str, *common: str) -> Component:
-    source = dpkg_query("--show", "--showformat=${source:Package} ${source:Version}", package)
-    files = [SYSROOT / "usr/share/doc" / package / "copyright", *(COMMON / name for name in common)]
-    return Component(f"Debian source package {source}, linked statically ({licence})", [read(file) for file in files])
+def debian_component(name: str, package: str, licence: str) -> Component:
+    version = re.findall(r"^Version: (.*)", debian_record(package), re.MULTILINE)[0]
+    return Component(f"{name} {version} ({licence})", [read(SYSROOT / "usr/share/doc" / package / "copyright")])
+
+
+def glibc_component() -> Component:
+    licence = "LGPL-2.1-or-later and others"
+    texts = next(toolchain().glob("*/sysroot/usr/share/licenses/glibc"))
+    if debian_record(GLIBC):
+        # The package's version identifies the patched source, which a distributor must offer.
+        component = debian_component("glibc", GLIBC, licence)
+    else:
+        macros = run("cc", "-E", "-dM", "-include", "features.h", "-xc", os.devnull)
+        version = ".".join(re.findall(rf"define {name} (\d+)", macros)[0] for name in ("__GLIBC__", "__GLIBC_MINOR__"))
+        component = Component(f"glibc {version} ({licence})", [read(texts / "LICENSES")])
+    component.texts.append(read(texts / "COPYING.LIB"))
+    return component
+
+
+def libpcap_component() -> Component:
+    """libpcap's LICENSE names no copyright holder, so this adds the notices from its source files."""
+    source = libpcap_source()
+    compiled = re.findall(r'"([\w./-]+)"', read(ROOT / "operator/admit/build.rs"))
+    files = [file for name in compiled for file in (source / name, source / f"{name}.c") if file.is_file()]
+    comments = (comment for file in files for comment in re.findall(r"/\*.*?\*/", read(file), re.DOTALL))
+    texts = [read(source / "LICENSE"), *(comment for comment in comments if "Copyright" in comment)]
+    return Component(f"libpcap {read(source / 'VERSION')} (BSD-3-Clause and others)", texts)
 
 
 def components() -> Iterator[Component]:
     apache = read(ROOT / "LICENSE")
     yield Component("Sluice (Apache-2.0)", [apache])
-    yield Component("Sluice's eBPF program (MIT OR GPL-2.0-only)", [mit("the Sluice authors"), read(COMMON / "GPL-2")])
-    yield debian_component(GLIBC, "LGPL-2.1-or-later and others", "LGPL-2.1")
-    yield debian_component(LIBPCAP, "BSD-3-Clause and others")
+    gpl = read(toolchain() / "share/doc/rust/licenses/GPL-2.0-only.txt")
+    yield Component("Sluice's eBPF program (MIT OR GPL-2.0-only)", [mit("the Sluice authors"), gpl])
+    yield glibc_component()
+    yield libpcap_component()
     yield Component(f"Rust standard library {run(RUSTC, '--version').split()[1]} (MIT OR Apache-2.0)", [apache])
     yield from map(crate_component, linked_crates())
 
 
 def client_components() -> Iterator[Component]:
-    apache, libpcap = read(ROOT / "LICENSE"), Path(os.environ["LIBPCAP_SOURCE"])
+    apache = read(ROOT / "LICENSE")
     yield Component("Sluice (Apache-2.0)", [apache])
-    yield Component(f"libpcap {read(libpcap / 'VERSION')} (BSD-3-Clause and others)", [read(libpcap / "debian/copyright")])
+    yield libpcap_component()
     if "windows" in TARGETS[0]:
-        yield debian_component("mingw-w64-common", "ZPL-2.1 and others")
+        yield debian_component("mingw-w64", "mingw-w64-common", "ZPL-2.1 and others")
     yield Component(f"Rust standard library {run(RUSTC, '--version').split()[1]} (MIT OR Apache-2.0)", [apache])
     # `cargo metadata` cannot turn off the features of one package.
     selection = ("--package=kubectl-sluice", "--no-default-features", f"--target={TARGETS[0]}", "--edges=normal,no-proc-macro")

@@ -5,6 +5,7 @@ Syft writes the document. Its input is limited to the components that notices.py
 dependencies of tests and build scripts. `./setup.sh release` installs Syft.
 """
 
+import json
 import os
 import shutil
 import subprocess
@@ -29,8 +30,14 @@ def linked_lock_file() -> str:
 def write_inventory(root: Path) -> None:
     (root / "Cargo.lock").write_text(linked_lock_file(), encoding="utf-8")
     (root / "var/lib/dpkg").mkdir(parents=True)
-    status = notices.dpkg_query("--status", notices.GLIBC, notices.LIBPCAP)
+    status = notices.debian_record(notices.GLIBC) + "\n"
     (root / "var/lib/dpkg/status").write_text(status, encoding="utf-8")
+    # No package manager knows the libpcap that the build compiles.
+    version = notices.read(notices.libpcap_source() / "VERSION")
+    cpe = f"cpe:2.3:a:tcpdump:libpcap:{version}:*:*:*:*:*:*:*"
+    libpcap = {"type": "library", "name": "libpcap", "version": version, "cpe": cpe}
+    document = {"bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1, "components": [libpcap]}
+    (root / "libpcap.cdx.json").write_text(json.dumps(document), encoding="utf-8")
     # A scanner needs the distribution to find the advisories for its packages.
     (root / "etc").mkdir()
     shutil.copy("/etc/os-release", root / "etc")
@@ -43,7 +50,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as root:
         write_inventory(Path(root))
         source = [f"dir:{root}", "--source-name=sluice", f"--source-version={version}"]
-        command = [str(SYFT), "scan", "--quiet", *source, f"--output=spdx-json={out}"]
+        command = [str(SYFT), "scan", "--quiet", "--select-catalogers=+sbom-cataloger", *source, f"--output=spdx-json={out}"]
         subprocess.run(command, check=True, env=os.environ | {"SYFT_CHECK_FOR_APP_UPDATE": "false"})
 
 

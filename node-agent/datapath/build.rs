@@ -6,8 +6,7 @@ use std::process::Command;
 
 const TARGET: &str = "bpfel-unknown-none";
 
-const FLAGS: [&str; 4] = [
-    "-Clinker=bpf-linker",
+const FLAGS: [&str; 3] = [
     "-Clink-arg=--btf",
     "-Cdebuginfo=2",
     // Packet fields are unaligned, and without this feature each byte needs its own load. The kernel accepts
@@ -25,7 +24,7 @@ fn main() {
     for name in ["BPF_CARGO", "BPF_RUSTC"] {
         println!("cargo::rerun-if-env-changed={name}");
     }
-    let toolchain = Toolchain::find().unwrap_or_else(|reason| fail(&reason));
+    let toolchain = Toolchain::find(&manifest.join("../../packaging/toolchain.sh")).unwrap_or_else(|reason| fail(&reason));
     // OUT_DIR is PROFILE/build/PACKAGE-HASH/out, and differs between build, clippy and doc. They share one inner build.
     let shared = out.ancestors().nth(3).unwrap_or(&out).join("bpf");
     for (features, name) in [("", "sluice.o"), ("tc", "sluice_tc.o")] {
@@ -36,49 +35,39 @@ fn main() {
     }
 }
 
-/// A Rust toolchain with the sources of `core`, which has no precompiled form for the kernel.
+/// A Rust toolchain with the sources of `core`, and a linker that reads its version of LLVM bitcode.
 struct Toolchain {
     cargo: String,
     rustc: String,
+    linker: String,
 }
 
 impl Toolchain {
-    /// Tries the toolchain in `BPF_RUSTC`, then the one that builds this crate, then Debian's.
-    fn find() -> Result<Toolchain, String> {
+    /// Returns the pinned toolchain that `script` installs, unless `BPF_RUSTC` names another compiler.
+    fn find(script: &Path) -> Result<Toolchain, String> {
         if let Ok(rustc) = env::var("BPF_RUSTC") {
             let cargo = env::var("BPF_CARGO").unwrap_or_else(|_| "cargo".into());
-            return Ok(Toolchain { cargo, rustc });
+            return Ok(Toolchain { cargo, rustc, linker: "bpf-linker".into() });
         }
-        let ours = Toolchain { cargo: required("CARGO"), rustc: required("RUSTC") };
-        let debian = Toolchain { cargo: "/usr/bin/cargo".into(), rustc: "/usr/bin/rustc".into() };
-        [ours, debian].into_iter().find(Toolchain::has_core_sources).ok_or_else(|| {
-            "no Rust toolchain here has the sources of `core`, which the kernel program is built from. \
-             Run `./setup.sh build`; or `rustup component add rust-src` and `cargo install bpf-linker`; \
-             or name a toolchain with BPF_RUSTC and BPF_CARGO."
-                .into()
-        })
-    }
-
-    fn has_core_sources(&self) -> bool {
-        let Ok(output) = Command::new(&self.rustc).args(["--print", "sysroot"]).output() else {
-            return false;
-        };
-        let sysroot = String::from_utf8_lossy(&output.stdout);
-        Path::new(sysroot.trim()).join("lib/rustlib/src/rust/library/core").exists()
+        println!("cargo::rerun-if-changed={}", script.display());
+        let output = Command::new(script).arg("directory").output();
+        let output = output.map_err(|error| format!("{}: {error}", script.display()))?;
+        if !output.status.success() {
+            return Err(String::from_utf8_lossy(&output.stderr).trim().into());
+        }
+        let directory = String::from_utf8_lossy(&output.stdout);
+        let program = |name| format!("{}/bin/{name}", directory.trim_end());
+        Ok(Toolchain { cargo: program("cargo"), rustc: program("rustc"), linker: program("bpf-linker") })
     }
 }
 
 fn build(toolchain: &Toolchain, ebpf: &Path, target_dir: &Path, features: &str) -> PathBuf {
-    if let Err(error) = Command::new("bpf-linker").arg("--version").output() {
-        fail(&format!(
-            "bpf-linker does not run ({error}). Run `./setup.sh build`, or `cargo install bpf-linker`."
-        ));
-    }
     let mut command = Command::new(&toolchain.cargo);
     // The outer build sets these for the host target. Clippy's wrapper would make the inner build fail.
     for name in [
         "CARGO",
         "CARGO_BUILD_TARGET",
+        "CARGO_UNSTABLE_BUILD_STD",
         "CLIPPY_ARGS",
         "LD_LIBRARY_PATH",
         "RUSTC_WORKSPACE_WRAPPER",
@@ -94,6 +83,7 @@ fn build(toolchain: &Toolchain, ebpf: &Path, target_dir: &Path, features: &str) 
         .arg(target_dir)
         .args(["--features", features])
         .env("RUSTC", &toolchain.rustc)
+        .env("CARGO_TARGET_BPFEL_UNKNOWN_NONE_LINKER", &toolchain.linker)
         // -Zbuild-std is unstable. This enables it on a stable compiler of known version, without a nightly.
         .env("RUSTC_BOOTSTRAP", "1")
         .env("CARGO_ENCODED_RUSTFLAGS", FLAGS.join("\x1f"))

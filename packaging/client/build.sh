@@ -12,9 +12,9 @@ cd "$CHECKOUT"
 tools=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/client
 work=$(readlink -m "${CARGO_TARGET_DIR:-target}/client")
 
-# Debian's rustc-web compiles the standard library for each target from its sources, as it does for the eBPF program.
-export RUSTC=/usr/bin/rustc CARGO=/usr/bin/cargo RUSTC_BOOTSTRAP=1
-export LIBPCAP_SOURCE=$tools/libpcap LIBPCAP_VER=1.10.0 CARGO_PROFILE_RELEASE_DEBUG=false
+# The pinned compiler builds the standard library for each target from its sources, as it does for the eBPF program.
+toolchain=$(packaging/toolchain.sh directory)
+export RUSTC=$toolchain/bin/rustc CARGO=$toolchain/bin/cargo RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_DEBUG=false
 
 # compile CARGO RUSTC-FLAG…: the flags apply only to the program itself.
 compile() {
@@ -25,7 +25,7 @@ compile() {
 for_macos() {
   program=kubectl-sluice
   packaging/client/frameworks.py "$SLUICE_TARGET" "$work/frameworks"
-  # Stripping a Mach-O file needs rust-objcopy, which rustc-web lacks.
+  # Zig signs the program, so no later step may change it.
   PATH=$tools/zig/bin:$PATH CARGO_ENCODED_RUSTFLAGS=-Lframework=$work/frameworks compile cargo-zigbuild -Cstrip=none
 }
 

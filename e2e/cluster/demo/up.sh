@@ -19,6 +19,14 @@ if [ -e "/run/netns/$CONTROL_PLANE" ]; then
   exit
 fi
 
+as_root=$(readlink -f "$SRC/../scripts/as-root.sh")
+if [ "$(id -u)" != 0 ]; then
+  # These outlive the cluster, so they must belong to the user.
+  mkdir -p "$CACHE/state"
+  "$SRC/cached-images.sh" "$programs" >/dev/null
+  exec "$as_root" "$0" "${owner[@]}" "$programs"
+fi
+
 # add_command NAME WORD...: writes a command for the PATH that env.sh prints.
 add_command() {
   printf '#!/usr/bin/env bash\nexec %s"$@"\n' "$(printf '%q ' "${@:2}")" >"$STATE/bin/$1"
@@ -29,9 +37,9 @@ add_commands() {
   mkdir "$STATE/bin"
   ln -s "$BIN/kubectl" "$BIN/helm" "$programs/kubectl-sluice" "$STATE/bin/"
   # A proxy of the machine is out of the client's reach.
-  add_command client env no_proxy='*' NO_PROXY='*' nsenter "--net=/run/netns/$CLUSTER.client"
-  add_command router nsenter "--net=/run/netns/$CONTROL_PLANE"
-  add_command install-traefik env "CLUSTER=$CLUSTER" "$SRC/demo/traefik.sh"
+  add_command client "$as_root" env no_proxy='*' NO_PROXY='*' nsenter "--net=/run/netns/$CLUSTER.client"
+  add_command router "$as_root" nsenter "--net=/run/netns/$CONTROL_PLANE"
+  add_command install-traefik "$as_root" env "CLUSTER=$CLUSTER" "$SRC/demo/traefik.sh"
   add_command flood "$STATE/bin/client" "$programs/demo" flood --cluster "$CLUSTER"
 }
 
@@ -84,6 +92,7 @@ kubectl apply -f "$SRC/demo/web.yaml" >/dev/null
 await_start "the web server" pod_logs has_rolled_out default deployment/web
 await_start "the Service" pod_logs service_answers
 
+if [ -n "${SUDO_UID:-}" ]; then chown -R "$SUDO_UID" "$KUBECONFIG" "$KUBECACHEDIR"; fi
 trap 'rm -rf "$scratch"' EXIT
 step "ready"
 echo "KUBECONFIG=$KUBECONFIG"

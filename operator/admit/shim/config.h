@@ -1,5 +1,9 @@
-// Configures a build of libpcap from source for macOS or Windows, in place of its configure script.
+// Configures the build of libpcap, in place of its configure script.
 #pragma once
+
+#ifdef __linux__
+#define _GNU_SOURCE
+#endif
 
 // The system headers must declare the resolver before the macros below rename it.
 #include "names.h"
@@ -16,9 +20,14 @@
 #else
 #define HAVE_ASPRINTF 1
 #define HAVE_VASPRINTF 1
+#define HAVE_STRTOK_R 1
+#endif
+
+#ifdef __linux__
+#define HAVE_GNU_STRERROR_R 1
+#elif defined(__APPLE__)
 #define HAVE_STRLCAT 1
 #define HAVE_STRLCPY 1
-#define HAVE_STRTOK_R 1
 #define HAVE_POSIX_STRERROR_R 1
 #define HAVE_SYS_SOCKIO_H 1
 #endif
