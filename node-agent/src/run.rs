@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use anyhow::Context;
+use futures::future::BoxFuture;
 use sluice_client::{AppliedVersion, ClientChannels, Intervals, LinkState, Telemetry};
 use sluice_netdev::{Changes, Netlink, watch as watch_interfaces};
 use sluice_proto::v1;
@@ -41,7 +42,13 @@ const SPEAKER_SHUTDOWN: std::time::Duration = std::time::Duration::from_secs(2);
 ///
 /// # Errors
 /// The privileges, the BPF file system or the state directory are unusable, or an essential task has failed.
-pub async fn run(config: Config, stop: CancellationToken) -> anyhow::Result<()> {
+#[inline(never)]
+pub fn run(config: Config, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+    // The body of a public `async fn` is compiled again in each crate that calls it. A boxed future is compiled only here.
+    Box::pin(run_until_stopped(config, stop))
+}
+
+async fn run_until_stopped(config: Config, stop: CancellationToken) -> anyhow::Result<()> {
     let (started, thread) = start(&config).await?;
     // The store's lock keeps the next agent away from the pins until the datapath thread has ended.
     let _store = started.store.clone();

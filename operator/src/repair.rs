@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::Context;
+use futures::future::BoxFuture;
 use sluice_pki::{Directory, PkiError};
 use sluice_plan::Epoch;
 use sluice_raft::{OpenError, Options, Raft};
@@ -40,7 +41,13 @@ pub fn repair_pki(data: &Path) -> anyhow::Result<bool> {
 }
 
 /// Replaces a damaged raft store, and raises the store's epoch above `enforced` if the node is ahead of it.
-pub async fn repair_store(data: &Path, enforced: Option<Epoch>) -> anyhow::Result<()> {
+#[inline(never)]
+pub fn repair_store(data: &Path, enforced: Option<Epoch>) -> BoxFuture<'_, anyhow::Result<()>> {
+    // Without the box, the CLI would compile openraft's generic code again.
+    Box::pin(open_or_replace(data, enforced))
+}
+
+async fn open_or_replace(data: &Path, enforced: Option<Epoch>) -> anyhow::Result<()> {
     let dir = data.join("raft");
     let path = dir.clone();
     // redb asserts on some kinds of damage, so a task of its own opens the store.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
+use futures::future::BoxFuture;
 use kube::Client;
 use rustls::ServerConfig;
 use sluice_distribute::replicas::{Addresses, AgentEventRouter, Channels, RaftHandler, ReplicationService};
@@ -93,7 +94,13 @@ struct LeaderHandles {
 ///
 /// # Errors
 /// The source, the CA, the store or the listen address is unusable at startup, or the store fails later.
-pub async fn run(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
+#[inline(never)]
+pub fn run(args: RunArgs, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+    // The body of a public `async fn` is compiled again in each crate that calls it. A boxed future is compiled only here.
+    Box::pin(run_until_stopped(args, stop))
+}
+
+async fn run_until_stopped(args: RunArgs, stop: CancellationToken) -> anyhow::Result<()> {
     let mut parts = match &args.source {
         Source::Directory(path) => directory_parts(path, &args).await?,
         Source::Kubernetes => cluster_parts(&args).await?,
@@ -373,9 +380,13 @@ pub fn token(node: &str, data: &Path) -> anyhow::Result<String> {
 }
 
 /// Creates a new store whose epochs are above those of the lost one.
-pub async fn recover(data: &Path, seen_incarnation: u64) -> anyhow::Result<()> {
-    let raft = Raft::recover(&data.join("raft"), seen_incarnation, Options::new(|_| {})).await?;
-    println!("new store; epochs start at {}", raft.state().borrow().epoch);
-    raft.shutdown().await;
-    Ok(())
+#[inline(never)]
+pub fn recover(data: &Path, seen_incarnation: u64) -> BoxFuture<'_, anyhow::Result<()>> {
+    // Boxed for the same reason as `run`.
+    Box::pin(async move {
+        let raft = Raft::recover(&data.join("raft"), seen_incarnation, Options::new(|_| {})).await?;
+        println!("new store; epochs start at {}", raft.state().borrow().epoch);
+        raft.shutdown().await;
+        Ok(())
+    })
 }
