@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Configuration of containerd, of the pods' network, of the kubelet and of kube-proxy. usage: node-config.sh (from node-init.sh)
 set -euo pipefail
-for plugins in /usr/lib/cni /opt/cni/bin; do [ ! -d $plugins ] || break; done
+for plugins in /usr/lib/cni /usr/libexec/cni /opt/cni/bin; do [ ! -d $plugins ] || break; done
 mkdir -p /etc/kubernetes/cni
 cd /etc/kubernetes
 
