@@ -234,6 +234,10 @@ static: ## build the operator, agent and CLI as static release programs, with th
 	$(PINNED_RUST) RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \
 		cargo build --locked --profile $(STATIC_PROFILE) --target $(ARCH) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice
 	$(PINNED_RUST) packaging/notices.py $(STATIC)/NOTICES.txt
+ifdef STRIP_TO
+	install -D --strip -t $(STRIP_TO) $(addprefix $(STATIC)/,sluice-operator sluice-agent kubectl-sluice)
+	cp $(STATIC)/NOTICES.txt $(STRIP_TO)
+endif
 
 image: static ## build the operator, agent and CLI images in TARGET/images, without a container engine
 	e2e/cluster/images.py $(STATIC) $(TARGET_DIR)/images

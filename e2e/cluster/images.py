@@ -14,7 +14,6 @@ import shlex
 import subprocess
 import sys
 import tempfile
-import tomllib
 
 sys.dont_write_bytecode = True
 import mkimage  # noqa: E402
@@ -23,10 +22,10 @@ ROOT = os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..")
 
 
 def stages(bin_dir: str) -> dict[str, dict]:
-    """name -> its image configuration and files, from the few instructions the Dockerfile keeps to."""
+    """Returns the image configuration and the files of each stage after `programs`."""
     found: dict[str, dict] = {}
     with open(os.path.join(ROOT, "Dockerfile")) as file:
-        lines = file.read().replace("\\\n", " ").splitlines()
+        lines = file.read().split(" AS programs\n")[1].replace("\\\n", " ").splitlines()
     for line in filter(None, (line.split("#")[0].strip() for line in lines)):
         instruction, rest = line.split(None, 1)
         if instruction == "FROM":
@@ -35,7 +34,7 @@ def stages(bin_dir: str) -> dict[str, dict]:
         elif instruction == "LABEL":
             stage["config"]["Labels"] = dict(pair.split("=", 1) for pair in shlex.split(rest))
         elif instruction == "COPY":
-            source, target = rest.replace("${BIN}", bin_dir).split()
+            source, target = rest.replace("--from=programs /programs", bin_dir).split()
             stage["files"][target] = source
         elif instruction == "ENV":
             stage["config"]["Env"] = shlex.split(rest)
@@ -43,7 +42,7 @@ def stages(bin_dir: str) -> dict[str, dict]:
             stage["config"]["User"] = rest
         elif instruction == "ENTRYPOINT":
             stage["config"]["Entrypoint"] = json.loads(rest)
-        elif instruction != "ARG":
+        else:
             sys.exit(f"images.py: Dockerfile: {instruction} is not understood; teach it here or leave it out")
     return found
 
@@ -84,8 +83,8 @@ def main() -> None:
     if len(sys.argv) < 3:
         sys.exit(__doc__)
     bin_dir, out_dir, *wanted = sys.argv[1:]
-    with open(os.path.join(ROOT, "Cargo.toml"), "rb") as file:
-        version = tomllib.load(file)["workspace"]["package"]["version"]
+    with open(os.path.join(ROOT, "Cargo.toml")) as file:
+        version = re.search(r'^version = "(.*)"', file.read(), re.MULTILINE).group(1)
     registry, tag = os.environ.get("REGISTRY", "localhost"), os.environ.get("TAG", version)
     os.makedirs(out_dir, exist_ok=True)
     known = stages(bin_dir)

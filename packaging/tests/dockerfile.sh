@@ -18,7 +18,7 @@ buildah() { command buildah --root "$scratch/storage" --runroot "$scratch/run" -
 # test_stage STAGE PROGRAM USER
 test_stage() {
   local config container libraries=()
-  buildah build --quiet --pull-never --target "$1" --tag "$2" "$context" >/dev/null
+  buildah build --quiet --pull-never --build-arg "BIN=${programs#"$context"/}" --target "$1" --tag "$2" "$context" >/dev/null
   config=$(buildah inspect --type image --format '{{.OCIv1.Config.Entrypoint}} {{.OCIv1.Config.User}}' "$2")
   [ "$config" = "[/$2] $3" ] || fail "$1 has the entry point and user '$config'"
   if [[ $(readelf --program-headers "$programs/$2") = *INTERP* ]]; then
