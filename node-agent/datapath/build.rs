@@ -24,7 +24,8 @@ fn main() {
     for name in ["BPF_CARGO", "BPF_RUSTC"] {
         println!("cargo::rerun-if-env-changed={name}");
     }
-    let toolchain = Toolchain::find(&manifest.join("../../packaging/toolchain.sh")).unwrap_or_else(|reason| fail(&reason));
+    let toolchain = Toolchain::find(&manifest.join("../../packaging/toolchain.sh"))
+        .unwrap_or_else(|reason| fail(&reason));
     // OUT_DIR is PROFILE/build/PACKAGE-HASH/out, and differs between build, clippy and doc. They share one inner build.
     let shared = out.ancestors().nth(3).unwrap_or(&out).join("bpf");
     for (features, name) in [("", "sluice.o"), ("tc", "sluice_tc.o")] {

@@ -89,9 +89,9 @@ fn generate_parser(source: &Path, tools: &Path, folder: &Path) -> Result<()> {
 /// Returns the command's output.
 fn run(command: &mut Command) -> Result<String> {
     let program = command.get_program().display().to_string();
-    let output = command
-        .output()
-        .map_err(|error| format!("{program} does not run ({error}). Install it, or run `./setup.sh build`."))?;
+    let output = command.output().map_err(|error| {
+        format!("{program} does not run ({error}). Install it, or run `./setup.sh build`.")
+    })?;
     if !output.status.success() {
         return Err(format!("{command:?} failed: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
