@@ -9,6 +9,7 @@ export PATH := $(shell packaging/toolchain.sh path)
 AS_ROOT := e2e/scripts/as-root.sh
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 DEBUG := $(TARGET_DIR)/debug
+DEMO := $(TARGET_DIR)/demo
 # The workspace has no examples. The flag makes cargo enable the features that the tests need, so all targets share one build.
 BUILD := cargo build --workspace --examples
 ARCH := $(or $(SLUICE_TARGET),$(shell uname -m)-unknown-linux-gnu)
@@ -44,22 +45,24 @@ build: ## build every program (debug)
 
 build-demo:
 	./setup.sh build
-	$(BUILD) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice --bin demo
+	cargo build --locked --profile demo --no-default-features --features kubectl-sluice/full \
+	  $(addprefix --package ,sluice-operator sluice-agent kubectl-sluice sluice-e2e) \
+	  --bin sluice-operator --bin sluice-agent --bin kubectl-sluice --bin demo
 
 demo: build-demo ## show DDoS protection, a filter and a load balancer on three nodes in network namespaces, then clean up
 	./setup.sh demo
-	$(AS_ROOT) $(DEBUG)/demo
+	$(AS_ROOT) $(DEMO)/demo
 
 demo-up: build-demo ## start the demo's nodes and leave them running
 	./setup.sh demo
-	$(AS_ROOT) $(DEBUG)/demo up
+	$(AS_ROOT) $(DEMO)/demo up
 
 demo-down: build-demo ## remove the demo's nodes
-	$(AS_ROOT) $(DEBUG)/demo down
+	$(AS_ROOT) $(DEMO)/demo down
 
 demo-cluster: build-demo ## start a Kubernetes cluster in namespaces, with Sluice, a Service and a client, and leave it running
 	./setup.sh cluster
-	CLUSTER=sluice-demo e2e/cluster/demo/up.sh $(DEBUG)
+	CLUSTER=sluice-demo e2e/cluster/demo/up.sh $(DEMO)
 
 demo-cluster-down: ## remove that cluster
 	CLUSTER=sluice-demo $(AS_ROOT) e2e/cluster/down.sh
@@ -150,7 +153,7 @@ docs: ## build the manual as a searchable site in TARGET/site, and check its lin
 
 screenshot: build-demo ## retake the README's screenshot of the live page
 	./setup.sh cluster browser
-	e2e/scripts/screenshot.sh $(DEBUG) docs/live-view.png
+	e2e/scripts/screenshot.sh $(DEMO) docs/live-view.png
 
 fix: ## apply the automatic formatting and clippy fixes
 	cargo fmt --all

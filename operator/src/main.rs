@@ -5,12 +5,12 @@ use std::process::ExitCode;
 use clap::Parser;
 use sluice_operator::args::{Cli, Command, Data};
 use sluice_telemetry::{Service, Telemetry, give};
-use tikv_jemallocator::Jemalloc;
 use tokio_util::sync::CancellationToken;
 
 /// Thousands of long-lived connections arrive at once. See docs/performance/scaling.md for the memory that each needs.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const SERVICE: Service = Service { name: "sluice-operator", instance: "", log_level: "info,openraft=off" };
 
