@@ -1,9 +1,13 @@
 # shellcheck shell=bash
 # Functions that the packaging scripts share. The scripts source this file.
+# push.sh also sources it on macOS, so bash 3.2 must be able to parse it.
 
-CHECKOUT=$(readlink -f "$(dirname "${BASH_SOURCE[0]}")/..")
+CHECKOUT=$(CDPATH='' cd -P "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 workspace_field() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" "$CHECKOUT/Cargo.toml"; }
+
+# image_name STAGE: prints the name of the image that a stage of the Dockerfile builds, which is also the name of its program.
+image_name() { if [ "$1" = cli ]; then echo kubectl-sluice; else echo "sluice-$1"; fi; }
 
 run_helm() { "$(command -v helm || echo "$CHECKOUT/e2e/cluster/helm")" "$@"; }
 
@@ -19,11 +23,13 @@ architecture() {
 # emulator PROGRAM: prints the name of the qemu that runs the program.
 emulator() { architecture "$1" | sed 's/amd64/qemu-x86_64/; s/arm64/qemu-aarch64/'; }
 
-is_native() { [ "$(architecture "$1")" = "$(dpkg --print-architecture)" ]; }
+native_architecture() { uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/'; }
+
+is_native() { [ "$(architecture "$1")" = "$(native_architecture)" ]; }
 
 # run_program PROGRAM ARGUMENT…: uses qemu if the program is for another architecture.
 run_program() {
   if is_native "$1"; then "$@"; else "$(emulator "$1")" "$@"; fi
 }
 
-is_static() { [[ $(LC_ALL=C readelf --wide --program-headers --dynamic "$1") != *@(INTERP|NEEDED)* ]]; }
+is_static() { ! grep -qE 'INTERP|NEEDED' <<<"$(LC_ALL=C readelf --wide --program-headers --dynamic "$1")"; }
