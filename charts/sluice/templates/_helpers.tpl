@@ -73,10 +73,22 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- join "," $replicas }}
 {{- end }}
 
+{{- /* A component's nodeSelector without null labels. Helm removes only those with a default, and a published chart has no
+       default architecture. */}}
+{{- define "sluice.nodeSelector" -}}
+{{- $labels := dict }}
+{{- range $key, $value := .nodeSelector }}
+{{- if not (kindIs "invalid" $value) }}
+{{- $_ := set $labels $key $value }}
+{{- end }}
+{{- end }}
+{{- toYaml $labels }}
+{{- end }}
+
 {{- /* agent.nodeSelector as KEY=VALUE,KEY=VALUE. */}}
 {{- define "sluice.agentsOn" -}}
 {{- $labels := list }}
-{{- range $key, $value := .Values.agent.nodeSelector }}
+{{- range $key, $value := include "sluice.nodeSelector" .Values.agent | fromYaml }}
 {{- $labels = append $labels (printf "%s=%s" $key $value) }}
 {{- end }}
 {{- join "," $labels }}

@@ -123,7 +123,7 @@ containers:
   resources: {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- /* Scheduled like the operator. With the agents' tolerations, the pod could be placed on a node that is down. */}}
-{{- with $operator.nodeSelector }}
+{{- with include "sluice.nodeSelector" $operator | fromYaml }}
 nodeSelector: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- with ($operator.affinity).nodeAffinity }}

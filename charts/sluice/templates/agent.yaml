@@ -122,7 +122,7 @@ spec:
       {{- with .Values.agent.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.agent.nodeSelector }}
+      {{- with include "sluice.nodeSelector" .Values.agent | fromYaml }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with include "sluice.tolerations" (dict "root" . "own" .Values.agent.tolerations) }}

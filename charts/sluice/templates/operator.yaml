@@ -164,7 +164,7 @@ spec:
       {{- with .Values.operator.extraVolumes }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
-      {{- with .Values.operator.nodeSelector }}
+      {{- with include "sluice.nodeSelector" .Values.operator | fromYaml }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with include "sluice.tolerations" (dict "root" . "own" .Values.operator.tolerations) }}
