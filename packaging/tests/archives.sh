@@ -24,7 +24,7 @@ for program in kubectl-sluice sluice-operator sluice-agent; do
   ! grep -E '\.symtab|\.debug_info' <<<"$headers" || fail "$program is not stripped"
   [ "$(run_program "$bin/$program" --version)" = "$program $version" ] || fail "$program is not version $version"
 done
-for component in 'Sluice ' 'Debian source package glibc ' 'Debian source package libpcap ' 'tokio ' 'aya-ebpf '; do
+for component in 'Sluice ' 'glibc ' 'libpcap ' 'tokio ' 'aya-ebpf '; do
   grep -q "^$component" "$bin/../NOTICES.txt" || fail "the tarball has no licence notice for $component"
 done
 if is_native "$bin/kubectl-sluice"; then "$here/standalone.sh" "$bin/kubectl-sluice"; else "$here/emulated.sh" "$bin"; fi

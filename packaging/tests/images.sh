@@ -42,8 +42,8 @@ used=$(sed -n 's/^ *image: "\?\([^"]*\)"\?$/\1/p' "$manifest" | sort | xargs)
 ! grep -E 'PRIVATE KEY|^kind: Secret|helm.sh/hook|ca.crt: ' "$manifest" || fail "the manifest has a CA or a Helm hook"
 
 json '*(p["name"] + " " + p["versionInfo"] for p in d["packages"]), sep="\n"' <"$sbom" >"$scratch/listed"
-grep -oP '^\S+ \d\S*(?= \(.*\): text )' "$scratch/NOTICES.txt" | sort >"$scratch/crates"
-grep -vE '^(sluice|libc6-dev|libpcap0.8-dev) ' "$scratch/listed" | sort | diff - "$scratch/crates" ||
+grep -oP '^\S+ \d\S*(?= \(.*\): text )' "$scratch/NOTICES.txt" | grep -vE '^(glibc|libpcap) ' | sort >"$scratch/crates"
+grep -vE '^(sluice|libc6-dev|libpcap) ' "$scratch/listed" | sort | diff - "$scratch/crates" ||
   fail "the SBOM and the licence notices list different crates"
-for package in libc6-dev libpcap0.8-dev tokio; do grep -q "^$package " "$scratch/listed" || fail "the SBOM lacks $package"; done
+for package in libc6-dev libpcap tokio; do grep -q "^$package " "$scratch/listed" || fail "the SBOM lacks $package"; done
 echo "ok: the images, the Kubernetes manifest and the SBOM with $(wc -l <"$scratch/crates") crates"
