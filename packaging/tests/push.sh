@@ -1,31 +1,62 @@
 #!/usr/bin/env bash
 # push.sh BIN: runs `make push` against a registry on loopback in a new network namespace, and pulls the images that the chart names.
+# skopeo pushes the programs in the directory BIN. buildah pushes placeholders, so that it compiles nothing.
 set -euo pipefail
-# shellcheck source=packaging/lib.sh
-. "$(dirname "$(readlink -f "$0")")/../lib.sh"
-[ "${2:-}" = isolated ] || exec unshare --net "$0" "$(readlink -f "$1")" isolated
-ip link set lo up
-registry=127.0.0.1:5000 scratch=$(mktemp -d)
+# shellcheck source=packaging/tests/registry.sh
+. "$(dirname "$(readlink -f "$0")")/registry.sh"
+enter_namespaces "$@"
+bin=$(readlink -f "$1") scratch=$(mktemp -d)
+programs=(sluice-operator sluice-agent kubectl-sluice)
+trap 'rm -rf "$scratch"' EXIT
 cd "$scratch"
 
-fail() { echo "FAILED: $*" >&2; exit 1; }
+# push CHECKOUT VARIABLE…
+push() { make --directory "$1" push REGISTRY=$REGISTRY_HOST/sluice TAG=test "${@:2}" >pushed; }
 
-echo "{version: 0.1, http: {addr: '$registry'}, storage: {filesystem: {rootdirectory: '$scratch/storage'}}}" >registry.yaml
-docker-registry serve registry.yaml >registry.log 2>&1 &
-server=$!
-trap 'kill $server; rm -rf "$scratch"' EXIT
-socat /dev/null "TCP:$registry,retry=100,interval=0.1" || fail "the registry does not start: $(cat registry.log)"
+# pull ARCHITECTURES: uses the printed values as a user's shell would.
+pull() { eval "pull_chart_images \"\$1\" \"\$CHECKOUT/charts/sluice\" $(sed -n 's/^Install the chart with: //p' pushed)"; }
 
-make --directory "$CHECKOUT" push PREBUILT="$1" REGISTRY=$registry/sluice TAG=test SKOPEO=--dest-tls-verify=false >pushed
-read -ra values < <(sed -n 's/^Install the chart with: //p' pushed)
-mapfile -t images < <(run_helm template "$CHECKOUT/charts/sluice" --kube-version 1.34.0 "${values[@]}" |
-  sed -n 's/^ *image: "\?\([^"]*\)"\?$/\1/p' | sort -u)
-[ ${#images[@]} = 3 ] || fail "the chart names the images ${images[*]}"
-for image in "${images[@]}"; do
-  program=$(basename "${image%:*}")
-  [[ $image = "$registry"/* ]] || fail "the chart takes $image from another registry"
-  skopeo copy --quiet --src-tls-verify=false "docker://$image" "docker-archive:$program.tar"
-  tar --extract --to-stdout --wildcards --exclude '*/layer.tar' --file "$program.tar" '*.tar' | tar --extract "$program"
-  [ "$(run_program "./$program" --version)" = "$program $(workspace_field version)" ] || fail "$image has another program"
-done
-echo "ok: make push uploads the three images that the chart names"
+test_skopeo() {
+  local arch program
+  arch=$(architecture "$bin/sluice-agent")
+  push "$CHECKOUT" PREBUILT="$bin" SKOPEO=--dest-tls-verify=false
+  pull "$arch"
+  for program in "${programs[@]}"; do
+    [ "$(run_program "pulled/$arch/$program" --version)" = "$program $(workspace_field version)" ] || fail "$program is another program"
+  done
+}
+
+# write_placeholders ARCHITECTURE TEXT
+write_placeholders() {
+  local program
+  mkdir -p "copy/$1"
+  for program in "${programs[@]}"; do echo "$program $*" >"copy/$1/$program"; done
+}
+
+# All pushes use one tag. The last must replace the amd64 images, and finds those for arm64 in buildah's cache.
+test_buildah() {
+  local architectures arch stage
+  write_placeholders arm64 unchanged
+  cp -r "$CHECKOUT"/{Makefile,Cargo.toml,packaging} copy
+  for stage in operator agent cli; do
+    printf '%s\n' "FROM scratch AS $stage" "ARG TARGETARCH" "COPY \$TARGETARCH/$(image_name $stage) /"
+  done >copy/placeholders
+  printf '[storage]\ndriver = "vfs"\ngraphroot = "%s"\nrunroot = "%s"\n' "$scratch/images" "$scratch/run" >storage.conf
+  export CONTAINERS_STORAGE_CONF=$scratch/storage.conf BUILDAH_ISOLATION=chroot
+  for architectures in amd64 arm64 "amd64 arm64"; do
+    write_placeholders amd64 "$architectures"
+    push copy ENGINE=buildah ARCHITECTURES="${architectures/ /,}" BUILD_FLAGS="--quiet --file placeholders" PUSH_FLAGS="--quiet --tls-verify=false"
+    pull "$architectures"
+    for arch in $architectures; do diff {pulled,copy}/"$arch" || fail "the $arch images have other programs"; done
+  done
+}
+
+# shellcheck disable=SC2119 # The registry runs in this namespace.
+start_registry
+expect_error "name your registry" push "$CHECKOUT" REGISTRY=
+expect_error "use amd64, arm64 or" push "$CHECKOUT" ARCHITECTURES=x86_64
+expect_error "needs a container engine" push "$CHECKOUT" PREBUILT="$bin" ARCHITECTURES=amd64,arm64
+expect_error "do not apply to buildah" push "$CHECKOUT" PREBUILT="$bin" ENGINE=buildah
+test_skopeo
+test_buildah
+echo "ok: make push uploads the three images that the chart names, with skopeo and with buildah"
