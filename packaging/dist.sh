@@ -2,6 +2,7 @@
 # dist.sh BIN OUT: packages the programs and NOTICES.txt from the directory BIN, and writes the result to the directory OUT.
 #
 # DIST_URL is the address under which you will publish the files. The krew manifest links to the tarball there.
+# HOMEPAGE is the project's address in that manifest.
 set -euo pipefail
 umask 022
 # shellcheck source=packaging/lib.sh
@@ -11,7 +12,7 @@ bin=$(readlink -f "$1") destination=$(readlink -m "$2")
 cd "$CHECKOUT"
 
 VERSION=$(workspace_field version)
-HOMEPAGE=$(workspace_field repository)
+HOMEPAGE=${HOMEPAGE:-$(workspace_field repository)}
 ARCH=$(architecture "$bin/sluice-agent")
 NAME=sluice-$VERSION-linux-$ARCH
 DIST_URL=${DIST_URL:-$HOMEPAGE/releases/v$VERSION}

@@ -1,5 +1,5 @@
 # This workflow has never run. `make check-workflows` checks it with actionlint.
-# It builds and tests the files of a release and keeps them as artifacts. It publishes nothing.
+# It builds and tests the files of a release and keeps them as artifacts. For a tag, it also publishes them.
 name: Release
 
 on:
@@ -27,17 +27,51 @@ jobs:
         - {directory: dist-arm64, targets: test-dist-arm64}
     env:
       RELEASE_TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
-      # The images of both architectures have the same names, so each needs its own path.
-      REGISTRY: ${{ vars.REGISTRY || 'localhost' }}${{ matrix.directory == 'dist-arm64' && '/arm64' || '' }}
+      HOMEPAGE: ${{ github.server_url }}/${{ github.repository }}
+      DIST_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
     steps:
     - uses: actions/checkout@v4
       with: {fetch-depth: 0, persist-credentials: false}
     - uses: mamba-org/setup-micromamba@v2
       with: {micromamba-version: 2.9.0-0, init-shell: none}
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-    - run: make ${{ matrix.targets }}
+    # An image's name must be in lower case, and a repository's need not be.
+    - run: make ${{ matrix.targets }} REGISTRY="ghcr.io/${GITHUB_REPOSITORY,,}"
+      shell: bash
     - uses: actions/upload-artifact@v4
       with:
         name: ${{ matrix.directory }}
         path: target/${{ matrix.directory }}
         if-no-files-found: error
+
+  publish:
+    if: github.ref_type == 'tag'
+    needs: release
+    # The runner has skopeo, Helm and gh.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+    - uses: actions/checkout@v4
+      with: {persist-credentials: false}
+    # Each artifact gets its own directory, because some files have the same name in both.
+    - uses: actions/download-artifact@v4
+      with: {path: target}
+    - name: Push the images and the chart
+      shell: bash
+      run: |
+        skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+        helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+        REGISTRY=ghcr.io/$GITHUB_REPOSITORY packaging/publish.sh target/publish target/dist target/dist-arm64 | tee target/notes.md
+    # The release exists already if it was made on GitHub's site, or if this job runs again.
+    - name: Attach the packages
+      run: |
+        if gh release view "$GITHUB_REF_NAME" >/dev/null 2>&1; then
+          gh release upload "$GITHUB_REF_NAME" --clobber target/publish/*
+        else
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file target/notes.md target/publish/*
+        fi
