@@ -3,7 +3,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-simulation test-release
-.PHONY: screenshot test-cgroup-v2 check-client test-client clients release-clients test-dist-clients
+.PHONY: test-dockerfile test-fresh-system screenshot test-cgroup-v2 check-client test-client clients release-clients test-dist-clients
 
 export PATH := $(shell packaging/toolchain.sh path)
 AS_ROOT := e2e/scripts/as-root.sh
@@ -92,14 +92,26 @@ test-dist: release ## install the release's tarball, .deb and manifest, and `car
 	packaging/tests/deb.sh $(DIST)/sluice_*.deb
 	packaging/tests/dockerfile.sh $(PROGRAMS)
 	packaging/tests/push.sh $(PROGRAMS)
+	packaging/tests/publish.sh $(DIST)
 	packaging/tests/kubernetes.sh $(DIST)
 	packaging/tests/systemd.sh $(DIST)/sluice_*.deb
 	$(if $(PREBUILT),@echo "skipped with PREBUILT: cargo install",packaging/tests/cargo-install.sh $(TARGET_DIR))
 
-test-dist-arm64: release-arm64 ## check the arm64 files, and run their CLI and operator under qemu
-	./setup.sh packages
+test-dist-arm64: release-arm64 ## check the arm64 files, and let their agent filter packets in a qemu guest
+	./setup.sh cluster kernels packages push
 	packaging/tests/archives.sh $(DIST)-arm64
 	packaging/tests/images.sh $(DIST)-arm64
+	packaging/tests/publish.sh $(DIST)-arm64
+	e2e/kernels/arm64.sh $(or $(PREBUILT),$(subst $(ARCH),aarch64-unknown-linux-gnu,$(STATIC)))
+
+test-dockerfile: ## compile the images of the last commit with buildah, and stop a flood with them (PROFILE=demo is quicker)
+	./setup.sh cluster images packages push arm64
+	packaging/tests/compiled-images.sh $(TARGET_DIR)/dockerfile amd64 arm64
+	packaging/tests/oci-install.sh $(TARGET_DIR)/dockerfile/amd64
+
+test-fresh-system: ## run the README's commands on the last commit, as an ordinary user of a minimal Debian 13
+	./setup.sh images
+	packaging/tests/fresh-system.sh
 
 test-kernels: ## programs, NIC drivers and examples under Debian's 6.1 and 6.12 in qemu (KERNELS=6.1, TESTS=filter)
 	./setup.sh kernels
@@ -245,11 +257,8 @@ endif
 image: static ## build the operator, agent and CLI images in TARGET/images, without a container engine
 	e2e/cluster/images.py $(STATIC) $(TARGET_DIR)/images
 
-push: ## build the images and push them (REGISTRY=registry.example.com/sluice, TAG=, SKOPEO=--dest-tls-verify=false)
-	@test -n "$(REGISTRY)" || { echo "name your registry, as in: make push REGISTRY=registry.example.com/sluice" >&2; exit 2; }
-	./setup.sh push
-	$(if $(PREBUILT),,$(MAKE) static)
-	packaging/push.sh $(PROGRAMS) $(REGISTRY) $(SKOPEO)
+push: ## build the images and push them (REGISTRY=registry.example.com/sluice, ARCHITECTURES=amd64,arm64, TAG=, ENGINE=, BUILD_FLAGS=)
+	packaging/push.sh
 
 dist: static ## build a tarball, a .deb, the packaged chart and a krew manifest in TARGET/dist (DIST_URL=download address)
 	./setup.sh dist

@@ -366,7 +366,7 @@ setup_release() {
 setup_arm64() {
   on_debian || fail "the arm64 build needs Debian; elsewhere, use docker build --platform linux/arm64"
   setup_build
-  packages "arm64" gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
+  packages "arm64" gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user qemu-system-arm
 }
 
 setup_clients() {
