@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use sluice_testkit::process::run;
 
 /// The releases that have a folder in `e2e/fixtures`, the latest first.
-pub const RELEASES: [&str; 4] = ["0.5.0", "0.4.0", "0.3.0", "0.2.0"];
+pub const RELEASES: [&str; 5] = ["0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0"];
 
 /// Returns the path of a file in the fixtures of a release.
 pub fn fixture(release: &str, file: &str) -> String {
@@ -16,6 +16,12 @@ pub fn fixture(release: &str, file: &str) -> String {
 /// the current programs.
 pub fn former_programs() -> Option<PathBuf> {
     std::env::var_os("SLUICE_FORMER").map(PathBuf::from)
+}
+
+/// Returns [`former_programs`], unless they are older than `release`.
+pub fn former_programs_since(release: &str) -> Option<PathBuf> {
+    let position = RELEASES.iter().position(|other| *other == release).expect("the release has fixtures");
+    former_programs().filter(|_| RELEASES[..=position].contains(&former_release()))
 }
 
 /// Returns the release of [`former_programs`], or else the latest one.

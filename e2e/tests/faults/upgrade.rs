@@ -1,5 +1,7 @@
 //! Tests upgrading to another release and rolling back.
 
+mod pins;
+
 use std::fs;
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use sluice_testkit::process::{Process, eventually, program, run};
 
 use super::probes::{self, Probes};
 use super::{PATIENCE, enforcing, finish, fleet, flow, start};
-use crate::releases::{former_programs, former_release};
+use crate::releases::{former_programs, former_programs_since, former_release};
 
 /// The operator of each release serves agents of both releases.
 #[test]
@@ -72,7 +74,7 @@ spec:
 #[test]
 fn recorded_flows_survive_upgrade_and_rollback() {
     // Releases before 0.4.0 have no flow table, so the test then only restarts the current programs.
-    let former = former_programs().filter(|_| !["0.2.0", "0.3.0"].contains(&former_release()));
+    let former = former_programs_since("0.4.0");
     let (mut fleet, _directory) = fleet("slfy", 1);
     fleet.programs = former.clone();
     fleet.write_policy("edge.yaml", &UNREQUESTED.replace("NAME", "installed")).unwrap();
