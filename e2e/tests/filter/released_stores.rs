@@ -163,3 +163,32 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_5_0() {
         assert_no_wrong_verdict(traffic);
     });
 }
+
+/// No mitigation has reached its deadline. The operator cannot reach a name server, and the set `unloaded` still has no contents.
+#[test]
+fn agents_and_operator_resume_from_the_stores_of_release_0_6_0() {
+    at_date("2027-01-02T20:30:00Z", || {
+        let (mut fleet, _directory, traffic) = agents_without_operator("slr6", "0.6.0");
+        fleet.start_operator().unwrap();
+        for policy in ["edge", "bans", "home", "manual", "sluice-blocked"] {
+            fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+        }
+        assert_rollout_is_paused(&fleet);
+        let statuses = fleet.statuses().unwrap();
+        let allow_list = statuses.iter().find(|status| status.name == "allow-list").unwrap();
+        assert!(allow_list.message.starts_with("2 of 2 nodes enforce generation 1"), "{allow_list:?}");
+        let why = cli(&fleet, &["why", "100.64.32.1"]);
+        assert!(why.contains("in host home.example"), "{why}");
+
+        // The NTP flood has records of a defence, a pattern, a FlowSpec rule and a blackhole route.
+        let attacks = mitigations(&fleet).into_iter().filter_map(|mitigation| mitigation.status?.attack);
+        assert_eq!(attacks.filter(|attack| attack.id == "ddos-unrequested-udp-4dc767").count(), 4);
+
+        // An upgrade loses the contents of a pin whose name or shape has changed, unless the agent migrates them.
+        let pins = run(&fixture("0.6.0", "list-pins.py"), &[fleet.bpffs(1).to_str().unwrap()]).unwrap();
+        for pin in std::fs::read_to_string(fixture("0.6.0", "pins.txt")).unwrap().lines() {
+            assert!(pins.lines().any(|line| line == pin), "{pin} is not among:\n{pins}");
+        }
+        assert_no_wrong_verdict(traffic);
+    });
+}

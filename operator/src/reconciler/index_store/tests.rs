@@ -1,6 +1,7 @@
 //! Tests that the stored index and the records beside it stay compatible across releases, using the raft stores in `e2e/fixtures`.
 
 mod release_0_5_0;
+mod release_0_6_0;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
