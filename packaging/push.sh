@@ -49,7 +49,9 @@ push_manifest_list() {
   # A build adds to the list of an earlier run.
   "$engine" manifest rm "$list" >/dev/null 2>&1 || true
   for arch in $architectures; do
-    "$engine" build --layers --platform "linux/$arch" --target "$1" --manifest "$list" ${BUILD_FLAGS:-} .
+    # buildah 1.28 and podman 4.3 leave BUILDPLATFORM empty in FROM, and would emulate the compiler.
+    "$engine" build --layers --build-arg "BUILDPLATFORM=linux/$(native_architecture)" \
+      --platform "linux/$arch" --target "$1" --manifest "$list" ${BUILD_FLAGS:-} .
   done
   "$engine" manifest push --all ${PUSH_FLAGS:-} "$list" "docker://$2" || cannot_push "$engine" "$2"
 }

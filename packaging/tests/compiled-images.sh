@@ -33,6 +33,7 @@ import_image() {
 test_image() {
   local image=localhost/$3:$version archive=$out/$1/$2.tar program=$out/$1/$3
   buildah build --layers --pull-never --platform "linux/$1" --target "$2" --tag "$image" ${PROFILE:+--build-arg "PROFILE=$PROFILE"} \
+    --build-arg "BUILDPLATFORM=linux/$(native_architecture)" \
     --build-arg BASE=localhost/debian --build-arg MICROMAMBA=localhost/micromamba "$scratch/clone"
   [ "$(buildah inspect --type image --format '{{.OCIv1.Architecture}}' "$image")" = "$1" ] || fail "$2 is not marked as $1"
   buildah push --quiet "$image" "docker-archive:$archive:$image"
