@@ -52,6 +52,8 @@ pub fn kernels(facts: &Facts) -> Judged {
 }
 
 /// Compares the nodes with the installed agents' selector, or with the chart's default.
+///
+/// Before an install, arm64 nodes cause only a warning, because a published chart selects them too.
 pub fn architecture(facts: &Facts) -> Judged {
     let nodes = nodes(facts)?;
     let agents =
@@ -65,18 +67,23 @@ pub fn architecture(facts: &Facts) -> Judged {
     let others = nodes.iter().filter_map(|node| {
         let reported = || Some(&node.status.as_ref()?.node_info.as_ref()?.architecture);
         let own = node.labels().get(ARCHITECTURE).or_else(reported)?;
-        (!own.is_empty() && own != selected).then(|| format!("{} ({own})", node.name_any()))
+        (!own.is_empty() && own != selected).then(|| (node.name_any(), own.as_str()))
     });
-    let others: Vec<String> = others.collect();
+    let others: Vec<(String, &str)> = others.collect();
     if others.is_empty() {
         return passed(format!("every node is {selected}"));
     }
+    let names = some_of(&others.iter().map(|(name, own)| format!("{name} ({own})")).collect::<Vec<_>>());
+    if agents.is_none() && others.iter().all(|(_, own)| *own == "arm64") {
+        return problem(
+            Verdict::Warning,
+            format!("the chart in a checkout selects amd64, so these nodes would get no agent: {names}"),
+            "install a published chart, or use the values that `make push ARCHITECTURES=amd64,arm64` prints",
+        );
+    }
     problem(
         if others.len() == nodes.len() { Verdict::Failed } else { Verdict::Warning },
-        format!(
-            "the chart runs Sluice only on {selected}, so these nodes get no agent: {}",
-            some_of(&others)
-        ),
+        format!("the chart runs Sluice only on {selected}, so these nodes get no agent: {names}"),
         format!(
             "use images for their architecture, and change {ARCHITECTURE} in the Helm values agent.nodeSelector and operator.nodeSelector"
         ),

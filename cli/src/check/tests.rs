@@ -99,13 +99,16 @@ fn nodes_of_another_architecture_are_reported_unless_the_agents_select_them() {
         Facts { nodes: Ok(nodes.collect()), ..healthy() }
     };
     assert_eq!(not_passed(&with(&["amd64", "arm64"])), [("architecture", Verdict::Warning)]);
+    assert_eq!(not_passed(&with(&["riscv64"])), [("architecture", Verdict::Failed)]);
     let mut facts = with(&["arm64"]);
-    assert_eq!(not_passed(&facts), [("architecture", Verdict::Failed)]);
+    assert_eq!(not_passed(&facts), [("architecture", Verdict::Warning)]);
     facts.daemon_sets.as_mut().unwrap().push(object(json!({
         "metadata": {"namespace": "sluice-system", "labels": {"app.kubernetes.io/name": "sluice"}},
         "spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/arch": "arm64"}}}},
     })));
     assert_eq!(not_passed(&facts), []);
+    facts.nodes = with(&["amd64"]).nodes;
+    assert_eq!(not_passed(&facts), [("architecture", Verdict::Failed)]);
 }
 
 #[test]
