@@ -6,6 +6,8 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "$(readlink -f "$0")")/lib.sh"
 stores=$BIN/image-stores
+# An ordinary user could not delete root's files from their cache, so their store ends with the cluster.
+[ -O "$BIN" ] || stores=$STATE/image-stores
 kept_stores=3
 
 # Runs in its own namespaces. containerd ends with the PID namespace.
