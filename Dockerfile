@@ -40,7 +40,7 @@ RUN --mount=type=cache,id=sluice-build,target=/build,sharing=locked \
 
 FROM scratch AS output-prebuilt
 ARG BIN
-COPY ${BIN}/ /programs/
+COPY --chmod=755 ${BIN}/ /programs/
 
 FROM output${BIN:+-prebuilt} AS programs
 

@@ -8,4 +8,6 @@ command -v sudo >/dev/null || { echo "This step needs root, and sudo is not inst
 export SLUICE_CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 kept=()
 for name in PATH "${!SLUICE_@}" "${!CLUSTER@}"; do kept+=("$name=${!name}"); done
+# The user must be able to enter the directories that the command creates.
+umask 022
 exec sudo --prompt "Sluice needs root for ${1##*/}. Password for %p: " env "${kept[@]}" "$@"
