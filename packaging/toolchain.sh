@@ -20,6 +20,8 @@ PACKAGES=("rust=$RUST" "rust-src=$RUST" gcc=14 binutils "sysroot_linux-${machine
 cache=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 [[ $cache = /* ]] || cache=$PWD/$cache
 prefix=$cache/toolchain/$RUST-$(cksum <<<"${PACKAGES[*]} $BPF_LINKER $LIBPCAP" | cut -d' ' -f1)
+# micromamba's installer defines a shell function and MAMBA_EXE for new shells, and may leave the PATH unchanged.
+micromamba=$(type -P micromamba || echo "${MAMBA_EXE:-${HOME:-}/.local/bin/micromamba}")
 
 fail() { echo "toolchain.sh: $*" >&2; exit 1; }
 
@@ -41,7 +43,7 @@ build_linker() {
 
 # Debian's mirrors have the same file as its authors, and a build machine may reach nothing else.
 libpcap_urls() {
-  [ -z "${LIBPCAP_URL:-}" ] || { echo "$LIBPCAP_URL"; return; }
+  [ -z "${LIBPCAP_URL:-}" ] || { echo "${LIBPCAP_URL// /%20}"; return; }
   apt-get update --print-uris 2>/dev/null |
     sed -n "s,^'\(http.*/debian\)/dists/.*,\1/pool/main/libp/libpcap/libpcap_$LIBPCAP.orig.tar.gz,p" | sort -u || true
   echo "https://www.tcpdump.org/release/libpcap-$LIBPCAP.tar.gz"
@@ -66,9 +68,8 @@ install() {
   flock 9
   [ ! -e "$prefix/complete" ] || return 0
   export PATH=$PATH:$prefix/bin
-  # micromamba's installer defines a shell function and MAMBA_EXE, and may leave the PATH unchanged.
-  local micromamba
-  micromamba=$(command -v micromamba || command -v "${MAMBA_EXE:-}") ||
+  [ -z "${SUDO_USER:-}" ] || echo "note: building needs no root. Without sudo, make uses your own toolchain, and the demos ask for root later." >&2
+  [ -x "$micromamba" ] ||
     fail "micromamba is not on the PATH. It fetches the pinned compiler, is a single program, and needs no root.
 Install it as described at https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"
   rm -rf "$prefix"
@@ -90,7 +91,7 @@ print_path() {
   local path=$PATH directory
   has_recent_rust || path=$prefix/rust:$path
   # Debian leaves the sbin directories out of an ordinary user's PATH.
-  for directory in /usr/sbin /sbin "$prefix/bin" ${MAMBA_EXE:+"${MAMBA_EXE%/*}"}; do
+  for directory in /usr/sbin /sbin "$prefix/bin" "${micromamba%/*}"; do
     [[ :$path: = *":$directory:"* ]] || path+=:$directory
   done
   echo "$path"
