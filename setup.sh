@@ -114,7 +114,7 @@ setup_build() {
 
 setup_demo() {
   setup_build
-  system_tools ip ethtool sysctl nsenter
+  system_tools ip ethtool sysctl nsenter curl ping
   # Pins of programs and maps live there; a distribution with systemd mounts it at boot.
   mountpoint -q /sys/fs/bpf || { step "mounting the BPF file system"; as_root mount -t bpf bpf /sys/fs/bpf; }
 }
@@ -213,7 +213,7 @@ cluster_binaries() {
 
 setup_cluster() {
   setup_demo
-  system_tools runc cni-plugins static-libc socat openssl iptables nft ping curl hostname bird
+  system_tools runc cni-plugins static-libc socat openssl iptables nft hostname bird
   cluster_binaries
 }
 
