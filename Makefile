@@ -57,7 +57,7 @@ demo-up: build-demo ## start the demo's nodes and leave them running
 	./setup.sh demo
 	$(AS_ROOT) $(DEMO)/demo up
 
-demo-down: build-demo ## remove the demo's nodes
+demo-down: $(if $(wildcard $(DEMO)/demo),,build-demo) ## remove the demo's nodes
 	$(AS_ROOT) $(DEMO)/demo down
 
 demo-cluster: build-demo ## start a Kubernetes cluster in namespaces, with Sluice, a Service and a client, and leave it running
@@ -244,6 +244,7 @@ bench-import: ## measure how the time of the MetalLB import grows with its input
 	e2e/scripts/bench-import.py $(TARGET_DIR)/release
 
 static: ## build the operator, agent and CLI as static release programs, with their licence notices
+	$(if $(filter command,$(origin PROFILE)),$(if $(filter-out release dev demo,$(PROFILE)),$(error PROFILE=$(PROFILE): use release, demo or dev)))
 	./setup.sh build
 	e2e/scripts/system-tools.sh static-libc
 	$(PINNED_RUST) RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \

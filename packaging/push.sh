@@ -12,7 +12,8 @@ cd "$CHECKOUT"
 fail() { echo "push.sh: $*" >&2; exit 1; }
 
 # cannot_push PROGRAM IMAGE
-cannot_push() { fail "cannot push $2: if the registry needs credentials, run: $1 login ${REGISTRY%%/*}"; }
+cannot_push() { fail "cannot push $2: if the registry needs credentials, run: $1 login ${REGISTRY%%/*}
+For a registry without TLS, see PUSH_FLAGS and SKOPEO in docs/install/kubernetes.md."; }
 
 # Docker's old builder cannot cross-compile, and a `docker` without buildx may be an alias of podman.
 engine_works() {
@@ -24,6 +25,7 @@ find_engine() {
   local engine
   [ -n "${PREBUILT:-}${SKOPEO:-}" ] || for engine in docker podman buildah; do
     if engine_works $engine; then echo $engine; return; fi
+    ! command -v $engine >/dev/null || echo "skipping $engine: check \`$engine info\`; Docker also needs its buildx plugin" >&2
   done
   echo none
 }
@@ -61,6 +63,14 @@ push_with_engine() {
   [ -z "${PREBUILT:-}${SKOPEO:-}" ] || fail "PREBUILT and SKOPEO do not apply to $engine: omit them, or omit ENGINE"
   engine_works "$engine" || fail "$engine does not work: check \`$engine info\`; Docker also needs its buildx plugin"
   architectures=${architectures:-$(default_architecture)}
+  case "$architectures:${BUILD_FLAGS:-}" in
+    *arm64*:*BIN=*target/x86_64-* | *amd64*:*BIN=*target/aarch64-*) fail "the programs in BIN are not for $architectures: set ARCHITECTURES to theirs" ;;
+  esac
+  # MAKEFLAGS has the variables of make's command line. The environment may use these names for something else.
+  case " ${MAKEFLAGS:-}" in
+    *" ARCH="*) fail "$engine does not use ARCH: set ARCHITECTURES to amd64, arm64 or amd64,arm64" ;;
+    *" PROFILE="* | *" BIN="*) fail "pass PROFILE and BIN to $engine as in BUILD_FLAGS='--build-arg PROFILE=demo'" ;;
+  esac
   for stage in operator agent cli; do
     image=$REGISTRY/$(image_name $stage):$TAG
     echo "building and pushing $image for $architectures with $engine"
@@ -100,6 +110,9 @@ print_values() {
 
 [[ $# = 0 && -n ${REGISTRY:-} ]] || fail "name your registry, as in: make push REGISTRY=registry.example.com/sluice"
 export REGISTRY=${REGISTRY%/} TAG=${TAG:-$(workspace_field version)}
+[[ $REGISTRY =~ ^[^/[:space:]]+(/[[:lower:][:digit:]._-]+)*$ ]] ||
+  fail "REGISTRY=$REGISTRY: write a host and a lower-case path without a scheme, such as registry.example.com/sluice"
+[[ $TAG =~ ^[[:alnum:]_][[:alnum:]._-]*$ ]] || fail "TAG=$TAG: use only letters, digits, '.', '_' and '-'"
 case ${ARCHITECTURES:-} in
   "" | amd64 | arm64) architectures=${ARCHITECTURES:-} ;;
   amd64[,\ ]arm64 | arm64[,\ ]amd64) architectures="amd64 arm64" ;;
