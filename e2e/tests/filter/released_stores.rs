@@ -177,8 +177,10 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_6_0() {
         let statuses = fleet.statuses().unwrap();
         let allow_list = statuses.iter().find(|status| status.name == "allow-list").unwrap();
         assert!(allow_list.message.starts_with("2 of 2 nodes enforce generation 1"), "{allow_list:?}");
-        let why = cli(&fleet, &["why", "100.64.32.1"]);
-        assert!(why.contains("in host home.example"), "{why}");
+        // `why` exits with 1 here, because no node can enforce the filter `offload`.
+        let mut why = fleet.hub.command(program("kubectl-sluice").unwrap());
+        let why = why.args(["why", "100.64.32.1", "--data"]).arg(fleet.data()).output().unwrap();
+        assert!(String::from_utf8_lossy(&why.stdout).contains("in host home.example"), "{why:?}");
 
         // The NTP flood has records of a defence, a pattern, a FlowSpec rule and a blackhole route.
         let attacks = mitigations(&fleet).into_iter().filter_map(|mitigation| mitigation.status?.attack);
