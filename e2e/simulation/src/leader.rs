@@ -204,7 +204,8 @@ impl Leader {
         };
         let evidence = listed.filter(reaches_pods).map(|backend| {
             let (is_silent, is_spare) = (sightings.is_silent(backend), !weighted.contains(&backend));
-            (backend, Evidence { is_silent, is_spare, ..self.evidence(backend, faults, now) })
+            let is_leaving = !balancer.backends.iter().any(|listed| listed.address == backend);
+            (backend, Evidence { is_silent, is_spare, is_leaving, ..self.evidence(backend, faults, now) })
         });
         LiveBackends::of(evidence.collect(), unhealthy, disputed(unhealthy, votes), &sightings, idle)
     }

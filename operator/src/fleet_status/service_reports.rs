@@ -86,6 +86,7 @@ impl<'a> ServiceReports<'a> {
         let of_backend = |backend: IpAddr| {
             let mut evidence = Evidence {
                 is_spare: !weighted.contains(&backend),
+                is_leaving: !balancer.backends.iter().any(|listed| listed.address == backend),
                 is_new_service: !self.rings.contains_key(uid),
                 is_in_use: self
                     .rings

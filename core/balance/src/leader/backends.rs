@@ -46,13 +46,7 @@ impl LiveBackends {
             evidence.iter().filter(|(_, one)| holds(one)).map(|(backend, _)| *backend).collect()
         };
         let (serving, silent) = (with(Evidence::may_hold_sessions), with(|one| one.is_silent));
-        LiveBackends {
-            closed: excluded(&evidence).collect(),
-            bypassed: sightings.bypassed.clone(),
-            disputed,
-            serving,
-            silent,
-            idle,
-        }
+        let (closed, bypassed) = (excluded(&evidence).collect(), sightings.bypassed.clone());
+        LiveBackends { closed, bypassed, disputed, serving, silent, idle }
     }
 }

@@ -8,6 +8,8 @@ use std::net::IpAddr;
 pub struct Evidence {
     /// The node has no weight, because it has no pod.
     pub is_spare: bool,
+    /// The node only finishes its connections, and cannot get slots.
+    pub is_leaving: bool,
     /// The node gets new connections now. It keeps them while its report is pending.
     pub is_in_use: bool,
     /// No node has had a chance to confirm the Service.
@@ -47,12 +49,16 @@ impl Evidence {
         !(self.lacks_pod_network || (self.is_spare && self.is_agent_unreachable))
     }
 
+    fn is_unconfirmed(&self) -> bool {
+        !self.has_confirmed.unwrap_or(self.is_in_use || self.is_new_service)
+    }
+
     /// Returns the worst objection. A node without any qualifies.
     pub fn objection(&self) -> Option<Objection> {
         let objections = [
             (self.is_silent, Objection::Silent),
             (self.lacks_pod_network, Objection::NoPodNetwork),
-            (!self.has_confirmed.unwrap_or(self.is_in_use || self.is_new_service), Objection::Unconfirmed),
+            (self.is_unconfirmed(), Objection::Unconfirmed),
             (matches!(self.proxy, Some(Err(_))), Objection::ProxyFailed),
             (self.proxy.is_none() && !self.is_in_use, Objection::ProxyUnknown),
             (self.is_unready, Objection::Unready),
@@ -67,8 +73,8 @@ impl Evidence {
 /// Returns the backends that get no new connections. If none qualifies, those with the mildest objection keep serving.
 /// Spares count only if no other node has loaded the Service's current ports, which the nodes' own checks cannot see.
 pub fn excluded(backends: &BTreeMap<IpAddr, Evidence>) -> impl Iterator<Item = IpAddr> {
-    let needs_spares = backends.values().all(|one| one.is_spare || one.has_confirmed == Some(false));
-    let serving = backends.values().filter(|one| needs_spares || !one.is_spare);
+    let needs_spares = backends.values().all(|one| one.is_spare || one.is_unconfirmed());
+    let serving = backends.values().filter(|one| !one.is_spare || (needs_spares && !one.is_leaving));
     let best = serving.map(Evidence::objection).min().flatten();
     backends.iter().filter(move |(_, evidence)| evidence.objection() > best).map(|(backend, _)| *backend)
 }
@@ -111,6 +117,18 @@ mod tests {
         let spare = Evidence { is_spare: true, ..qualified() };
         assert_eq!(positions([Evidence { has_confirmed: Some(false), ..qualified() }, spare.clone()]), [0]);
         assert!(positions([Evidence { is_agent_unreachable: true, ..qualified() }, spare]).is_empty());
+    }
+
+    #[test]
+    fn a_spare_serves_until_a_returning_node_has_loaded_the_service() {
+        let spare = Evidence { is_spare: true, is_in_use: true, ..qualified() };
+        assert_eq!(positions([Evidence { has_confirmed: None, ..qualified() }, spare]), [0]);
+    }
+
+    #[test]
+    fn a_leaving_node_does_not_displace_the_last_backend() {
+        let leaving = Evidence { is_spare: true, is_leaving: true, ..qualified() };
+        assert!(positions([Evidence { has_confirmed: Some(false), ..qualified() }, leaving]).is_empty());
     }
 
     #[test]

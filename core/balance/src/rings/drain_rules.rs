@@ -53,13 +53,8 @@ impl<'a> DrainRules<'a> {
     ) -> DrainRules<'a> {
         let (is_udp, is_service) = (vip.is_udp(), balancer.options.service.is_some());
         let Draining { tcp, udp } = balancer.options.draining;
-        let timeout = if !is_udp {
-            tcp
-        } else if is_service {
-            udp.min(SILENCE_WAIT)
-        } else {
-            udp
-        };
+        let udp = if is_service { udp.min(SILENCE_WAIT) } else { udp };
+        let timeout = if is_udp { udp } else { tcp };
         let mut holders = draining_backends(drains);
         holders.extend(before.backends());
         // A draining UDP slot also sends new flows to the old backend, so that backend must be known to serve them.
