@@ -15,11 +15,10 @@ use std::time::{Duration, Instant};
 use sluice_abi::proxy::{CILIUM, KUBE_PROXY};
 use sluice_plan::{BalancerPart, NodePlan};
 
-use crate::checks::Paths;
 use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
 use crate::checks::routes::{check_id, is_ping};
-use crate::checks::{CheckId, Checks, Health};
-use crate::forwarding::{Detour, Detours};
+use crate::checks::{CheckId, Checks, Health, Paths};
+use crate::forwarding::Detours;
 use backend::Planned;
 use outages::Outages;
 use proxies::Proxies;
@@ -154,12 +153,7 @@ impl Assessor {
     /// Continues from the plan and the detours of an earlier process.
     pub fn resuming(plan: &NodePlan, detours: &BTreeMap<String, Detours>, now: Instant) -> Assessor {
         let mut assessor = Assessor::default();
-        for (uid, of_balancer) in detours {
-            let trouble = |(backend, detour): (&IpAddr, &Detour)| {
-                ((uid.clone(), *backend), Trouble { since: now, detour: *detour })
-            };
-            assessor.troubles.extend(of_balancer.backends.iter().map(trouble));
-        }
+        assessor.adopt(plan, detours, now);
         for part in plan.balancers.parts.iter().filter(|part| part.balances) {
             let (planned, detours) = (Planned::of(part), detours.get(&part.policy.uid));
             let was_reached = |backend: &&IpAddr| {
@@ -170,6 +164,15 @@ impl Assessor {
                 .extend(planned.backends.iter().filter(was_reached).map(|backend| check_id(part, *backend)));
         }
         assessor
+    }
+
+    /// Continues the detours that the kernel has, also those of a load balancer that the plan has replaced.
+    pub fn adopt(&mut self, plan: &NodePlan, detours: &BTreeMap<String, Detours>, since: Instant) {
+        for part in &plan.balancers.parts {
+            for (&backend, &detour) in Detours::find(detours, part).iter().flat_map(|found| &found.backends) {
+                self.troubles.entry((part.policy.uid.clone(), backend)).or_insert(Trouble { since, detour });
+            }
+        }
     }
 
     /// Whether the findings can change without a new result.
@@ -189,18 +192,13 @@ impl Assessor {
         own: &[IpAddr],
         now: Instant,
     ) -> Findings {
-        let results: Results = found
-            .iter()
-            .map(|health| (health.check_id(), health))
-            .filter(|(id, _)| checks.contains_key(id))
-            .collect();
+        let mut results: Results = found.iter().map(|health| (health.check_id(), health)).collect();
+        results.retain(|id, _| checks.contains_key(id));
         self.reached_before.retain(|id| checks.contains_key(id) && !self.passed.contains(id));
         self.passed.retain(|id| checks.contains_key(id));
         self.passed.extend(results.iter().filter(|(_, health)| health.healthy).map(|(id, _)| id.clone()));
-        self.forget_removed_proxy(
-            results.get(&healthz_id()).is_some_and(|health| !health.healthy && health.cannot_connect()),
-            now,
-        );
+        let is_closed = |health: &&Health| !health.healthy && health.cannot_connect();
+        self.forget_removed_proxy(results.get(&healthz_id()).is_some_and(is_closed), now);
         let of_others =
             self.passed.iter().chain(&self.reached_before).filter(|id| !own.contains(&id.backend));
         let working_tunnels: BTreeSet<String> = of_others.map(|id| id.policy.clone()).collect();
@@ -233,15 +231,13 @@ impl Assessor {
 
     fn assess_balancer(&mut self, part: &BalancerPart, round: &Round, findings: &mut Findings) {
         let (uid, planned) = (&part.policy.uid, Planned::of(part));
+        let mut own_targets = part.targets.iter().filter(|target| round.own.contains(&target.backend));
         let mut state = BalancerState {
             proxy: self.proxy(part, round),
             has_kube_proxy: self.passed.contains(&healthz_id()),
             has_cilium: round.proxies.own & CILIUM != 0,
             has_pod: round.has_pod(part, THIS_NODE),
-            is_admitted: part
-                .targets
-                .iter()
-                .any(|target| round.own.contains(&target.backend) && part.is_admitted(target)),
+            is_admitted: own_targets.any(|target| part.is_admitted(target)),
             own_backend: planned.backends.iter().copied().find(|backend| round.own.contains(backend)),
             ..BalancerState::default()
         };
@@ -251,10 +247,8 @@ impl Assessor {
             state.lacks_answers |= backend.owes_answer;
             state.backends.extend(backend.will_be_checked.then_some((address, backend.state)));
             let has_pod = part.service.health_port == 0 || round.has_pod(part, address) == Some(true);
-            state.recovered.extend(
-                (has_pod && backend.state == BackendState::Open && part.fallback.excludes(address))
-                    .then_some(address),
-            );
+            let is_open = has_pod && backend.state == BackendState::Open;
+            state.recovered.extend((is_open && part.fallback.excludes(address)).then_some(address));
             let trouble = self.update_trouble(&planned, &backend, round);
             let may_return =
                 backend.is_silent && trouble.is_some_and(|trouble| trouble.may_return(round.now));
@@ -275,7 +269,8 @@ impl Assessor {
         state.may_have_strays =
             part.settings.is_service && !is_holder && detours.backends.values().any(|detour| detour.is_over);
         if !detours.backends.is_empty() || (planned.with_slots.is_empty() && !state.recovered.is_empty()) {
-            findings.detours.insert(uid.clone(), Detours { recovered: state.recovered.clone(), ..detours });
+            (detours.recovered, detours.vips) = (state.recovered.clone(), part.vips.clone());
+            findings.detours.insert(uid.clone(), detours);
         }
         findings.assessment.insert(uid.clone(), state);
     }

@@ -149,6 +149,7 @@ impl Node {
         self.decided_at = now;
         if outdated >= Some(Step::DeriveChecks) {
             self.derive_checks();
+            self.published.detours.iter().for_each(|all| self.assessor.adopt(&self.view.plan, all, now));
         }
         if outdated >= Some(Step::Assess) || self.assessor.has_timers() {
             self.assess(now);

@@ -7,6 +7,7 @@ use crate::checks::Path;
 use crate::checks::kube_proxy::cilium_id;
 use crate::checks::{kube_proxy, routes};
 use crate::fixtures::{BACKEND, ip, view};
+use crate::forwarding::Detour;
 
 const OTHER: &str = "192.0.2.8";
 
@@ -94,6 +95,18 @@ fn a_silent_backend_is_avoided_at_once_and_voted_out_late() {
         let findings = node.assess(second, &[ping(BACKEND, healthy)]);
         assert_eq!((findings.detour().is_some(), findings.votes[0].healthy), (is_avoided, vote), "{second}");
     }
+}
+
+#[test]
+fn a_renamed_balancer_keeps_the_detour_of_a_recovered_backend() {
+    let mut node = Node::new(0);
+    let findings = [true, false, true].map(|answers| node.assess(0, &[ping(BACKEND, answers)]));
+    let [.., before] = findings;
+    assert!(before.detour().is_some());
+    std::sync::Arc::make_mut(&mut node.plan).balancers.parts[0].policy.uid = "renamed".to_owned();
+    node.assessor.adopt(&node.plan, &before.detours, node.start);
+    let after = node.assess(0, &[ping(BACKEND, true)]);
+    assert_eq!(after.detours["renamed"].backends, before.detours[""].backends);
 }
 
 #[test]

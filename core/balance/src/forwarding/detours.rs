@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use sluice_plan::{BalancerPart, VipRef};
 
 /// The detours of one load balancer. The agent stores them by field position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +18,9 @@ pub struct Detours {
     /// The backends that the leader has taken out, although they pass this node's checks now.
     #[serde(skip)]
     pub recovered: BTreeSet<IpAddr>,
+    /// They identify the load balancer after it has been created again under another name.
+    #[serde(skip)]
+    pub vips: Vec<VipRef>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +32,12 @@ pub struct Detour {
 }
 
 impl Detours {
+    /// Finds the detours of a load balancer, or of the one that it replaces. `all` is keyed by uid.
+    pub fn find<'a>(all: &'a BTreeMap<String, Detours>, part: &BalancerPart) -> Option<&'a Detours> {
+        let is_former = |detours: &&Detours| detours.vips.iter().any(|vip| part.vips.contains(vip));
+        all.get(&part.policy.uid).or_else(|| all.values().find(is_former))
+    }
+
     /// Whether the backend gets no new connections from this node.
     pub fn avoids(&self, backend: IpAddr) -> bool {
         self.backends.get(&backend).is_some_and(|detour| !detour.is_over)

@@ -51,17 +51,14 @@ impl<'a> Receivers<'a> {
         });
         let (silent, holders): (Vec<_>, _) =
             in_use.into_iter().partition(|backend| detours.is_silent(*backend));
+        let kube_proxy = port.part.settings.is_service.then_some(port.targets.len() as u16);
         Receivers {
             port,
             detours,
             usable: with_slots().filter(|backend| !detours.avoids(*backend)).collect(),
             untroubled: with_slots().filter(|backend| !detours.backends.contains_key(backend)).collect(),
             agentless: with_slots().filter(|backend| !port.has_agent(*backend)).collect(),
-            own: own.map(|own| numbers[&own]).or(port
-                .part
-                .settings
-                .is_service
-                .then_some(port.targets.len() as u16)),
+            own: own.map(|own| numbers[&own]).or(kube_proxy),
             numbers,
             holders,
             is_incomplete: !silent.is_empty(),

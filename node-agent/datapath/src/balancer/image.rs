@@ -111,7 +111,7 @@ impl<'a> Image<'a> {
         };
         if let Some(ring) = ring {
             let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
-            let detours = self.site.detours.get(&port.part.policy.uid);
+            let detours = Detours::find(&self.site.detours, port.part);
             let SlotTable { slots, previous, holders, is_incomplete, hands_off, .. } =
                 SlotTable::new(port, &planned[..=ring.mask as usize], detours, own.first().copied());
             let mut targets: Vec<Target> = port
