@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-checkpoint bench-clients bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
+.PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-checkpoint bench-clients bench-defences bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-simulation test-release
 .PHONY: test-dockerfile test-fresh-system screenshot test-ipvs test-cgroup-v2 check-client test-client clients release-clients test-dist-clients
 
@@ -217,12 +217,17 @@ bench-clients: ## measure which clients get in at millions of packets per second
 	cargo build --release
 	ulimit -n 20000 && cargo run -q --release --bin bench -- clients $(or $(CLIENTS),--write docs/performance)
 
+bench-defences: ## measure the cost of a lasting flood beside the kernel's SYN proxy, and update the docs (DEFENCES=--json)
+	./setup.sh bench synproxy
+	cargo build --release
+	cargo run -q --release --bin bench -- defences $(or $(DEFENCES),--write docs/performance/benchmarks.md)
+
 bench-protection: ## measure how soon floods are dropped, and the detector, and update the docs (PROTECTION=--json)
 	./setup.sh bench
 	cargo build --release
 	ulimit -n 20000 && cargo run -q --release --bin bench -- protection $(or $(PROTECTION),--write docs/performance)
 
-bench: $(if $(BENCH),,bench-agent bench-bans bench-bgp bench-clients bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
+bench: $(if $(BENCH),,bench-agent bench-bans bench-bgp bench-clients bench-defences bench-protection) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' prints JSON instead)
 	./setup.sh bench
 	cargo build --release
 	$(call WITH_FORMER,bench) cargo run -q --release --bin bench -- packets $(or $(BENCH),--write docs/performance)

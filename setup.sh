@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what building and testing Sluice needs. build, demo, cluster and push work on any Linux; the rest needs Debian.
 #
-#   ./setup.sh [build|demo|cluster|former|test|verify|generate|kernels|bench|apps|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni|ingress|gitops]…
+#   ./setup.sh [build|demo|cluster|former|test|verify|generate|kernels|bench|synproxy|apps|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni|ingress|gitops]…
 #
 #   The default is test and verify.
 #
@@ -14,6 +14,7 @@
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
 #     bench    build, and what Sluice is measured beside (xdp-filter, nft, iptables, BIRD) and with (unbound, nginx, wrk, ngtcp2)
+#     synproxy the kernel's xdp_synproxy, compiled from Debian's kernel source package
 #     apps     bench, and the real servers and clients of `make test-apps`, which are unpacked and not installed
 #     fuzz     build, and a C++ compiler, for libFuzzer
 #     dist     the tools that make packages: dpkg-deb, envsubst, Helm
@@ -45,6 +46,7 @@ DEVELOPER_PACKAGES=(gcc libc6-dev bpftool tcpdump)
 TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f ipset)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
+SYNPROXY_PACKAGES=(clang-19 libbpf-dev bpftool xz-utils)
 APP_PACKAGES=(bind9 bind9-dnsutils nsd pdns-recursor chrony rsyslog wireguard-go wireguard-tools libenet7)
 FUZZ_PACKAGES=(g++)
 
@@ -274,6 +276,14 @@ setup_bench() {
   ! on_debian || daemon BGP bird2 bird
 }
 
+setup_synproxy() {
+  local object=$CACHE/tools/xdp_synproxy.o
+  [ ! -f "$object" ] || return 0
+  on_debian || fail "the kernel's SYN proxy is built from Debian's kernel source package"
+  packages "the kernel's SYN proxy" "${SYNPROXY_PACKAGES[@]}"
+  "$ROOT/e2e/scripts/synproxy.sh" "$object"
+}
+
 # Installed, these packages would start name servers and replace the machine's time service. Only their libraries are installed.
 setup_apps() {
   setup_bench
@@ -411,7 +421,7 @@ main() {
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
-      build | demo | former | test | verify | generate | kernels | bench | fuzz | dist | images | browser | packages | docs) ;;
+      build | demo | former | test | verify | generate | kernels | bench | synproxy | fuzz | dist | images | browser | packages | docs) ;;
       apps | cluster | push | release | arm64 | clients | wine | workflows | conformance | cni | ingress | gitops) ;;
       *) sed -n '2,36s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac

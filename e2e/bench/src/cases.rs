@@ -150,7 +150,6 @@ pub fn all() -> anyhow::Result<All> {
     let ingress = live_interface()?;
     let mut all = All { rows: Vec::new(), facts: Vec::new(), missing: Vec::new(), ingress };
     let mut subjects = vec![wrapper()];
-    subjects.extend(armed::floors()?);
     subjects.extend(sluice::subjects()?);
     subjects.extend(balancer::subjects()?);
     subjects.extend(protection::subjects()?);

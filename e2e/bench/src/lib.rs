@@ -10,6 +10,7 @@ pub mod bgp;
 pub mod cases;
 mod chart;
 pub mod clients;
+pub mod defences;
 pub mod detector;
 pub mod edits;
 pub mod end_to_end;

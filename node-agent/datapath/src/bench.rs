@@ -5,7 +5,6 @@
 
 mod armed;
 mod assembly;
-mod floors;
 mod flows;
 mod foreign;
 mod kernel;
@@ -19,11 +18,9 @@ use crate::bpf;
 use crate::load::{LoadError, Loaded, test_run};
 use crate::root::Root;
 use crate::test_run::{RunError, XdpAction};
-use assembly::Maps;
 use kernel::{PROG_ARRAY, load, new_array, new_map, repeat_run};
 
 pub use armed::Arming;
-pub use floors::Floor;
 pub use flows::{Flow, Flows, RESTORED, SHORTEST};
 pub use foreign::Foreign;
 pub use live::{FrameAction, Generator, attach, pass};
@@ -42,7 +39,12 @@ pub struct Repeatable {
 impl Repeatable {
     /// Loads a program that only drops packets. Costs are measured relative to it.
     pub fn empty() -> Result<Repeatable, LoadError> {
-        Ok(Repeatable { program: load(&assembly::empty())?, _chain: None, _root: None, is_tc: false })
+        Ok(Repeatable {
+            program: load(assembly::always(XdpAction::Drop))?,
+            _chain: None,
+            _root: None,
+            is_tc: false,
+        })
     }
 
     /// The flow recorder for this program's table. It changes no frame, so it needs no wrapper. Its action is always Pass.
@@ -105,7 +107,7 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
     let table = match flows {
         Flows::Some(flows) => Some(new_array("flows", bytemuck::cast_slice(flows), size_of::<Flow>())?),
         Flows::SomeV6(sources) => Some(new_array("flows", sources.as_flattened(), size_of::<[u8; 16]>())?),
-        Flows::Forged => {
+        Flows::Forged | Flows::Valid => {
             // Two wrappers of one program must not repeat each other's packets.
             static FIRST: AtomicU64 = AtomicU64::new(0);
             Some(new_array("number", &FIRST.fetch_add(1 << 25, Ordering::Relaxed).to_ne_bytes(), 8)?)
@@ -113,10 +115,7 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
         Flows::Random { seed, .. } => Some(new_array("number", &(seed << 48).to_ne_bytes(), 8)?),
         Flows::One | Flows::Many => None,
     };
-    let maps = Maps {
-        chain: chain.as_fd().as_raw_fd(),
-        flows: table.as_ref().map(|table| table.as_fd().as_raw_fd()),
-    };
-    let wrapper = load(&assembly::wrapper(frame, flows, &maps))?;
+    let table_fd = table.as_ref().map_or(-1, AsRawFd::as_raw_fd);
+    let wrapper = load(assembly::wrapper(frame, flows, chain.as_raw_fd(), table_fd))?;
     Ok(Repeatable { program: wrapper, _chain: Some(chain), _root: None, is_tc: false })
 }

@@ -1,4 +1,4 @@
-//! Benchmark cases for the rules that a default XdpProtection arms, and for the least that such a defence must do.
+//! Benchmark cases for the rules that a default XdpProtection arms.
 //!
 //! The node has a filter, the cluster's address set and 10,000 connections. Its rows include the root program.
 
@@ -13,13 +13,13 @@ use sluice_abi::armed_action::{CHALLENGE, DROP_UNKNOWN, DROP_UNREQUESTED};
 use sluice_abi::armed_flags::{NO_TRICKLE, SPARES_REGULARS, TRUNCATES};
 use sluice_abi::packet_class::{OTHER, SEGMENT, SYN};
 use sluice_address_set::AddressSet;
-use sluice_datapath::bench::{Arming, Floor, Flows, Foreign, Repeatable, Sampler};
+use sluice_datapath::bench::{Arming, Flows, Repeatable, Sampler};
 use sluice_datapath::load::{LoadSpec, Loaded};
 use sluice_datapath::test_run::XdpAction::{self, Drop, Pass, Tx};
 use sluice_datapath::{ReplyLimits, StandbyRule};
 use sluice_e2e::oracle::Node;
 use sluice_e2e::packets::place;
-use sluice_e2e::packets::typical::{DESTINATION, MAC, syn};
+use sluice_e2e::packets::typical::{DESTINATION, MAC};
 use sluice_frames::clients::dns_query_for;
 use sluice_frames::{Ipv4, Ipv6, patched, tcp_with, udp_carrying};
 use sluice_plan::protocol::{TCP, UDP};
@@ -28,10 +28,7 @@ use sluice_policy::CLUSTER;
 
 use super::defences::segment_to;
 use super::sluice::{one_port, port};
-use super::{
-    All, Bar, Facts, Label, Packet, Program, Row, SAMPLING_RATE, Setup, Subject, balancer, loaded_with,
-    protection,
-};
+use super::{All, Bar, Facts, Label, Row, SAMPLING_RATE, Setup, balancer, loaded_with, protection};
 
 const PORT: u16 = 53;
 /// The protocol, the class, the action and the flags of a rule.
@@ -50,25 +47,15 @@ struct Case {
 }
 
 const CASES: [Case; 7] = [
-    Case { name: "innocent packet", defence: SEGMENTS, verdict: Pass, target: Some((1.8, "floor, pass")) },
+    Case { name: "innocent packet", defence: SEGMENTS, verdict: Pass, target: None },
     Case {
         name: "UDP at a closed port",
         defence: (UDP, OTHER, DROP_UNREQUESTED, 0),
         verdict: Drop,
-        target: Some((2.0, "floor, drop")),
+        target: None,
     },
-    Case {
-        name: "unknown TCP segment",
-        defence: SEGMENTS,
-        verdict: Drop,
-        target: Some((2.8, "floor, drop")),
-    },
-    Case {
-        name: "challenged SYN",
-        defence: CHALLENGES,
-        verdict: Tx,
-        target: Some((1.5, "floor, challenge")),
-    },
+    Case { name: "unknown TCP segment", defence: SEGMENTS, verdict: Drop, target: None },
+    Case { name: "challenged SYN", defence: CHALLENGES, verdict: Tx, target: None },
     Case { name: "SYN above the reply budget", defence: CHALLENGES, verdict: Drop, target: None },
     Case {
         name: "truncated DNS query",
@@ -83,24 +70,6 @@ const CASES: [Case; 7] = [
         target: None,
     },
 ];
-
-pub fn floors() -> anyhow::Result<Vec<Subject>> {
-    let subject = |(name, floor, verdict)| {
-        let packet = Packet::new(name, syn(([0; 4], 0), (DESTINATION, PORT), 0), Flows::Forged, verdict);
-        Ok(Subject {
-            name: "floor".into(),
-            program: Program::Foreign(Foreign::floor(floor)?),
-            packets: vec![packet],
-        })
-    };
-    let floors = [
-        ("pass", Floor::Pass, Pass),
-        ("drop", Floor::Drop, Drop),
-        ("challenge", Floor::Challenge, Tx),
-        ("the kernel's cookie", Floor::KernelCookie, Tx),
-    ];
-    floors.into_iter().map(subject).collect()
-}
 
 pub fn add_rows(all: &mut All) -> anyhow::Result<()> {
     let (plain, balancing) = (Protected::load(false, all)?, Protected::load(true, all)?);

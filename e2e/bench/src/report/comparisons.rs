@@ -9,8 +9,7 @@ use crate::cases::{Bar, Label};
 const COPIES: (&str, &str) = ("1 rule, UDP port, second copy, hit", "1 rule, UDP port, hit");
 
 /// The comparisons that the documentation quotes: a name, Sluice's row and the other row.
-const PAIRS: [(&str, &str, &str); 14] = [
-    ("armed challenge / the kernel's cookie in XDP", "armed, challenged SYN", "floor, the kernel's cookie"),
+const PAIRS: [(&str, &str, &str); 13] = [
     ("one port / a second copy of that program", COPIES.1, COPIES.0),
     ("one port / xdp-filter", "1 rule, UDP port, hit", "xdp-filter, UDP port, hit"),
     ("one address / xdp-filter", "1 rule, source, hit", "xdp-filter, 1 address, hit"),
@@ -158,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_lead_is_a_tie_unless_it_exceeds_the_spread_and_the_difference_between_copies() {
-        let [ours, copy, peer] = [COPIES.1, COPIES.0, PAIRS[2].2].map(|name| label(name, None));
+        let [ours, copy, peer] = [COPIES.1, COPIES.0, PAIRS[1].2].map(|name| label(name, None));
         for (copy_costs, peer_costs, expected) in [
             ([1.01; 3], [1.05; 3], Outcome::Lower),
             ([1.01; 3], [0.95; 3], Outcome::Higher),

@@ -1,234 +1,148 @@
-//! Builds the benchmark's helper programs from raw BPF instructions.
+//! Assembles the benchmark's helper programs.
 //!
 //! They are not compiled, because a compiler would add to the overhead that is subtracted from every measurement.
 
-use std::os::fd::{AsRawFd, BorrowedFd};
-
-use aya_obj::generated::bpf_insn;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 
 use super::flows::{Flows, RESTORED, SHORTEST};
+use crate::load::assembler::Operand::{self, Constant, Register};
+use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
+use crate::load::instruction::{FRAME as STACK, argument, op};
+use crate::test_run::XdpAction;
 
-const LOAD_U32: u8 = 0x61;
-const LOAD_U64: u8 = 0x79;
-const STORE_U64: u8 = 0x7b;
-const LOAD_WIDE_CONSTANT: u8 = 0x18;
-const MULTIPLY: u8 = 0x2f;
-const STORE_U16: u8 = 0x6b;
-const STORE_U32: u8 = 0x63;
-const STORE_CONSTANT_U32: u8 = 0x62;
-const LOAD_MAP: u8 = 0x18;
-const MOVE: u8 = 0xbf;
-const MOVE_CONSTANT: u8 = 0xb7;
-const ADD_CONSTANT: u8 = 0x07;
-const SUBTRACT: u8 = 0x1f;
-const SUBTRACT_CONSTANT: u8 = 0x17;
-const MULTIPLY_CONSTANT_32: u8 = 0x24;
-const MULTIPLY_CONSTANT: u8 = 0x27;
-const SHIFT_RIGHT_CONSTANT: u8 = 0x77;
-const XOR: u8 = 0xaf;
-const XOR_CONSTANT: u8 = 0xa7;
-const AND_CONSTANT: u8 = 0x57;
-const OR_CONSTANT: u8 = 0x47;
-const IF_EQUAL_CONSTANT: u8 = 0x15;
-const IF_ABOVE: u8 = 0x2d;
-const IF_GREATER_CONSTANT: u8 = 0x65;
-const JUMP: u8 = 0x05;
-const CALL: u8 = 0x85;
-const EXIT: u8 = 0x95;
-
-const LOOKUP_ELEMENT: i32 = 1;
 const ADJUST_HEAD: i32 = 44;
 const ADJUST_TAIL: i32 = 65;
 const TAIL_CALL: i32 = 12;
-const MAP_BY_DESCRIPTOR: u8 = 1;
-const VALUE_BY_DESCRIPTOR: u8 = 2;
 
-const XDP_ABORTED: i32 = 0;
-const XDP_DROP: i32 = 1;
-const XDP_PASS: i32 = 2;
-const XDP_TX: i32 = 3;
-
-/// Offsets in `struct xdp_md`.
-const DATA: i16 = 0;
-const DATA_END: i16 = 4;
+const CONTEXT: u8 = 6;
+const FRAME: u8 = 7;
+/// The frame's number, or a hash of it.
+const NUMBER: u8 = 4;
+const SUM: u8 = 3;
+const SPARE: u8 = 5;
 
 /// Offsets in an untagged Ethernet frame without IPv4 options.
-const SOURCE_ADDRESS: i16 = 14 + 12;
+const IDENTIFICATION: i16 = 14 + 4;
+const SOURCE: i16 = 14 + 12;
+const SOURCE_V6: i16 = 14 + 8;
 const SOURCE_PORT: i16 = 14 + 20;
-const PROTOCOL: usize = 14 + 9;
-const SEQUENCE_NUMBER: i16 = 14 + 24;
-const NEXT_HEADER: usize = 14 + 6;
-const SOURCE_ADDRESS_V6: i16 = 14 + 8;
-/// These masks force the first byte of a 16-bit value into 64 to 95. No special-purpose IPv4 address begins
-/// with such a byte.
-const SPECIAL: i32 = 0xff1f;
-const UNSPECIAL: i32 = 0x0040;
+/// Offsets in the TCP header.
+const SEQUENCE: i16 = 4;
+const ACKNOWLEDGMENT: i16 = 8;
+const FLAGS: i16 = 13;
+const URGENT: i16 = 18;
+/// These masks force the first byte of an address into 64 to 95. No special-purpose IPv4 address begins with such a byte.
+const SPECIAL: u32 = 0xffff_ff1f;
+const UNSPECIAL: u32 = 0x40;
 /// Odd, so that the product visits every number (2^32 divided by the golden ratio).
-const SPREAD: i32 = 0x9e37_79b1_u32.cast_signed();
+const SPREAD: u32 = 0x9e37_79b1;
 
-/// The file descriptors of a wrapper's maps.
-pub struct Maps {
-    pub chain: i32,
-    pub flows: Option<i32>,
-}
-
-pub fn empty() -> Vec<bpf_insn> {
-    always(XDP_DROP).to_vec()
-}
-
-pub fn pass() -> Vec<bpf_insn> {
-    always(XDP_PASS).to_vec()
+pub fn always(action: XdpAction) -> Assembler {
+    let mut code = Assembler::default();
+    code.exit(Constant(action as u32));
+    code
 }
 
 /// Makes room for an IPv4 header and transmits the frame.
-pub fn grow() -> Vec<bpf_insn> {
-    let mut code = vec![one(MOVE_CONSTANT, 2, 0, 0, -20), one(CALL, 0, 0, 0, ADJUST_HEAD)];
-    code.extend(always(XDP_TX));
+pub fn grow() -> Assembler {
+    let mut code = Assembler::default();
+    code.compute(op::MOV, argument::SECOND, Constant((-20i32).cast_unsigned()));
+    code.call_helper(ADJUST_HEAD);
+    code.exit(Constant(XdpAction::Tx as u32));
     code
-}
-
-fn always(action: i32) -> [bpf_insn; 2] {
-    [one(MOVE_CONSTANT, 0, 0, 0, action), one(EXIT, 0, 0, 0, 0)]
 }
 
 /// Drops IPv4 packets whose source is in an LPM trie. The trie's keys are a prefix length and an address.
-pub fn trie(map: BorrowedFd<'_>) -> Vec<bpf_insn> {
-    const KEY: i16 = -8;
-    const IP_END: i32 = 14 + 20;
-    vec![
-        one(LOAD_U32, 2, 1, DATA, 0),
-        one(LOAD_U32, 3, 1, DATA_END, 0),
-        one(MOVE, 4, 2, 0, 0),
-        one(ADD_CONSTANT, 4, 0, 0, IP_END),
-        one(IF_ABOVE, 4, 3, 11, 0),
-        one(LOAD_U32, 4, 2, SOURCE_ADDRESS, 0),
-        one(STORE_U32, 10, 4, KEY + 4, 0),
-        one(STORE_CONSTANT_U32, 10, 0, KEY, 32),
-        one(LOAD_MAP, 1, MAP_BY_DESCRIPTOR, 0, map.as_raw_fd()),
-        one(0, 0, 0, 0, 0),
-        one(MOVE, 2, 10, 0, 0),
-        one(ADD_CONSTANT, 2, 0, 0, KEY.into()),
-        one(CALL, 0, 0, 0, LOOKUP_ELEMENT),
-        one(IF_EQUAL_CONSTANT, 0, 0, 2, 0),
-        one(MOVE_CONSTANT, 0, 0, 0, XDP_DROP),
-        one(EXIT, 0, 0, 0, 0),
-        one(MOVE_CONSTANT, 0, 0, 0, XDP_PASS),
-        one(EXIT, 0, 0, 0, 0),
-    ]
+pub fn trie(map: BorrowedFd<'_>) -> Assembler {
+    with_frame(XdpAction::Pass, |code, pass| {
+        require_bytes(code, SOURCE_PORT as usize, pass);
+        code.load(4, SPARE, FRAME, SOURCE);
+        code.store(4, STACK, -4, Register(SPARE));
+        code.store(4, STACK, -8, Constant(32));
+        code.load_map(argument::FIRST, map.as_raw_fd());
+        code.look_up(-8, pass);
+        code.exit(Constant(XdpAction::Drop as u32));
+    })
 }
 
-/// Counts the frame in the map `number`, and leaves the count in register 4, spread over 32 bits.
-fn next_number(number: i32) -> [bpf_insn; 6] {
-    [
-        one(LOAD_MAP, 5, VALUE_BY_DESCRIPTOR, 0, number),
-        one(0, 0, 0, 0, 0),
-        one(LOAD_U32, 4, 5, 0, 0),
-        one(ADD_CONSTANT, 4, 0, 0, 1),
-        one(STORE_U32, 5, 4, 0, 0),
-        one(MULTIPLY_CONSTANT_32, 4, 0, 0, SPREAD),
-    ]
-}
-
-/// Counts the frame in the map `number`, and leaves a hash of the count in register 4.
-fn next_random(number: i32) -> Vec<bpf_insn> {
-    let mut code = vec![
-        one(LOAD_MAP, 5, VALUE_BY_DESCRIPTOR, 0, number),
-        one(0, 0, 0, 0, 0),
-        one(LOAD_U64, 4, 5, 0, 0),
-        one(ADD_CONSTANT, 4, 0, 0, 1),
-        one(STORE_U64, 5, 4, 0, 0),
-        one(LOAD_WIDE_CONSTANT, 3, 0, 0, 0x7f4a_7c15),
-        one(0, 0, 0, 0, SPREAD),
-    ];
-    let round = [
-        one(MULTIPLY, 4, 3, 0, 0),
-        one(MOVE, 5, 4, 0, 0),
-        one(SHIFT_RIGHT_CONSTANT, 5, 0, 0, 32),
-        one(XOR, 4, 5, 0, 0),
-    ];
-    code.extend(round.repeat(3));
-    code
-}
-
-/// Register 2 holds the frame's start, and 3 its end.
-pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Vec<bpf_insn> {
-    let mut written = restore(&frame[..RESTORED]);
-    written.extend(next_number(number.as_raw_fd()));
-    written.extend([
-        one(SHIFT_RIGHT_CONSTANT, 4, 0, 0, 16),
-        one(AND_CONSTANT, 4, 0, 0, SPECIAL),
-        one(OR_CONSTANT, 4, 0, 0, UNSPECIAL),
-        one(STORE_U16, 2, 4, SOURCE_ADDRESS, 0),
-        one(STORE_U16, 2, 4, SOURCE_PORT, 0),
+/// Writes the frame with another source each time. The map `number` counts the frames.
+pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Assembler {
+    with_frame(XdpAction::Aborted, |code, abort| {
+        require_bytes(code, RESTORED, abort);
+        restore(code, &frame[..RESTORED]);
+        next_number(code, number.as_raw_fd());
+        code.compute(op::RSH, NUMBER, Constant(16));
+        make_unicast(code);
+        [SOURCE, SOURCE_PORT].into_iter().for_each(|field| code.store(2, FRAME, field, Register(NUMBER)));
         // A number and its complement add nothing to the header's checksum.
-        one(XOR_CONSTANT, 4, 0, 0, 0xffff),
-        one(STORE_U16, 2, 4, SOURCE_ADDRESS + 2, 0),
-    ]);
-    let mut code = vec![
-        one(LOAD_U32, 2, 1, DATA, 0),
-        one(LOAD_U32, 3, 1, DATA_END, 0),
-        one(MOVE, 4, 2, 0, 0),
-        one(ADD_CONSTANT, 4, 0, 0, RESTORED as i32),
-        // Skip the stores and the two instructions after them.
-        one(IF_ABOVE, 4, 3, written.len() as i16 + 2, 0),
-    ];
-    code.extend(written);
-    code.extend(always(if sends { XDP_TX } else { XDP_DROP }));
-    code.extend(always(XDP_ABORTED));
+        code.compute(op::XOR, NUMBER, Constant(0xffff));
+        code.store(2, FRAME, SOURCE + 2, Register(NUMBER));
+        code.exit(Constant(if sends { XdpAction::Tx } else { XdpAction::Drop } as u32));
+    })
+}
+
+/// Restores the frame, varies its flow with the map `table`, and jumps to the program in the map `chain`.
+pub fn wrapper(frame: &[u8], flows: &Flows, chain: RawFd, table: RawFd) -> Assembler {
+    // The flags of TCP and DNS lie behind the usual bytes in IPv6. These flows keep no counter there.
+    let length = match flows {
+        Flows::Valid => frame.len(),
+        Flows::Forged if is_v6(frame) => RESTORED + 4,
+        _ => RESTORED,
+    };
+    with_frame(XdpAction::Aborted, |code, abort| {
+        restore_length(code, frame);
+        require_bytes(code, length.max(SHORTEST), abort);
+        restore(code, &frame[..length]);
+        vary(code, frame, flows, table);
+        code.compute(op::MOV, argument::FIRST, Register(CONTEXT));
+        code.load_map(argument::SECOND, chain);
+        code.compute(op::MOV, argument::THIRD, Constant(0));
+        code.call_helper(TAIL_CALL);
+    })
+}
+
+/// Returns a program that ends with `action` if `body` falls through or jumps to the label.
+fn with_frame(action: XdpAction, body: impl FnOnce(&mut Assembler, Label)) -> Assembler {
+    let mut code = Assembler::default();
+    let end = code.label();
+    code.compute(op::MOV, CONTEXT, Register(argument::FIRST));
+    load_frame(&mut code);
+    body(&mut code, end);
+    code.bind(end);
+    code.exit(Constant(action as u32));
     code
 }
 
-/// Register 6 holds the context, 2 the frame's start, 3 its end.
-pub fn wrapper(frame: &[u8], flows: &Flows, maps: &Maps) -> Vec<bpf_insn> {
-    let mut code =
-        vec![one(MOVE, 6, 1, 0, 0), one(LOAD_U32, 2, 6, DATA, 0), one(LOAD_U32, 3, 6, DATA_END, 0)];
-    code.extend(restore_length(frame));
-    // The flags of TCP and DNS lie behind the usual bytes in IPv6. These flows keep no counter there.
-    let length = if is_v6(frame) && *flows == Flows::Forged { RESTORED + 4 } else { RESTORED };
-    let mut restored = restore(&frame[..length]);
-    restored.extend(vary(frame, flows, maps.flows));
-    code.extend([
-        one(MOVE, 4, 2, 0, 0),
-        one(ADD_CONSTANT, 4, 0, 0, SHORTEST as i32),
-        // Skip the restoring stores and the five instructions of the tail call.
-        one(IF_ABOVE, 4, 3, restored.len() as i16 + 5, 0),
-    ]);
-    code.extend(restored);
-    code.extend([
-        one(MOVE, 1, 6, 0, 0),
-        one(LOAD_MAP, 2, MAP_BY_DESCRIPTOR, 0, maps.chain),
-        one(0, 0, 0, 0, 0),
-        one(MOVE_CONSTANT, 3, 0, 0, 0),
-        one(CALL, 0, 0, 0, TAIL_CALL),
-        one(MOVE_CONSTANT, 0, 0, 0, XDP_ABORTED),
-        one(EXIT, 0, 0, 0, 0),
-    ]);
-    code
+/// Leaves the frame's end in [`SPARE`].
+fn load_frame(code: &mut Assembler) {
+    code.load(4, FRAME, CONTEXT, 0);
+    code.load(4, SPARE, CONTEXT, 4);
+}
+
+fn require_bytes(code: &mut Assembler, bytes: usize, fail: Label) {
+    code.address(NUMBER, FRAME, bytes as i32);
+    code.jump_if(Condition(NUMBER, Above, Register(SPARE)), fail);
 }
 
 /// Undoes the previous run's change of length. A tunnel changes the frame's start, and a challenge cuts the end off a TCP frame.
-fn restore_length(frame: &[u8]) -> Vec<bpf_insn> {
-    let mut adjust = vec![one(MOVE, 1, 6, 0, 0), one(MOVE, 2, 4, 0, 0)];
+fn restore_length(code: &mut Assembler, frame: &[u8]) {
+    let ([grown, adjusted, done], excess) = (std::array::from_fn(|_| code.label()), argument::SECOND);
+    code.compute(op::MOV, excess, Register(SPARE));
+    code.compute(op::SUB, excess, Register(FRAME));
+    code.compute(op::SUB, excess, Constant(frame.len() as u32));
+    code.jump_if_zero(excess, true, done);
+    code.compute(op::MOV, argument::FIRST, Register(CONTEXT));
     if is_tcp(frame) {
-        adjust.extend([
-            one(IF_GREATER_CONSTANT, 4, 0, 3, 0),
-            one(MULTIPLY_CONSTANT, 2, 0, 0, -1),
-            one(CALL, 0, 0, 0, ADJUST_TAIL),
-            one(JUMP, 0, 0, 1, 0),
-        ]);
+        code.jump_on(op::JSGT, excess, Constant(0), grown);
+        code.compute(op::MUL, excess, Constant(u32::MAX));
+        code.call_helper(ADJUST_TAIL);
+        code.jump(adjusted);
     }
-    adjust.extend([
-        one(CALL, 0, 0, 0, ADJUST_HEAD),
-        one(LOAD_U32, 2, 6, DATA, 0),
-        one(LOAD_U32, 3, 6, DATA_END, 0),
-    ]);
-    let compare = [
-        one(MOVE, 4, 3, 0, 0),
-        one(SUBTRACT, 4, 2, 0, 0),
-        one(SUBTRACT_CONSTANT, 4, 0, 0, frame.len() as i32),
-        one(IF_EQUAL_CONSTANT, 4, 0, adjust.len() as i16, 0),
-    ];
-    compare.into_iter().chain(adjust).collect()
+    code.bind(grown);
+    code.call_helper(ADJUST_HEAD);
+    code.bind(adjusted);
+    load_frame(code);
+    code.bind(done);
 }
 
 fn is_v6(frame: &[u8]) -> bool {
@@ -236,101 +150,136 @@ fn is_v6(frame: &[u8]) -> bool {
 }
 
 fn is_tcp(frame: &[u8]) -> bool {
-    frame[if is_v6(frame) { NEXT_HEADER } else { PROTOCOL }] == sluice_plan::protocol::TCP
+    frame[14 + if is_v6(frame) { 6 } else { 9 }] == sluice_plan::protocol::TCP
 }
 
-fn restore(start: &[u8]) -> Vec<bpf_insn> {
-    let words = start.chunks_exact(4).zip((0..).step_by(4));
-    let restored = words.map(|(word, offset)| {
-        let word = i32::from_le_bytes([word[0], word[1], word[2], word[3]]);
-        one(STORE_CONSTANT_U32, 2, 0, offset, word)
-    });
-    restored.collect()
+/// The number of bytes must be even.
+fn restore(code: &mut Assembler, start: &[u8]) {
+    for (word, offset) in start.chunks(4).zip((0..).step_by(4)) {
+        let value = word.iter().rfold(0, |value, byte| value << 8 | u32::from(*byte));
+        code.store(word.len(), FRAME, offset, Constant(value));
+    }
 }
 
-/// Emits the code that varies the flow. Register 4 holds the frame's number, spread over 32 bits.
-fn vary(frame: &[u8], flows: &Flows, table: Option<i32>) -> Vec<bpf_insn> {
-    let number = [
-        one(LOAD_U32, 4, 2, RESTORED as i16, 0),
-        one(ADD_CONSTANT, 4, 0, 0, 1),
-        one(STORE_U32, 2, 4, RESTORED as i16, 0),
-        one(MULTIPLY_CONSTANT_32, 4, 0, 0, SPREAD),
-    ];
+/// Increments a counter in memory, and leaves the count in [`NUMBER`].
+fn count(code: &mut Assembler, bytes: usize, base: u8, offset: i16) {
+    code.load(bytes, NUMBER, base, offset);
+    code.compute(op::ADD, NUMBER, Constant(1));
+    code.store(bytes, base, offset, Register(NUMBER));
+}
+
+/// Counts the frame in a map, and spreads the count over 32 bits.
+fn next_number(code: &mut Assembler, map: RawFd) {
+    code.load_map_value(SPARE, map);
+    count(code, 4, SPARE, 0);
+    code.compute32(op::MUL, NUMBER, Constant(SPREAD));
+}
+
+/// Counts the frame in a map, and hashes the count.
+fn next_random(code: &mut Assembler, map: RawFd, rounds: usize) {
+    code.load_map_value(SPARE, map);
+    count(code, 8, SPARE, 0);
+    code.load_constant(SUM, 0x9e37_79b1_7f4a_7c15);
+    for _ in 0..rounds {
+        code.compute(op::MUL, NUMBER, Register(SUM));
+        xor_shifted(code, 32);
+    }
+}
+
+fn xor_shifted(code: &mut Assembler, bits: u32) {
+    code.compute(op::MOV, SPARE, Register(NUMBER));
+    code.compute(op::RSH, SPARE, Constant(bits));
+    code.compute(op::XOR, NUMBER, Register(SPARE));
+}
+
+fn make_unicast(code: &mut Assembler) {
+    code.compute(op::AND, NUMBER, Constant(SPECIAL));
+    code.compute(op::OR, NUMBER, Constant(UNSPECIAL));
+}
+
+fn vary(code: &mut Assembler, frame: &[u8], flows: &Flows, table: RawFd) {
+    const VALUE: Operand = Register(NUMBER);
+    let (source, port) = if is_v6(frame) { (SOURCE_V6 + 2, SOURCE_PORT + 20) } else { (SOURCE, SOURCE_PORT) };
     // The challenge takes SYNs with one sequence number for retransmissions.
-    let sequence = is_tcp(frame).then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER, 0));
-    match (flows, table) {
-        (Flows::Many, _) => {
-            let stores = [one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0), one(STORE_U16, 2, 4, SOURCE_PORT, 0)];
-            number.into_iter().chain(stores).collect()
+    let vary_sequence =
+        |code: &mut Assembler| is_tcp(frame).then(|| code.store(4, FRAME, port + SEQUENCE, VALUE));
+    if matches!(flows, Flows::Many | Flows::Some(_) | Flows::SomeV6(_)) {
+        count(code, 4, FRAME, RESTORED as i16);
+        code.compute32(op::MUL, NUMBER, Constant(SPREAD));
+    }
+    match flows {
+        Flows::One => {}
+        Flows::Many => {
+            [(4, source), (2, port)].into_iter().for_each(|(bytes, at)| code.store(bytes, FRAME, at, VALUE))
         }
-        (Flows::Forged, Some(number)) if is_v6(frame) => {
-            let mut code = next_number(number).to_vec();
-            code.extend([
-                one(STORE_U32, 2, 4, SOURCE_ADDRESS_V6 + 2, 0),
-                one(STORE_U16, 2, 4, SOURCE_PORT + 20, 0),
-            ]);
-            code.extend(is_tcp(frame).then(|| one(STORE_U32, 2, 4, SEQUENCE_NUMBER + 20, 0)));
-            code
+        Flows::Forged => {
+            next_number(code, table);
+            vary_sequence(code);
+            code.store(2, FRAME, port, VALUE);
+            (!is_v6(frame)).then(|| make_unicast(code));
+            code.store(4, FRAME, source, VALUE);
         }
-        (Flows::Forged, Some(number)) => {
-            let stores = [
-                one(STORE_U16, 2, 4, SOURCE_PORT, 0),
-                one(AND_CONSTANT, 4, 0, 0, SPECIAL | !0xffff),
-                one(OR_CONSTANT, 4, 0, 0, UNSPECIAL),
-                one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0),
-            ];
-            next_number(number).into_iter().chain(sequence).chain(stores).collect()
+        Flows::Random { keeps_port, .. } => {
+            next_random(code, table, 3);
+            code.store(4, FRAME, source, VALUE);
+            code.compute(op::RSH, NUMBER, Constant(32));
+            (!keeps_port).then(|| code.store(2, FRAME, port, VALUE));
+            vary_sequence(code);
         }
-        (Flows::Random { keeps_port, .. }, Some(number)) => {
-            let mut code = next_random(number);
-            code.extend([one(STORE_U32, 2, 4, SOURCE_ADDRESS, 0), one(SHIFT_RIGHT_CONSTANT, 4, 0, 0, 32)]);
-            code.extend((!keeps_port).then(|| one(STORE_U16, 2, 4, SOURCE_PORT, 0)));
-            code.extend(sequence);
-            code
+        Flows::Valid => vary_with_checksums(code, frame, table, (source, port)),
+        Flows::Some(flows) => copy_flow(code, flows.len(), table, [source, port]),
+        Flows::SomeV6(sources) => {
+            copy_flow(code, sources.len(), table, [0, 4, 8, 12].map(|word| SOURCE_V6 + word))
         }
-        (Flows::Some(flows), Some(table)) => {
-            let words = [(0, SOURCE_ADDRESS), (4, SOURCE_PORT)];
-            number.into_iter().chain(look_up(flows.len(), table, &words)).collect()
-        }
-        (Flows::SomeV6(sources), Some(table)) => {
-            let words = [0, 4, 8, 12].map(|word| (word, SOURCE_ADDRESS_V6 + word));
-            number.into_iter().chain(look_up(sources.len(), table, &words)).collect()
-        }
-        _ => Vec::new(),
     }
 }
 
-/// Mixes register 4 again, scales it to a table index and copies that flow into the frame. `words` pairs each
-/// offset in the table element with its offset in the frame.
-fn look_up(flows: usize, table: i32, words: &[(i16, i16)]) -> Vec<bpf_insn> {
-    let mut code = vec![
-        one(MOVE, 5, 4, 0, 0),
-        one(SHIFT_RIGHT_CONSTANT, 5, 0, 0, 15),
-        one(XOR, 4, 5, 0, 0),
-        one(MULTIPLY_CONSTANT_32, 4, 0, 0, SPREAD),
-        one(MULTIPLY_CONSTANT, 4, 0, 0, flows as i32),
-        one(SHIFT_RIGHT_CONSTANT, 4, 0, 0, 32),
-        one(STORE_U32, 10, 4, -4, 0),
-        one(MOVE, 7, 2, 0, 0),
-        one(LOAD_MAP, 1, MAP_BY_DESCRIPTOR, 0, table),
-        one(0, 0, 0, 0, 0),
-        one(MOVE, 2, 10, 0, 0),
-        one(ADD_CONSTANT, 2, 0, 0, -4),
-        one(CALL, 0, 0, 0, LOOKUP_ELEMENT),
-        one(IF_EQUAL_CONSTANT, 0, 0, 2 * words.len() as i16, 0),
-    ];
-    for (from, to) in words {
-        code.extend([one(LOAD_U32, 4, 0, *from, 0), one(STORE_U32, 7, 4, *to, 0)]);
+/// Unused fields get the complement of the new values, so the frame's checksums stay valid.
+fn vary_with_checksums(code: &mut Assembler, frame: &[u8], table: RawFd, (source, port): (i16, i16)) {
+    let cancel_sum = |code: &mut Assembler, field| {
+        code.compute(op::MOV, argument::FIRST, Register(SUM));
+        for _ in 0..3 {
+            code.compute(op::MOV, SPARE, Register(argument::FIRST));
+            code.compute(op::RSH, SPARE, Constant(16));
+            code.compute(op::AND, argument::FIRST, Constant(0xffff));
+            code.compute(op::ADD, argument::FIRST, Register(SPARE));
+        }
+        code.compute(op::XOR, argument::FIRST, Constant(0xffff));
+        code.store(2, FRAME, field, Register(argument::FIRST));
+    };
+    next_random(code, table, 2);
+    make_unicast(code);
+    code.store(4, FRAME, source, Register(NUMBER));
+    code.compute32(op::MOV, SUM, Register(NUMBER));
+    (!is_v6(frame)).then(|| cancel_sum(code, IDENTIFICATION));
+    code.compute(op::RSH, NUMBER, Constant(32));
+    // The low half is the source port. In TCP, both halves are also the sequence number and any acknowledgment number.
+    let has_ack = is_tcp(frame) && frame[(port + FLAGS) as usize] & 0x10 != 0;
+    for (field, _) in
+        [(SEQUENCE, is_tcp(frame)), (ACKNOWLEDGMENT, has_ack)].into_iter().filter(|(_, has)| *has)
+    {
+        code.store(4, FRAME, port + field, Register(NUMBER));
+        code.compute(op::ADD, SUM, Register(NUMBER));
     }
-    code
+    code.compute(op::AND, NUMBER, Constant(0xffff));
+    code.store(2, FRAME, port, Register(NUMBER));
+    code.compute(op::ADD, SUM, Register(NUMBER));
+    is_tcp(frame).then(|| cancel_sum(code, port + URGENT));
 }
 
-fn one(code: u8, destination: u8, source: u8, offset: i16, constant: i32) -> bpf_insn {
-    bpf_insn {
-        code,
-        _bitfield_align_1: [],
-        _bitfield_1: bpf_insn::new_bitfield_1(destination, source),
-        off: offset,
-        imm: constant,
+/// Scales a hash of the frame's number to an index, and copies the words of that element to these offsets of the frame.
+fn copy_flow<const WORDS: usize>(code: &mut Assembler, flows: usize, table: RawFd, offsets: [i16; WORDS]) {
+    let missing = code.label();
+    xor_shifted(code, 15);
+    code.compute32(op::MUL, NUMBER, Constant(SPREAD));
+    code.compute(op::MUL, NUMBER, Constant(flows as u32));
+    code.compute(op::RSH, NUMBER, Constant(32));
+    code.store(4, STACK, -4, Register(NUMBER));
+    code.load_map(argument::FIRST, table);
+    code.look_up(-4, missing);
+    for (from, to) in (0..).step_by(4).zip(offsets) {
+        code.load(4, NUMBER, argument::RESULT, from);
+        code.store(4, FRAME, to, Register(NUMBER));
     }
+    code.bind(missing);
 }

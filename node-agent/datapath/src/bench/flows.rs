@@ -14,6 +14,9 @@ pub enum Flows {
     Many,
     /// Like `Many`, with unicast sources that also differ from those of earlier runs. The frame may be IPv6.
     Forged,
+    /// Each run has a random unicast source and random sequence numbers. The checksums of IPv4 and TCP stay valid if the frame has
+    /// zeros in those fields, in the IPv4 identification and in the urgent pointer.
+    Valid,
     /// Each run has a random IPv4 source address, so addresses also repeat by chance. TCP gets a random sequence number.
     Random {
         seed: u64,

@@ -9,7 +9,6 @@ use aya_obj::Object;
 use ipnet::Ipv4Net;
 use sluice_abi::MapShape;
 
-use super::floors::Floor;
 use super::{assembly, kernel};
 use crate::bpf;
 use crate::load::{LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, program_facts};
@@ -50,13 +49,9 @@ impl Foreign {
         Ok(Foreign { program, maps: BTreeMap::new() })
     }
 
-    pub fn floor(floor: Floor) -> Result<Foreign, LoadError> {
-        Ok(Foreign { program: floor.load()?, maps: BTreeMap::new() })
-    }
-
     /// Only makes room for a tunnel header, which is the least that any balancer must do.
     pub fn growing() -> Result<Foreign, LoadError> {
-        Ok(Foreign { program: kernel::load(&assembly::grow())?, maps: BTreeMap::new() })
+        Ok(Foreign { program: kernel::load(assembly::grow())?, maps: BTreeMap::new() })
     }
 
     /// Loads a program that drops packets from these prefixes, using the kernel's LPM trie.
@@ -72,7 +67,7 @@ impl Foreign {
         let keys: Vec<u8> = prefixes.iter().flat_map(key).collect();
         let filled = bpf::update_batch(map.as_fd(), &keys, &vec![0; 4 * prefixes.len()], entries);
         filled.map_err(|source| failed(NAME, "fill", source))?;
-        Ok(Foreign { program: kernel::load(&assembly::trie(map.as_fd()))?, maps: BTreeMap::new() })
+        Ok(Foreign { program: kernel::load(assembly::trie(map.as_fd()))?, maps: BTreeMap::new() })
     }
 
     pub fn program_fd(&self) -> BorrowedFd<'_> {

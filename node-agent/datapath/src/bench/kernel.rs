@@ -6,6 +6,7 @@ use sluice_abi::MapShape;
 use sluice_plan::Hook;
 
 use crate::bpf;
+use crate::load::assembler::Assembler;
 use crate::load::{LoadError, ProgramKind, ProgramRequest, load_program, prepared_btf, test_run};
 use crate::test_run::{RunError, XdpAction};
 
@@ -31,7 +32,8 @@ pub fn new_array(name: &str, values: &[u8], value_size: usize) -> Result<OwnedFd
     Ok(map)
 }
 
-pub fn load(instructions: &[aya_obj::generated::bpf_insn]) -> Result<OwnedFd, LoadError> {
+pub fn load(code: Assembler) -> Result<OwnedFd, LoadError> {
+    let instructions = &Vec::from_iter(code.finish().into_iter().flatten().map(Into::into));
     let request = ProgramRequest {
         kind: ProgramKind::Xdp,
         name: "measure",

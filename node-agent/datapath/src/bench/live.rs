@@ -36,7 +36,7 @@ impl Generator {
             return Err(LoadError::Object(format!("frame to generate: {problem}")));
         }
         let number = new_array("number", &[0; 8], 8)?;
-        let program = load(&assembly::generator(frame, number.as_fd(), action == FrameAction::Sent))?;
+        let program = load(assembly::generator(frame, number.as_fd(), action == FrameAction::Sent))?;
         Ok(Generator { program, frame: frame.to_vec(), _number: number })
     }
 
@@ -54,5 +54,5 @@ pub fn attach(program: BorrowedFd<'_>, interface: u32) -> std::io::Result<OwnedF
 
 /// Loads a program that passes every packet.
 pub fn pass() -> Result<OwnedFd, LoadError> {
-    load(&assembly::pass())
+    load(assembly::always(crate::test_run::XdpAction::Pass))
 }

@@ -12,6 +12,14 @@ pub const MAX_JUMP: usize = 9_000;
 /// The size of a register in bytes.
 pub const SLOT: i32 = 8;
 
+/// The registers of the calling convention. A call overwrites all of them.
+pub mod argument {
+    pub const RESULT: u8 = 0;
+    pub const FIRST: u8 = 1;
+    pub const SECOND: u8 = 2;
+    pub const THIRD: u8 = 3;
+}
+
 pub mod class {
     pub const LD: u8 = 0;
     pub const LDX: u8 = 1;

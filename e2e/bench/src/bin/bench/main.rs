@@ -4,6 +4,7 @@ mod agent;
 mod bans;
 mod bgp;
 mod clients;
+mod defences;
 mod latency;
 mod packets;
 mod page;
@@ -41,6 +42,8 @@ enum Benchmark {
     Bgp(page::Arguments),
     /// Measures which clients get in at millions of packets per second
     Clients(clients::Arguments),
+    /// Measures the cost of a lasting flood beside the kernel's SYN proxy
+    Defences(defences::Arguments),
     Latency(latency::Arguments),
     /// Measures how soon floods are dropped, and the cost of the detector
     Protection(protection::Arguments),
@@ -57,6 +60,7 @@ fn main() -> ExitCode {
         Benchmark::Bans(arguments) => bans::run(arguments),
         Benchmark::Bgp(arguments) => bgp::run(arguments),
         Benchmark::Clients(arguments) => clients::run(arguments),
+        Benchmark::Defences(arguments) => defences::run(&arguments),
         Benchmark::Latency(arguments) => latency::run(arguments),
         Benchmark::Protection(arguments) => protection::run(arguments),
         Benchmark::Scale(arguments) => scale::run(arguments),

@@ -7,6 +7,7 @@ use serde_json::Value;
 use sluice_bench::report::{Table, conditions, replace_measured};
 
 #[derive(Args)]
+#[group(skip)]
 pub struct Arguments {
     /// Print JSON instead of tables.
     #[arg(long)]

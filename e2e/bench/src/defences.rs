@@ -1,0 +1,200 @@
+//! Measures the cost of a lasting flood on nodes with the shipped defaults, beside the kernel's `xdp_synproxy`.
+//!
+//! Real agents arm the rules. They are then stopped, so that they neither take CPU time nor defend the port of the innocent packets.
+//! Their rules last for another minute, so each pass of a few rounds starts new nodes.
+
+mod node;
+mod packets;
+mod peer;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use nix::time::{ClockId, clock_gettime};
+use serde::Serialize;
+use sluice_datapath::bench::{Flows, Repeatable};
+
+use crate::report::Table;
+use crate::{median, uninterrupted};
+use node::{Node, Setup};
+use packets::{Kind, Packet};
+use peer::Peer;
+
+const WARM_UP: u32 = 750_000;
+const TIMED: u32 = 1_500_000;
+/// No round of a pass begins after this time.
+const PASS_TIME: Duration = Duration::from_secs(28);
+const PASSES: std::ops::RangeInclusive<usize> = 2..=8;
+/// Passes are added until a node and its copy differ by at most this share in every row.
+const AGREEMENT: f64 = 0.05;
+const MAX_IPV6: f64 = 1.3;
+
+/// The program that a sample has measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    /// The peer or the empty program.
+    Reference,
+    Node(Setup),
+}
+
+/// The nanoseconds per packet in each round.
+#[derive(Default)]
+struct Samples(BTreeMap<(Subject, Packet), Vec<f64>>);
+
+#[derive(Debug, Serialize)]
+pub struct Row {
+    pub packet: &'static str,
+    pub reference: &'static str,
+    pub reference_ns: f64,
+    pub alone: Ratio,
+    pub with_firewall: Ratio,
+    pub target: f64,
+    /// The larger ratio of the two nodes.
+    pub ipv6_to_ipv4: f64,
+    /// The node with the firewall, as a share of its copy.
+    pub to_copy: f64,
+}
+
+/// The median of the rounds' ratios, and half of their interquartile range.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Ratio {
+    pub median: f64,
+    pub error: f64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Results {
+    pub rounds: usize,
+    pub rows: Vec<Row>,
+}
+
+/// `passes` overrides the number of passes.
+pub fn measure(passes: Option<usize>) -> anyhow::Result<Results> {
+    let (mut samples, mut done) = (Samples::default(), 0);
+    loop {
+        done += 1;
+        eprintln!("defences: pass {done}");
+        samples.add_pass()?;
+        let rows = Vec::from(Kind::ALL.map(|kind| samples.row(kind)));
+        let agrees = rows.iter().all(|row| (row.to_copy - 1.0).abs() <= AGREEMENT);
+        if passes.map_or((agrees && PASSES.contains(&done)) || done == *PASSES.end(), |wanted| done >= wanted)
+        {
+            return Ok(Results { rounds: samples.0.values().next().map_or(0, Vec::len), rows });
+        }
+    }
+}
+
+impl Samples {
+    fn add_pass(&mut self) -> anyhow::Result<()> {
+        let mut nodes = Setup::ALL.into_iter().map(Node::start).collect::<anyhow::Result<Vec<_>>>()?;
+        let peer = Peer::load()?;
+        node::arm(&mut nodes)?;
+        let began = Instant::now();
+        while began.elapsed() < PASS_TIME {
+            for packet in Packet::all() {
+                if !packet.is_v6 {
+                    self.add(
+                        Subject::Reference,
+                        packet,
+                        nodes[0].inside(|ingress| reference(&peer, packet, ingress))?,
+                    );
+                }
+                for node in nodes.iter().filter(|node| !packet.is_v6 || node.setup != Setup::Copy) {
+                    self.add(Subject::Node(node.setup), packet, node.cost(packet)?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, subject: Subject, packet: Packet, cost: f64) {
+        self.0.entry((subject, packet)).or_default().push(cost);
+    }
+
+    fn row(&self, kind: Kind) -> Row {
+        let [v4, v6] = [false, true].map(|is_v6| Packet { kind, is_v6 });
+        let [alone, firewall, copy] = Setup::ALL.map(Subject::Node);
+        let of_reference = |node| self.ratio((node, v4), (Subject::Reference, v4));
+        let of_v4 = |node| self.ratio((node, v6), (node, v4)).median;
+        Row {
+            packet: kind.name(),
+            reference: if kind.has_peer() { "xdp_synproxy" } else { "empty program" },
+            reference_ns: median(self.0[&(Subject::Reference, v4)].iter().copied()),
+            alone: of_reference(alone),
+            with_firewall: of_reference(firewall),
+            target: if kind.has_peer() { 0.5 } else { 2.5 },
+            ipv6_to_ipv4: of_v4(alone).max(of_v4(firewall)),
+            to_copy: self.ratio((firewall, v4), (copy, v4)).median,
+        }
+    }
+
+    fn ratio(&self, one: (Subject, Packet), other: (Subject, Packet)) -> Ratio {
+        let mut ratios =
+            Vec::from_iter(self.0[&one].iter().zip(&self.0[&other]).map(|(one, other)| one / other));
+        ratios.sort_by(f64::total_cmp);
+        let (last, quarter) = (ratios.len() - 1, ratios.len() / 4);
+        let median = f64::midpoint(ratios[last / 2], ratios[ratios.len() / 2]);
+        Ratio { median, error: (ratios[last - quarter] - ratios[quarter]) / 2.0 }
+    }
+}
+
+fn reference(peer: &Peer, packet: Packet, ingress: u32) -> anyhow::Result<f64> {
+    let frame = packet.frame();
+    if !packet.kind.has_peer() {
+        return time(&Repeatable::wrapped_empty(&frame, &Flows::Valid)?, &frame, ingress, || ());
+    }
+    let program = Repeatable::wrapped(peer.program.program_fd(), &frame, &Flows::Valid)?;
+    ensure!(packet.has_verdict(&program, ingress)?, "xdp_synproxy does not handle {packet:?}");
+    time(&program, &frame, ingress, || ())
+}
+
+/// Returns the thread's CPU time for one packet, in nanoseconds. `prepare` runs before each run.
+fn time(program: &Repeatable, frame: &[u8], ingress: u32, mut prepare: impl FnMut()) -> anyhow::Result<f64> {
+    let mut run = |packets| {
+        uninterrupted(|| {
+            prepare();
+            let start = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)?;
+            program.run(frame, packets, ingress)?;
+            Ok(Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)? - start))
+        })
+    };
+    run(WARM_UP)?;
+    Ok(run(TIMED)?.as_nanos() as f64 / f64::from(TIMED))
+}
+
+impl Results {
+    pub fn tables(&self) -> [Table; 2] {
+        let judged = |figure: String, is_missed| if is_missed { format!("{figure} missed") } else { figure };
+        let against = |ratio: Ratio, target: f64| {
+            judged(format!("{:.2} ±{:.2}", ratio.median, ratio.error), ratio.median - ratio.error > target)
+        };
+        let cost = |row: &Row| {
+            let name = format!("{} / {}", row.packet, row.reference);
+            vec![
+                name,
+                against(row.alone, row.target),
+                against(row.with_firewall, row.target),
+                row.target.to_string(),
+            ]
+        };
+        let controls = |row: &Row| {
+            vec![
+                format!("{}, {} rounds", row.packet, self.rounds),
+                format!("{:.0}", row.reference_ns),
+                judged(format!("{:.2}", row.ipv6_to_ipv4), row.ipv6_to_ipv4 > MAX_IPV6),
+                judged(format!("{:.2}", row.to_copy), (row.to_copy - 1.0).abs() > AGREEMENT),
+            ]
+        };
+        [
+            Table {
+                heads: vec!["cost of a packet", "protection alone", "with a firewall", "target"],
+                rows: self.rows.iter().map(cost).collect(),
+            },
+            Table {
+                heads: vec!["packet", "ns of the reference", "IPv6 / IPv4", "node / its copy"],
+                rows: self.rows.iter().map(controls).collect(),
+            },
+        ]
+    }
+}
