@@ -224,6 +224,12 @@ pub fn last<const TABLE: usize>() -> u32 {
     unsafe { read_volatile((&raw const (*config()).last).cast::<u32>().add(TABLE)) }
 }
 
+#[inline(always)]
+pub fn table_offset<const TABLE: usize>() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).table_offsets[TABLE]) }
+}
+
 /// Returns the number of counter slots.
 #[inline(always)]
 pub fn slots() -> u32 {

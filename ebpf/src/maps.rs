@@ -27,40 +27,38 @@ const NODE_SET: usize = MAX_NODE_SET as usize;
 const BPF_F_NO_PREALLOC: usize = 1;
 const BPF_F_MMAPABLE: usize = 1 << 10;
 
-/// Declares the plan's tables, each in its own ELF section.
+/// Declares the plan's tables, which share one map.
 macro_rules! tables {
-    ($($section:literal $name:ident: $element:ty),* $(,)?) => { $(
-        #[unsafe(no_mangle)]
-        #[unsafe(link_section = $section)]
-        pub static $name: Table<$element, { table::$name }> = Table::new();
+    ($($name:ident: $element:ty),* $(,)?) => { $(
+        pub const $name: Table<$element, { table::$name }> = Table::new();
     )* };
 }
 
 tables! {
-    ".data.ENTRIES" ENTRIES: Entry,
-    ".data.ROWS" ROWS: Row,
-    ".data.DIRECT" DIRECT: u32,
-    ".data.SRC4" SRC4: Bound32,
-    ".data.DST4" DST4: Bound32,
-    ".data.SRC6" SRC6: Bound128,
-    ".data.DST6" DST6: Bound128,
-    ".data.SPORT" SPORT: u32,
-    ".data.DPORT" DPORT: u32,
-    ".data.ICMP" ICMP: Bound32,
-    ".data.LENGTH" LENGTH: Bound32,
-    ".data.OUTER_VLAN" OUTER_VLAN: Bound32,
-    ".data.INNER_VLAN" INNER_VLAN: Bound32,
-    ".data.ETHER_TYPE" ETHER_TYPE: Bound32,
-    ".data.SOURCE_MAC" SOURCE_MAC: Bound64,
-    ".data.DESTINATION_MAC" DESTINATION_MAC: Bound64,
-    ".data.BITS" BITS: Bit,
-    ".data.RANKS" RANKS: u32,
-    ".data.NODES" NODES: Node,
-    ".data.CHILDREN" CHILDREN: u32,
-    ".data.RECORDS4" RECORDS4: RecordV4,
-    ".data.RECORDS6" RECORDS6: RecordV6,
-    ".data.SOURCE_TRIE" SOURCE_TRIE: u32,
-    ".data.DESTINATION_TRIE" DESTINATION_TRIE: u32,
+    ENTRIES: Entry,
+    ROWS: Row,
+    DIRECT: u32,
+    SRC4: Bound32,
+    DST4: Bound32,
+    SRC6: Bound128,
+    DST6: Bound128,
+    SPORT: u32,
+    DPORT: u32,
+    ICMP: Bound32,
+    LENGTH: Bound32,
+    OUTER_VLAN: Bound32,
+    INNER_VLAN: Bound32,
+    ETHER_TYPE: Bound32,
+    SOURCE_MAC: Bound64,
+    DESTINATION_MAC: Bound64,
+    BITS: Bit,
+    RANKS: u32,
+    NODES: Node,
+    CHILDREN: u32,
+    RECORDS4: RecordV4,
+    RECORDS6: RecordV6,
+    SOURCE_TRIE: u32,
+    DESTINATION_TRIE: u32,
 }
 
 #[btf_map]

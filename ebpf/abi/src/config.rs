@@ -183,6 +183,8 @@ pub struct Config {
     pub set_places: [u32; MAX_SETS],
     /// The index mask of each [`table`](crate::table). Tables are padded with zeros to a power of two.
     pub last: [u32; crate::table::COUNT],
+    /// The position of each table in their map, in bytes.
+    pub table_offsets: [u32; crate::table::COUNT],
     /// By rate limit.
     pub bans: [BanRule; ban::MAX_RULES],
     /// The map slot of the set whose addresses are never banned.
@@ -231,6 +233,7 @@ impl Config {
         roots: [[leaf::EMPTY; TREES]; family::COUNT],
         set_places: [0; MAX_SETS],
         last: [0; crate::table::COUNT],
+        table_offsets: [0; crate::table::COUNT],
         bans: [BanRule { id: 0, seconds: 0 }; ban::MAX_RULES],
         never_banned: 0,
     };

@@ -1,7 +1,7 @@
 //! The numbers of the plan's tables, which index the masks in `Config::last`.
 //!
-//! Each table is a single map value, so the program addresses its elements directly. A map lookup would cost
-//! a dozen instructions and an extra memory access.
+//! All tables lie in the one value of the map [`MAP`], because Linux 6.1 allows a program only 64 maps. The program addresses their
+//! elements directly. A map lookup would cost a dozen instructions and an extra memory access.
 
 pub const ENTRIES: usize = 0;
 pub const ROWS: usize = 1;
@@ -31,7 +31,7 @@ pub const SOURCE_TRIE: usize = 22;
 pub const DESTINATION_TRIE: usize = 23;
 pub const COUNT: usize = 24;
 
-/// The tables' ELF section names, without the prefix [`SECTION`].
+/// The tables' names in messages.
 pub const NAMES: [&str; COUNT] = [
     "ENTRIES",
     "ROWS",
@@ -58,4 +58,4 @@ pub const NAMES: [&str; COUNT] = [
     "SOURCE_TRIE",
     "DESTINATION_TRIE",
 ];
-pub const SECTION: &str = ".data.";
+pub const MAP: &str = ".data.tables";

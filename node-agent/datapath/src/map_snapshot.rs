@@ -17,7 +17,7 @@ use crate::load::{
     redirects, with_slots,
 };
 use crate::object::RODATA;
-use crate::program::{self, Program};
+use crate::program::{LOOKED_UP, Program};
 use crate::validate::BOUNDS;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -49,23 +49,29 @@ impl MapSnapshot {
         put("PATTERNS", &filters.patterns);
         put("REGIONS", bytemuck::cast_slice(&spec.limit_regions));
         let addressed = addressed(plan, spec)?.into_iter();
-        tables.extend(addressed.map(|DirectTable { name, bytes, element }| (name, Table { bytes, element })));
+        tables.extend(
+            addressed.map(|DirectTable { name, bytes, element, .. }| (name, Table { bytes, element })),
+        );
         Ok(MapSnapshot { config, tables })
     }
 
     /// Reads every element of every table of a program.
     pub fn read(program: &Program) -> io::Result<MapSnapshot> {
-        let mut tables = BTreeMap::new();
-        for name in program::tables() {
-            let bytes = bpf::read_all(program.map(name))?.into_iter().flat_map(|(_, value)| value);
-            tables.insert(name, Table { bytes: bytes.collect(), element: element_size(name) });
-        }
-        let rodata = bpf::read_all(program.map(RODATA))?;
-        let rodata = rodata.into_iter().next().map(|(_, value)| value).unwrap_or_default();
+        let read = |name| bpf::array_values(program.map(name));
+        let (rodata, joined) = (read(RODATA)?, read(table::MAP)?);
         let constants =
             config_offset(program.hook()).and_then(|offset| rodata.get(offset..offset + size_of::<Config>()));
         let constants = constants.ok_or_else(|| io::Error::other(".rodata is too short for CONFIG"))?;
-        Ok(MapSnapshot { config: bytemuck::pod_read_unaligned(constants), tables })
+        let (config, mut tables): (Config, _) = (bytemuck::pod_read_unaligned(constants), BTreeMap::new());
+        for name in LOOKED_UP {
+            tables.insert(name, Table { bytes: read(name)?, element: element_size(name) });
+        }
+        for (number, name) in table::NAMES.into_iter().enumerate() {
+            let (start, element) = (config.table_offsets[number] as usize, element_size(name));
+            let bytes = joined.get(start..start + (config.last[number] as usize + 1) * element);
+            tables.insert(name, Table { bytes: bytes.unwrap_or_default().to_vec(), element });
+        }
+        Ok(MapSnapshot { config, tables })
     }
 
     /// Returns the plan with the filter tables and constants of this snapshot. The rest comes from `parts`:
@@ -164,10 +170,8 @@ impl MapSnapshot {
 
     /// Returns the first constant or element that differs.
     pub fn difference(&self, expected: &MapSnapshot) -> Option<Mismatch> {
-        config_difference(&self.config, &expected.config).or_else(|| {
-            program::tables()
-                .find_map(|name| table_difference(name, &self.tables[name], &expected.tables[name]))
-        })
+        let differs = |(name, table): (&&'static str, _)| table_difference(name, &self.tables[name], table);
+        config_difference(&self.config, &expected.config).or_else(|| expected.tables.iter().find_map(differs))
     }
 }
 
@@ -218,63 +222,18 @@ fn table_difference(name: &'static str, found: &Table, expected: &Table) -> Opti
 }
 
 fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
-    // Without `..`, so that a new constant cannot be forgotten here.
-    let Config {
-        features,
-        node_features,
-        words,
-        dimensions,
-        mask,
-        image_mask,
-        failsafe_ports,
-        failsafe_sources,
-        failsafe_filter,
-        failsafe_disabled,
-        straight,
-        failsafe_rate,
-        failsafe_burst,
-        slots,
-        wide_words,
-        roots,
-        failsafe_open,
-        limit_seed,
-        multipliers,
-        sparing_entries,
-        has_counter_shards,
-        tick_ns,
-        set_places,
-        last,
-        bans,
-        never_banned,
-    } = expected;
-    let same = [
-        ("features", found.features == *features),
-        ("node_features", found.node_features == *node_features),
-        ("words", found.words == *words),
-        ("dimensions", found.dimensions == *dimensions),
-        ("mask", found.mask == *mask),
-        ("image_mask", found.image_mask == *image_mask),
-        ("failsafe_ports", found.failsafe_ports == *failsafe_ports),
-        ("failsafe_sources", found.failsafe_sources == *failsafe_sources),
-        ("failsafe_open", found.failsafe_open == *failsafe_open),
-        ("failsafe_filter", found.failsafe_filter == *failsafe_filter),
-        ("failsafe_disabled", found.failsafe_disabled == *failsafe_disabled),
-        ("straight", found.straight == *straight),
-        ("failsafe_rate", found.failsafe_rate == *failsafe_rate),
-        ("failsafe_burst", found.failsafe_burst == *failsafe_burst),
-        ("slots", found.slots == *slots),
-        ("wide_words", found.wide_words == *wide_words),
-        ("roots", found.roots == *roots),
-        ("limit_seed", found.limit_seed == *limit_seed),
-        ("multipliers", found.multipliers == *multipliers),
-        ("sparing_entries", found.sparing_entries == *sparing_entries),
-        ("has_counter_shards", found.has_counter_shards == *has_counter_shards),
-        ("tick_ns", found.tick_ns == *tick_ns),
-        ("set_places", found.set_places == *set_places),
-        ("last", found.last == *last),
-        ("bans", found.bans == *bans),
-        ("never_banned", found.never_banned == *never_banned),
-    ];
+    macro_rules! compare {
+        ($($field:ident)*) => {{
+            // Without `..`, so that a new constant cannot be forgotten here.
+            let Config { $($field),* } = expected;
+            [$((stringify!($field), found.$field == *$field)),*]
+        }};
+    }
+    let same = compare!(
+        features node_features words dimensions mask image_mask failsafe_ports failsafe_sources failsafe_open failsafe_filter
+        failsafe_disabled straight failsafe_rate failsafe_burst slots wide_words roots limit_seed multipliers sparing_entries
+        has_counter_shards tick_ns set_places last table_offsets bans never_banned
+    );
     same.into_iter().find(|(_, same)| !same).map(|(field, _)| Mismatch::Constant { field })
 }
 

@@ -19,7 +19,7 @@ use crate::object::RODATA;
 use crate::pin;
 
 /// The tables that the program accesses by map lookup.
-const LOOKED_UP: [&str; 5] = ["PATTERNS", "LIMITS", "MARKS", "REDIRECTS", "REGIONS"];
+pub const LOOKED_UP: [&str; 5] = ["PATTERNS", "LIMITS", "MARKS", "REDIRECTS", "REGIONS"];
 /// The program's scratch maps, including the trace that a test run reads.
 const SCRATCH_MAPS: [&str; 2] = ["SCRATCH", "TRACE"];
 pub const PROGRAM_PIN: &str = "program";
@@ -148,7 +148,7 @@ pub fn remove_dir(dir: &Path) -> Result<()> {
 
 /// Yields the names of the maps that belong to one load and never change afterwards.
 pub fn tables() -> impl Iterator<Item = &'static str> {
-    table::NAMES.into_iter().chain(LOOKED_UP)
+    [table::MAP].into_iter().chain(LOOKED_UP)
 }
 
 fn all_maps() -> impl Iterator<Item = &'static str> {
@@ -157,5 +157,5 @@ fn all_maps() -> impl Iterator<Item = &'static str> {
 
 /// bpffs does not allow dots in names.
 fn pin_name(map: &str) -> &str {
-    map.trim_start_matches('.')
+    map.rsplit('.').next().unwrap_or(map)
 }

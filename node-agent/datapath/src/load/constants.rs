@@ -69,8 +69,8 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     failsafe::put(&plan.failsafe, &mut config)?;
     config.set_places = set_places(spec)?;
     ban_rules::put(plan, &mut config)?;
-    for (last, table) in config.last.iter_mut().zip(addressed) {
-        *last = table.last();
+    for (number, table) in addressed.iter().enumerate() {
+        (config.last[number], config.table_offsets[number]) = (table.last(), table.offset as u32);
     }
     Ok(config)
 }

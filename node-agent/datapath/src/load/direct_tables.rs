@@ -9,9 +9,14 @@ use super::trie;
 use crate::error::LoadError;
 use crate::validate::BOUNDS;
 
+/// Each table begins at a multiple of a cache line from the first.
+const ALIGNMENT: usize = 64;
+
 /// A table that is padded with zeros to a power-of-two number of elements.
 pub struct DirectTable {
     pub name: &'static str,
+    /// Its position in the map.
+    pub offset: usize,
     pub bytes: Vec<u8>,
     pub element: usize,
 }
@@ -27,17 +32,19 @@ impl DirectTable {
 pub fn addressed(plan: &NodePlan, spec: &LoadSpec) -> Result<Vec<DirectTable>, LoadError> {
     let contents =
         (0..table::COUNT).map(|number| Ok((number, contents(&plan.filters.tables, spec, number)?)));
-    let padded = |(number, mut bytes): (usize, Vec<u8>)| {
+    let mut end = 0usize;
+    let mut padded = |(number, mut bytes): (usize, Vec<u8>)| {
         let (name, element) = (table::NAMES[number], element_size(number));
         if !bytes.len().is_multiple_of(element) {
             let problem = format!("{} bytes, not a multiple of {element}", bytes.len());
             return Err(LoadError::Plan { table: name, problem });
         }
-        // The kernel does not allow empty maps.
         bytes.resize((bytes.len() / element).max(1).next_power_of_two() * element, 0);
-        Ok(DirectTable { name, bytes, element })
+        let offset = end.next_multiple_of(ALIGNMENT);
+        end = offset + bytes.len();
+        Ok(DirectTable { name, offset, bytes, element })
     };
-    contents.map(|one| one.and_then(padded)).collect()
+    contents.map(|one| one.and_then(&mut padded)).collect()
 }
 
 fn contents(tables: &FilterTables, spec: &LoadSpec, number: usize) -> Result<Vec<u8>, LoadError> {

@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{LazyLock, OnceLock};
 
 use aya_obj::Object;
-use sluice_abi::{Config, table};
+use sluice_abi::Config;
 use sluice_plan::Hook;
 
 use super::prog_load;
@@ -35,20 +35,11 @@ fn parse(hook: Hook) -> Result<Object, String> {
     if let Some(features) = aya::features().btf() {
         object.fixup_and_sanitize_btf(features).map_err(|error| error.to_string())?;
     }
-    // The plan's tables have the names of their sections.
-    let maps = std::mem::take(&mut object.maps).into_iter();
-    object.maps =
-        maps.map(|(section, map)| (table_of(&section).map_or(section, str::to_owned), map)).collect();
     // Line info is most of the data that each load would copy and relocate, and the kernel does not need it.
     for function in object.functions.values_mut() {
         function.line_info.line_info.clear();
     }
     Ok(object)
-}
-
-fn table_of(section: &str) -> Option<&'static str> {
-    let name = section.strip_prefix(table::SECTION)?;
-    table::NAMES.into_iter().find(|table| *table == name)
 }
 
 pub fn parsed(hook: Hook) -> Result<&'static Object, LoadError> {
@@ -88,4 +79,19 @@ pub fn btf(hook: Hook) -> Result<BorrowedFd<'static>, LoadError> {
         source,
     })?;
     Ok(btf.get_or_init(|| fd).as_fd())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::ProgramLimits;
+
+    /// No plan can use more maps than the object file defines.
+    #[test]
+    fn all_maps_together_fit_the_limit_of_linux_6_1() {
+        for hook in [Hook::Xdp, Hook::TcIngress] {
+            let maps = object(hook, &Config::EMPTY).expect("the object file is valid").maps.len();
+            assert!(maps <= ProgramLimits::default().maps as usize, "{hook:?} has {maps} maps");
+        }
+    }
 }

@@ -159,6 +159,7 @@ pub struct ProgramFacts {
     pub translated_size: u32,
     /// Instructions that the verifier walked.
     pub verified_instructions: u32,
+    pub maps: u32,
 }
 
 /// `struct bpf_prog_info`, up to the last field read here.
@@ -170,7 +171,9 @@ struct ProgramInfo {
     tag: [u8; 8],
     jited_size: u32,
     translated_size: u32,
-    unread: [u64; 23],
+    unread: [u32; 7],
+    maps: u32,
+    also_unread: [u64; 19],
     recursion_misses: u64,
     verified_instructions: u32,
     attach_btf_object: u32,
@@ -196,6 +199,7 @@ pub fn program_facts(program: BorrowedFd<'_>) -> io::Result<ProgramFacts> {
         jited_size: info.jited_size,
         translated_size: info.translated_size,
         verified_instructions: info.verified_instructions,
+        maps: info.maps,
     })
 }
 

@@ -11,11 +11,13 @@ pub struct ProgramLimits {
     pub verified_instructions: u32,
     /// Machine code, about twice what the largest program with match programs takes on x86-64.
     pub jited_bytes: u32,
+    /// The limit of Linux 6.1. Some later kernels allow more.
+    pub maps: u32,
 }
 
 impl Default for ProgramLimits {
     fn default() -> Self {
-        ProgramLimits { verified_instructions: 500_000, jited_bytes: 768 << 10 }
+        ProgramLimits { verified_instructions: 500_000, jited_bytes: 768 << 10, maps: 64 }
     }
 }
 
@@ -25,6 +27,7 @@ impl ProgramLimits {
         let counted = [
             ("verifier instructions", found.verified_instructions, self.verified_instructions),
             ("bytes of machine code", found.jited_size, self.jited_bytes),
+            ("maps", found.maps, self.maps),
         ];
         match counted.into_iter().find(|(_, found, limit)| found > limit) {
             Some((what, found, limit)) => {

@@ -2,7 +2,7 @@
 
 use std::os::fd::BorrowedFd;
 
-use sluice_abi::{Entry, Limit, MAX_ENTRIES, Mark, Pattern, Redirect};
+use sluice_abi::{Entry, Limit, MAX_ENTRIES, Mark, Pattern, Redirect, table};
 use sluice_plan::NodePlan;
 
 use super::direct_tables::DirectTable;
@@ -65,13 +65,12 @@ pub fn tables(
         Table::array("PATTERNS", &filters.patterns, size_of::<Pattern>())?,
         Table::array("REGIONS", bytemuck::cast_slice(&spec.limit_regions), size_of::<u32>())?,
     ];
-    let addressed = addressed.into_iter().map(|DirectTable { name, bytes, .. }| Table {
-        name,
-        keys: 0u32.to_ne_bytes().to_vec(),
-        values: bytes,
-        count: 1,
-    });
-    tables.extend(addressed);
+    let mut joined = Vec::new();
+    for DirectTable { offset, bytes, .. } in addressed {
+        joined.resize(offset, 0);
+        joined.extend(bytes);
+    }
+    tables.push(Table::array(table::MAP, &joined, joined.len())?);
     let entries = filters.entries.len() / size_of::<Entry>();
     if entries > MAX_ENTRIES {
         let problem = format!("{entries} entries, at most {MAX_ENTRIES}");

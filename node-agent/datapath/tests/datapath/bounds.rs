@@ -22,6 +22,7 @@ fn an_oversized_program_is_rejected_before_it_is_attached() {
         for (bounds, limit, what) in [
             (ProgramLimits { verified_instructions, ..wide }, verified_instructions, "verifier instructions"),
             (ProgramLimits { jited_bytes, ..wide }, jited_bytes, "bytes of machine code"),
+            (ProgramLimits { maps: 3, ..wide }, 3, "maps"),
         ] {
             datapath = datapath.with_program_bounds(bounds);
             let error = datapath.apply(&large, &eth).expect_err("a larger program");
@@ -38,7 +39,7 @@ fn an_oversized_program_is_rejected_before_it_is_attached() {
             assert_eq!((again.loaded, again.program), (0, Some(found)));
         }
         let dropped = || datapath.counters().unwrap().values().map(|counts| counts.drop.packets).sum::<u64>();
-        world::eventually("both packets dropped", || dropped() == 2);
+        world::eventually("all packets dropped", || dropped() == 3);
         assert_eq!(datapath.with_program_bounds(wide).apply(&large, &eth).unwrap().loaded, 1);
     });
 }

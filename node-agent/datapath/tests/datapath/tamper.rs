@@ -5,39 +5,29 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 
 use aya::maps::{Array, Map, MapData};
-use sluice_abi::{Entry, Row};
+use sluice_abi::table;
+use sluice_datapath::load::{LoadSpec, direct_tables::addressed};
 use sluice_datapath::{Error, Mismatch};
 
 use crate::plans::drop_ports;
 use crate::traffic::{passes, udp};
 use crate::world;
 
-/// Changes one bit of the first value of a pinned array.
-fn flip<T: aya::Pod>(pin: &Path, change: impl FnOnce(&mut T)) {
-    let mut map = Array::<_, T>::try_from(Map::Array(MapData::from_pin(pin).unwrap())).unwrap();
-    let mut element = map.get(&0, 0).unwrap();
-    change(&mut element);
-    map.set(0, element, 0).unwrap();
+const BPF_MAP_LOOKUP_ELEM: i32 = 1;
+const BPF_MAP_UPDATE_ELEM: i32 = 2;
+
+/// Changes one bit of a table's first element.
+fn flip(pins: &Path, offset: usize) {
+    let map = MapData::from_pin(pins.join("tables")).unwrap();
+    let (fd, key) = (map.fd().as_fd().as_raw_fd(), 0u32);
+    let mut value = vec![0u8; map.info().unwrap().value_size() as usize];
+    for command in [BPF_MAP_LOOKUP_ELEM, BPF_MAP_UPDATE_ELEM] {
+        let attributes = [fd as u64, (&raw const key) as u64, value.as_mut_ptr() as u64, 0];
+        // SAFETY: the key and the value have the map's sizes.
+        assert_eq!(unsafe { libc::syscall(libc::SYS_bpf, command, &raw const attributes, 32) }, 0);
+        value[offset] ^= 1;
+    }
 }
-
-/// Implements aya's `Pod` for the ABI's types.
-#[derive(Clone, Copy)]
-#[repr(transparent)]
-struct Plain<T>(T);
-// SAFETY: the ABI's types are plain data without padding.
-unsafe impl<T: bytemuck::Pod> aya::Pod for Plain<T> {}
-
-/// A table's name, and a function that alters its first element.
-type Alteration = (&'static str, fn(&Path));
-
-const ALTERATIONS: [Alteration; 5] = [
-    // The map's only value holds the entries of both rules.
-    ("ENTRIES", |pin| flip::<Plain<[Entry; 2]>>(pin, |entries| entries.0[0].action ^= 1)),
-    ("ROWS", |pin| flip::<Plain<Row>>(pin, |row| row.0[0] ^= 1)),
-    ("DIRECT", |pin| flip::<u32>(pin, |row| *row ^= 1)),
-    ("DPORT", |pin| flip::<u32>(pin, |row| *row ^= 1)),
-    ("SOURCE_TRIE", |pin| flip::<u32>(pin, |row| *row ^= 1)),
-];
 
 #[test]
 fn an_altered_element_is_found_in_every_table() {
@@ -46,10 +36,12 @@ fn an_altered_element_is_found_in_every_table() {
         let mut datapath = world.open();
         let plan = drop_ports(&["eth0"], &[7]);
         datapath.apply(&plan, &eth).unwrap();
-        for (table, alter) in ALTERATIONS {
-            let next = drop_ports(&["eth0"], &[7, 9]);
+        let next = drop_ports(&["eth0"], &[7, 9]);
+        let tables = addressed(&next, &LoadSpec::everything(&next)).unwrap();
+        for number in [table::ENTRIES, table::ROWS, table::DIRECT, table::DPORT, table::DESTINATION_TRIE] {
+            let table = tables[number].name;
             let staged = datapath.stage(&next, &eth).unwrap();
-            alter(&staged.pins()[0].join(table));
+            flip(staged.pins()[0], tables[number].offset);
             let error = datapath.commit(staged).expect_err("an altered table");
             assert_eq!(error.reason(), "ReadBackMismatch");
             let Error::ReadBackMismatch { interface, mismatch } = error else { panic!("{error}") };
@@ -81,7 +73,7 @@ fn committed_tables_are_frozen() {
         let mut datapath = world.open();
         datapath.apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
         let dir = world.programs().pop().expect("one program");
-        for table in ["ENTRIES", "ROWS", "DIRECT", "DPORT", "SOURCE_TRIE", "rodata"] {
+        for table in ["tables", "REGIONS", "rodata"] {
             let map = MapData::from_pin(dir.join(table)).unwrap();
             assert!(is_frozen(&map), "{table} is not frozen");
             // If the value is a `u32`, also check that a write fails.
