@@ -7,7 +7,8 @@ use sluice_plan::Hook;
 
 use super::assembler::{Assembler, Operand::Constant};
 use super::elf_cache;
-use super::instruction::op;
+use super::functions::type_of;
+use super::instruction::{argument, op};
 use super::prog_load::{self, ProgramKind, ProgramRequest};
 use crate::error::LoadError;
 use crate::{bpf, object};
@@ -23,20 +24,24 @@ pub fn load_root() -> Result<(OwnedFd, OwnedFd), LoadError> {
     let slot = bpf::create_map("SLOT", &SLOT).map_err(failed)?;
     let mut code = Assembler::default();
     // With a constant map and index, the kernel patches a direct jump into the machine code.
-    code.load_map(2, slot.as_fd().as_raw_fd());
-    code.compute(op::MOV, 3, Constant(0));
+    code.load_map(argument::SECOND, slot.as_fd().as_raw_fd());
+    code.compute(op::MOV, argument::THIRD, Constant(0));
     code.call_helper(TAIL_CALL);
     code.exit(Constant(XDP_PASS));
     let instructions: Vec<_> = code.finish().into_iter().flatten().map(Into::into).collect();
+    // xdpdump attaches only to a program with a type.
+    let name = object::program(Hook::Xdp);
+    let type_id = type_of(elf_cache::parsed(Hook::Xdp)?.btf.as_ref(), name);
+    let function = [0, type_id.ok_or_else(|| LoadError::Object(format!("no type of {name}")))?];
     // The slot accepts only programs with the root's attach type and multi-buffer support.
     let program = prog_load::load(&ProgramRequest {
         kind: ProgramKind::Xdp,
-        name: object::program(Hook::Xdp),
+        name,
         instructions: &instructions,
         license: c"Dual MIT/GPL",
         btf: elf_cache::btf(Hook::Xdp)?,
-        functions: &[],
-        function_size: 0,
+        functions: bytemuck::bytes_of(&function),
+        function_size: size_of_val(&function) as u32,
     });
     Ok((program.map_err(|(source, log)| LoadError::Program { source, log })?, slot))
 }

@@ -36,6 +36,18 @@ fn edits_floods_captures_and_restarts_leave_the_drivers_program_alone() {
     });
 }
 
+/// xdpdump needs it.
+#[test]
+fn the_root_has_btf() {
+    world::run(|world| {
+        let (eth, mut datapath) = ([world.veth("eth0")], world.open());
+        datapath.apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
+        let id = attached(eth[0].ifindex).unwrap().unwrap().program_id;
+        let mut programs = aya::programs::loaded_programs().flatten();
+        assert!(programs.find(|program| program.id() == id).unwrap().btf_id().is_some());
+    });
+}
+
 #[test]
 fn an_empty_slot_is_found_and_refilled() {
     world::run(|world| {
