@@ -6,7 +6,7 @@ pub mod choice;
 pub mod claims;
 pub mod connections;
 mod delivery;
-mod fast;
+pub mod fast;
 pub mod forwarded;
 mod handshakes;
 mod hash;

@@ -2,10 +2,10 @@
 //!
 //! `docs/design/defences.md` explains the method. This file has the pipeline's stages, and `fast.rs` the fast path's.
 
-mod fast;
+pub mod fast;
 mod permit;
 pub mod reply;
-mod segment;
+pub mod segment;
 pub mod truncation;
 mod trust;
 

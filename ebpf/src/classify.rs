@@ -5,10 +5,10 @@
 pub mod ban;
 mod ban_table;
 mod bitmaps;
-mod checks;
+pub mod checks;
 mod first;
 mod inline;
-mod limit;
+pub mod limit;
 mod non_terminal;
 mod search;
 #[cfg(not(feature = "tc"))]

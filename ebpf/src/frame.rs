@@ -76,6 +76,17 @@ impl Frame {
         }
     }
 
+    /// Returns the start and the end of the first buffer. The reads are volatile, so that each check uses pointers that the verifier
+    /// recognises as packet pointers.
+    #[inline(always)]
+    pub fn bounds(self) -> (*mut u8, *mut u8) {
+        // SAFETY: the kernel provides a valid context.
+        unsafe {
+            let start = read_volatile(&raw const (*self.context).data) as usize;
+            (start as *mut u8, read_volatile(&raw const (*self.context).data_end) as usize as *mut u8)
+        }
+    }
+
     /// Returns the outermost VLAN tag if it is in the packet's metadata instead of the frame.
     #[inline(always)]
     pub fn outer_tag(self) -> Option<u16> {
@@ -92,16 +103,9 @@ impl Frame {
     /// `None` does not mean that the frame is too short, so only a fast path with a fallback may use this.
     #[inline(always)]
     pub fn header<T>(self, offset: usize) -> Option<*mut T> {
-        // SAFETY: the kernel provides a valid context. The reads are volatile, so that each check uses
-        // pointers that the verifier recognises as packet pointers.
-        let (start, end) = unsafe {
-            (
-                read_volatile(&raw const (*self.context).data) as usize,
-                read_volatile(&raw const (*self.context).data_end) as usize,
-            )
-        };
-        let header = start + offset;
-        if header + size_of::<T>() > end { None } else { Some(header as *mut T) }
+        let (start, end) = self.bounds();
+        let header = start as usize + offset;
+        if header + size_of::<T>() > end as usize { None } else { Some(header as *mut T) }
     }
 
     /// Reads a header from any buffer. Returns `None` if the frame ends before the header does.

@@ -1,107 +1,206 @@
-//! Accesses the IP and transport headers that the generated fast path has checked.
+//! Recognises the packets of each [`Shape`], and reads their fields in place. It accepts only headers that `parse/` reads as sound.
 
-use sluice_abi::kind;
+use sluice_abi::shape::{Field, Fragment, Shape, Transport, protocol::FRAGMENT};
 
 use crate::barrier::computed;
-use crate::frame::{Access, Context, Frame};
-use crate::packet::{FIELD_ABSENT, FIELD_LATER, Packet, mapped, protocol};
+use crate::frame::{Access, Context, Frame, LOOPBACK, interface};
+use crate::packet::{FIELD_ABSENT, FIELD_LATER, Packet, ether_type, mapped};
 
 /// The offset of the IP header in the results of [`Headers::packet`] and [`Headers::frame`], even behind a VLAN tag.
 const NETWORK: usize = 14;
+/// The EtherTypes of 802.1Q and 802.1ad.
+const TAGS: [u32; 2] = [0x8100, 0x88a8];
+const TAG_LENGTH: usize = 4;
+const TCP_FLAGS: i16 = 13;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
-    Tcp,
-    Udp,
-    /// This shape and the next are always IPv4.
-    FirstUdpFragment,
-    LaterFragment,
-}
-
-/// Only the address is a variable.
+/// Only the address of the IP header is a variable.
 #[derive(Clone, Copy)]
 pub struct Headers {
     pub network: *mut u8,
-    pub is_v6: bool,
     pub shape: Shape,
 }
 
+/// Calls `then` with the packet's headers. Without `ALL`, it accepts only unfragmented TCP and UDP without a VLAN tag.
+#[inline(always)]
+pub fn find<const ALL: bool, T>(
+    context: *mut Context,
+    mut then: impl FnMut(Headers) -> Option<T>,
+) -> Option<T> {
+    let (start, end) = Frame::new(context).bounds();
+    let mut network = start.wrapping_add(NETWORK);
+    let ether_type = |network: *mut u8| {
+        let headers = Headers { network, shape: Shape::numbered(0) };
+        headers.has_bytes(20, end).then(|| u16::from_be(headers.read(-2)) as u32)
+    };
+    let mut found = ether_type(network)?;
+    if ALL && found != ether_type::IPV4 && (found == TAGS[0] || found == TAGS[1]) {
+        core::intrinsics::cold_path();
+        network = computed(network.wrapping_add(TAG_LENGTH) as u64) as *mut u8;
+        found = ether_type(network)?;
+    }
+    macro_rules! first_of {
+        ($($number:literal)*) => {{
+            $(let headers = Headers { network, shape: const { Shape::numbered($number) } };
+            if (ALL || headers.shape.is_ordinary()) && headers.has_shape(end)? {
+                return if headers.has_sound_lengths(end) { then(headers) } else { None };
+            })*
+            None
+        }};
+    }
+    // SAFETY: `ether_type` has checked the length.
+    match (found, unsafe { network.read() }) {
+        (ether_type::IPV4, 0x45) => first_of!(0 1 2 3 4 5 6),
+        (ether_type::IPV6, 0x60..0x70) => first_of!(7 8 9 10 11 12 13),
+        _ => None,
+    }
+}
+
 impl Headers {
-    /// Returns the offset of the transport header from the IP header.
+    /// Returns `None` if the frame is too short to tell.
     #[inline(always)]
-    pub fn transport(self) -> usize {
-        if self.is_v6 { 40 } else { 20 }
+    fn has_shape(self, end: *mut u8) -> Option<bool> {
+        let shape = self.shape;
+        if shape.has_fragment_header() {
+            if self.read::<u8>(6) != FRAGMENT {
+                return Some(false);
+            }
+            self.has_bytes(shape.transport(), end).then_some(())?;
+        }
+        // The offset of the fragment field, its flag More Fragments, and the bits of an offset of 16 bytes or more.
+        let (at, more, later, unused) =
+            if shape.is_v6 { (42, 1u16, 0xfff0u16, 6u16) } else { (6, 0x2000, 0x1ffe, 0xc000) };
+        let fragment = |mask: u16| self.read::<u16>(at) & mask.to_be();
+        let has_protocol =
+            shape.only_protocol().is_none_or(|only| self.read::<u8>(shape.protocol().offset) == only);
+        Some(
+            has_protocol
+                && match shape.fragment {
+                    Fragment::Whole => shape.is_v6 || fragment(!unused) == 0,
+                    Fragment::First => fragment(!unused) == more.to_be(),
+                    Fragment::Later => fragment(later) != 0,
+                },
+        )
+    }
+
+    /// Whether the transport header fits the IP packet, and the IP packet fits the frame's first buffer.
+    #[inline(always)]
+    fn has_sound_lengths(self, end: *mut u8) -> bool {
+        let (shape, size) = (self.shape, self.size() as u64);
+        if !self.has_bytes(shape.headers(), end) || size > end as u64 - self.network as u64 {
+            return false;
+        }
+        let transport_end = match shape.transport {
+            Transport::Tcp => {
+                shape.transport() as u64 + (self.read::<u8>(shape.transport() + 12) as u64 >> 4) * 4
+            }
+            _ if shape.is_ordinary() => {
+                shape.transport() as u64 + u16::from_be(self.read(shape.transport() + 4)) as u64
+            }
+            _ => size,
+        };
+        transport_end >= shape.headers() as u64 && transport_end <= size
+    }
+
+    /// The barrier keeps the compiler from inverting the comparison, which would give the verifier one byte less.
+    #[inline(always)]
+    fn has_bytes(self, bytes: i16, end: *mut u8) -> bool {
+        computed(self.network.wrapping_offset(bytes.into()) as u64) <= end as u64
+    }
+
+    /// Returns the length of the IP packet.
+    #[inline(always)]
+    pub fn size(self) -> u32 {
+        let (field, counted_from) = self.shape.length();
+        u16::from_be(self.read(field.offset)) as u32 + counted_from as u32
     }
 
     /// Returns both ports, with the source in the high half.
     #[inline(always)]
     pub fn ports(self) -> u32 {
-        if self.shape == Shape::LaterFragment { 0 } else { u32::from_be(self.read(self.transport())) }
+        if self.shape.has_ports() { u32::from_be(self.read(self.shape.transport())) } else { 0 }
     }
 
-    /// Returns the fields that the defences use. The compiler reads only those that the caller needs, so a call for each step takes
+    /// Whether the packet is TCP and has these values of these flags.
+    #[inline(always)]
+    pub fn has_flags(self, mask: u32, value: u32) -> bool {
+        self.shape.is_tcp() && self.read::<u8>(self.shape.transport() + TCP_FLAGS) as u32 & mask == value
+    }
+
+    #[inline(always)]
+    pub fn last_byte(self, field: Field) -> usize {
+        self.read::<u8>(field.offset + field.bytes as i16 - 1).into()
+    }
+
+    /// Returns an address in the encoding of a [`Packet`].
+    #[inline(always)]
+    pub fn address(self, Field { offset, .. }: Field) -> [u64; 2] {
+        if self.shape.is_v6 {
+            [u64::from_be(self.read(offset)), u64::from_be(self.read(offset + 8))]
+        } else {
+            mapped(u32::from_be(self.read(offset)))
+        }
+    }
+
+    /// Returns the fields of any shape but ICMP. The compiler reads only those that the caller needs, so a call for each step takes
     /// less stack than a kept result.
     #[inline(always)]
     pub fn packet(self) -> Packet {
-        let this = Headers { network: computed(self.network as u64) as *mut u8, ..self };
-        let v6 = |offset| [offset, offset + 8].map(|half| u64::from_be(this.read(half)));
-        let v4 = |offset| mapped(u32::from_be(this.read(offset)));
-        let length = |offset| u16::from_be(this.read(offset)) as u32;
-        let (family, source, destination, size) = match this.is_v6 {
-            true => (kind::FAMILY_V6, v6(8), v6(24), 40 + length(4)),
-            false => (kind::FAMILY_V4, v4(12), v4(16), length(2)),
+        let (this, shape) =
+            (Headers { network: computed(self.network as u64) as *mut u8, ..self }, self.shape);
+        let ((family, fragment), missing) =
+            (shape.kind(), if shape.is_later() { FIELD_LATER } else { FIELD_ABSENT });
+        let (byte, network) = (|offset| this.read::<u8>(offset) as u32, NETWORK as u32);
+        let port = |field: Field| {
+            if shape.has_ports() { u16::from_be(this.read(field.offset)) as u32 } else { missing }
         };
-        let byte = |offset| this.read::<u8>(offset) as u32;
-        let (fragment, protocol, tcp_flags) = match this.shape {
-            Shape::Tcp => (kind::WHOLE, protocol::TCP, byte(this.transport() + 13)),
-            Shape::Udp => (kind::WHOLE, protocol::UDP, FIELD_ABSENT),
-            Shape::FirstUdpFragment => (kind::FIRST, protocol::UDP, FIELD_ABSENT),
-            Shape::LaterFragment => (kind::LATER, byte(9), FIELD_LATER),
-        };
-        let [source_port, destination_port] = if fragment == kind::LATER {
-            [FIELD_LATER; 2]
-        } else {
-            [this.ports() >> 16, this.ports() & 0xffff]
-        };
-        let network = NETWORK as u32;
         Packet {
-            source,
-            destination,
+            source: this.address(shape.source()),
+            destination: this.address(shape.destination()),
+            ether_type: shape.ether_type().into(),
             family,
             fragment,
-            protocol,
-            source_port,
-            destination_port,
-            tcp_flags,
+            hop_limit: byte(shape.hop_limit().offset),
+            protocol: shape.only_protocol().map_or_else(|| byte(shape.protocol().offset), u32::from),
+            source_port: port(shape.source_port()),
+            destination_port: port(shape.destination_port()),
+            tcp_flags: if shape.is_tcp() { byte(shape.transport() + TCP_FLAGS) } else { missing },
+            icmp: missing,
             network,
-            transport: network + this.transport() as u32,
-            end: network + size,
-            length: network + size,
+            transport: network + shape.transport() as u32,
+            end: network + this.size(),
+            length: network + this.size(),
             // SAFETY: all fields are numbers.
             ..unsafe { core::mem::zeroed() }
         }
     }
 
+    /// Returns the packet for the pipeline. It fits the first buffer, so that buffer is the whole frame.
+    #[inline(always)]
+    pub fn whole_packet(self, context: *mut Context) -> Packet {
+        let (length, ingress) = (Frame::new(context).first_length(), interface(context));
+        Packet { length, ingress, staged: (ingress == LOOPBACK) as u32, ..self.packet() }
+    }
+
     /// Returns the frame if it has this many bytes from the transport header on.
     #[inline(always)]
     pub fn frame<const BYTES: usize>(self, context: *mut Context) -> Option<Frame> {
-        let (start, transport) =
-            (computed(self.network.wrapping_sub(NETWORK) as u64) as *mut u8, NETWORK + self.transport());
+        let start = computed(self.network.wrapping_sub(NETWORK) as u64) as *mut u8;
+        let transport = NETWORK + self.shape.transport() as usize;
         Frame::new(context).header_from::<[u8; BYTES]>(start, transport)?;
         Some(Frame::new(context).by(Access::From { start, checked: transport + BYTES }))
     }
 
     #[inline(always)]
-    pub fn read<T>(self, offset: usize) -> T {
-        // SAFETY: the fast path has checked that both headers lie within the frame, and the verifier checks it again.
-        unsafe { self.network.add(offset).cast::<T>().read_unaligned() }
+    pub fn read<T>(self, offset: i16) -> T {
+        // SAFETY: `find` has checked that both headers lie within the frame, and the verifier checks it again.
+        unsafe { self.network.offset(offset.into()).cast::<T>().read_unaligned() }
     }
 
     #[inline(always)]
-    pub fn write<T>(self, offset: usize, words: [T; 5]) {
+    pub fn write<T, const WORDS: usize>(self, offset: i16, words: [T; WORDS]) {
         for (position, word) in words.into_iter().enumerate() {
             // SAFETY: as above.
-            unsafe { self.network.add(offset).cast::<T>().add(position).write_unaligned(word) };
+            unsafe { self.network.offset(offset.into()).cast::<T>().add(position).write_unaligned(word) };
         }
     }
 }

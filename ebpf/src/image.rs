@@ -1,9 +1,12 @@
 //! Lookups in the balancer image, whose layout is in `ebpf/abi/src/balance.rs`. None of them calls a helper.
 
-use sluice_abi::{AddressEntry, AddressTable, IMAGE_SLACK, ImageHeader, MAX_SERVICES, Service, Target};
+use sluice_abi::{
+    AddressEntry, AddressTable, Feature, IMAGE_SLACK, ImageHeader, MAX_SERVICES, Service, Target,
+};
 
 use crate::barrier::opaque;
-use crate::constants::image_mask;
+use crate::constants::{enabled, image_mask};
+use crate::headers::Headers;
 use crate::maps::IMAGE;
 
 #[derive(Clone, Copy)]
@@ -15,7 +18,22 @@ impl Image {
         IMAGE.get(0)?.get_ptr(0).map(|first| Image(first.cast()))
     }
 
-    /// Wraps the image that the generated fast path has looked up.
+    /// Returns the image if the packet's destination may be a VIP. This is cheaper than a lookup of the address.
+    #[inline(always)]
+    pub fn with_vip_like(headers: Headers) -> Option<Image> {
+        let destination = headers.shape.destination();
+        let end = || headers.read(destination.offset + destination.bytes as i16 - 4);
+        enabled(Feature::Balancer).then(Image::current)?.filter(|image| {
+            let bit = ImageHeader::filter_bit(u32::from_le(end()));
+            image.header().vip_filter[opaque(bit as u64 / 64) as usize % 32] >> (bit % 64) & 1 != 0
+        })
+    }
+
+    #[inline(always)]
+    pub fn address(self) -> u64 {
+        self.0 as u64
+    }
+
     #[inline(always)]
     pub fn at_address(first: *const u8) -> Image {
         Image(first)

@@ -47,13 +47,15 @@ mod exception;
 mod extended;
 #[cfg(target_arch = "bpf")]
 mod failsafe;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod fast_path;
 #[cfg(target_arch = "bpf")]
 mod flow_table;
 #[cfg(target_arch = "bpf")]
 mod frame;
 #[cfg(target_arch = "bpf")]
 mod hash;
-#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+#[cfg(target_arch = "bpf")]
 mod headers;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod image;

@@ -3,13 +3,12 @@
 
 mod ethernet;
 pub mod extensions;
-pub mod fast;
 mod ipv4;
 mod ipv6;
 mod transport;
 
 pub use ethernet::is_tag;
-pub use fast::read as plain;
+#[cfg(feature = "tc")]
 pub use {ipv4::Ipv4, ipv6::Ipv6};
 
 use core::ptr::read_volatile;

@@ -17,8 +17,9 @@ use crate::extended::look_up;
 use crate::failsafe::{failsafe, may_be_failsafe};
 use crate::flow_table::reply::note_reply;
 use crate::frame::Context;
+use crate::headers;
 use crate::packet::{EVASIVE, Packet};
-use crate::parse::{parse, plain};
+use crate::parse::parse;
 use crate::sets::look_up_sets;
 use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
@@ -45,7 +46,7 @@ use crate::{
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
 };
 
-/// A placeholder that gives the program its name and type. The agent replaces its body with the generated fast path, which falls
+/// A placeholder that gives the program its name and type. The agent replaces its body with the fast path, which falls
 /// through into [`pipeline`] (`node-agent/datapath/src/load/entry.rs`).
 #[cfg(not(feature = "tc"))]
 #[xdp(frags)]
@@ -107,9 +108,12 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
 
 #[inline(always)]
 pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Packet {
-    if let Some(packet) = plain(context) {
-        Packet::set(place, packet);
-    } else {
+    let common = headers::find::<false, _>(
+        context,
+        #[inline(always)]
+        |headers| Some(Packet::set(place, headers.whole_packet(context))),
+    );
+    if common.is_none() {
         Packet::unread(place, context);
         parse(context, place.as_mut_ptr());
     }

@@ -3,7 +3,7 @@
 mod address;
 mod blocks;
 #[cfg(not(feature = "tc"))]
-mod front;
+pub mod front;
 
 use sluice_abi::{
     CUT_BUCKET, Feature, NO_FRONT, NOT_IN_FRONT, SET_CELLS, SET_DEPTH, SET_SEARCH_STEPS, dimension::*, kind,
@@ -64,8 +64,8 @@ pub fn has_source(place: u32, packet: &Packet) -> u32 {
     }
 }
 
-/// Returns 1 if the address is in the set, else 0. The verifier checks a global function once for all sets. The fast path calls
-/// this function and the next by name. `front` is the answer of the set's front.
+/// Returns 1 if the address is in the set, else 0. The verifier checks a global function once for all sets.
+/// `front` is the answer of the set's front.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_in_v4(place: u32, address: u32, front: u32) -> u32 {

@@ -3,7 +3,7 @@
 pub mod capacity;
 mod check;
 mod datagrams;
-mod fast;
+pub mod fast;
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;

@@ -66,9 +66,8 @@ fn every_parser_branch_is_noticed() {
         ("the tag before VLAN ids", details(IF_EQUAL, 0x8100, 0x8101)),
         ("a source route among options", option(IF_EQUAL, 131, 132)),
         ("padding among options", option(IF_EQUAL, 1, 0xff)),
-        ("options in the fast-path parser", plain(IF_UNEQUAL, 0x45, 0x46)),
-        // The compiler's mask also covers the upper bits.
-        ("fragments in the fast-path parser", plain(AND, !0xc0, 0x0040)),
+        ("options in the fast-path parser", plain(IF_EQUAL, 0x45, 0x46)),
+        ("fragments in the fast-path parser", plain(AND, 0xff3f, 0x0040)),
     ];
     for (branch, patch) in branches {
         setting.assert_noticed(&setting.node.plan, &[patch], branch);

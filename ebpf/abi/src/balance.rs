@@ -39,13 +39,14 @@ pub struct ImageHeader {
     pub version: u64,
 }
 
-/// The filter's hash multiplies the four bytes, read as a little-endian number, and keeps the highest bits.
-pub const VIP_FILTER_MULTIPLIER: u32 = 0x9e37_79b1;
-pub const VIP_FILTER_SHIFT: u32 = 21;
-
 impl ImageHeader {
+    /// `end` has the last four bytes of an address, the last one highest.
+    pub const fn filter_bit(end: u32) -> u32 {
+        end.wrapping_mul(0x9e37_79b1) >> 21
+    }
+
     pub fn add_to_filter(&mut self, [.., a, b, c, d]: Address) {
-        let bit = u32::from_le_bytes([a, b, c, d]).wrapping_mul(VIP_FILTER_MULTIPLIER) >> VIP_FILTER_SHIFT;
+        let bit = ImageHeader::filter_bit(u32::from_le_bytes([a, b, c, d]));
         self.vip_filter[bit as usize / 64] |= 1 << (bit % 64);
     }
 }

@@ -16,6 +16,7 @@ mod defence;
 mod delivery;
 mod exception;
 mod failsafe;
+pub mod fast_path;
 mod feature;
 mod flow;
 pub mod handover;
@@ -32,6 +33,7 @@ mod retry;
 mod sample;
 pub mod search;
 mod set;
+pub mod shape;
 mod shared_map;
 mod standby;
 mod steering;
@@ -44,8 +46,7 @@ mod tunnel;
 pub use attempt_log::{LOG_BUCKETS, LOG_WAYS, LogBucket, LogEntry, SEGMENT_BUCKETS};
 pub use balance::{
     AddressEntry, AddressTable, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS, MAX_RING_SLOTS,
-    MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, VIP_FILTER_MULTIPLIER, VIP_FILTER_SHIFT, role,
-    target,
+    MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, role, target,
 };
 pub use capture::{
     CAPTURE_RING, CAPTURE_SLOT_WORDS, CaptureSettings, CapturedHeader, MAX_CAPTURE_RATE, MAX_SNAP_LENGTH,
@@ -109,8 +110,8 @@ pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect,
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};
 pub use tunnel::{
-    Claim, DEFER, Diverted, FIRST_GUE_SOURCE_PORT, FIRST_PROBE_PORT, FRAGMENT_ETHER_TYPE, GUE_PORT,
-    MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, PROBE_ETHER_TYPE, ProbeKey, proxy, signal,
+    Claim, Diverted, FIRST_GUE_SOURCE_PORT, FIRST_PROBE_PORT, FRAGMENT_ETHER_TYPE, GUE_PORT, MAX_CLAIMS,
+    MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, PROBE_ETHER_TYPE, ProbeKey, proxy, signal,
 };
 
 /// An IP address as 16 bytes in network order; an IPv4 address is `::ffff:a.b.c.d`, so that one key serves both.

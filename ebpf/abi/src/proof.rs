@@ -36,7 +36,7 @@ pub const fn short_tag(hash: u64) -> u8 {
     hash as u8 | 1
 }
 
-/// `ack` is an acknowledgment number in network byte order. The generated fast path repeats this function and the next.
+/// `ack` is an acknowledgment number in network byte order.
 #[inline(always)]
 pub const fn syn_ack_index(ack: u32) -> u32 {
     SYN_ACKS + (ack & 0xffff)

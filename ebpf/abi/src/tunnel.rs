@@ -130,6 +130,3 @@ pub const MAX_CONNECTIONS: u32 = 1 << 17;
 pub const MAX_CLAIMS: u32 = 1 << 14;
 pub const MAX_FRAGMENTED: u32 = 1 << 14;
 pub const MAX_PROBES: u32 = 1 << 14;
-
-/// The result of the balancer's fast path for a packet that it left untouched for the full program. No XDP action has this value.
-pub const DEFER: u32 = 0xff;

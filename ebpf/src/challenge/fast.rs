@@ -1,48 +1,45 @@
-//! Challenges a SYN or truncates a query in the generated fast path. The agent copies the instructions of these programs into it.
-//!
-//! Each takes the address of the IP header. It returns the verdict, or [`UNDECIDED`] for a packet that may pass.
+//! Challenges a SYN or truncates a query in the fast path. A packet that may pass is left to the pipeline.
 
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
+use sluice_abi::Counted;
 use sluice_abi::defence_result::UNDECIDED;
+use sluice_abi::fast_path::Decision;
+use sluice_abi::shape::Transport;
 
 use super::permit::{has_budget, may_reply};
 use super::reply::{TCP_HEADER, finish, ipv4_header, ipv6_header, tcp_header};
 use super::segment::Segment;
 use super::truncation::{QUESTION, find_question_end, rewrite, sum_answer};
 use super::trust::Trust;
+use crate::count::count_live;
+use crate::fast_path::Passage;
 use crate::flow_table::served::may_be_served;
 use crate::flow_table::unknown::attempt_of;
 use crate::frame::{Access, Frame};
-use crate::headers::{Headers, Shape};
+use crate::headers::Headers;
 use crate::packet::Packet;
 use crate::packet::connection::MAY_BE_OFFLOADED;
 use crate::retry::queue::FastAttempt;
 use crate::source_bucket::SourceBucket;
+use crate::standby::fast::index;
+use crate::tap::drops;
 
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_challenge_v4(context: *mut xdp_md, network: *mut u8) -> u32 {
-    challenge(context, Headers { network, is_v6: false, shape: Shape::Tcp })
-}
-
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_challenge_v6(context: *mut xdp_md, network: *mut u8) -> u32 {
-    challenge(context, Headers { network, is_v6: true, shape: Shape::Tcp })
-}
-
-/// `generic` is not 0 if a program runs in generic mode.
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_truncate_v4(context: *mut xdp_md, network: *mut u8, generic: u32) -> u32 {
-    truncate(context, Headers { network, is_v6: false, shape: Shape::Udp }, generic)
-}
-
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_truncate_v6(context: *mut xdp_md, network: *mut u8, generic: u32) -> u32 {
-    truncate(context, Headers { network, is_v6: true, shape: Shape::Udp }, generic)
+/// The stage that replies. `rule` has the slot that counts the packet, and the entry at which the pipeline would take it over.
+#[inline(always)]
+pub fn reply(passage: Passage, rule: Decision) -> u32 {
+    let (Passage { context, headers, .. }, length) = (passage, passage.length());
+    let verdict = match headers.shape.transport {
+        // Only the pipeline shows such a packet in the drop stream.
+        _ if drops::is_wanted() => UNDECIDED,
+        Transport::Tcp => challenge(context, headers),
+        _ => truncate(context, headers),
+    };
+    if verdict == UNDECIDED {
+        return passage.decided(rule).resume();
+    }
+    count_live(rule.slot(), Counted::Drop, length);
+    passage.finish(length, verdict)
 }
 
 #[inline(always)]
@@ -57,7 +54,7 @@ fn reply_bucket(headers: Headers) -> Option<SourceBucket> {
 
 #[inline(always)]
 fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
-    let (transport, frame) = (headers.transport(), Frame::new(context).by(Access::FirstBuffer));
+    let (transport, frame) = (headers.shape.transport(), Frame::new(context).by(Access::FirstBuffer));
     let attempt = FastAttempt::begin(segment(headers).attempt(u32::from_be(headers.read(transport + 4))));
     let bucket = reply_bucket(headers);
     if Trust::may_exist(segment(headers).source_hash()) || !attempt.is_dropped() {
@@ -68,7 +65,7 @@ fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
     }
     let (syn, packet) = (segment(headers), headers.packet());
     headers.write(transport, tcp_header(&syn));
-    if headers.is_v6 {
+    if headers.shape.is_v6 {
         headers.write(0, ipv6_header(&syn));
     } else {
         headers.write(0, ipv4_header(&syn));
@@ -78,7 +75,7 @@ fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
 
 /// A packet that gets no answer takes the retry test.
 #[inline(always)]
-fn truncate(context: *mut xdp_md, headers: Headers, generic: u32) -> u32 {
+fn truncate(context: *mut xdp_md, headers: Headers) -> u32 {
     let bucket = reply_bucket(headers);
     if Trust::may_exist(segment(headers).source_hash()) || may_be_served(&headers.packet()) {
         return UNDECIDED;
@@ -89,8 +86,10 @@ fn truncate(context: *mut xdp_md, headers: Headers, generic: u32) -> u32 {
         && let Some(question_end) = find_question_end(frame, &headers.packet())
         && may_reply(whole, bucket)
     {
-        let packet =
-            Packet { connection: if generic == 0 { 0 } else { MAY_BE_OFFLOADED }, ..headers.packet() };
+        let packet = Packet {
+            connection: if index().generic == 0 { 0 } else { MAY_BE_OFFLOADED },
+            ..headers.packet()
+        };
         let excess = rewrite(
             frame,
             &packet,

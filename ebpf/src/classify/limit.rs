@@ -48,25 +48,16 @@ pub extern "C" fn charge_packet(context: *mut Context, packet: *const Packet, se
     is_over_limit(request, high, low, packet.length)
 }
 
-/// Charges a frame of `length` bytes with the key `high` and `low`. Returns 1 if it exceeds the rate. The generated fast path calls
-/// this function too.
+/// Charges a frame of `length` bytes with the key `high` and `low`. Returns 1 if it exceeds the rate.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_over_limit(request: u32, high: u64, low: u64, length: u32) -> u32 {
     (charge(request, high, low, length) == Some(false)) as u32
 }
 
-/// The same as a program of its own. The agent copies its instructions into the generated fast path, which spares the call.
-#[cfg(not(feature = "tc"))]
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_limit(request: u32, high: u64, low: u64, length: u32) -> u32 {
-    (charge(request, high, low, length) == Some(false)) as u32
-}
-
 /// Returns whether the packet is within the rate, or `None` if that cannot be known.
 #[inline(always)]
-fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
+pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     let limit = LIMITS.get(request & 0xffff)?;
     let cost = cost(limit, length);
     let now = now(request, limit)?;

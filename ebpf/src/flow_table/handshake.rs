@@ -20,6 +20,12 @@ pub(super) fn note_syn_ack(flow: Flow, sequence: u32) {
     proofs::set(syn_ack_index(ack), entry(super::remote_end(flow.keys()[1], flow.protocol, flow.ports), ack));
 }
 
+/// Whether the node has sent a SYN-ACK that this number acknowledges. `ack` is in network byte order.
+#[inline(always)]
+pub fn is_expected(ack: u32) -> bool {
+    proofs::get(syn_ack_index(ack)) as u32 == expected_ack(ack)
+}
+
 /// Whether the packet completes a handshake. Its flow is then connected. `ack` is in network byte order.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
@@ -29,14 +35,13 @@ pub fn completes(packet: &crate::packet::Packet, ack: u32) -> bool {
 
     use crate::constants::enabled;
 
-    let found = proofs::get(syn_ack_index(ack));
-    if found as u32 != expected_ack(ack) {
+    if !is_expected(ack) {
         return false;
     }
     let flow = Flow::incoming(packet);
     let [own, peer] = flow.keys();
     let end = super::remote_end(peer, flow.protocol, flow.ports);
-    if found != entry(end, ack) {
+    if proofs::get(syn_ack_index(ack)) != entry(end, ack) {
         return false;
     }
     proofs::set(syn_ack_index(ack), 0);

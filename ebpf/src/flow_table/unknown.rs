@@ -8,7 +8,7 @@ use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
 use super::{Flow, served};
 use crate::barrier::computed;
-use crate::constants::{may_test_connection, sparing_entries};
+use crate::constants::may_test_connection;
 use crate::hash::mix;
 use crate::maps::DEFENCE;
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
@@ -55,22 +55,6 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
         packet.connection &= !UNKNOWN;
     }
     1
-}
-
-/// Evaluates the match in the generated fast path, into which the agent copies this program. It takes the arguments of
-/// `is_wanted_flow` and the [folded](fold) destination, and returns a `defence_result`.
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_connection(ports: u32, high: u64, low: u64, request: u32, destination: u64) -> u32 {
-    let flow = Flow { remote: [high, low], ports, protocol: request & 0xff };
-    // A mitigation spares the sources that the node has served.
-    test_connection(
-        flow,
-        request,
-        || Some(Service::of_flow(destination, ports as u16, request)),
-        is_complete,
-        || sparing_entries() != 0,
-    )
 }
 
 /// Returns a `defence_result` for the fast path. The closures give the service for the retry test, whether the table has every flow, and whether

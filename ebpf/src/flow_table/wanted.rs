@@ -14,7 +14,7 @@ use crate::packet::connection::{QUOTES_WANTED, TRICKLED};
 use crate::packet::{Packet, protocol};
 
 /// Returns 1 if the node wants the packet. The arguments are the fields of a [`Flow`], with the `flow_request` flags beside the
-/// protocol. The generated fast path calls this function too.
+/// protocol.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_wanted_flow(ports: u32, high: u64, low: u64, request: u32) -> u32 {

@@ -102,7 +102,7 @@ impl Service {
     }
 }
 
-/// Reduces a packet's destination to one word. The generated fast path does the same.
+/// Reduces a packet's destination to one word.
 #[inline(always)]
 pub fn fold(is_v6: bool, [high, low]: [u64; 2]) -> u64 {
     if is_v6 { high.wrapping_mul(3) ^ low } else { low as u32 as u64 }

@@ -1,5 +1,4 @@
-//! Looks an IPv4 address up in a set's front. It is compiled as a program of its own, and the agent copies its instructions into the
-//! generated fast path, so it must not call other functions of the object.
+//! Looks an IPv4 address up in a set's front. The fast path needs no call for that.
 
 use sluice_abi::{
     BucketV4, CUT_BUCKET, NO_FRONT, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_FRONT, SET_LARGE_FRONT, SetHead,
@@ -11,14 +10,13 @@ use crate::barrier::opaque;
 use crate::maps::{LARGE_FRONTS, SET_FRONTS, SETS};
 
 /// Returns 1 if the address is in the set at this index of the maps, 0 if not, or else [`NO_FRONT`] or [`NOT_IN_FRONT`].
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_set_front(element: u32, address: u32) -> u32 {
+#[inline(always)]
+pub fn look_up(element: u32, address: u32) -> u32 {
     if let Some(front) = SET_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
-        return look_up::<SET_FRONT>(front.cast(), V4(address));
+        return search::<SET_FRONT>(front.cast(), V4(address));
     }
     match LARGE_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
-        Some(front) => look_up::<SET_LARGE_FRONT>(front.cast(), V4(address)),
+        Some(front) => search::<SET_LARGE_FRONT>(front.cast(), V4(address)),
         None if SETS.get(element).is_some() => NO_FRONT,
         None => 0,
     }
@@ -26,7 +24,7 @@ pub extern "C" fn sluice_set_front(element: u32, address: u32) -> u32 {
 
 /// Takes the first step of `descend`. A set has a front only if all of its cells fit.
 #[inline(always)]
-fn look_up<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
+fn search<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
     // SAFETY: the front begins with the head and the first node, and is immutable.
     let (head, node) =
         unsafe { (&*front.cast::<SetHead>(), &*front.add(size_of::<SetHead>()).cast::<SetNode>()) };

@@ -1,61 +1,96 @@
-//! Applies the armed rules in the generated fast path. The agent copies the instructions of these programs into it.
-//!
-//! Each takes the address of the IP header, the index, and the rules that its tables exclude. It returns a [`step`]. A packet that may
-//! be exempt or admitted is left to the pipeline.
+//! Applies the armed rules in the fast path, through their index. A packet that may be exempt or admitted is left to the pipeline.
 
-use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::armed_flags::{CLOSED_PORTS, DIFFERENT_PORTS, SPARES_REGULARS};
 use sluice_abi::armed_index::{ArmedIndex, IndexedRule, network, position, step};
+use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED, SYN};
-use sluice_abi::{Feature, VIP_FILTER_MULTIPLIER, VIP_FILTER_SHIFT, defence_result};
+use sluice_abi::shape::Transport;
+use sluice_abi::{ArmedRules, Feature, defence_result};
 
 use crate::balance::forwarded::may_be_forwarded;
 use crate::barrier::opaque;
 use crate::clock::jiffies_ns;
 use crate::constants::enabled;
+use crate::fast_path::{Passage, direct_value};
 use crate::flow_table::Flow;
 use crate::flow_table::unknown::{is_complete, test_connection};
 use crate::flow_table::wanted::request_of;
-use crate::frame::interface;
-use crate::headers::{Headers, Shape};
+use crate::frame::{Context, interface};
+use crate::headers::Headers;
 use crate::image::Image;
+use crate::maps::{ARMED, ARMED_INDEX};
 use crate::retry::{Service, fold};
 
 /// The tables rarely leave more rules than this.
 const MAX_COMPARED: u64 = 4;
 
-macro_rules! programs {
-    ($($name:ident: $is_v6:literal, $shape:ident;)*) => { $(
-        #[unsafe(no_mangle)]
-        #[unsafe(link_section = "xdp.frags")]
-        pub extern "C" fn $name(context: *mut xdp_md, network: *mut u8, index: *mut ArmedIndex, excluded: u64) -> u32 {
-            apply(context, Headers { network, is_v6: $is_v6, shape: Shape::$shape }, index, !excluded)
-        }
-    )* };
-}
-
-programs! {
-    sluice_armed_tcp_v4: false, Tcp;
-    sluice_armed_tcp_v6: true, Tcp;
-    sluice_armed_udp_v4: false, Udp;
-    sluice_armed_udp_v6: true, Udp;
-    sluice_armed_first_v4: false, FirstUdpFragment;
-    sluice_armed_later_v4: false, LaterFragment;
+#[inline(always)]
+pub fn is_armed() -> bool {
+    // SAFETY: an aligned word of the map, which the agent writes.
+    enabled(Feature::Standby)
+        && unsafe { (&raw const (*direct_value!(ARMED => ArmedRules)).armed).read_volatile() } != 0
 }
 
 #[inline(always)]
-fn apply(context: *mut xdp_md, headers: Headers, index: *mut ArmedIndex, mut left: u64) -> u32 {
-    if !is_valid(index) {
+pub fn index() -> &'static ArmedIndex {
+    // SAFETY: the map's value. The agent invalidates it before it changes a rule.
+    unsafe { &*direct_value!(ARMED_INDEX => ArmedIndex) }
+}
+
+/// Whether a RST may answer the challenge of an armed rule.
+#[inline(always)]
+pub fn may_answer_challenge() -> bool {
+    is_armed() && index().ignores_resets == 0
+}
+
+/// Returns the rules that cannot match the packet, or `None` as soon as that holds for all.
+#[inline(always)]
+pub fn excluded_rules(headers: Headers) -> Option<u64> {
+    let (index, shape) = (index(), headers.shape);
+    let (family, port) = (shape.is_v6 as usize, || headers.last_byte(shape.destination_port()));
+    let add = |excluded: u64, more: u64| Some(excluded | more).filter(|all| *all != u64::MAX);
+    let excluded = match shape.transport {
+        Transport::Tcp => {
+            let by_port = add(0, index.by_tcp_port[family][port()])?;
+            add(by_port, index.by_tcp_flags[headers.packet().tcp_flags as usize])?
+        }
+        Transport::Udp => {
+            let by_port = add(0, index.by_udp_port[family][port()])?;
+            add(by_port, index.by_source_port[headers.last_byte(shape.source_port())])?
+        }
+        _ => add(0, index.by_fragment_protocol[headers.last_byte(shape.protocol())])?,
+    };
+    add(excluded, index.by_address[headers.last_byte(shape.destination())])
+}
+
+/// The stage for a packet that some rules may match.
+#[inline(always)]
+pub fn apply(passage: Passage, excluded: u64) -> u32 {
+    let next = next_step(passage.context, passage.headers, !excluded);
+    let decision = Decision::new(passage.decision.entry(), next >> step::SLOT_SHIFT);
+    match next & step::MASK {
+        step::PASS => passage.leave(),
+        step::DROP => {
+            passage.count_decision(passage.length());
+            passage.decided(decision).jump(Stage::Drop, 0)
+        }
+        step::REPLY if passage.headers.shape.is_ordinary() => passage.jump(Stage::Reply, decision.0.into()),
+        _ => passage.resume(),
+    }
+}
+
+/// Returns a [`step`] by the first of the rules `left` that matches.
+#[inline(always)]
+fn next_step(context: *mut Context, headers: Headers, mut left: u64) -> u32 {
+    if !is_valid() {
         return step::DEFER;
     }
-    // SAFETY: the map's value. The agent invalidates it before it changes a rule.
-    let index = unsafe { &*index };
     for _ in 0..opaque(MAX_COMPARED) {
         let bit = left & left.wrapping_neg();
-        let rule = &index.rules[position(bit)];
-        if matches(rule, headers, index) && rule.interfaces >> (interface(context) % 64) & 1 != 0 {
-            return judge(rule, headers, index);
+        let rule = &index().rules[position(bit)];
+        if matches(rule, headers) && rule.interfaces >> (interface(context) % 64) & 1 != 0 {
+            return judge(rule, headers);
         }
         left ^= bit;
         if left == 0 {
@@ -67,9 +102,10 @@ fn apply(context: *mut xdp_md, headers: Headers, index: *mut ArmedIndex, mut lef
 
 /// Reads the clock only once in each jiffy, because that takes a call.
 #[inline(always)]
-fn is_valid(index: *mut ArmedIndex) -> bool {
+fn is_valid() -> bool {
     // SAFETY: aligned words of the map, and a helper without arguments.
     unsafe {
+        let index = direct_value!(ARMED_INDEX => ArmedIndex);
         if jiffies_ns() != (&raw const (*index).checked_at).read_volatile() {
             if bpf_ktime_get_coarse_ns() > (&raw const (*index).until).read_volatile() {
                 return false;
@@ -82,39 +118,38 @@ fn is_valid(index: *mut ArmedIndex) -> bool {
 }
 
 #[inline(always)]
-fn matches(rule: &IndexedRule, headers: Headers, index: &ArmedIndex) -> bool {
+fn matches(rule: &IndexedRule, headers: Headers) -> bool {
     let (packet, ports, flags) = (headers.packet(), headers.ports(), rule.flags as u32);
     let differs =
         |half: usize| packet.destination[half] & rule.destination_mask[half] ^ rule.destination[half];
-    let is_target = if headers.is_v6 { differs(0) | differs(1) == 0 } else { differs(1) as u32 == 0 };
+    let is_target = if headers.shape.is_v6 { differs(0) | differs(1) == 0 } else { differs(1) as u32 == 0 };
     if !is_target || ports & rule.ports_mask != rule.ports {
         return false;
     }
     // Only rules for datagrams have these flags.
-    matches!(headers.shape, Shape::Tcp | Shape::LaterFragment)
-        || (!(flags & CLOSED_PORTS != 0 && has(&index.open_ports, ports as u16))
+    headers.shape.transport != Transport::Udp
+        || (!(flags & CLOSED_PORTS != 0 && has(&index().open_ports, ports as u16))
             && !(flags & DIFFERENT_PORTS != 0 && ports >> 16 == ports & 0xffff))
 }
 
 #[inline(always)]
-fn judge(rule: &IndexedRule, headers: Headers, index: &ArmedIndex) -> u32 {
-    let source = network(headers.is_v6, u32::from_be(headers.read(if headers.is_v6 { 8 } else { 12 })));
-    if rule.unwanted == step::DEFER || has(&index.exempt_networks[headers.is_v6 as usize], source) {
+fn judge(rule: &IndexedRule, headers: Headers) -> u32 {
+    let source = network(headers.shape.is_v6, u32::from_be(headers.read(headers.shape.source().offset)));
+    if rule.unwanted == step::DEFER || has(&index().exempt_networks[headers.shape.is_v6 as usize], source) {
         return step::DEFER;
     }
-    let request = match headers.shape {
-        Shape::Tcp if rule.unwanted & step::MASK == step::REPLY => return rule.unwanted,
-        Shape::Udp if has_passed_length(rule, headers) => return rule.wanted.into(),
-        Shape::Tcp => rule.request & ADMITS_RETRIES | OR_FORWARDED,
-        Shape::Udp => rule.request & (ADMITS_RETRIES | OR_FORWARDED),
-        _ if rule.request == OR_FORWARDED => OR_FORWARDED,
-        _ => return step::DEFER,
+    let request = match headers.shape.transport {
+        _ if !headers.shape.is_ordinary() && rule.request != OR_FORWARDED => return step::DEFER,
+        _ if !headers.shape.is_ordinary() => OR_FORWARDED,
+        Transport::Tcp if rule.unwanted & step::MASK == step::REPLY => return rule.unwanted,
+        Transport::Udp if has_passed_length(rule, headers) => return rule.wanted.into(),
+        Transport::Tcp => rule.request & ADMITS_RETRIES | OR_FORWARDED,
+        _ => rule.request & (ADMITS_RETRIES | OR_FORWARDED),
     };
     // Truncation needs neither a local flow nor a complete table, because every real resolver passes it.
     let needs_flow = request & OR_FORWARDED != 0;
-    if enabled(Feature::Balancer)
-        && needs_flow
-        && may_be_vip(headers)
+    if needs_flow
+        && Image::with_vip_like(headers).is_some()
         && may_be_forwarded(&headers.packet()) == Some(true)
     {
         return rule.wanted.into();
@@ -124,7 +159,7 @@ fn judge(rule: &IndexedRule, headers: Headers, index: &ArmedIndex) -> u32 {
         Flow::incoming(&packet),
         request_of(&packet) | request,
         || service(headers),
-        || index.has_all_flows != 0 || !needs_flow,
+        || index().has_all_flows != 0 || !needs_flow,
         || rule.flags as u32 & SPARES_REGULARS != 0,
     ) {
         defence_result::KNOWN => rule.wanted.into(),
@@ -133,20 +168,15 @@ fn judge(rule: &IndexedRule, headers: Headers, index: &ArmedIndex) -> u32 {
     }
 }
 
-/// This is cheaper than a lookup of the address.
-#[inline(always)]
-fn may_be_vip(headers: Headers) -> bool {
-    let Some(image) = Image::current() else { return false };
-    let end = u32::from_le(headers.read(if headers.is_v6 { 36 } else { 16 }));
-    has(&image.header().vip_filter, (end.wrapping_mul(VIP_FILTER_MULTIPLIER) >> VIP_FILTER_SHIFT) as u16)
-}
-
 /// No armed rule gives SYNs the retry test, so the fast path has no code for that.
 #[inline(always)]
 fn service(headers: Headers) -> Option<Service> {
     let packet = headers.packet();
-    let service =
-        Service::of_flow(fold(headers.is_v6, packet.destination), headers.ports() as u16, packet.protocol);
+    let service = Service::of_flow(
+        fold(headers.shape.is_v6, packet.destination),
+        headers.ports() as u16,
+        packet.protocol,
+    );
     (request_of(&packet) & SYN == 0).then_some(service)
 }
 

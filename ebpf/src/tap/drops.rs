@@ -33,8 +33,7 @@ fn until() -> u64 {
     unsafe { read_volatile(&raw const SAMPLING.until) }
 }
 
-/// Publishes a dropped frame of `length` bytes if it is chosen. The generated fast path calls this function too. The
-/// result is unused.
+/// Publishes a dropped frame of `length` bytes if it is chosen. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64) -> u64 {
@@ -64,13 +63,10 @@ pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64) -
     0
 }
 
-/// Returns 1 if [`sample_drop`] may choose the packet. The agent copies this program into the generated fast path, so most packets of a
-/// flood need no call.
-#[cfg(not(feature = "tc"))]
-#[unsafe(no_mangle)]
-#[unsafe(link_section = "xdp.frags")]
-pub extern "C" fn sluice_choose_drop(slot: u32) -> u32 {
-    choose(slot).is_some() as u32
+/// Whether [`sample_drop`] may choose the packet. Most packets of a flood then need no call.
+#[inline(always)]
+pub fn may_choose(slot: u32) -> bool {
+    choose(slot).is_some()
 }
 
 /// Returns the slot's bucket and the weight of a chosen packet, and counts any other as suppressed. The choice follows from the CPU's

@@ -28,8 +28,13 @@ fn threshold() -> u64 {
 /// Whether the packet, which has not been counted yet, is to be sampled.
 #[inline(always)]
 pub fn is_chosen() -> bool {
-    enabled(Feature::Sampling)
-        && STATISTICS.get(Stat::SamplePool as u32).is_some_and(|pool| sampling_hash(*pool) < threshold())
+    enabled(Feature::Sampling) && STATISTICS.get(Stat::SamplePool as u32).is_some_and(|pool| chooses(*pool))
+}
+
+/// Whether the packet that follows this many others on its CPU is to be sampled.
+#[inline(always)]
+pub fn chooses(packets: u64) -> bool {
+    enabled(Feature::Sampling) && sampling_hash(packets) < threshold()
 }
 
 /// The same for a packet that has been counted.

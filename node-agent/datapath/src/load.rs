@@ -42,6 +42,8 @@ mod tables;
 mod trie;
 pub(crate) mod vlan_metadata;
 
+use std::borrow::Cow;
+
 use sluice_abi::Config;
 use sluice_plan::{Hash, NodePlan};
 
@@ -126,11 +128,19 @@ fn load_once(
         pins::check(directory)?;
     }
     let mut object = elf_cache::object(spec.hook, &config)?;
-    mutation::apply(&mut object, patches)?;
+    let mut snippets = Cow::Borrowed(&elf_cache::parts(spec.hook)?.1);
+    mutation::apply(&mut object, &mut snippets, patches)?;
     let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, spec, &config, &tables, btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
-    let linked = link::link(plan, spec, &mut object, &maps, fast_path.as_ref(), inlines_standby)?;
+    let linked = link::link(
+        plan,
+        spec,
+        &mut object,
+        &maps,
+        fast_path.as_ref().zip(Some(&*snippets)),
+        inlines_standby,
+    )?;
     // Every test that loads a program checks these, whatever its plan and its kernel.
     let stack = CallChain::deepest(&object.functions[&linked], &object);
     debug_assert!(stack.bytes() <= STACK_BUDGET, "a call chain exceeds the BPF stack budget: {stack}");
@@ -158,7 +168,7 @@ pub(crate) fn fingerprint_of(plan: &NodePlan, spec: &LoadSpec, config: &Config) 
 }
 
 fn fingerprint(plan: &NodePlan, config: &Config, fast_path: Option<&FastPath>) -> Hash {
-    let fast_path = fast_path.map(FastPath::unlinked_code).unwrap_or_default();
+    let fast_path = format!("{fast_path:?}").into_bytes();
     Hash::of(
         &[bytemuck::bytes_of(config), &fast_path, &sluice_plan::encode(&plan.filters.tables.programs)]
             .concat(),

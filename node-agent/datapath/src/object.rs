@@ -34,28 +34,6 @@ pub const FLOW_RECORDER: &str = "sluice_record";
 /// In the same object: summarises the flow table in test runs.
 pub const FLOW_SUMMARISER: &str = "sluice_summary";
 
-/// Programs that are never loaded by themselves. The generator copies their instructions into the fast path.
-pub const SNIPPETS: [&str; 15] = [
-    "sluice_balance",
-    "sluice_set_front",
-    "sluice_limit",
-    "sluice_choose_drop",
-    "sluice_connection",
-    "sluice_challenge_v4",
-    "sluice_challenge_v6",
-    "sluice_truncate_v4",
-    "sluice_truncate_v6",
-    "sluice_armed_tcp_v4",
-    "sluice_armed_tcp_v6",
-    "sluice_armed_udp_v4",
-    "sluice_armed_udp_v6",
-    "sluice_armed_first_v4",
-    "sluice_armed_later_v4",
-];
-
-/// The last this many snippets serve only the armed rules.
-pub const STANDBY_SNIPPETS: usize = 8;
-
 pub fn object(hook: Hook) -> &'static [u8] {
     if hook == Hook::Xdp { OBJECT } else { TC_OBJECT }
 }

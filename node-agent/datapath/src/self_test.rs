@@ -172,7 +172,7 @@ mod tests {
             run(&loaded, &plan, &spec.entry_slots, &sets, "eth0")
         };
         tested(&[]).expect("the program is sound");
-        let never_a_member = Patch { function: "sluice_set_front", opcode: 0x57, from: 1, to: 0 };
+        let never_a_member = Patch { function: "fast_in_set_0", opcode: 0x57, from: 1, to: 0 };
         let error = tested(&[never_a_member]).expect_err("the fast path passes the packet").to_string();
         assert!(error.contains("in the fast path"), "{error}");
     }

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 
 use super::instruction::{
-    BY_REGISTER, FRAME, Instruction, LDDW, LOCAL, MAP_FD, MAP_VALUE, MAX_JUMP, MODE_ATOMIC, MODE_MEM, class,
-    op,
+    BY_REGISTER, Instruction, LDDW, LOCAL, MAP_FD, MAX_JUMP, MODE_MEM, argument, class, op,
 };
 
 /// Makes a byte swap convert from big-endian.
 const BIG_ENDIAN: u8 = 0x08;
-const MAP_LOOKUP_ELEM: i32 = 1;
 /// The rest of [`MAX_JUMP`] is for the code between two labels, and for the relaying jumps themselves.
 const RELAY_INTERVAL: usize = MAX_JUMP / 2;
 
@@ -54,6 +52,14 @@ impl std::ops::Not for Condition {
     }
 }
 
+/// An instruction of a compiled function, as [`Assembler::inline`] takes it.
+pub enum Copied {
+    Plain(Instruction),
+    Jump(Label),
+    /// A call of the function at this position of the existing program.
+    Call(usize),
+}
+
 /// Builds code for an existing program. All jumps go forward.
 ///
 /// The verifier rejects unreachable instructions, so the assembler leaves them out.
@@ -68,7 +74,6 @@ pub struct Assembler {
     calls: Vec<(usize, usize)>,
     /// Each call of a function in this code.
     own_calls: Vec<(usize, Label)>,
-    /// No instruction falls through or jumps to the next position.
     is_unreachable: bool,
     has_long_jump: bool,
     /// The position of the last [`Assembler::relay`].
@@ -138,9 +143,17 @@ impl Assembler {
         self.with_operand(class::ALU | operation, register, operand);
     }
 
+    pub fn copy(&mut self, register: u8, source: u8) {
+        self.compute(op::MOV, register, Operand::Register(source));
+    }
+
+    pub fn set(&mut self, register: u8, value: u32) {
+        self.compute32(op::MOV, register, Operand::Constant(value));
+    }
+
     /// Computes `register = base + offset`.
     pub fn address(&mut self, register: u8, base: u8, offset: i32) {
-        self.compute(op::MOV, register, Operand::Register(base));
+        self.copy(register, base);
         self.push(class::ALU64 | op::ADD, register, 0, 0, offset);
     }
 
@@ -164,11 +177,6 @@ impl Assembler {
         }
     }
 
-    /// Adds a register to a 64-bit word in memory.
-    pub fn add_atomically(&mut self, base: u8, offset: i16, register: u8) {
-        self.push(class::STX | MODE_ATOMIC | size(8), base, register, offset, op::ADD.into());
-    }
-
     pub fn load_constant(&mut self, register: u8, value: u64) {
         self.wide(register, 0, value as i32, (value >> 32) as i32);
     }
@@ -178,8 +186,9 @@ impl Assembler {
     }
 
     /// Loads the address of the value of an array with one element.
+    #[cfg(feature = "bench")]
     pub fn load_map_value(&mut self, register: u8, map: RawFd) {
-        self.wide(register, MAP_VALUE, map, 0);
+        self.wide(register, super::instruction::MAP_VALUE, map, 0);
     }
 
     pub fn jump(&mut self, target: Label) {
@@ -208,38 +217,41 @@ impl Assembler {
         self.push(class::JMP | if is_zero { op::JEQ } else { op::JNE }, register, 0, 0, 0);
     }
 
-    /// Looks up the key at this stack offset in the map in register 1. Leaves the value's address in register 0.
+    /// Looks up the key at this stack offset in the map in the first argument. The result is the value's address.
+    #[cfg(feature = "bench")]
     pub fn look_up(&mut self, key: i16, missing: Label) {
-        self.address(2, FRAME, key.into());
+        const MAP_LOOKUP_ELEM: i32 = 1;
+        self.address(argument::SECOND, super::instruction::FRAME, key.into());
         self.call_helper(MAP_LOOKUP_ELEM);
-        self.jump_if_zero(0, true, missing);
+        self.jump_if_zero(argument::RESULT, true, missing);
     }
 
     /// Calls the function at this position of the existing program.
-    pub fn call_function(&mut self, position: usize) {
+    fn call_function(&mut self, position: usize) {
         self.calls.extend((!self.is_unreachable).then_some((self.code.len(), position)));
         self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
     }
 
-    /// Copies a function that calls no other. Each return becomes a jump to the end of the copy.
-    pub fn inline(&mut self, function: impl IntoIterator<Item = Instruction>) {
-        if self.is_unreachable {
-            return;
-        }
-        let end = self.label();
+    /// Copies a function. It ends with an exit or a jump, so nothing falls out of the copy.
+    pub fn inline(&mut self, function: impl IntoIterator<Item = Copied>) {
         for one in function {
-            if one.is_exit() {
-                self.pending.entry(end).or_default().push(self.code.len());
+            self.is_unreachable = false;
+            match one {
+                Copied::Plain(one) => self.code.push(one),
+                Copied::Jump(target) => self.jump(target),
+                Copied::Call(position) => self.call_function(position),
             }
-            self.code.push(if one.is_exit() { Instruction::NOTHING } else { one });
-            // Only the last value counts. A function ends with an exit or a jump, so nothing falls out of the copy.
-            self.is_unreachable = true;
         }
-        self.bind(end);
+        self.is_unreachable = true;
+    }
+
+    /// Whether no instruction falls through or jumps to the next position.
+    pub fn is_unreachable(&self) -> bool {
+        self.is_unreachable
     }
 
     pub fn exit(&mut self, result: Operand) {
-        self.compute32(op::MOV, 0, result);
+        self.compute32(op::MOV, argument::RESULT, result);
         self.exit_with_word();
     }
 
@@ -337,7 +349,13 @@ mod tests {
         let mut code = Assembler::default();
         let far = code.label();
         code.jump_if_zero(1, true, far);
-        code.inline(function.finish().expect("it has no jumps"));
+        let (function, end) = (function.finish().expect("it has no jumps"), code.label());
+        code.inline(
+            function
+                .into_iter()
+                .map(|one| if one.is_exit() { Copied::Jump(end) } else { Copied::Plain(one) }),
+        );
+        code.bind(end);
         code.compute(op::MOV, 0, Operand::Constant(1));
         code.bind(far);
         code.exit_with_word();

@@ -11,6 +11,7 @@ use aya_obj::Object;
 use sluice_abi::Config;
 use sluice_plan::Hook;
 
+use super::fast_path::Snippets;
 use super::prog_load;
 use crate::error::LoadError;
 use crate::object::{EXCEPTIONS_MAP, MSS_CLAMP, MSS_MAP, TRACE_PROGRAMS};
@@ -22,7 +23,7 @@ static SOURCES: [Source; 2] = [
 ];
 
 struct Source {
-    parsed: LazyLock<Result<Object, String>>,
+    parsed: LazyLock<Result<(Object, Snippets), String>>,
     btf: OnceLock<OwnedFd>,
 }
 
@@ -30,7 +31,7 @@ fn source(hook: Hook) -> &'static Source {
     &SOURCES[usize::from(hook != Hook::Xdp)]
 }
 
-fn parse(hook: Hook) -> Result<Object, String> {
+fn parse(hook: Hook) -> Result<(Object, Snippets), String> {
     let mut object = Object::parse(crate::object::object(hook)).map_err(|error| error.to_string())?;
     if let Some(features) = aya::features().btf() {
         object.fixup_and_sanitize_btf(features).map_err(|error| error.to_string())?;
@@ -39,10 +40,14 @@ fn parse(hook: Hook) -> Result<Object, String> {
     for function in object.functions.values_mut() {
         function.line_info.line_info.clear();
     }
-    Ok(object)
+    Snippets::take(&mut object).map(|snippets| (object, snippets))
 }
 
 pub fn parsed(hook: Hook) -> Result<&'static Object, LoadError> {
+    parts(hook).map(|(object, _)| object)
+}
+
+pub fn parts(hook: Hook) -> Result<&'static (Object, Snippets), LoadError> {
     source(hook).parsed.as_ref().map_err(|error| LoadError::Object(error.clone()))
 }
 

@@ -1,17 +1,14 @@
-//! Joins the generated fast path and the compiled pipeline into the XDP program's first function.
+//! Joins the fast path and the pipeline into the XDP program's first function.
 //!
 //! The object's entry point only calls the pipeline. Replacing it saves that call and its stack frame.
 
 use aya_obj::Function;
 use aya_obj::btf::Btf;
 
-use super::assembler::{Assembler, Operand};
+use super::assembler::Assembler;
 use super::functions::type_of;
-use super::instruction::{Instruction, op};
+use super::instruction::{Instruction, argument};
 use crate::error::LoadError;
-
-/// The register in which the pipeline expects its `sluice_abi::handover`. It expects the context in register 1.
-pub const HANDOVER: u8 = 2;
 
 /// Makes the pipeline the first function of a relocated program. It keeps the entry point's name and type, which tracers need.
 pub fn remove_placeholder(program: &mut Function, btf: Option<&Btf>) -> Result<(), LoadError> {
@@ -26,10 +23,10 @@ pub fn remove_placeholder(program: &mut Function, btf: Option<&Btf>) -> Result<(
     Ok(())
 }
 
-/// Returns the code that stands in for a missing fast path.
+/// Returns the code that stands in for a missing fast path. It sets the handover.
 pub fn without_fast_path() -> Vec<Instruction> {
     let mut code = Assembler::default();
-    code.compute32(op::MOV, HANDOVER, Operand::Constant(0));
+    code.set(argument::SECOND, 0);
     code.finish().unwrap_or_default()
 }
 

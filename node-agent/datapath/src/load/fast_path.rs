@@ -1,45 +1,40 @@
-//! Generates the fast path: straight-line BPF code that handles common packets before the compiled pipeline runs.
+//! Builds the fast path, which handles common packets before the pipeline runs.
 //!
-//! A common packet is well-formed IP without options, behind at most one VLAN tag. Its [shape](shape::Shape) fixes the offsets of
-//! its fields, so each rule becomes a few comparisons with the frame's bytes.
+//! A common packet is well-formed IP without options, behind at most one VLAN tag. Its [`Shape`] fixes the offsets of its fields, so
+//! each rule becomes a few comparisons with the frame's bytes. Only those are generated. The stages around them are compiled from
+//! `ebpf/src/fast_path.rs`.
 //!
 //! The code applies the rules in order. Wherever it cannot go on, it defers: it falls through to the pipeline, and tells it the
-//! first entry that it has not applied (`sluice_abi::handover`). `stages.rs` says what the code does for each stage.
+//! first entry that it has not applied (`sluice_abi::handover`).
 
-mod challenge;
 mod compare;
 mod emitter;
-mod ending;
 mod from_entry;
 mod from_inline;
 mod from_tables;
-mod headers;
-mod registers;
 mod rule;
 mod rules;
 mod select;
-mod sets;
-mod shape;
-mod stages;
-mod standby;
-mod symbols;
+mod snippets;
+mod taken;
 
 use sluice_abi::Config;
+use sluice_abi::fast_path::Stage;
+use sluice_abi::shape::Shape;
 use sluice_plan::{Hook, NodePlan};
 
-use super::instruction::Instruction;
+use super::instruction::{Instruction, argument};
 use super::spec::LoadSpec;
 use crate::error::LoadError;
-use emitter::Emitter;
+use emitter::{CONTEXT, Emitter};
 use rule::Rule;
-use shape::Shape;
-use stages::Stages;
+use taken::Taken;
 
-pub use symbols::Symbols;
+pub use snippets::{Host, Snippets};
 
 /// The rules of one interface for each shape of packet.
+#[derive(Debug)]
 pub struct FastPath {
-    stages: Stages,
     /// The capacity of the counter array.
     slots: u32,
     shapes: Vec<(Shape, Vec<Rule>)>,
@@ -51,43 +46,49 @@ impl FastPath {
         if spec.hook != Hook::Xdp || spec.without_fast_path {
             return None;
         }
-        let stages = Stages::of(config)?;
-        let rules = |shape| Some((shape, select::rules(plan, spec, config, &stages, shape)?));
-        let shapes: Vec<_> = Shape::all().filter_map(rules).collect();
-        (!shapes.is_empty()).then_some(FastPath { stages, slots: config.slots, shapes })
-    }
-
-    pub fn has_standby(&self) -> bool {
-        self.stages.has_standby
-    }
-
-    /// Returns the code without references and without the compiled snippets, which is the same for every load.
-    pub fn unlinked_code(&self) -> Vec<u8> {
-        let code = self.code(&Symbols::unlinked()).unwrap_or_default();
-        code.into_iter().flat_map(Instruction::to_bytes).collect()
+        let taken = Taken::of(config)?;
+        let rules = |shape| Some((shape, select::rules(plan, spec, config, &taken, shape)?));
+        let shapes: Vec<_> = all_shapes().filter_map(rules).collect();
+        (!shapes.is_empty()).then_some(FastPath { slots: config.slots, shapes })
     }
 
     /// Returns the code that goes in front of the pipeline.
-    pub fn code(&self, symbols: &Symbols) -> Result<Vec<Instruction>, LoadError> {
-        self.emit(Emitter::new(&self.stages, symbols, self.slots))
+    pub fn code(&self, host: &Host) -> Result<Vec<Instruction>, LoadError> {
+        self.emit(Emitter::new(host, self.slots), host.inlines_standby)
             .ok_or_else(|| LoadError::Object("the fast path cannot be linked to the program".into()))
     }
 
-    fn emit(&self, mut emitter: Emitter) -> Option<Vec<Instruction>> {
-        headers::defer_observed(&mut emitter)?;
-        for (is_v6, start) in headers::find_family(&mut emitter) {
+    fn emit(&self, mut emitter: Emitter, inlines_standby: bool) -> Option<Vec<Instruction>> {
+        emitter.copy("enter", None)?;
+        for (shape, rules) in &self.shapes {
+            let start = emitter.label_of(Stage::Rules, *shape);
             emitter.code.bind(start);
-            headers::check_version(&mut emitter, is_v6);
-            for (shape, rules) in self.shapes.iter().filter(|(shape, _)| shape.is_v6 == is_v6) {
-                let other_shape = emitter.code.label();
-                headers::check_shape(&mut emitter, *shape, other_shape);
-                rules::emit(&mut emitter, *shape, rules)?;
-                ending::leave_filters(&mut emitter, *shape);
-                emitter.code.bind(other_shape);
+            rules::emit(&mut emitter, *shape, rules)?;
+            emitter.stage(Stage::Passed, *shape, "passed")?;
+            if inlines_standby {
+                emitter.stage(Stage::Armed, *shape, "armed")?;
             }
-            emitter.code.jump(emitter.exits.defer);
+            emitter.stage(Stage::Reply, *shape, "reply")?;
         }
-        ending::emit(&mut emitter)?;
+        let first = Shape::numbered(0);
+        for family in all_shapes().filter(|shape| *shape == shape.family()) {
+            emitter.stage(Stage::Balance, family, "balance")?;
+        }
+        emitter.stage(Stage::Drop, first, "drop")?;
+        // A stage without code leaves its packets to the pipeline.
+        emitter.bind_missing(Stage::Armed);
+        emitter.stage(Stage::Resume, first, "resume")?;
+        emitter.bind_missing(Stage::Rules);
+        emitter.code.copy(CONTEXT, argument::FIRST);
+        emitter.code.bind(emitter.defer);
+        emitter.code.set(argument::SECOND, 0);
+        emitter.code.bind(emitter.hand_over);
+        emitter.code.copy(argument::FIRST, CONTEXT);
+        emitter.bind_missing(Stage::Pipeline);
         emitter.code.finish()
     }
+}
+
+fn all_shapes() -> impl Iterator<Item = Shape> {
+    (0..Shape::COUNT).map(Shape::numbered)
 }

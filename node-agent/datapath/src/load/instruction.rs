@@ -2,6 +2,7 @@
 
 use aya_obj::Function;
 use aya_obj::generated::bpf_insn;
+use sluice_abi::fast_path::FIRST_JUMP;
 
 pub const REGISTERS: usize = 11;
 /// The frame pointer, which holds the address of the stack frame's end.
@@ -18,6 +19,8 @@ pub mod argument {
     pub const FIRST: u8 = 1;
     pub const SECOND: u8 = 2;
     pub const THIRD: u8 = 3;
+    pub const FOURTH: u8 = 4;
+    pub const FIFTH: u8 = 5;
 }
 
 pub mod class {
@@ -163,6 +166,11 @@ impl Instruction {
         self.code == class::JMP | op::CALL
     }
 
+    /// Returns the helper number if the instruction stands for a jump to a stage of the fast path.
+    pub fn jump_to_stage(self) -> Option<i32> {
+        (self.is_call() && self.src == 0 && self.imm >> 24 == FIRST_JUMP >> 24).then_some(self.imm)
+    }
+
     pub fn is_exit(self) -> bool {
         self.code == class::JMP | op::EXIT
     }
@@ -294,6 +302,6 @@ impl Code {
 
     /// Whether execution can continue with the next instruction.
     pub fn falls_through(&self, place: usize) -> bool {
-        !(self.0[place].is_jump() || self.0[place].is_exit())
+        !(self.0[place].is_jump() || self.0[place].is_exit() || self.0[place].jump_to_stage().is_some())
     }
 }

@@ -10,8 +10,7 @@ use sluice_abi::{Config, SharedMap};
 use sluice_plan::{Hook, NodePlan};
 
 use super::elf_cache::{self, btf, parsed};
-use super::fast_path::{FastPath, Symbols};
-use super::instruction::Instruction;
+use super::fast_path::{FastPath, Host, Snippets};
 use super::maps::open_shared;
 use super::prog_load::ProgramKind;
 use super::spec::LoadSpec;
@@ -19,8 +18,7 @@ use super::specialise::{Constants, specialise};
 use super::{entry, match_programs, metadata, new_map, prog_load, vlan_metadata};
 use crate::error::LoadError;
 use crate::object::{
-    CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, SNIPPETS, STANDBY_SNIPPETS,
-    TRACE_PROGRAMS, program,
+    CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, TRACE_PROGRAMS, program,
 };
 
 /// Links the program to its maps, specialises it and adds the generated code. Returns its key in `object.functions`.
@@ -29,7 +27,7 @@ pub fn link(
     spec: &LoadSpec,
     object: &mut Object,
     maps: &BTreeMap<String, MapData>,
-    fast_path: Option<&FastPath>,
+    fast_path: Option<(&FastPath, &Snippets)>,
     inlines_standby: bool,
 ) -> Result<(usize, u64), LoadError> {
     let missing = |what: &str| LoadError::Object(format!("no {what}"));
@@ -40,16 +38,8 @@ pub fn link(
     let by_name = descriptors
         .chain(CAPTURE_MAPS.map(|name| (name, capture_descriptor(spec, name))))
         .filter_map(|(name, descriptor)| Some((name, descriptor, definitions.get(name)?)));
-    let key = |name| object.programs.get(name).map(aya_obj::Program::function_key);
-    let (name, mut snippets) = (program(spec.hook), SNIPPETS.map(key));
-    // Relocation takes time for each function, so the snippets that this program does not need are removed first.
-    let needed = fast_path.map_or(0, |path| {
-        SNIPPETS.len() - if inlines_standby && path.has_standby() { 0 } else { STANDBY_SNIPPETS }
-    });
-    for unused in snippets[needed..].iter_mut().filter_map(Option::take) {
-        object.functions.remove(&unused);
-    }
-    let key = key(name).ok_or_else(|| missing(name))?;
+    let name = program(spec.hook);
+    let key = object.programs.get(name).map(aya_obj::Program::function_key).ok_or_else(|| missing(name))?;
     object.programs.retain(|other, _| other == name);
     object.relocate_maps(by_name, &text).map_err(broken)?;
     object.relocate_calls(&text).map_err(broken)?;
@@ -57,13 +47,6 @@ pub fn link(
     let (rodata, definition) =
         maps.get(RODATA).zip(definitions.get(RODATA)).ok_or_else(|| missing(RODATA))?;
     let constants = Constants { map: rodata.fd().as_fd().as_raw_fd(), bytes: definition.data() };
-    let snippets = snippets.map(|key| {
-        let Some(mut snippet) = key.and_then(|key| object.functions.remove(&key)) else {
-            return Vec::new();
-        };
-        specialise(&mut snippet, &constants);
-        snippet.instructions.iter().map(Instruction::from).collect()
-    });
     let (function, btf) = (object.functions.get_mut(&key).ok_or_else(|| missing(name))?, object.btf.as_ref());
     if spec.hook == Hook::Xdp {
         entry::remove_placeholder(function, btf)?;
@@ -76,7 +59,18 @@ pub fn link(
     let programs = match_programs::link(function, btf, &plan.filters.tables, spec)?;
     if spec.hook == Hook::Xdp {
         let code = match fast_path {
-            Some(fast_path) => fast_path.code(&Symbols::of(function, btf, maps, snippets, programs)?)?,
+            Some((fast_path, snippets)) => {
+                let (program, constants, match_programs) = (&*function, &constants, &programs);
+                fast_path.code(&Host {
+                    snippets,
+                    program,
+                    btf,
+                    maps,
+                    constants,
+                    match_programs,
+                    inlines_standby,
+                })?
+            }
             None => entry::without_fast_path(),
         };
         entry::prepend(function, code);

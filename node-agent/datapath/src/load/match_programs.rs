@@ -5,6 +5,7 @@
 
 mod capture_expression;
 mod checks;
+pub mod test_result;
 mod translate;
 
 use std::collections::BTreeMap;
@@ -26,7 +27,6 @@ use checks::{Dispatcher, Functions};
 use translate::Access;
 
 pub use capture_expression::link as link_capture;
-pub use checks::test_result;
 
 /// The position of each program's function for frames in a single buffer.
 pub type Positions = BTreeMap<u16, usize>;

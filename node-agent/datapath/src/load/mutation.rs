@@ -1,7 +1,10 @@
 //! Patches deliberate faults into the program for mutation tests.
 
+use std::borrow::Cow;
+
 use aya_obj::Object;
 
+use super::fast_path::Snippets;
 use crate::error::LoadError;
 
 /// Replaces the constant `from` with `to` in every instruction with this opcode, in functions whose name ends
@@ -14,10 +17,13 @@ pub struct Patch {
     pub to: i32,
 }
 
-pub fn apply(object: &mut Object, patches: &[Patch]) -> Result<(), LoadError> {
+pub fn apply(object: &mut Object, snippets: &mut Cow<Snippets>, patches: &[Patch]) -> Result<(), LoadError> {
     for patch in patches {
-        let functions =
-            object.functions.values_mut().filter(|function| function.name.ends_with(patch.function));
+        let functions = object
+            .functions
+            .values_mut()
+            .chain(snippets.to_mut().functions.values_mut())
+            .filter(|function| function.name.ends_with(patch.function));
         let mut found = functions
             .flat_map(|function| &mut function.instructions)
             .filter(|one| one.code == patch.opcode && one.imm == patch.from)

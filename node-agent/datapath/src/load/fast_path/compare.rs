@@ -2,13 +2,24 @@
 
 use std::ops::RangeInclusive;
 
+use sluice_abi::shape::{Field, Shape, Transport};
 use sluice_abi::{PATTERN_BYTES, Pattern, PatternLayer};
 
-use super::registers::{CONTEXT, DATA, DATA_END, FRAME};
-use super::shape::{Field, NETWORK, Shape, Transport};
+use super::emitter::{CONTEXT, NETWORK};
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
 use crate::load::instruction::op;
+
+/// The field, or its high half.
+const VALUE: u8 = 1;
+/// The low half of an IPv6 address, or the length of a TCP header.
+const SECOND_VALUE: u8 = 2;
+const BOUND: u8 = 3;
+/// The address from which a pattern's offset counts.
+const BASE: u8 = 4;
+/// The offsets of `data` and `data_end` in the context.
+const DATA: i16 = 0;
+const DATA_END: i16 = 4;
 
 pub fn ranges(code: &mut Assembler, field: Field, ranges: &[RangeInclusive<u128>], fail: Label) {
     let Some((last, others)) = ranges.split_last() else { return code.jump(fail) };
@@ -42,30 +53,30 @@ fn range(code: &mut Assembler, field: Field, range: &RangeInclusive<u128>, outsi
     if is_prefix {
         let [mask, value] = [!width, first].map(u128::to_be_bytes);
         let unused = 16 - field.bytes;
-        return masked(code, FRAME, field.offset, &mask[unused..], &value[unused..], outside);
+        return masked(code, NETWORK, field.offset, &mask[unused..], &value[unused..], outside);
     }
     if field.bytes <= 4 {
-        code.load_big_endian(field.bytes, 1, FRAME, field.offset);
-        code.compute32(op::SUB, 1, Constant(first as u32));
-        return Condition(1, AtMost, Constant(width as u32));
+        code.load_big_endian(field.bytes, VALUE, NETWORK, field.offset);
+        code.compute32(op::SUB, VALUE, Constant(first as u32));
+        return Condition(VALUE, AtMost, Constant(width as u32));
     }
     let (above_first, compare_last) = (code.label(), code.label());
-    code.load_big_endian(8, 1, FRAME, field.offset);
-    code.load_big_endian(8, 2, FRAME, field.offset + 8);
-    code.load_constant(3, (first >> 64) as u64);
-    code.jump_if(Condition(1, Below, Register(3)), outside);
-    code.jump_if(Condition(1, Above, Register(3)), above_first);
-    code.load_constant(3, first as u64);
-    code.jump_if(Condition(2, Below, Register(3)), outside);
+    code.load_big_endian(8, VALUE, NETWORK, field.offset);
+    code.load_big_endian(8, SECOND_VALUE, NETWORK, field.offset + 8);
+    code.load_constant(BOUND, (first >> 64) as u64);
+    code.jump_if(Condition(VALUE, Below, Register(BOUND)), outside);
+    code.jump_if(Condition(VALUE, Above, Register(BOUND)), above_first);
+    code.load_constant(BOUND, first as u64);
+    code.jump_if(Condition(SECOND_VALUE, Below, Register(BOUND)), outside);
     code.bind(above_first);
-    code.load_constant(3, (last >> 64) as u64);
-    code.jump_if(Condition(1, Above, Register(3)), outside);
-    code.jump_if(Condition(1, Equal, Register(3)), compare_last);
+    code.load_constant(BOUND, (last >> 64) as u64);
+    code.jump_if(Condition(VALUE, Above, Register(BOUND)), outside);
+    code.jump_if(Condition(VALUE, Equal, Register(BOUND)), compare_last);
     // The high half is below the last address's, so the low half does not matter.
-    code.compute(op::MOV, 2, Constant(0));
+    code.set(SECOND_VALUE, 0);
     code.bind(compare_last);
-    code.load_constant(3, last as u64);
-    Condition(2, AtMost, Register(3))
+    code.load_constant(BOUND, last as u64);
+    Condition(SECOND_VALUE, AtMost, Register(BOUND))
 }
 
 /// Compares masked bytes, up to four at a time. Emits all but the last comparison, which it returns.
@@ -87,11 +98,11 @@ pub fn masked(
             if let Some(earlier) = pending {
                 code.jump_if(!earlier, fail);
             }
-            code.load(bytes, 1, base, offset + at as i16);
+            code.load(bytes, VALUE, base, offset + at as i16);
             if word(mask).count_ones() != 8 * bytes as u32 {
-                code.compute32(op::AND, 1, Constant(word(mask)));
+                code.compute32(op::AND, VALUE, Constant(word(mask)));
             }
-            pending = Some(Condition(1, Equal, Constant(word(value))));
+            pending = Some(Condition(VALUE, Equal, Constant(word(value))));
         }
         at += bytes;
     }
@@ -101,55 +112,45 @@ pub fn masked(
 pub fn pattern(code: &mut Assembler, shape: Shape, pattern: &Pattern, fail: Label) {
     let is = |layer: PatternLayer| pattern.layer == layer as u32;
     let length = (pattern.length as usize).clamp(1, PATTERN_BYTES);
-    let layers = [(PatternLayer::L2, 0), (PatternLayer::L3, NETWORK), (PatternLayer::L4, shape.transport())];
+    let layers = [(PatternLayer::L2, 0), (PatternLayer::L3, 0), (PatternLayer::L4, shape.transport())];
     let start = layers.into_iter().find(|(layer, _)| is(*layer)).map(|(_, start)| start);
-    // The TCP payload begins after a header of variable length, which register 2 then holds.
+    // The TCP payload begins after a header of variable length.
     let is_variable = start.is_none() && shape.transport == Transport::Tcp;
     let start = start.unwrap_or(if is_variable { shape.transport() } else { shape.headers() });
     let offset = start + pattern.offset as i16;
     let end = offset + length as i16;
-    let mut base = FRAME;
+    let base = if is(PatternLayer::L2) || is_variable || end > shape.headers() { BASE } else { NETWORK };
     if is(PatternLayer::L2) {
-        // The offset includes the VLAN tag, which `FRAME` has skipped.
-        base = 4;
-        code.load(4, base, CONTEXT, DATA);
-        require_bytes(code, base, end, fail);
-    } else if is_variable || end > shape.headers() {
+        code.load(4, BASE, CONTEXT, DATA);
+    } else if base == BASE {
         if is_variable {
-            tcp_header_length(code, 2, shape);
+            code.load(1, SECOND_VALUE, NETWORK, shape.transport() + 12);
+            code.compute32(op::RSH, SECOND_VALUE, Constant(2));
+            code.compute32(op::AND, SECOND_VALUE, Constant(0x3c));
         } else {
-            code.compute(op::MOV, 2, Constant(0));
+            code.set(SECOND_VALUE, 0);
         }
         let (field, counted_from) = shape.length();
-        code.load_big_endian(field.bytes, 1, FRAME, field.offset);
-        code.address(3, 2, (end - counted_from).into());
-        code.jump_if(Condition(3, Above, Register(1)), fail);
-        base = 4;
-        code.compute(op::MOV, base, Register(FRAME));
-        code.compute(op::ADD, base, Register(2));
-        require_bytes(code, base, end, fail);
+        code.load_big_endian(field.bytes, VALUE, NETWORK, field.offset);
+        code.address(BOUND, SECOND_VALUE, (end - counted_from).into());
+        code.jump_if(Condition(BOUND, Above, Register(VALUE)), fail);
+        code.copy(BASE, NETWORK);
+        code.compute(op::ADD, BASE, Register(SECOND_VALUE));
+    }
+    if base == BASE {
+        code.address(VALUE, BASE, end.into());
+        code.load(4, BOUND, CONTEXT, DATA_END);
+        code.jump_if(Condition(VALUE, Above, Register(BOUND)), fail);
     }
     let [mask, value] = [&pattern.mask, &pattern.value].map(|words| &bytemuck::bytes_of(words)[..length]);
     let holds = masked(code, base, offset, mask, value, fail);
     code.jump_if(!holds, fail);
 }
 
-fn require_bytes(code: &mut Assembler, base: u8, bytes: i16, fail: Label) {
-    code.address(1, base, bytes.into());
-    code.load(4, 3, CONTEXT, DATA_END);
-    code.jump_if(Condition(1, Above, Register(3)), fail);
-}
-
-/// Loads an address as the compiled functions take it: IPv4 into one register, and IPv6 into that one and the next.
-pub fn load_address(code: &mut Assembler, register: u8, field: Field) {
-    code.load_big_endian(field.bytes.min(8), register, FRAME, field.offset);
+/// Loads an address as the compiled steps take it: IPv4 into the first register, and IPv6 into both.
+pub fn load_address(code: &mut Assembler, [high, low]: [u8; 2], field: Field) {
+    code.load_big_endian(field.bytes.min(8), high, NETWORK, field.offset);
     if field.bytes > 8 {
-        code.load_big_endian(8, register + 1, FRAME, field.offset + 8);
+        code.load_big_endian(8, low, NETWORK, field.offset + 8);
     }
-}
-
-pub fn tcp_header_length(code: &mut Assembler, register: u8, shape: Shape) {
-    code.load(1, register, FRAME, shape.transport() + 12);
-    code.compute32(op::RSH, register, Constant(2));
-    code.compute32(op::AND, register, Constant(0x3c));
 }

@@ -1,154 +1,145 @@
-//! Holds the state of the code generator, and emits the small steps that its parts share.
+//! Holds the state of the code generator, and copies compiled stages and steps into the code.
 
-use std::mem::offset_of;
-use std::os::fd::RawFd;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use sluice_abi::{COUNTER_SHARDS, Counted, Counter, Sampling, SharedMap, Stat, VERDICTS, handover};
+use sluice_abi::fast_path::Stage;
+use sluice_abi::shape::Shape;
 
-use super::registers::{CONTEXT, INGRESS, LENGTH, Stack};
-use super::stages::Stages;
-use super::symbols::Symbols;
-use crate::load::assembler::Operand::{Constant, Register};
-use crate::load::assembler::{Assembler, Condition, Label, Operand, Relation::*};
-use crate::load::instruction::{FRAME as STACK, Instruction, op};
+use super::snippets::Host;
+use crate::load::assembler::Operand::Register;
+use crate::load::assembler::{Assembler, Copied, Label};
+use crate::load::instruction::{FRAME as STACK, Instruction, argument};
 
-/// Test runs arrive on this interface.
-const LOOPBACK: u32 = 1;
-const GET_SMP_PROCESSOR_ID: i32 = 8;
+/// The generated rules keep the context and the address of the IP header in the registers that the compiler takes last.
+pub const CONTEXT: u8 = 9;
+pub const NETWORK: u8 = 8;
+/// The steps of `ebpf/src/fast_path/steps.rs`.
+const STEPS: [&str; 7] =
+    ["count", "in_set", "limit", "called_limit", "unwanted", "connection", "run_program"];
+/// Sets whose result [`Stack::sets`] can hold.
+pub const CACHED_SETS: usize = 4;
+
+/// The words of the generated rules, as offsets from the frame pointer. They lie below the stack of the steps.
+///
+/// Small values lie at offsets that are no multiple of eight. The verifier does not track what is stored there, so it walks the
+/// code behind a store once, and not once for each value.
+pub struct Stack {
+    /// [`CONTEXT`] and [`NETWORK`], while a step overwrites them.
+    saved: [i16; 2],
+    /// The address of the CPU's packet count.
+    pub packets: i16,
+    /// The cached result of the `dns` or `p0f` program.
+    pub unmatched: i16,
+    /// Four bytes for the deciding rule.
+    pub decision: i16,
+    /// Four bytes for the Challenge rule that has chosen the packet.
+    pub chosen: i16,
+    /// One byte for each cached set test.
+    pub sets: i16,
+}
 
 pub struct Emitter<'a> {
     pub code: Assembler,
-    pub stages: &'a Stages,
-    pub symbols: &'a Symbols,
     pub stack: Stack,
-    pub exits: Exits,
-    /// The capacity of the counter array.
-    slots: u32,
-}
-
-/// The labels of the code that all shapes share. `ending.rs` emits it.
-#[derive(Clone, Copy)]
-pub struct Exits {
-    /// Counts and passes the packet.
-    pub pass: Label,
-    /// Counts and drops the packet.
-    pub drop: Label,
-    /// Runs the balancer, with its image in register 0.
-    pub balance: Label,
-    /// Reports the decision of a test run to the pipeline.
-    pub report: Label,
-    /// Defers a packet that the rules have passed.
-    pub defer_passed: Label,
     /// Defers a packet before any rule.
     pub defer: Label,
-    /// Defers with the handover already in its register.
+    /// Defers a packet whose handover is in the second argument.
     pub hand_over: Label,
+    /// The capacity of the counter array.
+    pub slots: u32,
+    /// The number of the match program that the step `run_program` calls.
+    pub match_program: u16,
+    host: &'a Host<'a>,
+    /// By the helper number of the jump to each stage.
+    stages: BTreeMap<i32, Label>,
+    specialised: BTreeMap<String, Rc<[Instruction]>>,
 }
 
 impl<'a> Emitter<'a> {
-    pub fn new(stages: &'a Stages, symbols: &'a Symbols, slots: u32) -> Emitter<'a> {
+    pub fn new(host: &'a Host<'a>, slots: u32) -> Emitter<'a> {
+        let word = |number: i16| -(host.frame_size(&STEPS).next_multiple_of(8) as i16) - 8 * number;
+        let [first, second, packets, unmatched, decision, chosen, sets] = [1, 2, 3, 4, 5, 6, 7].map(word);
+        let stack = Stack {
+            saved: [first, second],
+            packets,
+            unmatched,
+            decision: decision + 4,
+            chosen: chosen + 4,
+            sets: sets + 4,
+        };
         let mut code = Assembler::default();
-        let [pass, drop, balance, report, defer_passed, defer, hand_over] =
-            std::array::from_fn(|_| code.label());
-        let exits = Exits { pass, drop, balance, report, defer_passed, defer, hand_over };
-        let stack = Stack::below(symbols.snippet_frame());
-        Emitter { code, stages, symbols, stack, exits, slots }
+        let (defer, hand_over) = (code.label(), code.label());
+        let (stages, specialised) = Default::default();
+        Emitter { code, stack, defer, hand_over, slots, match_program: 0, host, stages, specialised }
     }
 
-    pub fn counter_index(&self, counted: Counted, slot: u32) -> u32 {
-        counted as u32 * self.slots + slot
+    pub fn label_of(&mut self, stage: Stage, shape: Shape) -> Label {
+        self.label_of_jump(stage.jump(shape))
     }
 
-    pub fn jump_if_test_run(&mut self, target: Label) {
-        self.code.load(4, 1, CONTEXT, INGRESS);
-        self.code.jump_if(Condition(1, Equal, Constant(LOOPBACK)), target);
+    fn label_of_jump(&mut self, helper: i32) -> Label {
+        *self.stages.entry(helper).or_insert_with(|| self.code.label())
     }
 
-    /// Leaves the address of a map's element in register 0.
-    pub fn look_up(&mut self, map: RawFd, key: u32, missing: Label) {
-        self.code.store(4, STACK, self.stack.key, Constant(key));
-        self.code.load_map(1, map);
-        self.code.look_up(self.stack.key, missing);
-    }
-
-    /// Adds the packet to the counter whose index is at this stack offset.
-    pub fn count(&mut self, index: i16) {
-        if self.stages.has_counter_shards {
-            return self.count_in_shard(index);
+    /// Lets the jumps to a stage that has no code so far continue here.
+    pub fn bind_missing(&mut self, stage: Stage) {
+        for shape in super::all_shapes() {
+            let label = self.label_of(stage, shape);
+            self.code.bind(label);
         }
-        let done = self.code.label();
-        self.code.load_map(1, self.symbols.map(SharedMap::Counters));
-        self.code.look_up(index, done);
-        self.add(offset_of!(Counter, packets), Constant(1));
-        self.add(offset_of!(Counter, bytes), Register(LENGTH));
-        self.code.bind(done);
     }
 
-    fn count_in_shard(&mut self, index: i16) {
-        let done = self.code.label();
-        self.code.load(4, 1, STACK, index);
-        self.code.jump_if(Condition(1, AtLeast, Constant(self.slots * VERDICTS)), done);
-        self.code.call_helper(GET_SMP_PROCESSOR_ID);
-        self.code.compute32(op::AND, 0, Constant(COUNTER_SHARDS - 1));
-        self.code.compute32(op::MUL, 0, Constant(self.slots * VERDICTS));
-        self.code.load(4, 1, STACK, index);
-        self.code.compute32(op::ADD, 0, Register(1));
-        self.code.store(4, STACK, self.stack.key, Register(0));
-        self.code.load_map(1, self.symbols.map(SharedMap::Counters));
-        self.code.look_up(self.stack.key, done);
-        self.code.compute(op::MOV, 1, Constant(1));
-        self.code.add_atomically(0, offset_of!(Counter, packets) as i16, 1);
-        self.code.add_atomically(0, offset_of!(Counter, bytes) as i16, LENGTH);
-        self.code.bind(done);
+    /// Copies a stage here, if any code jumps to it.
+    pub fn stage(&mut self, stage: Stage, shape: Shape, name: &str) -> Option<()> {
+        let label = self.label_of(stage, shape);
+        self.code.bind(label);
+        self.copy(&format!("{name}_{}", shape.number), None)
     }
 
-    /// Adds the packet to the counter of the rule that has passed it, if there is one.
-    pub fn count_decision(&mut self) {
-        let done = self.code.label();
-        self.code.load(4, 1, STACK, self.stack.counter);
-        self.code.jump_if(Condition(1, Equal, Constant(handover::NO_RULE)), done);
-        self.count(self.stack.counter);
-        self.code.bind(done);
-    }
-
-    /// Adds the packet to the node's total.
-    pub fn count_packet(&mut self) {
-        let done = self.code.label();
-        if self.stages.samples {
-            self.code.load(8, 0, STACK, self.stack.statistic);
-        } else {
-            self.look_up(self.symbols.map(SharedMap::Statistics), Stat::Packets as u32, done);
-        }
-        self.add(0, Constant(1));
-        self.code.bind(done);
-    }
-
-    /// Jumps while a user watches the dropped packets.
-    pub fn jump_if_streaming(&mut self, target: Label) {
-        self.code.load_map_value(1, self.symbols.map(SharedMap::Sampling));
-        self.code.load(8, 1, 1, offset_of!(Sampling, until) as i16);
-        self.code.jump_if_zero(1, false, target);
-    }
-
-    /// Adds to a word of the map value in register 0.
-    pub fn add(&mut self, field: usize, amount: Operand) {
-        self.code.load(8, 1, 0, field as i16);
-        self.code.compute(op::ADD, 1, amount);
-        self.code.store(8, 0, field as i16, Register(1));
-    }
-
-    /// Copies a compiled function, which spares a call. It takes its arguments and leaves its result as in a call, and keeps the
-    /// `live` registers.
-    pub fn inline(&mut self, snippet: &[Instruction], live: &[u8]) {
-        // The compiler takes registers from 6 upwards. In reverse order, a small function needs only the spare one.
-        let reversed = |register: u8| if (6..=9).contains(&register) { 15 - register } else { register };
-        let renamed =
-            snippet.iter().map(|one| Instruction { dst: reversed(one.dst), src: reversed(one.src), ..*one });
-        let written = renamed.clone().fold(0, |written, one| written | one.writes());
-        let overwritten = live.iter().copied().filter(|register| written >> register & 1 == 1);
-        let saved: Vec<(u8, i16)> = overwritten.zip(self.stack.saved).collect();
+    /// Copies a step, whose third and later arguments are in their registers. It leaves its result as a call does.
+    pub fn step(&mut self, name: &str, shape: Shape) -> Option<()> {
+        let (name, end) = (format!("{name}_{}", shape.number), self.code.label());
+        let written = self.snippet(&name)?.iter().fold(0, |written, one| written | one.writes());
+        let kept = [CONTEXT, NETWORK].into_iter().zip(self.stack.saved);
+        let saved = Vec::from_iter(kept.filter(|(register, _)| written >> register & 1 == 1));
+        self.pass_packet();
         saved.iter().for_each(|&(register, place)| self.code.store(8, STACK, place, Register(register)));
-        self.code.inline(renamed);
+        self.copy(&name, Some(end))?;
+        self.code.bind(end);
         saved.iter().for_each(|&(register, place)| self.code.load(8, register, STACK, place));
+        Some(())
+    }
+
+    /// Sets the two arguments that all stages and steps take.
+    pub fn pass_packet(&mut self) {
+        self.code.copy(argument::FIRST, CONTEXT);
+        self.code.copy(argument::SECOND, NETWORK);
+    }
+
+    /// With `end`, the snippet returns to that label. Otherwise its result is the verdict.
+    pub fn copy(&mut self, name: &str, end: Option<Label>) -> Option<()> {
+        if self.code.is_unreachable() {
+            return Some(());
+        }
+        let snippet = self.snippet(name)?;
+        let translate = |&one: &Instruction| {
+            Some(match (one.jump_to_stage(), end) {
+                (Some(helper), _) => Copied::Jump(self.label_of_jump(helper)),
+                (_, Some(end)) if one.is_exit() => Copied::Jump(end),
+                _ if Host::is_call(one) => Copied::Call(self.host.callee(one, self.match_program)?),
+                _ => Copied::Plain(one),
+            })
+        };
+        let copied = snippet.iter().map(translate).collect::<Option<Vec<_>>>()?;
+        self.code.inline(copied);
+        Some(())
+    }
+
+    fn snippet(&mut self, name: &str) -> Option<Rc<[Instruction]>> {
+        if !self.specialised.contains_key(name) {
+            self.specialised.insert(name.to_owned(), self.host.specialised(name)?.into());
+        }
+        self.specialised.get(name).cloned()
     }
 }

@@ -1,22 +1,17 @@
 //! Translates an entry's action and flags. `ebpf/src/classify/non_terminal.rs` is the pipeline's counterpart.
 
 use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED};
-use sluice_abi::{Config, Counted, Entry, EntryAction, Feature, Limit, LimitKey, entry_flags};
+use sluice_abi::shape::{Shape, Transport};
+use sluice_abi::{Config, Counted, Entry, EntryAction, Limit, LimitKey, entry_flags};
 use sluice_plan::FilterTables;
 
 use super::rule::{Action, Charge, Exemption, Rule};
-use super::shape::{Shape, Transport};
 use crate::load::elements::element;
 
 /// Returns the rule of the entry with this number, still without tests.
 pub fn rule(tables: &FilterTables, config: &Config, number: usize, slot: u32, shape: Shape) -> Rule {
     let spares = (number as u64) < config.sparing_entries;
-    // Only the pipeline finds out beforehand whether a packet goes on to a backend.
-    let needs_pipeline = |entry: &Entry| {
-        entry.flags & (entry_flags::NEEDS_FLOW | entry_flags::CONNECTION) != 0
-            && config.has(Feature::Balancer)
-    };
-    let entry = element(&tables.entries, number).filter(|entry| !needs_pipeline(entry));
+    let entry = element(&tables.entries, number);
     let translated =
         entry.and_then(|entry| Some((connection(&entry), translate(tables, &entry, spares, shape)?)));
     let (connection, (exemption, action)) = translated.unwrap_or((None, (None, Action::Defer)));

@@ -1,9 +1,9 @@
 //! Derives the fast path's rules from a plan's inlined comparisons.
 
+use sluice_abi::shape::{Field, Shape, protocol_has_ports};
 use sluice_abi::{Config, EntryAction, Straight, dimension, tests};
 
 use super::rule::{Action, Rule, Test};
-use super::shape::{Field, Shape, protocol_has_ports};
 
 pub fn rules(config: &Config, shape: Shape) -> impl Iterator<Item = Rule> {
     config.straight.iter().filter_map(move |one| rule(one, config, shape))

@@ -4,16 +4,16 @@
 
 use bytemuck::Pod;
 use sluice_abi::dimension::{self as d, payload_group};
+use sluice_abi::shape::{Field, Shape, Transport, protocol_has_ports};
 use sluice_abi::{
     ABSENT, Bound32, Bound128, Config, LATER, PATTERNS_OF_GROUP, Pattern, PatternLayer, WORDS,
-    extension_headers, features, ip_options,
+    extension_headers, features, ip_options, kind,
 };
 use sluice_plan::protocol::TCP;
 use sluice_plan::{FilterTables, ProgramKind};
 
 use super::from_entry;
 use super::rule::{Action, Rule, Test, ranges};
-use super::shape::{Field, NETWORK, Shape, Transport, protocol_has_ports};
 use crate::load::elements::element;
 
 /// Entries that are examined before giving up, which bounds the time that a load takes.
@@ -90,8 +90,9 @@ impl Reader<'_> {
         } else {
             (self.direct(d::DIRECT_IP_OPTIONS + ip_options::NONE), self.ignores(d::EXTENSION_HEADERS))
         };
+        let (family, fragment) = self.shape.kind();
         let answers = [
-            (d::KIND, self.direct(d::DIRECT_KIND + self.shape.kind())),
+            (d::KIND, self.direct(d::DIRECT_KIND + kind::of(family, fragment, false))),
             (d::ETHER_TYPE, by_ether_type.is_some_and(|(_, accepted)| accepted)),
             (d::IP_OPTIONS, options),
             (d::EXTENSION_HEADERS, extensions),
@@ -141,7 +142,7 @@ impl Reader<'_> {
         self.searched(source, shape.source(), 0, shape.source().max())?;
         // The pipeline gives longer packets the greatest length, so the interval of that length extends to the field's end.
         let (length, counted_from) = shape.length();
-        self.searched(d::LENGTH, length, (counted_from - NETWORK) as u128, u16::MAX.into())?;
+        self.searched(d::LENGTH, length, counted_from as u128, u16::MAX.into())?;
         if self.restricts(d::HOP_LIMIT) {
             let limits = self.accepted_bytes(d::DIRECT_HOP_LIMIT)?.into_iter().map(u16::from);
             self.add(Test::any_of(shape.hop_limit(), limits).filter(|test| test.cost() <= MAX_RANGES));

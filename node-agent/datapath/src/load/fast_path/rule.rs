@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use sluice_abi::shape::{Field, Shape};
 use sluice_abi::{Config, Counted, MAX_SETS, Pattern, PatternLayer};
 use sluice_plan::Check;
-
-use super::shape::{Field, Shape};
 
 /// A packet that passes all tests, and is not exempt, gets the action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +33,7 @@ pub enum Exemption {
 pub struct Charge {
     pub setting: u16,
     pub key: Field,
-    /// The pipeline decides the packets of banned sources, and those above the rate.
+    /// The rule bans the sources above the rate.
     pub bans: bool,
 }
 

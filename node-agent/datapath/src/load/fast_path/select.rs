@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use sluice_abi::shape::Shape;
 use sluice_abi::{Config, Feature, MAX_STRAIGHT, handover};
 use sluice_plan::NodePlan;
 
 use super::rule::{Action, Rule, Test};
-use super::shape::{Shape, Transport};
-use super::stages::Stages;
-use super::{from_inline, from_tables, standby};
+use super::taken::Taken;
+use super::{from_inline, from_tables};
 use crate::load::spec::LoadSpec;
 
 /// Beyond this many rules or comparisons, the table lookups of the pipeline are faster.
@@ -26,7 +26,7 @@ pub fn rules(
     plan: &NodePlan,
     spec: &LoadSpec,
     config: &Config,
-    stages: &Stages,
+    taken: &Taken,
     shape: Shape,
 ) -> Option<Vec<Rule>> {
     let mut rules = reachable(candidates(plan, spec, config, shape), END);
@@ -36,9 +36,8 @@ pub fn rules(
         rules = reachable(rules.into_iter(), mitigations.map(|part| part.end).max().unwrap_or(0));
     }
     let drops = rules.iter().any(|rule| matches!(rule.action, Action::Drop | Action::Challenge));
-    let is_common = shape.is_ordinary() || (stages.has_standby && standby::covers(shape));
-    (drops || (is_common && !defers))
-        .then(|| before_rules(stages, shape).into_iter().chain(resets(stages, shape)).chain(rules).collect())
+    let is_common = shape.is_ordinary() || (config.has(Feature::Standby) && shape.is_defended());
+    (drops || (is_common && !defers)).then(|| taken.rule(shape).into_iter().chain(rules).collect())
 }
 
 /// Yields each rule that can match the shape. The last one matches everything.
@@ -106,31 +105,4 @@ impl Budget {
         }
         self.rules <= MAX_RULES && self.cost <= MAX_COST
     }
-}
-
-/// Defers the packets that a stage before the rules may take, and those whose protocol does not belong to the shape.
-fn before_rules(stages: &Stages, shape: Shape) -> Option<Rule> {
-    let test = match shape.transport {
-        Transport::Udp | Transport::Tcp => {
-            let ports = stages.ports.iter().filter(|(protocol, _)| shape.allows(*protocol));
-            Test::any_of(shape.destination_port(), ports.map(|(_, port)| *port))
-        }
-        Transport::Icmp => {
-            let types = stages.icmpv6_types.iter().filter(|_| shape.is_v6);
-            Test::any_of(shape.icmp_type(), types.map(|number| u16::from(*number)))
-        }
-        Transport::Other => {
-            let defers = |number: &u8| {
-                !shape.allows(*number) || (!shape.is_later() && stages.protocols.contains(number))
-            };
-            Test::any_of(shape.protocol(), (0..=u8::MAX).filter(defers).map(u16::from))
-        }
-    };
-    Some(Rule { tests: vec![test?], ..Rule::always(0, Action::Defer) })
-}
-
-fn resets(stages: &Stages, shape: Shape) -> Option<Rule> {
-    const RST: u8 = 0x04;
-    (stages.defers_resets && shape.transport == Transport::Tcp)
-        .then(|| Rule { tests: vec![Test::tcp_flags(RST, RST)], ..Rule::always(0, Action::Defer) })
 }

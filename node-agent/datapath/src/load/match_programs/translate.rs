@@ -11,10 +11,14 @@ use sluice_plan::match_program::{
 
 use crate::load::assembler::Operand::{self, Constant, Register};
 use crate::load::assembler::{Assembler, Label};
+use crate::load::instruction::argument::{FIRST, FOURTH, RESULT, SECOND, THIRD};
 use crate::load::instruction::{FRAME as STACK, SLOT, op};
 
 const XDP_LOAD_BYTES: i32 = 189;
 const SKB_LOAD_BYTES: i32 = 26;
+/// These registers hold intermediate values. The second also holds the offset of a load.
+const LEFT: u8 = FIRST;
+const RIGHT: u8 = SECOND;
 /// With direct access, these registers hold the frame's start and end.
 const DATA: u8 = 4;
 const DATA_END: u8 = 5;
@@ -56,7 +60,7 @@ pub fn function(code: &mut Assembler, program: &Program, hook: Hook, access: Acc
     code.exit(Constant(0));
 }
 
-/// Gives registers to the lowest variables. Registers 1 and 2 stay free for intermediate values.
+/// Gives registers to the lowest variables.
 fn places(program: &Program, access: Access) -> BTreeMap<Var, Place> {
     let (registers, mut stack): (&[u8], i16) = match access {
         Access::Direct => (&[6, 7, 8, 9, 3, 0], 0),
@@ -87,13 +91,13 @@ impl Translator<'_> {
     fn enter(&mut self) {
         for variable in Vec::from_iter(self.places.keys().copied()) {
             let is_input = usize::from(variable.0) < Var::INPUTS;
-            self.assign(variable, if is_input { Register(2 + variable.0) } else { Constant(0) });
+            self.assign(variable, if is_input { Register(SECOND + variable.0) } else { Constant(0) });
         }
         if self.access == Access::Direct {
-            self.code.load(4, DATA, 1, data_offset(self.hook));
-            self.code.load(4, DATA_END, 1, data_offset(self.hook) + 4);
+            self.code.load(4, DATA, FIRST, data_offset(self.hook));
+            self.code.load(4, DATA_END, FIRST, data_offset(self.hook) + 4);
         } else {
-            self.code.compute(op::MOV, CONTEXT, Register(1));
+            self.code.copy(CONTEXT, FIRST);
         }
     }
 
@@ -106,19 +110,19 @@ impl Translator<'_> {
                     other => self.operand(other),
                 };
                 let register =
-                    if operation == Operation::Move { self.register(to) } else { self.fetch(to, 1) };
+                    if operation == Operation::Move { self.register(to) } else { self.fetch(to, LEFT) };
                 let emit = if is_32 { Assembler::compute32 } else { Assembler::compute };
                 emit(self.code, opcode(operation), register, operand);
                 self.assign(to, Register(register));
             }
             Instruction::JumpIf { left, relation, right, target } => {
-                let (left, right) = (self.fetch(left, 1), self.operand(right));
+                let (left, right) = (self.fetch(left, LEFT), self.operand(right));
                 self.code.jump_on(comparison(relation), left, right, labels[target as usize]);
             }
             Instruction::Jump { target } => self.code.jump(labels[target as usize]),
             Instruction::Return(result) => {
                 let result = self.operand(result);
-                self.code.compute(op::MOV, 0, result);
+                self.code.compute(op::MOV, RESULT, result);
                 self.code.exit_with_word();
             }
         }
@@ -127,25 +131,25 @@ impl Translator<'_> {
     fn load(&mut self, to: Var, bytes: u8, base: Option<Var>, offset: u32) {
         let last_start = MAX_LOAD_END as u32 - u32::from(bytes);
         // The base is added to the offset, so that the verifier does not link the two and learn the base's range from the check.
-        self.code.compute32(op::MOV, 2, Constant(offset));
+        self.code.set(RIGHT, offset);
         if let Some(base) = base {
-            let base = self.fetch(base, 1);
-            self.code.compute(op::ADD, 2, Register(base));
+            let base = self.fetch(base, LEFT);
+            self.code.compute(op::ADD, RIGHT, Register(base));
         }
         if base.is_some() || offset > last_start {
-            self.code.jump_on(op::JGT, 2, Constant(last_start), self.out_of_bounds);
+            self.code.jump_on(op::JGT, RIGHT, Constant(last_start), self.out_of_bounds);
         }
         let (address, at) = if self.access == Access::Direct {
-            self.code.compute(op::ADD, 2, Register(DATA));
-            self.code.address(1, 2, bytes.into());
-            self.code.jump_on(op::JGT, 1, Register(DATA_END), self.out_of_bounds);
-            (2, 0)
+            self.code.compute(op::ADD, RIGHT, Register(DATA));
+            self.code.address(LEFT, RIGHT, bytes.into());
+            self.code.jump_on(op::JGT, LEFT, Register(DATA_END), self.out_of_bounds);
+            (RIGHT, 0)
         } else {
-            self.code.compute(op::MOV, 1, Register(CONTEXT));
-            self.code.address(3, STACK, BUFFER.into());
-            self.code.compute(op::MOV, 4, Constant(bytes.into()));
+            self.code.copy(FIRST, CONTEXT);
+            self.code.address(THIRD, STACK, BUFFER.into());
+            self.code.set(FOURTH, bytes.into());
             self.code.call_helper(if self.hook == Hook::Xdp { XDP_LOAD_BYTES } else { SKB_LOAD_BYTES });
-            self.code.jump_if_zero(0, false, self.out_of_bounds);
+            self.code.jump_if_zero(RESULT, false, self.out_of_bounds);
             (STACK, BUFFER)
         };
         let register = self.register(to);
@@ -157,7 +161,7 @@ impl Translator<'_> {
     fn register(&self, variable: Var) -> u8 {
         match self.places[&variable] {
             Place::Register(register) => register,
-            Place::Stack(_) => 1,
+            Place::Stack(_) => LEFT,
         }
     }
 
@@ -174,8 +178,8 @@ impl Translator<'_> {
 
     fn operand(&mut self, value: Value) -> Operand {
         match value {
-            Value::Var(variable) => Register(self.fetch(variable, 2)),
-            Value::Constant(constant) => self.code.constant(constant, 2),
+            Value::Var(variable) => Register(self.fetch(variable, RIGHT)),
+            Value::Constant(constant) => self.code.constant(constant, RIGHT),
         }
     }
 

@@ -1,22 +1,22 @@
-//! The kinds of packet that the fast path knows, and the offsets of their fields.
+//! The kinds of packet that the fast path knows, and the offsets of their fields from the IP header.
 
-use sluice_abi::kind;
-use sluice_plan::protocol::{ICMP, ICMPV6, SCTP, TCP, UDP};
+use crate::kind;
+use protocol::{DCCP, ICMP, ICMPV6, SCTP, TCP, UDP, UDP_LITE};
 
-use protocol::{DCCP, UDP_LITE};
-
-/// The offset of the IP header from the register `FRAME`.
-pub const NETWORK: i16 = 14;
-
-/// Protocol numbers beyond the common ones in `sluice_plan::protocol`.
+/// IANA, Assigned Internet Protocol Numbers.
 pub mod protocol {
+    pub const ICMP: u8 = 1;
     pub const IGMP: u8 = 2;
     pub const IPIP: u8 = 4;
+    pub const TCP: u8 = 6;
+    pub const UDP: u8 = 17;
     pub const DCCP: u8 = 33;
     pub const IPV6: u8 = 41;
     pub const FRAGMENT: u8 = 44;
+    pub const ICMPV6: u8 = 58;
     pub const OSPF: u8 = 89;
     pub const VRRP: u8 = 112;
+    pub const SCTP: u8 = 132;
     pub const UDP_LITE: u8 = 136;
     /// The IPv6 extension headers that the parser walks.
     pub const EXTENSIONS: [u8; 8] = [0, 43, FRAGMENT, 51, 60, 135, 139, 140];
@@ -27,6 +27,7 @@ pub struct Shape {
     pub is_v6: bool,
     pub transport: Transport,
     pub fragment: Fragment,
+    pub number: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,25 +50,42 @@ pub enum Fragment {
 }
 
 impl Shape {
-    /// Yields the shapes in the order in which the code tries them. Most floods are UDP.
-    pub fn all() -> impl Iterator<Item = Shape> {
-        use {Fragment::*, Transport::*};
-        let kinds = [
-            (Udp, Whole),
-            (Tcp, Whole),
-            (Other, Later),
-            (Udp, First),
-            (Icmp, Whole),
-            (Icmp, First),
-            (Other, Whole),
-        ];
-        let family = move |is_v6| kinds.map(|(transport, fragment)| Shape { is_v6, transport, fragment });
-        [false, true].into_iter().flat_map(family)
+    /// The shapes of each family, in the order in which the code tries them. Most floods are UDP.
+    const KINDS: [(Transport, Fragment); 7] = [
+        (Transport::Udp, Fragment::Whole),
+        (Transport::Tcp, Fragment::Whole),
+        (Transport::Other, Fragment::Later),
+        (Transport::Udp, Fragment::First),
+        (Transport::Icmp, Fragment::Whole),
+        (Transport::Icmp, Fragment::First),
+        (Transport::Other, Fragment::Whole),
+    ];
+    pub const COUNT: usize = 2 * Shape::KINDS.len();
+
+    /// The numbers 0 to 6 are IPv4, and 7 to 13 IPv6.
+    pub const fn numbered(number: usize) -> Shape {
+        let (transport, fragment) = Shape::KINDS[number % Shape::KINDS.len()];
+        Shape { is_v6: number >= Shape::KINDS.len(), transport, fragment, number }
+    }
+
+    /// Returns the first shape of the same family.
+    pub const fn family(self) -> Shape {
+        Shape::numbered(if self.is_v6 { Shape::KINDS.len() } else { 0 })
+    }
+
+    /// Whether the fast path has code that looks the shape's flows up. Nearly all reflectors answer over IPv4, and more code for
+    /// fragments would slow every load down.
+    pub fn is_defended(self) -> bool {
+        self.is_ordinary() || (!self.is_v6 && (self.is_later() || self.transport == Transport::Udp))
     }
 
     /// Whether the shape is unfragmented TCP or UDP, as nearly all wanted traffic is.
     pub fn is_ordinary(self) -> bool {
         self.fragment == Fragment::Whole && self.has_ports()
+    }
+
+    pub fn is_tcp(self) -> bool {
+        self.transport == Transport::Tcp
     }
 
     pub fn is_later(self) -> bool {
@@ -82,14 +100,14 @@ impl Shape {
         self.is_v6 && self.fragment != Fragment::Whole
     }
 
-    /// Returns the value of the kind dimension.
-    pub fn kind(self) -> u32 {
+    /// Returns the family and the fragment, as constants of [`kind`].
+    pub fn kind(self) -> (u32, u32) {
         let fragment = match self.fragment {
             Fragment::Whole => kind::WHOLE,
             Fragment::First => kind::FIRST,
             Fragment::Later => kind::LATER,
         };
-        kind::of(if self.is_v6 { kind::FAMILY_V6 } else { kind::FAMILY_V4 }, fragment, false)
+        (if self.is_v6 { kind::FAMILY_V6 } else { kind::FAMILY_V4 }, fragment)
     }
 
     pub fn ether_type(self) -> u16 {
@@ -119,7 +137,7 @@ impl Shape {
 
     /// Returns the end of the fixed IP header.
     pub fn network_end(self) -> i16 {
-        NETWORK + if self.is_v6 { 40 } else { 20 }
+        if self.is_v6 { 40 } else { 20 }
     }
 
     /// Returns the offset of the transport header.
@@ -139,28 +157,24 @@ impl Shape {
 
     /// Returns the IP header's length field, and the offset that it counts from.
     pub fn length(self) -> (Field, i16) {
-        if self.is_v6 {
-            (Field::at(NETWORK + 4, 2), self.network_end())
-        } else {
-            (Field::at(NETWORK + 2, 2), NETWORK)
-        }
+        if self.is_v6 { (Field::at(4, 2), self.network_end()) } else { (Field::at(2, 2), 0) }
     }
 
     pub fn protocol(self) -> Field {
-        let in_header = NETWORK + if self.is_v6 { 6 } else { 9 };
+        let in_header = if self.is_v6 { 6 } else { 9 };
         Field::at(if self.has_fragment_header() { self.network_end() } else { in_header }, 1)
     }
 
     pub fn hop_limit(self) -> Field {
-        Field::at(NETWORK + if self.is_v6 { 7 } else { 8 }, 1)
+        Field::at(if self.is_v6 { 7 } else { 8 }, 1)
     }
 
     pub fn source(self) -> Field {
-        if self.is_v6 { Field::at(NETWORK + 8, 16) } else { Field::at(NETWORK + 12, 4) }
+        if self.is_v6 { Field::at(8, 16) } else { Field::at(12, 4) }
     }
 
     pub fn destination(self) -> Field {
-        if self.is_v6 { Field::at(NETWORK + 24, 16) } else { Field::at(NETWORK + 16, 4) }
+        if self.is_v6 { Field::at(24, 16) } else { Field::at(16, 4) }
     }
 
     pub fn source_port(self) -> Field {

@@ -1,0 +1,124 @@
+//! The stages of the fast path that every program has.
+
+use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
+use sluice_abi::fast_path::{Decision, Stage};
+use sluice_abi::{Counted, Feature, Stat, failsafe_bit, handover, sample_origin};
+
+use super::{Passage, defer, direct_value, is_test_run};
+use crate::challenge::segment::{ACK, RST, SYN};
+use crate::constants::{enabled, may_challenge, slots};
+use crate::count::count_live;
+use crate::flow_table::handshake::is_expected;
+use crate::frame::Context;
+use crate::headers::{self, Headers};
+use crate::image::Image;
+use crate::maps::{PEER_PORTS, STATISTICS};
+use crate::standby::fast::{excluded_rules, is_armed, may_answer_challenge};
+use crate::tap::{capture, drops, flows};
+
+/// The first stage. It defers the packets that a capture or the flow sampler takes, before any rule has counted them.
+#[unsafe(no_mangle)]
+#[unsafe(link_section = "xdp.frags")]
+extern "C" fn fast_enter(context: *mut Context) -> u32 {
+    enter(context).unwrap_or_else(|| defer(context, 0))
+}
+
+#[inline(always)]
+fn enter(context: *mut Context) -> Option<u32> {
+    (!enabled(Feature::Capture) || capture::is_captured(context) == 0).then_some(())?;
+    let statistic = if enabled(Feature::Sampling) { Stat::SamplePool } else { Stat::Packets };
+    let packets = STATISTICS.get_ptr_mut(statistic as u32)?;
+    // SAFETY: the element is this CPU's own while the program runs.
+    (!flows::chooses(unsafe { *packets }) || is_test_run(context)).then_some(())?;
+    headers::find::<true, _>(
+        context,
+        #[inline(always)]
+        |headers| {
+            let passage = Passage { context, headers, packets, decision: Decision::NONE };
+            (!may_be_taken(headers)).then(|| passage.jump(Stage::Rules, 0))
+        },
+    )
+}
+
+/// Whether a segment may be a control peer's reply, which the failsafe passes, or the answer to a challenge.
+#[inline(always)]
+fn may_be_taken(headers: Headers) -> bool {
+    // SAFETY: an aligned word of the map.
+    let peer_ports = || unsafe { direct_value!(PEER_PORTS => u64).read_volatile() };
+    let is_from_peer =
+        || peer_ports() & failsafe_bit(headers.last_byte(headers.shape.source_port()) as u32) != 0;
+    (headers.shape.is_tcp() && enabled(Feature::Failsafe) && is_from_peer() && headers.has_flags(ACK, ACK))
+        || (headers.has_flags(RST, RST) && (enabled(Feature::Challenge) || may_answer_challenge()))
+}
+
+/// No rule counts or charges a packet between the `chosen` entry and here, so the pipeline can take it over at that entry.
+#[inline(always)]
+pub fn passed(passage: Passage, chosen: Decision) -> u32 {
+    let headers = passage.headers;
+    if is_test_run(passage.context) {
+        return report(passage, Counted::Pass);
+    }
+    let is_tcp = headers.shape.is_tcp();
+    if is_tcp && enabled(Feature::Challenge) && chosen != Decision::NONE {
+        if headers.has_flags(SYN | RST | ACK, SYN) {
+            return passage.jump(Stage::Reply, chosen.0.into());
+        }
+        count_live(chosen.slot(), Counted::Continue, passage.length());
+    }
+    // The ACK that completes a handshake earns its source trust.
+    if is_tcp && may_challenge() && is_expected(headers.read(headers.shape.transport() + 8)) {
+        return passage.resume();
+    }
+    if is_armed() {
+        if !headers.shape.is_defended() {
+            return passage.resume();
+        }
+        if let Some(excluded) = excluded_rules(headers) {
+            return passage.jump(Stage::Armed, excluded);
+        }
+    }
+    passage.leave()
+}
+
+impl Passage {
+    /// Passes the packet, unless its destination may be a VIP.
+    #[inline(always)]
+    pub fn leave(self) -> u32 {
+        match Image::with_vip_like(self.headers) {
+            Some(image) if self.headers.shape.is_ordinary() => self.jump(Stage::Balance, image.address()),
+            Some(_) => self.resume(),
+            None => self.finish(self.length(), XDP_PASS),
+        }
+    }
+}
+
+#[inline(always)]
+pub fn drop(passage: Passage, _: u64) -> u32 {
+    if is_test_run(passage.context) {
+        return report(passage, Counted::Drop);
+    }
+    let slot = passage.decision.slot();
+    passage.count_packet();
+    count_live(slot, Counted::Drop, passage.length());
+    if drops::is_wanted() && drops::may_choose(slot) {
+        let origin = sample_origin(sluice_abi::Stage::Filter as u8, XDP_DROP, u16::MAX, slot);
+        drops::sample_drop(passage.context, passage.length(), origin);
+    }
+    XDP_DROP
+}
+
+#[inline(always)]
+pub fn resume(passage: Passage, _: u64) -> u32 {
+    passage.resume()
+}
+
+/// Tells the pipeline how the fast path would have decided a test run.
+#[inline(always)]
+fn report(Passage { context, decision, .. }: Passage, counted: Counted) -> u32 {
+    let counter = if decision == Decision::NONE {
+        handover::NO_RULE
+    } else {
+        counted as u32 * slots() + decision.slot()
+    };
+    defer(context, counter | handover::DECIDED)
+}

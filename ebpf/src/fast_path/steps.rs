@@ -1,0 +1,150 @@
+//! The steps that the generated rules run. Each returns [`MATCH`] if the rule's action applies, and [`UNDECIDED`] if the pipeline must
+//! take the packet over at the rule.
+
+use sluice_abi::defence_result::{KNOWN as NO_MATCH, UNDECIDED, UNKNOWN as MATCH};
+use sluice_abi::{Counted, NO_FRONT, limit_request};
+
+use super::{is_test_run, programs};
+use crate::classify::checks::match_program;
+use crate::classify::limit::{charge, is_over_limit};
+use crate::constants::sparing_entries;
+use crate::count::count_live;
+use crate::flow_table::Flow;
+use crate::flow_table::unknown::{is_complete, test_connection};
+use crate::flow_table::wanted::{is_wanted, request_of};
+use crate::frame::{Context, Frame};
+use crate::headers::Headers;
+use crate::image::Image;
+use crate::maps::SETS;
+use crate::retry::{Service, fold};
+use crate::sets::{front, is_in_v4, is_in_v6};
+
+programs!(count for [0] (counter: u32));
+programs!(in_set for [0 7] (high: u64, low: u64, element: u32));
+programs!(limit for [0 7] (high: u64, low: u64, request: u64));
+programs!(called_limit for [0 7] (high: u64, low: u64, request: u64));
+programs!(unwanted for [0 1 2 3 6 7 8 9 10 13] (request: u32, counter: u32));
+programs!(connection for [0 1 7 8] (request: u32));
+programs!(run_program for [0 7] (transport: u64) -> u64);
+
+/// Adds the packet to the counter with this index.
+#[inline(always)]
+fn count(context: *mut Context, _: Headers, counter: u32) -> u32 {
+    if !is_test_run(context) {
+        count_live(counter, Counted::Pass, Frame::new(context).first_length());
+    }
+    NO_MATCH
+}
+
+/// `element` is the set's index in the maps. An IPv4 address is in `high`.
+#[inline(always)]
+fn in_set(_: *mut Context, headers: Headers, high: u64, low: u64, element: u32) -> u32 {
+    if headers.shape.is_v6 {
+        // A set without IPv6 addresses has no map, which spares the call.
+        return if SETS.get(element).is_some() { is_in_v6(element, high, low) } else { NO_MATCH };
+    }
+    const { assert!(NO_MATCH == 0 && MATCH == 1 && NO_FRONT > 1) };
+    match front::look_up(element, high as u32) {
+        known @ (NO_MATCH | MATCH) => known,
+        front => is_in_v4(element, high as u32, front),
+    }
+}
+
+/// Matches a packet above the rate, and counts any other. `request` has that counter's index above the `limit_request`.
+#[inline(always)]
+fn limit(context: *mut Context, headers: Headers, high: u64, low: u64, request: u64) -> u32 {
+    limit_by(
+        context,
+        headers,
+        [high, low],
+        request,
+        #[inline(always)]
+        |request, high, low, length| charge(request, high, low, length) == Some(false),
+    )
+}
+
+/// The same with a call, which keeps the code small.
+#[inline(always)]
+fn called_limit(context: *mut Context, headers: Headers, high: u64, low: u64, request: u64) -> u32 {
+    limit_by(
+        context,
+        headers,
+        [high, low],
+        request,
+        #[inline(always)]
+        |request, high, low, length| is_over_limit(request, high, low, length) != 0,
+    )
+}
+
+#[inline(always)]
+fn limit_by(
+    context: *mut Context,
+    headers: Headers,
+    [high, low]: [u64; 2],
+    request: u64,
+    exceeds: impl FnOnce(u32, u64, u64, u32) -> bool,
+) -> u32 {
+    if is_test_run(context) {
+        return NO_MATCH;
+    }
+    let length = Frame::new(context).first_length();
+    let (flags, high, low) =
+        if headers.shape.is_v6 { (0, high, low) } else { (limit_request::IPV4, 0, high) };
+    if exceeds(request as u32 | flags, high, low, length) {
+        // The pipeline decides the packets of banned sources, and adds the bans.
+        return if request as u32 & limit_request::BANS == 0 { MATCH } else { UNDECIDED };
+    }
+    count_live((request >> 32) as u32, Counted::Pass, length);
+    NO_MATCH
+}
+
+/// Matches a test run, and a packet of a flow that the node does not want. It counts any other.
+#[inline(always)]
+fn unwanted(context: *mut Context, headers: Headers, request: u32, counter: u32) -> u32 {
+    if is_test_run(context) {
+        return MATCH;
+    }
+    // Only the pipeline finds out beforehand whether a packet goes on to a backend.
+    if request != 0 && Image::with_vip_like(headers).is_some() {
+        return UNDECIDED;
+    }
+    if is_wanted(&headers.packet(), request) { count(context, headers, counter) } else { MATCH }
+}
+
+/// Evaluates the match `connection`. A test run has no flows.
+#[inline(always)]
+fn connection(context: *mut Context, headers: Headers, request: u32) -> u32 {
+    if is_test_run(context) {
+        return MATCH;
+    }
+    if Image::with_vip_like(headers).is_some() {
+        return UNDECIDED;
+    }
+    let packet = headers.packet();
+    let request = request_of(&packet) | request;
+    let service = || {
+        Service::of_flow(
+            fold(headers.shape.is_v6, headers.packet().destination),
+            headers.ports() as u16,
+            request,
+        )
+    };
+    // A mitigation spares the sources that the node has served.
+    test_connection(
+        Flow::incoming(&packet),
+        request,
+        || Some(service()),
+        is_complete,
+        || sparing_entries() != 0,
+    )
+}
+
+/// Returns the result of a match program, which the agent puts in place of the placeholder.
+/// `transport` is the transport header's offset from the IP header, or 0 if the parser gives the packet none.
+#[inline(always)]
+fn run_program(context: *mut Context, headers: Headers, transport: u64) -> u64 {
+    let (start, end) = Frame::new(context).bounds();
+    let network = headers.network as u64 - start as u64;
+    let transport = if transport == 0 { 0 } else { network + transport };
+    match_program(context, network, transport, network + headers.size() as u64, end as u64 - start as u64)
+}

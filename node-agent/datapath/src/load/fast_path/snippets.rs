@@ -1,0 +1,114 @@
+//! Holds the compiled stages and steps of `ebpf/src/fast_path.rs`, and prepares their instructions for one program.
+//!
+//! They are relocated once per process. Until a load, a map is given by its number, and a function by its BTF type.
+
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, AsRawFd};
+
+use aya::maps::MapData;
+use aya_obj::btf::Btf;
+use aya_obj::{Function, Object};
+use sluice_abi::fast_path::DIRECT_VALUE;
+
+use crate::load::functions::{starts, type_of};
+use crate::load::instruction::{Code, Instruction, MAP_VALUE, class, op};
+use crate::load::match_programs::Positions;
+use crate::load::specialise::{Constants, specialise};
+use crate::load::stack::frame_size;
+use crate::object::RODATA;
+
+const PREFIX: &str = "fast_";
+/// The helper numbers from here on stand for calls of the function with that type.
+const FIRST_FUNCTION: i32 = 0x7c00_0000;
+
+#[derive(Clone)]
+pub struct Snippets {
+    /// By name, without the prefix.
+    pub functions: BTreeMap<String, Function>,
+    maps: Vec<String>,
+}
+
+impl Snippets {
+    /// Moves the snippets out of the object.
+    pub fn take(object: &mut Object) -> Result<Snippets, String> {
+        let mut own = object.clone();
+        own.programs = object.programs.extract_if(|name, _| name.starts_with(PREFIX)).collect();
+        own.programs.values().for_each(|program| _ = object.functions.remove(&program.function_key()));
+        let text = own.functions.keys().map(|(section, _)| *section).collect();
+        let maps = Vec::from_iter(object.maps.keys().cloned());
+        let numbered = (0..).zip(&maps).map(|(number, name)| (name.as_str(), number, &object.maps[name]));
+        own.relocate_maps(numbered, &text).map_err(|error| error.to_string())?;
+        own.relocate_calls(&text).map_err(|error| error.to_string())?;
+        let detached = |(name, program): (&String, &aya_obj::Program)| {
+            Some((name[PREFIX.len()..].to_owned(), detach(own.functions.remove(&program.function_key())?)))
+        };
+        Ok(Snippets { functions: own.programs.iter().filter_map(detached).collect(), maps })
+    }
+}
+
+/// Cuts off the functions that a snippet calls, and turns its marked loads of maps into loads of their values.
+fn detach(mut snippet: Function) -> Function {
+    let (mut code, functions) = (Code::of(&snippet), &mut snippet.func_info.func_info);
+    let length = functions.get(1).map_or(code.0.len(), |second| second.insn_off as usize);
+    for place in 0..length {
+        let (one, target) = (code.0[place], code.target(place).filter(|_| code.calls(place)));
+        if let Some(callee) = functions.iter().find(|function| Some(function.insn_off as usize) == target) {
+            code.0[place] = Instruction { src: 0, imm: FIRST_FUNCTION + callee.type_id as i32, ..one };
+        } else if one.code == class::ALU64 | op::XOR && one.imm == DIRECT_VALUE {
+            (code.0[place - 2].src, code.0[place]) = (MAP_VALUE, Instruction::NOTHING);
+        }
+    }
+    functions.truncate(1);
+    snippet.instructions = code.0[..length].iter().map(|one| (*one).into()).collect();
+    snippet
+}
+
+/// The program into which the snippets are copied. It is linked and specialised.
+pub struct Host<'a> {
+    pub snippets: &'a Snippets,
+    pub program: &'a Function,
+    pub btf: Option<&'a Btf>,
+    pub maps: &'a BTreeMap<String, MapData>,
+    pub constants: &'a Constants<'a>,
+    pub match_programs: &'a Positions,
+    /// Otherwise the pipeline applies the armed rules.
+    pub inlines_standby: bool,
+}
+
+impl Host<'_> {
+    /// Returns a snippet with the program's constants and maps.
+    pub fn specialised(&self, name: &str) -> Option<Vec<Instruction>> {
+        let (mut snippet, names) = (self.snippets.functions.get(name)?.clone(), &self.snippets.maps);
+        let map = names.iter().position(|name| name == RODATA)? as i32;
+        specialise(&mut snippet, &Constants { map, ..*self.constants });
+        let with_descriptor = |one: Instruction| match one.map() {
+            Some(number) => Some(Instruction {
+                imm: self.maps.get(&names[number as usize])?.fd().as_fd().as_raw_fd(),
+                ..one
+            }),
+            None => Some(one),
+        };
+        snippet.instructions.iter().map(Instruction::from).map(with_descriptor).collect()
+    }
+
+    /// Returns the most stack that any of these snippets needs.
+    pub fn frame_size(&self, names: &[&str]) -> u32 {
+        let is_named = |name: &String| name.rsplit_once('_').is_some_and(|(stem, _)| names.contains(&stem));
+        let named = self.snippets.functions.iter().filter(|(name, _)| is_named(name));
+        named.map(|(_, snippet)| frame_size(&Code::of(snippet).0)).fold(0, u32::max)
+    }
+
+    /// Whether the instruction calls a function of the program.
+    pub fn is_call(one: Instruction) -> bool {
+        one.is_call() && one.imm >= FIRST_FUNCTION && one.jump_to_stage().is_none()
+    }
+
+    /// Returns the position of the function that such a call names. `match_program` stands for the match program with this number.
+    pub fn callee(&self, call: Instruction, match_program: u16) -> Option<usize> {
+        let type_id = (call.imm - FIRST_FUNCTION) as u32;
+        if Some(type_id) == type_of(self.btf, "match_program") {
+            return self.match_programs.get(&match_program).copied();
+        }
+        starts(self.program, type_id).next()
+    }
+}

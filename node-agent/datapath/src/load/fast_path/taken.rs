@@ -1,0 +1,58 @@
+//! Lists the packets that a stage before the rules may take, which the fast path therefore defers.
+
+use sluice_abi::shape::protocol::{ICMPV6, IGMP, IPIP, IPV6, OSPF, TCP, UDP, VRRP};
+use sluice_abi::shape::{Shape, Transport};
+use sluice_abi::{Config, FIRST_PROBE_PORT, FastPathRole, Feature, GUE_PORT, PROTOCOL_PORTS};
+
+use super::rule::{Action, Rule, Test};
+
+#[derive(Default)]
+pub struct Taken {
+    /// Protocols and destination ports.
+    ports: Vec<(u8, u16)>,
+    /// Protocols without ports. Their later fragments are not taken.
+    protocols: Vec<u8>,
+    icmpv6_types: Vec<u8>,
+}
+
+impl Taken {
+    /// Returns `None` if the program must not have a fast path.
+    pub fn of(config: &Config) -> Option<Taken> {
+        let mut taken = Taken::default();
+        if config.has(Feature::Failsafe) {
+            taken.ports.extend(config.failsafe_ports.iter().map(|kept| (kept.protocol, kept.port)));
+            taken.ports.extend(PROTOCOL_PORTS.map(|port| (UDP, port)));
+            taken.protocols.extend([IGMP, ICMPV6, OSPF, VRRP]);
+            // Multicast listener discovery and neighbour discovery.
+            taken.icmpv6_types.extend((130..=137).chain([143]));
+        }
+        if config.has(Feature::Balancer) {
+            taken.ports.push((UDP, GUE_PORT));
+            taken.ports.extend((FIRST_PROBE_PORT..=u16::MAX).flat_map(|port| [(TCP, port), (UDP, port)]));
+            taken.protocols.extend([IPIP, IPV6]);
+        }
+        let is_disabled = config.enabled().any(|feature| feature.fast_path() == FastPathRole::Disables);
+        (!is_disabled && !config.has_unknown_features()).then_some(taken)
+    }
+
+    /// Returns the rule that defers these packets, and those whose protocol does not belong to the shape.
+    pub fn rule(&self, shape: Shape) -> Option<Rule> {
+        let test = match shape.transport {
+            Transport::Udp | Transport::Tcp => {
+                let ports = self.ports.iter().filter(|(protocol, _)| shape.allows(*protocol));
+                Test::any_of(shape.destination_port(), ports.map(|(_, port)| *port))
+            }
+            Transport::Icmp => {
+                let types = self.icmpv6_types.iter().filter(|_| shape.is_v6);
+                Test::any_of(shape.icmp_type(), types.map(|number| u16::from(*number)))
+            }
+            Transport::Other => {
+                let defers = |number: &u8| {
+                    !shape.allows(*number) || (!shape.is_later() && self.protocols.contains(number))
+                };
+                Test::any_of(shape.protocol(), (0..=u8::MAX).filter(defers).map(u16::from))
+            }
+        };
+        Some(Rule { tests: vec![test?], ..Rule::always(0, Action::Defer) })
+    }
+}
