@@ -20,8 +20,9 @@ use core::mem::MaybeUninit;
 use sluice_abi::{Counted, Entry, EntryAction, Feature, entry_flags};
 
 use crate::branchless::lowest;
-use crate::constants::{enabled, mask, words};
+use crate::constants::{enabled, established_entry, mask, words};
 use crate::count::count;
+use crate::established::is_exempt_from;
 use crate::frame::Context;
 use crate::maps::ENTRIES;
 use crate::packet::Packet;
@@ -34,6 +35,8 @@ pub use tree::classify_among_many;
 
 const PASS: u64 = 1;
 const DROP: u64 = 2;
+/// [`pass_exempt`] replaces this verdict.
+const EXEMPT: u64 = 3;
 const NO_ENTRY: u64 = u16::MAX as u64;
 
 /// Returns verdict, deciding entry and first audited entry; see [`drops`], [`decided_by`], [`audited`].
@@ -140,12 +143,28 @@ fn first(rows: &Rows) -> Option<u32> {
 #[inline(always)]
 fn decide(packet: &Packet, index: u32) -> u64 {
     let entry = ENTRIES.get(index);
-    let (verdict, counted) = match effective(packet, entry) {
-        EntryAction::Drop => (DROP, Counted::Drop),
-        _ => (PASS, Counted::Pass),
-    };
-    count(packet, entry.slot as u32, counted);
-    decision(verdict, index, NO_ENTRY)
+    let verdict = if effective(packet, entry) == EntryAction::Drop { DROP } else { PASS };
+    conclude(packet, entry.slot.into(), decision(verdict, index, NO_ENTRY))
+}
+
+/// Counts and returns the decision of a terminal entry, unless the packet is exempt from it.
+#[inline(always)]
+fn conclude(packet: &Packet, slot: u32, decided: u64) -> u64 {
+    if is_exempt_from(packet, decided_by(decided).into()) && drops(decided) {
+        return decision(EXEMPT, 0, NO_ENTRY);
+    }
+    count(packet, slot, if drops(decided) { Counted::Drop } else { Counted::Pass });
+    decided
+}
+
+/// Lets `allowEstablished` pass and count a packet that is exempt from the entry which it has reached.
+#[inline(always)]
+pub fn pass_exempt(packet: &Packet, decided: u64) -> u64 {
+    if established_entry() == u32::MAX || decided & 0xffff != EXEMPT {
+        return decided;
+    }
+    count(packet, ENTRIES.get(established_entry()).slot.into(), Counted::Pass);
+    decision(PASS, established_entry(), audited(decided).into())
 }
 
 #[inline(always)]

@@ -181,6 +181,13 @@ pub fn sparing_entries() -> u32 {
     (unsafe { read_volatile(&raw const (*config()).sparing_entries) }) as u32
 }
 
+/// Returns `u32::MAX` if there is none.
+#[inline(always)]
+pub fn established_entry() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    (unsafe { read_volatile(&raw const (*config()).established_entry) }) as u32
+}
+
 /// Whether the plan may have a mitigation with a defence. Those also apply at the failsafe's open ports.
 #[inline(always)]
 pub fn defends_failsafe() -> bool {

@@ -3,7 +3,10 @@
 //! sockets do not count. `flow_table/reply.rs` finds the replies that have no such socket.
 
 pub mod icmp_error;
+#[cfg(not(feature = "tc"))]
+pub mod udp_ports;
 
+use core::mem::MaybeUninit;
 use core::ptr::read_volatile;
 
 use aya_ebpf::bindings::{
@@ -12,7 +15,7 @@ use aya_ebpf::bindings::{
 use aya_ebpf::helpers::generated::{bpf_sk_lookup_udp, bpf_sk_release, bpf_skc_lookup_tcp};
 use sluice_abi::{Feature, kind};
 
-use crate::constants::enabled;
+use crate::constants::{enabled, established_entry};
 use crate::frame::{Context, Frame};
 use crate::packet::connection::ESTABLISHED;
 use crate::packet::{Packet, SPECIAL, protocol};
@@ -45,6 +48,18 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     packet.connection |=
         connection.is_some_and(|connection| connection.is_known(context)) as u32 * ESTABLISHED;
     1
+}
+
+/// Whether the entries of `allowEstablished` match the packet.
+#[inline(always)]
+pub fn matches_entry(packet: &Packet) -> bool {
+    established_entry() == u32::MAX && packet.connection & ESTABLISHED != 0
+}
+
+/// Whether an earlier `allowEstablished` exempts the packet from this entry.
+#[inline(always)]
+pub fn is_exempt_from(packet: &Packet, entry: u32) -> bool {
+    established_entry() != u32::MAX && packet.connection & ESTABLISHED != 0 && entry > established_entry()
 }
 
 /// A connection from this node's point of view. Addresses are encoded as in a [`Packet`].
@@ -91,10 +106,15 @@ impl Connection {
     }
 
     #[inline(always)]
-    fn is_known(&self, context: *mut Context) -> bool {
+    pub fn is_known(&self, context: *mut Context) -> bool {
         match self.protocol {
             protocol::TCP => self.with_tcp_socket(context, is_connected),
-            protocol::UDP => is_udp(context, &mut Tuple::of(self), self.remote_port),
+            protocol::UDP => {
+                let is_known = is_udp(context, &mut Tuple::of(self), self.remote_port);
+                #[cfg(not(feature = "tc"))]
+                udp_ports::note_lookup(self.local_port, is_known);
+                is_known
+            }
             _ => false,
         }
     }
@@ -102,7 +122,8 @@ impl Connection {
 
 /// The kernel's `bpf_sock_tuple`, whose source is the remote end.
 struct Tuple {
-    words: [u32; IPV6 / size_of::<u32>()],
+    /// IPv4 uses only the first three.
+    words: [MaybeUninit<u32>; IPV6 / size_of::<u32>()],
     length: u32,
 }
 
@@ -118,11 +139,13 @@ impl Tuple {
         let ports = port(connection.remote_port) | port(connection.local_port) << 16;
         let [from, to] = [connection.remote, connection.local];
         if connection.family == kind::FAMILY_V4 {
-            let words = [low(from[1]), low(to[1]), ports, 0, 0, 0, 0, 0, 0];
+            let mut words = [MaybeUninit::uninit(); _];
+            [words[0], words[1], words[2]] = [low(from[1]), low(to[1]), ports].map(MaybeUninit::new);
             return Tuple { words, length: IPV4 as u32 };
         }
         let [a, b, c, d] = [high(from[0]), low(from[0]), high(from[1]), low(from[1])];
-        let words = [a, b, c, d, high(to[0]), low(to[0]), high(to[1]), low(to[1]), ports];
+        let words =
+            [a, b, c, d, high(to[0]), low(to[0]), high(to[1]), low(to[1]), ports].map(MaybeUninit::new);
         Tuple { words, length: IPV6 as u32 }
     }
 }

@@ -13,9 +13,10 @@ mod sets;
 use sluice_abi::{Row, WORDS, dimension::*, features};
 
 use crate::constants::{used, uses_any, words};
+use crate::established::matches_entry;
 use crate::frame::{Context, Frame};
 use crate::maps::{DIRECT, ROWS};
-use crate::packet::{Packet, connection};
+use crate::packet::Packet;
 use crate::scratch;
 
 /// Stores the resulting row in the scratch map.
@@ -62,7 +63,7 @@ impl Details {
         payload::fill(self, frame, packet);
         sets::fill(self, packet)?;
         if used::<ESTABLISHED>() {
-            self.and(*DIRECT.get(DIRECT_ESTABLISHED + (packet.connection & connection::ESTABLISHED)));
+            self.and(*DIRECT.get(DIRECT_ESTABLISHED + matches_entry(packet) as u32));
         }
         Some(())
     }

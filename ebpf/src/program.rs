@@ -199,6 +199,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         } else {
             classify(context, packet)
         };
+        let decision = classify::pass_exempt(packet, decision);
         outcome = outcome.by_filters(decision);
         if classify::drops(decision) {
             outcome.verdict = XDP_DROP;

@@ -5,6 +5,7 @@ use aya_ebpf::macros::btf_map;
 use sluice_abi::Row;
 
 use crate::balancer_scratch;
+use crate::clock::jiffies_ns;
 use crate::tree_scratch::Found;
 
 pub const QUEUED_ATTEMPTS: usize = 128;
@@ -19,18 +20,40 @@ pub struct Scratch {
     pub found: Found,
     pub balancer: balancer_scratch::Scratch,
     pub sampled: Pace,
+    pub socket_misses: Surge,
     pub queue: Queue,
 }
 
 /// The attempts that wait for the attempt log.
 #[repr(C)]
 pub struct Queue {
-    pub dropped: Pace,
-    /// The CPU uses the queue until this time.
-    pub until: u64,
+    /// The CPU uses the queue during a surge of dropped attempts.
+    pub dropped: Surge,
     pub length: u64,
     /// The hash and the service of each.
     pub attempts: [[u64; 2]; QUEUED_ATTEMPTS],
+}
+
+/// Tells whether events have come fast within the last second.
+#[repr(C)]
+pub struct Surge {
+    pace: Pace,
+    until: u64,
+}
+
+impl Surge {
+    /// Counts an event. The arguments are those of [`Pace::exceeds`].
+    #[inline(always)]
+    pub fn count<const GROUP: u64, const PER_SECOND: u64>(&mut self) {
+        if self.pace.exceeds::<GROUP, PER_SECOND>() {
+            self.until = jiffies_ns() + 1_000_000_000;
+        }
+    }
+
+    #[inline(always)]
+    pub fn lasts(&self) -> bool {
+        jiffies_ns() < self.until
+    }
 }
 
 /// Measures a CPU's rate of events, and reads the clock only once for many of them.
@@ -47,9 +70,9 @@ impl Pace {
         let position = self.count % GROUP;
         self.count += 1;
         if position == 0 {
-            self.since = crate::clock::jiffies_ns();
+            self.since = jiffies_ns();
         }
-        position == GROUP - 1 && crate::clock::jiffies_ns() - self.since < GROUP * 1_000_000_000 / PER_SECOND
+        position == GROUP - 1 && jiffies_ns() - self.since < GROUP * 1_000_000_000 / PER_SECOND
     }
 }
 
@@ -75,6 +98,7 @@ parts! {
     found: Found = found;
     balancer: balancer_scratch::Scratch = balancer;
     sampled: Pace = sampled;
+    socket_misses: Surge = socket_misses;
     queue: Queue = queue;
 }
 

@@ -189,6 +189,9 @@ pub struct Config {
     pub bans: [BanRule; ban::MAX_RULES],
     /// The map slot of the set whose addresses are never banned.
     pub never_banned: u64,
+    /// The first entry of `allowEstablished`, or `u64::MAX`. If there is one, no such entry matches. Instead, this one passes an
+    /// established packet that a later entry would not simply pass, so only those packets need the test.
+    pub established_entry: u64,
 }
 
 impl Config {
@@ -236,6 +239,7 @@ impl Config {
         table_offsets: [0; crate::table::COUNT],
         bans: [BanRule { id: 0, seconds: 0 }; ban::MAX_RULES],
         never_banned: 0,
+        established_entry: u64::MAX,
     };
 
     pub fn has(&self, feature: Feature) -> bool {

@@ -4,7 +4,8 @@
 
 /// The node's open SYN-ACKs, by [`syn_ack_index`]. The low half of a word is an [`expected_ack`], and the high half a hash of the client.
 pub const SYN_ACKS: u32 = 0;
-/// When the node last sent from each UDP port, in nanoseconds of CLOCK_MONOTONIC. A busy flow updates it once per second.
+/// When the node last sent from each UDP port, in nanoseconds of CLOCK_MONOTONIC. A busy flow updates it once per second. The
+/// value 1 marks a port with a connected socket that has not sent.
 pub const UDP_PORTS: u32 = SYN_ACKS + (1 << 16);
 /// When a client last proved its address at TCP port 53, by the last byte of the node's address.
 pub const DNS_HANDSHAKES: u32 = UDP_PORTS + (1 << 16);

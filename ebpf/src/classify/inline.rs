@@ -3,13 +3,12 @@
 use core::mem::offset_of;
 use core::ptr::read_volatile;
 
-use sluice_abi::{Counted, EntryAction, Feature, MAX_STRAIGHT, Straight, kind, tests};
+use sluice_abi::{EntryAction, Feature, MAX_STRAIGHT, Straight, kind, tests};
 
-use super::{DROP, NO_ENTRY, PASS, decision, drops, nothing};
+use super::{DROP, NO_ENTRY, PASS, conclude, decision, nothing};
 use crate::barrier::computed;
 use crate::constants::{enabled, straight};
-use crate::count::count;
-use crate::packet::connection::ESTABLISHED;
+use crate::established::matches_entry;
 use crate::packet::{FIELD_LATER, Packet};
 
 /// Like `classify`, for inlined rules. This is a global function, so that the verifier checks it once instead
@@ -23,8 +22,7 @@ pub extern "C" fn classify_among_few(packet: *mut Packet) -> u64 {
         return nothing();
     }
     let Some((slot, decision)) = decide(packet) else { return nothing() };
-    count(packet, slot as u32, if drops(decision) { Counted::Drop } else { Counted::Pass });
-    decision
+    conclude(packet, slot as u32, decision)
 }
 
 /// Returns the counter slot and the decision of the first entry that matches.
@@ -56,7 +54,7 @@ fn matches(packet: &Packet, entry: *const Straight) -> bool {
     let asks = |test: u16| constant!(entry, tests) & test != 0;
     if !asks(tests::APPLIES)
         || (asks(tests::MALFORMED) && packet.malformed == 0)
-        || (asks(tests::ESTABLISHED) && packet.connection & ESTABLISHED == 0)
+        || (asks(tests::ESTABLISHED) && !matches_entry(packet))
         || (asks(tests::FAMILY_V4) && packet.family != kind::FAMILY_V4)
         || (asks(tests::FAMILY_V6) && packet.family != kind::FAMILY_V6)
         || (asks(tests::PROTOCOL) && packet.protocol != constant!(entry, protocol) as u32)

@@ -9,11 +9,12 @@ use super::bitmaps::Rows;
 use super::checks::checks_hold;
 use super::first;
 use super::limit;
-use super::{DROP, NO_ENTRY, PASS, decision, effective};
+use super::{DROP, EXEMPT, NO_ENTRY, PASS, decision, effective};
 use crate::barrier::opaque;
 use crate::branchless::lowest;
 use crate::constants::{enabled, mask, words};
 use crate::count::count;
+use crate::established::is_exempt_from;
 use crate::frame::Context;
 use crate::maps::{ENTRIES, MARKS};
 use crate::packet::Packet;
@@ -118,6 +119,12 @@ unsafe extern "C" fn step_among_many(_number: u64, search: *mut Search<'_>) -> i
     CONTINUE
 }
 
+#[inline(always)]
+fn simply_passes(packet: &Packet, entry: &Entry) -> bool {
+    let conditions = entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER | entry_flags::CONNECTION;
+    effective(packet, entry) == EntryAction::Pass && entry.flags & conditions == 0
+}
+
 /// The next step of the evaluation.
 enum Then {
     NextEntry,
@@ -157,6 +164,10 @@ impl EvalState {
         let is_checked = enabled(Feature::Checks) && entry.flags & entry_flags::CHECKED != 0;
         if is_checked && checks_hold(self.context, self.packet, index) == 0 {
             return Then::NextEntry;
+        }
+        if is_exempt_from(self.packet(), index) && !simply_passes(self.packet(), entry) {
+            self.decided = decision(EXEMPT, index, 0);
+            return Then::Nothing;
         }
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Connections) && !self.has_connection(entry) {

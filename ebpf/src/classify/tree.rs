@@ -9,13 +9,12 @@ mod records;
 
 use core::mem::MaybeUninit;
 
-use sluice_abi::{Counted, Feature, TREES, WORDS, kind, leaf};
+use sluice_abi::{Feature, TREES, WORDS, kind, leaf};
 
 use super::bitmaps::{self, Rows};
-use super::{DROP, NO_ENTRY, PASS, checks, decide, decision, first, non_terminal, nothing};
+use super::{DROP, NO_ENTRY, PASS, checks, conclude, decide, decision, first, non_terminal, nothing};
 use crate::branchless::lowest;
 use crate::constants::{enabled, mask, root, wide_words, words};
-use crate::count::count;
 use crate::frame::Context;
 use crate::maps::{BITS, RANKS};
 use crate::packet::Packet;
@@ -57,10 +56,8 @@ fn decide_first(packet: &Packet, first: u64) -> u64 {
     if !first::has_record(first) {
         return if first == first::NONE { nothing() } else { decide(packet, first::entry(first)) };
     }
-    let (verdict, counted) =
-        if first::drops(first, packet) { (DROP, Counted::Drop) } else { (PASS, Counted::Pass) };
-    count(packet, first::slot(first), counted);
-    decision(verdict, first::entry(first), NO_ENTRY)
+    let verdict = if first::drops(first, packet) { DROP } else { PASS };
+    conclude(packet, first::slot(first), decision(verdict, first::entry(first), NO_ENTRY))
 }
 
 /// Stores the AND of the packet's rows in `matched`. Returns 0 if a map lookup fails.

@@ -5,11 +5,14 @@ use sluice_abi::defence_result::{KNOWN as NO_MATCH, UNDECIDED, UNKNOWN as MATCH}
 use sluice_abi::{Counted, NO_FRONT, limit_request};
 
 use super::{is_test_run, programs};
+use crate::challenge::segment::{ACK, SYN};
 use crate::classify::checks::match_program;
 use crate::classify::limit::{charge, is_over_limit};
 use crate::constants::sparing_entries;
 use crate::count::count_live;
+use crate::established::{Connection, udp_ports};
 use crate::flow_table::Flow;
+use crate::flow_table::reply::is_reply;
 use crate::flow_table::unknown::{is_complete, test_connection};
 use crate::flow_table::wanted::{is_wanted, request_of};
 use crate::frame::{Context, Frame};
@@ -25,6 +28,7 @@ programs!(limit for [0 7] (high: u64, low: u64, request: u64));
 programs!(called_limit for [0 7] (high: u64, low: u64, request: u64));
 programs!(unwanted for [0 1 2 3 6 7 8 9 10 13] (request: u32, counter: u32));
 programs!(connection for [0 1 7 8] (request: u32));
+programs!(established for [0 1 2 3 7 8] ());
 programs!(run_program for [0 7] (transport: u64) -> u64);
 
 /// Adds the packet to the counter with this index.
@@ -137,6 +141,19 @@ fn connection(context: *mut Context, headers: Headers, request: u32) -> u32 {
         is_complete,
         || sparing_entries() != 0,
     )
+}
+
+/// Matches the packets that `allowEstablished` passes. It asks the flow table before a socket.
+#[inline(always)]
+fn established(context: *mut Context, headers: Headers) -> u32 {
+    if is_test_run(context) || headers.has_flags(SYN | ACK, SYN) {
+        return NO_MATCH;
+    }
+    let (packet, shape) = (headers.packet(), headers.shape);
+    let may_have_socket =
+        || shape.is_tcp() || (shape.has_ports() && udp_ports::needs_lookup(headers.ports() as u16));
+    (is_reply(Flow::incoming(&packet), request_of(&packet))
+        || (may_have_socket() && Connection::of_ports(&headers.packet()).is_known(context))) as u32
 }
 
 /// Returns the result of a match program, which the agent puts in place of the placeholder.

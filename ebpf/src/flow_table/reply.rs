@@ -60,15 +60,20 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn has_sent_on(ports: u32, high: u64, low: u64, request: u32) -> u32 {
-    let [flow, peer] = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
+    is_reply(Flow { remote: [high, low], ports, protocol: request & 0xff }, request) as u32
+}
+
+#[inline(always)]
+pub fn is_reply(flow: Flow, request: u32) -> bool {
+    let ([flow, peer], ports) = (flow.keys(), flow.ports);
     // With these flags a SYN-ACK of the node does not count, so the rules decide the whole handshake of an incoming connection.
     let request = request | SYN | ACK;
     if has_flow(flow, request) {
-        return 1;
+        return true;
     }
     if request & LATER_FRAGMENT != 0 {
-        return live_peer(peer, request).is_some() as u32;
+        return live_peer(peer, request).is_some();
     }
     let may_be_translated = request & 0xff != protocol::UDP || ports as u16 >= FIRST_TRANSLATED_PORT;
-    (may_be_translated && has_remote_end(peer, ports, request)) as u32
+    may_be_translated && has_remote_end(peer, ports, request)
 }

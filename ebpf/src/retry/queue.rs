@@ -8,10 +8,8 @@ use sluice_abi::Retry;
 use super::log::Log;
 use super::{Attempt, Service, now, previous_attempt, recent};
 use crate::barrier::{computed, opaque};
-use crate::clock::jiffies_ns;
 use crate::constants::tests_retries;
 use crate::scratch::{self, QUEUED_ATTEMPTS, Queue};
-use crate::source_bucket::SECOND;
 
 /// From this rate on, waiting for main memory would take a large share of the CPU. A slow CPU still reaches it without the queue.
 const PER_SECOND: u64 = 1_200_000;
@@ -34,7 +32,7 @@ impl FastAttempt {
     pub fn begin(attempt: Attempt) -> FastAttempt {
         let queue = if attempt.service.is_segment() { None } else { queue() };
         let is_queued =
-            queue.as_ref().is_some_and(|queue| jiffies_ns() < queue.until) && !recent::has(attempt.hash);
+            queue.as_ref().is_some_and(|queue| queue.dropped.lasts()) && !recent::has(attempt.hash);
         if !is_queued && queue.is_some() {
             attempt.prefetch();
         }
@@ -67,9 +65,7 @@ impl FastAttempt {
         } else if let Some(log) = Log::of(attempt) {
             log.push(Retry::first(attempt.hash as u32, now()));
         }
-        if queue.dropped.exceeds::<MEASURED, PER_SECOND>() {
-            queue.until = jiffies_ns() + SECOND;
-        }
+        queue.dropped.count::<MEASURED, PER_SECOND>();
         true
     }
 }

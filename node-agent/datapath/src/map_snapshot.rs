@@ -232,7 +232,7 @@ fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
     let same = compare!(
         features node_features words dimensions mask image_mask failsafe_ports failsafe_sources failsafe_open failsafe_filter
         failsafe_disabled straight failsafe_rate failsafe_burst slots wide_words roots limit_seed multipliers sparing_entries
-        has_counter_shards tick_ns set_places last table_offsets bans never_banned
+        has_counter_shards tick_ns set_places last table_offsets bans never_banned established_entry
     );
     same.into_iter().find(|(_, same)| !same).map(|(field, _)| Mismatch::Constant { field })
 }

@@ -12,6 +12,7 @@ use sluice_plan::{FilterPart, FilterTables, Hash, Hook, NodePlan};
 use super::balancer_image::ImageNeeds;
 use super::direct_tables::{DirectTable, addressed};
 use super::elements::{Counts, array, element, entries};
+use super::match_programs::applies;
 use super::pins::COUNTER_CAPACITIES;
 use super::spec::LoadSpec;
 use super::tables::{ENTRY, LIMITS};
@@ -69,10 +70,21 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     failsafe::put(&plan.failsafe, &mut config)?;
     config.set_places = set_places(spec)?;
     ban_rules::put(plan, &mut config)?;
+    config.established_entry = established_entry(plan, spec).unwrap_or(u64::MAX);
     for (number, table) in addressed.iter().enumerate() {
         (config.last[number], config.table_offsets[number]) = (table.last(), table.offset as u32);
     }
     Ok(config)
+}
+
+/// Returns `None` if a filter in Audit mode has such an entry, because that one must count every established packet.
+fn established_entry(plan: &NodePlan, spec: &LoadSpec) -> Option<u64> {
+    let is_own = |(number, entry): &(usize, Entry)| {
+        entry.rule == ESTABLISHED_ENTRY && applies(&plan.filters.tables, spec, *number)
+    };
+    let own = Vec::from_iter(entries(plan).enumerate().filter(is_own));
+    let is_enforced = own.iter().all(|(_, entry)| entry.flags & entry_flags::AUDIT_FILTER == 0);
+    own.first().filter(|_| is_enforced).map(|(number, _)| *number as u64)
 }
 
 /// Returns the constants that all programs of a node share.

@@ -92,7 +92,7 @@ pub fn link(
 }
 
 /// Whether the entry's filter selects the interface.
-fn applies(tables: &FilterTables, spec: &LoadSpec, entry: usize) -> bool {
+pub fn applies(tables: &FilterTables, spec: &LoadSpec, entry: usize) -> bool {
     let is_selected = |bit: usize| spec.mask.get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1);
     if tables.features & Feature::Large.bits() == 0 {
         return is_selected(entry);

@@ -1,5 +1,6 @@
 //! Tests `allowEstablished` with real sockets on both sides of the interface.
 
+mod fast_path;
 mod nftables;
 pub mod peer;
 mod replies;

@@ -15,7 +15,7 @@ pub fn rule(tables: &FilterTables, config: &Config, number: usize, slot: u32, sh
     let translated =
         entry.and_then(|entry| Some((connection(&entry), translate(tables, &entry, spares, shape)?)));
     let (connection, (exemption, action)) = translated.unwrap_or((None, (None, Action::Defer)));
-    Rule { entry: number as u16, slot, tests: Vec::new(), connection, exemption, action }
+    Rule { slot, connection, exemption, ..Rule::always(number as u16, action) }
 }
 
 fn connection(entry: &Entry) -> Option<u32> {

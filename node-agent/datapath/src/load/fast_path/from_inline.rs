@@ -3,7 +3,7 @@
 use sluice_abi::shape::{Field, Shape, protocol_has_ports};
 use sluice_abi::{Config, EntryAction, Straight, dimension, tests};
 
-use super::rule::{Action, Rule, Test};
+use super::rule::{Action, Established, Rule, Test};
 
 pub fn rules(config: &Config, shape: Shape) -> impl Iterator<Item = Rule> {
     config.straight.iter().filter_map(move |one| rule(one, config, shape))
@@ -45,19 +45,13 @@ fn rule(one: &Straight, config: &Config, shape: Shape) -> Option<Rule> {
     }
     all.retain(|test| !matches!(test, Test::Ranges(field, ranges) if *ranges == [0..=field.max()]));
     // The compiler inlines no other actions.
-    let action = match EntryAction::from_number(one.action).filter(|_| !asks(tests::ESTABLISHED)) {
+    let action = match EntryAction::from_number(one.action) {
         Some(EntryAction::Pass) => Action::Pass,
         Some(EntryAction::Drop) => Action::Drop,
         _ => Action::Defer,
     };
-    Some(Rule {
-        entry: one.entry,
-        slot: one.slot.into(),
-        tests: all,
-        connection: None,
-        exemption: None,
-        action,
-    })
+    let established = if asks(tests::ESTABLISHED) { Established::Required } else { Established::Ignored };
+    Some(Rule { slot: one.slot.into(), tests: all, established, ..Rule::always(one.entry, action) })
 }
 
 fn prefix_test(field: Field, prefix: [u64; 2], mask: [u64; 2]) -> Test {

@@ -13,7 +13,7 @@ use sluice_plan::protocol::TCP;
 use sluice_plan::{FilterTables, ProgramKind};
 
 use super::from_entry;
-use super::rule::{Action, Rule, Test, ranges};
+use super::rule::{Action, Established, Rule, Test, ranges};
 use crate::load::elements::element;
 
 /// Entries that are examined before giving up, which bounds the time that a load takes.
@@ -68,9 +68,10 @@ impl Reader<'_> {
         self.sets(d::SOURCE_SETS, d::DIRECT_SOURCE_SETS, shape.source())?;
         self.sets(d::DESTINATION_SETS, d::DIRECT_DESTINATION_SETS, shape.destination())?;
         let untested = [d::TRAFFIC_CLASS, d::OUTER_VLAN, d::INNER_VLAN, d::SOURCE_MAC, d::DESTINATION_MAC];
-        let needs_socket = self.uses(d::ESTABLISHED)
-            && !(self.direct(d::DIRECT_ESTABLISHED) && self.direct(d::DIRECT_ESTABLISHED + 1));
-        if needs_socket || untested.into_iter().any(|dimension| self.restricts(dimension)) {
+        if self.uses(d::ESTABLISHED) && !self.direct(d::DIRECT_ESTABLISHED) {
+            self.rule.established = Established::Required;
+        }
+        if untested.into_iter().any(|dimension| self.restricts(dimension)) {
             // The pipeline runs the match programs, if the other fields match.
             self.add(None);
         } else {

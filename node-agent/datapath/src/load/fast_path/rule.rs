@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use sluice_abi::fast_path::Decision;
 use sluice_abi::shape::{Field, Shape};
 use sluice_abi::{Config, Counted, MAX_SETS, Pattern, PatternLayer};
 use sluice_plan::Check;
@@ -14,11 +15,22 @@ pub struct Rule {
     /// The entry's counter slot.
     pub slot: u32,
     pub tests: Vec<Test>,
+    pub established: Established,
     /// The `flow_request` flags of the match `connection`, which is tested last.
     pub connection: Option<u32>,
     /// An exempt packet is counted, and continues with the next rule.
     pub exemption: Option<Exemption>,
     pub action: Action,
+}
+
+/// The rule's treatment of the packets that `allowEstablished` passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Established {
+    Ignored,
+    /// The rule matches only those.
+    Required,
+    /// An earlier entry passes them instead, with this decision.
+    Exempt(Decision),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,11 +67,19 @@ pub enum Action {
 
 impl Rule {
     pub fn always(entry: u16, action: Action) -> Rule {
-        Rule { entry, slot: 0, tests: Vec::new(), connection: None, exemption: None, action }
+        Rule {
+            entry,
+            slot: 0,
+            tests: Vec::new(),
+            established: Established::Ignored,
+            connection: None,
+            exemption: None,
+            action,
+        }
     }
 
     pub fn defer(&mut self) {
-        (self.connection, self.exemption, self.action) = (None, None, Action::Defer);
+        *self = Rule { tests: std::mem::take(&mut self.tests), ..Rule::always(self.entry, Action::Defer) };
     }
 
     /// Whether some packet goes on to the next rule.
@@ -71,7 +91,18 @@ impl Rule {
 
     /// Whether the result depends on more than the packet.
     pub fn has_state(&self) -> bool {
-        self.connection.is_some() || self.exemption.is_some()
+        self.established == Established::Required || self.connection.is_some() || self.exemption.is_some()
+    }
+
+    /// Whether the rule only drops or passes the packets that its tests accept.
+    pub fn is_final(&self) -> bool {
+        !self.has_state() && matches!(self.action, Action::Pass | Action::Drop | Action::End)
+    }
+
+    /// Returns how often the rule's own code looks a flow up. Final rules share one test of established packets.
+    pub fn flow_lookups(&self) -> usize {
+        usize::from(self.connection.is_some())
+            + usize::from(self.established != Established::Ignored && !self.is_final())
     }
 }
 

@@ -7,7 +7,7 @@ use sluice_plan::Check;
 
 use super::compare;
 use super::emitter::{CACHED_SETS, CONTEXT, Emitter, NETWORK};
-use super::rule::{Action, Charge, Exemption, Rule, Test};
+use super::rule::{Action, Charge, Established, Exemption, Rule, Test};
 use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Condition, Label, Relation::*};
 use crate::load::instruction::FRAME as STACK;
@@ -22,7 +22,7 @@ const INLINED_LIMITS: usize = 2;
 
 /// Emits the stage `Rules`, which falls through into the stage `Passed`. Returns `None` if the program lacks a function that a rule needs.
 pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
-    let [pass, drop] = std::array::from_fn(|_| emitter.code.label());
+    let [pass, drop, drop_unless_established] = std::array::from_fn(|_| emitter.code.label());
     let starts = rules.iter().map(|rule| (rule.entry, emitter.code.label())).collect();
     let mut writer = RuleWriter {
         emitter,
@@ -30,6 +30,7 @@ pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
         starts,
         pass,
         drop,
+        drop_unless_established,
         cached_sets: Vec::new(),
         caches_programs: false,
         limits_to_inline: if shape.is_ordinary() { INLINED_LIMITS } else { 0 },
@@ -39,6 +40,10 @@ pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
     for (position, rule) in rules.iter().enumerate() {
         writer.emitter.code.bind(writer.starts[position].1);
         writer.rule(rule)?;
+    }
+    writer.emitter.code.bind(drop_unless_established);
+    if let Some(rule) = rules.iter().find(|rule| rule.established != Established::Ignored) {
+        writer.exempt(rule)?;
     }
     writer.leave(drop, Stage::Drop);
     writer.leave(pass, Stage::Passed);
@@ -50,9 +55,10 @@ struct RuleWriter<'a, 'b> {
     shape: Shape,
     /// The entry and the first instruction of each rule.
     starts: Vec<(u16, Label)>,
-    /// These two follow a store of the decision.
+    /// These three follow a store of the decision.
     pass: Label,
     drop: Label,
+    drop_unless_established: Label,
     /// The set tests whose results are on the stack.
     cached_sets: Vec<&'a Test>,
     caches_programs: bool,
@@ -116,9 +122,13 @@ impl<'a> RuleWriter<'a, '_> {
         }
         let next = self.emitter.code.label();
         rule.tests.iter().try_for_each(|test| self.test(test, next))?;
-        let is_final = !rule.has_state() && matches!(rule.action, Action::Pass | Action::Drop | Action::End);
-        if self.may_be_chosen && !is_final {
+        if self.may_be_chosen && !rule.is_final() {
             self.defer_chosen();
+        }
+        if rule.established == Established::Required {
+            self.step("established", self.shape, rule, next)?;
+        } else if !rule.is_final() {
+            self.exempt(rule)?;
         }
         if let Some(request) = rule.connection {
             self.emitter.code.set(THIRD, request);
@@ -201,6 +211,17 @@ impl<'a> RuleWriter<'a, '_> {
         Some(())
     }
 
+    /// Passes an established packet if the rule exempts it.
+    fn exempt(&mut self, rule: &Rule) -> Option<()> {
+        let Established::Exempt(decision) = rule.established else { return Some(()) };
+        let other = self.emitter.code.label();
+        self.emitter.step("established", self.shape)?;
+        self.emitter.code.jump_if(Condition(RESULT, Equal, Constant(0)), other);
+        self.decide(decision, self.pass);
+        self.emitter.code.bind(other);
+        Some(())
+    }
+
     /// Leaves a packet that a Challenge rule has chosen to the pipeline, at that rule.
     fn defer_chosen(&mut self) {
         let Emitter { code, stack, hand_over, .. } = &mut *self.emitter;
@@ -213,6 +234,9 @@ impl<'a> RuleWriter<'a, '_> {
         match rule.action {
             Action::Pass => self.decide(decision, self.pass),
             Action::End => self.decide(Decision::NONE, self.pass),
+            Action::Drop if rule.is_final() && rule.established != Established::Ignored => {
+                self.decide(decision, self.drop_unless_established);
+            }
             Action::Drop => self.decide(decision, self.drop),
             Action::Count(counted) => self.count(counted, rule)?,
             Action::Skip(counted, entry) => {

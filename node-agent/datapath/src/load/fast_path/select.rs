@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use sluice_abi::fast_path::Decision;
 use sluice_abi::shape::Shape;
 use sluice_abi::{Config, Feature, MAX_STRAIGHT, handover};
 use sluice_plan::NodePlan;
 
-use super::rule::{Action, Rule, Test};
+use super::rule::{Action, Established, Rule, Test};
 use super::taken::Taken;
 use super::{from_inline, from_tables};
 use crate::load::spec::LoadSpec;
@@ -14,8 +15,8 @@ use crate::load::spec::LoadSpec;
 /// Beyond this many rules or comparisons, the table lookups of the pipeline are faster.
 const MAX_RULES: usize = MAX_STRAIGHT;
 const MAX_COST: usize = 160;
-/// Each rule with the match `connection` gets a copy of a compiled function.
-const MAX_CONNECTION_RULES: usize = 4;
+/// Each is a copy of a large compiled step.
+const MAX_FLOW_LOOKUPS: usize = 4;
 const END: u16 = handover::END as u16;
 
 /// Returns the rules for one shape of packet. No packet gets past the last one. Returns `None` if all packets should defer.
@@ -54,7 +55,24 @@ fn candidates<'a>(
     } else {
         Box::new(from_tables::rules(&plan.filters.tables, &spec.entry_slots, config, shape))
     };
+    let rules = rules.filter_map(move |rule| with_established(rule, spec, config, shape));
     rules.chain([Rule::always(END, Action::End)])
+}
+
+/// Moves the test of `allowEstablished` from its own entry to the later rules whose effect depends on it.
+fn with_established(mut rule: Rule, spec: &LoadSpec, config: &Config, shape: Shape) -> Option<Rule> {
+    let first = config.established_entry;
+    if let Some(&slot) = spec.entry_slots.get(first as usize) {
+        (rule.established == Established::Ignored).then_some(())?;
+        let is_unaffected = rule.action == Action::Defer || (rule.action == Action::Pass && rule.is_final());
+        if u64::from(rule.entry) > first && !is_unaffected {
+            rule.established = Established::Exempt(Decision::new(first as u32, slot));
+        }
+    }
+    if rule.established != Established::Ignored && !shape.is_defended() {
+        rule.defer();
+    }
+    Some(rule)
 }
 
 /// Takes the rules that a packet can reach. From entry `end` on, and beyond the budget, it takes rules that defer in their place.
@@ -93,8 +111,7 @@ impl Budget {
         // Every mitigation begins with the same test for the cluster's addresses, whose result is cached.
         let is_cached = matches!(rule.tests[..], [Test::Sets(..)])
             && earlier.iter().any(|other| other.tests == rule.tests);
-        let with_connection = earlier.iter().filter(|other| other.connection.is_some()).count();
-        if rule.connection.is_some() && with_connection >= MAX_CONNECTION_RULES {
+        if earlier.iter().chain([rule]).map(Rule::flow_lookups).sum::<usize>() > MAX_FLOW_LOOKUPS {
             return false;
         }
         if is_cached {

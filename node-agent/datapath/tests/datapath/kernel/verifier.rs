@@ -15,6 +15,8 @@ use super::tables::Tables;
 const MAX_VERIFIED: u32 = 40_000;
 /// The maximum size in bytes of a program without match programs.
 const MAX_MACHINE_CODE: u32 = 64 << 10;
+/// The fast path of a filter with `allowEstablished` may add this much.
+const MAX_ESTABLISHED_CODE: u32 = 24 << 10;
 /// With decision trees, the verifier walks one more loop iteration for each record of a leaf.
 const MAX_VERIFIED_WITH_TREES: u32 = 120_000;
 
@@ -79,7 +81,9 @@ fn verified(plan: &NodePlan) -> u32 {
     let facts = loaded.facts().expect("facts");
     // Stay well below the agent's limits, because other kernels and CPUs may need more.
     let bounds = ProgramLimits::default();
-    assert!(facts.jited_size <= MAX_MACHINE_CODE, "{} bytes", facts.jited_size);
+    let tests_established = plan.filters.tables.features & features::dimension(ESTABLISHED) != 0;
+    let budget = MAX_MACHINE_CODE + if tests_established { MAX_ESTABLISHED_CODE } else { 0 };
+    assert!(facts.jited_size <= budget, "{} bytes", facts.jited_size);
     let verified = facts.verified_instructions;
     assert!(verified <= bounds.verified_instructions / 4, "{verified} instructions");
     facts.verified_instructions
