@@ -138,7 +138,7 @@ fn agent_config(
         metrics: None,
         set_prefixes: None,
         report_interval: Duration::from_secs(1),
-        challenges_per_second: sluice_agent::Config::DEFAULT_CHALLENGES_PER_SECOND,
+        challenges_per_second: None,
         take_turns: sluice_datapath::TakeTurns::Never,
         layer2: true,
         arp_bursts: false,

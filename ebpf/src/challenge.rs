@@ -10,7 +10,7 @@ pub mod truncation;
 mod trust;
 
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{Budget, Counted, Feature, REPLIES_PER_NETWORK, kind, proof};
+use sluice_abi::{Budget, Counted, Feature, kind, proof};
 
 use crate::clock::coarse_ns;
 use crate::constants::{enabled, may_challenge};
@@ -22,7 +22,7 @@ use crate::packet::connection::GETS_CHALLENGE;
 use crate::packet::{Packet, SPECIAL};
 use crate::proofs;
 use crate::retry::Attempt;
-use crate::source_bucket::{SECOND, SourceBucket};
+use permit::NetworkBucket;
 use segment::{ACK, RST, SYN, Segment, period};
 
 /// Counts a packet that a Challenge entry has chosen. Returns 1 if it must be dropped.
@@ -54,12 +54,8 @@ pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u3
     }
     let attempt = sequence(context, packet).map(|sequence| Segment::of(packet).attempt(sequence));
     attempt.into_iter().for_each(Attempt::prefetch);
-    let bucket = Segment::of(packet).reply_bucket();
     let is_dropped = !attempt.is_some_and(|attempt| is_admitted(packet, attempt));
-    if is_dropped
-        && packet.fragment == kind::WHOLE
-        && bucket.is_some_and(SourceBucket::take::<REPLIES_PER_NETWORK>)
-    {
+    if is_dropped && packet.fragment == kind::WHOLE && NetworkBucket::of(&Segment::of(packet)).take() {
         packet.connection |= GETS_CHALLENGE;
     }
     is_dropped as u32
@@ -120,10 +116,8 @@ pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) 
     trust.store(true);
     note_dns_client(packet);
     // The network has wanted its truncated answer and its challenge, so many resolvers there do not use up its budget.
-    if packet.destination_port == truncation::DNS_PORT
-        && let Some(bucket) = Segment::of(packet).reply_bucket()
-    {
-        bucket.refund(2 * SECOND / REPLIES_PER_NETWORK);
+    if packet.destination_port == truncation::DNS_PORT {
+        NetworkBucket::of(&Segment::of(packet)).refund(2);
     }
     1
 }

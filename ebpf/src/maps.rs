@@ -8,11 +8,10 @@ use sluice_abi::{
     CLIENT_BUCKETS, Claim, ClientEnd, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS,
     FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit, LogBucket,
     MAX_ACTIVE_SLOTS, MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_NODE_SET, MAX_PROBES,
-    MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, NETWORK_BUCKETS, Node, NodeAddress,
-    PEER_BUCKETS, Pattern, ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING,
-    SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, SlotOfVip,
-    TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace, TrustedSource, ban, defence_word, handshake,
-    reply, table,
+    MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern,
+    ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK,
+    SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS,
+    TapState, TargetKey, Trace, TrustedSource, ban, defence_word, handshake, reply, table,
 };
 
 use crate::table::Table;
@@ -131,7 +130,7 @@ pub static RETRIES: Array<u64, { RETRY_SLOTS as usize }> = Array::new();
 #[btf_map]
 pub static TRUSTED: Array<TrustedSource, { TRUSTED_SLOTS as usize }> = Array::new();
 #[btf_map]
-pub static SOURCE_TOKENS: Array<FullAt, { NETWORK_BUCKETS as usize }> = Array::new();
+pub static REPLY_TOKENS: Array<reply::Tokens, 1> = Array::new();
 #[btf_map]
 pub static CLIENT_TOKENS: Array<FullAt, { CLIENT_BUCKETS as usize }> = Array::new();
 #[btf_map]

@@ -105,10 +105,9 @@ pub struct RunArgs {
     /// Wait for this node's turn before a first attach or a last detach: auto (if the driver may reset the link), always or never
     #[arg(long, env = "SLUICE_ATTACH_IN_TURNS", value_name = "WHEN", default_value = "auto", value_parser = take_turns)]
     pub attach_in_turns: TakeTurns,
-    /// The most SYN challenges that this node sends; in a larger flood, new clients wait for their first retransmission
+    /// The most SYN challenges that this node sends; in a larger flood, new clients of the flooded service wait for their first retransmission [default: half of the slowest link's packet rate, or 250000 if its speed is unknown]
     #[arg(long, env = "SLUICE_CHALLENGES_PER_SECOND", value_name = "NUMBER")]
-    #[arg(default_value_t = Config::DEFAULT_CHALLENGES_PER_SECOND)]
-    pub challenges_per_second: NonZeroU32,
+    pub challenges_per_second: Option<NonZeroU32>,
     /// Do not announce VIPs and backend addresses with ARP or IPv6 neighbour discovery
     #[arg(long, env = "SLUICE_NO_LAYER2", value_parser = BoolishValueParser::new())]
     pub no_layer2: bool,

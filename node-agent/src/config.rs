@@ -28,7 +28,8 @@ pub struct Config {
     pub set_prefixes: Option<u64>,
     pub report_interval: Duration,
     pub take_turns: TakeTurns,
-    pub challenges_per_second: NonZeroU32,
+    /// `None` derives it from the speed of the links.
+    pub challenges_per_second: Option<NonZeroU32>,
     /// Announce VIPs and backend addresses with ARP and neighbour discovery.
     pub layer2: bool,
     /// Whether announcements may exceed the ARP rate that switches allow by default.
@@ -43,6 +44,7 @@ pub struct Config {
 
 impl Config {
     pub const DEFAULT_BGP_PASSWORDS: &str = "/etc/sluice/bgp";
-    pub const DEFAULT_CHALLENGES_PER_SECOND: NonZeroU32 = NonZeroU32::new(250_000).expect("it is not zero");
+    /// For a link whose speed is unknown.
+    pub const FALLBACK_CHALLENGES_PER_SECOND: NonZeroU32 = NonZeroU32::new(250_000).expect("it is not zero");
     pub const DEFAULT_ROUTE_TABLE: u32 = 5353;
 }

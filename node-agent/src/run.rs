@@ -70,6 +70,7 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
     let registrations = sockets::serve(config.state.clone(), steering.maps());
     // The engine publishes the restored plan. A task that started earlier would act on an empty one.
     let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs, steering).await;
+    let engine = engine.with_challenge_budget(config.challenges_per_second);
 
     let mut parts = JoinSet::<anyhow::Result<()>>::new();
     let _readiness = AbortOnDropHandle::new(tokio::spawn(readiness::announce(

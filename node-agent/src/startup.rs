@@ -51,7 +51,8 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     let store = Arc::new(store);
     let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
     let has_booted = !datapath.call(|datapath| datapath.has_links()).await?;
-    let (budget, take_turns) = (config.challenges_per_second, config.take_turns);
+    let (budget, take_turns) =
+        (config.challenges_per_second.unwrap_or(Config::FALLBACK_CHALLENGES_PER_SECOND), config.take_turns);
     datapath.call(move |datapath| datapath.set_take_turns(take_turns)).await?;
     datapath
         .call(move |datapath| datapath.reply_limits().set_budget(budget))

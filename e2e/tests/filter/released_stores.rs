@@ -188,7 +188,9 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_6_0() {
 
         // An upgrade loses the contents of a pin whose name or shape has changed, unless the agent migrates them.
         let pins = run(&fixture("0.6.0", "list-pins.py"), &[fleet.bpffs(1).to_str().unwrap()]).unwrap();
-        for pin in std::fs::read_to_string(fixture("0.6.0", "pins.txt")).unwrap().lines() {
+        // The tokens for challenges have another map now. They last for a second, so there is nothing to migrate.
+        let released = std::fs::read_to_string(fixture("0.6.0", "pins.txt")).unwrap();
+        for pin in released.lines().filter(|pin| !pin.starts_with("source_tokens ")) {
             assert!(pins.lines().any(|line| line == pin), "{pin} is not among:\n{pins}");
         }
         assert_no_wrong_verdict(traffic);

@@ -2,7 +2,7 @@
 
 /// Each holds one [`TrustedSource`]. They take 4 MiB.
 pub const TRUSTED_SLOTS: u32 = 1 << 18;
-/// Token buckets for the challenges to a /24 or a /48. They take 2 MiB.
+/// Token buckets for the challenges to a /24 or a /48.
 pub const NETWORK_BUCKETS: u32 = 1 << 18;
 /// Token buckets for the new flows of one client. Only admitted packets are charged, so forged sources fill none. They take 512 KiB.
 pub const CLIENT_BUCKETS: u32 = 1 << 16;
@@ -72,11 +72,11 @@ pub struct TrustedSource {
     pub full_at: u64,
 }
 
-/// The results of the programs that the generated fast path runs for a defence.
+/// The results of the fast path's steps.
 pub mod defence_result {
-    /// From `sluice_connection`: the `connection` field does not match.
+    /// The rule does not apply. For the match `connection`, the flow is known.
     pub const KNOWN: u32 = 0;
-    /// From `sluice_connection`: the `connection` field matches.
+    /// The rule applies.
     pub const UNKNOWN: u32 = 1;
     /// The packet may be admitted, which only the pipeline does. The function has changed nothing. The challenge's other results
     /// are XDP actions.

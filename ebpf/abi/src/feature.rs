@@ -78,13 +78,13 @@ features! {
     /// Some entry matches on `connection`. Such a plan also has [`Feature::Continuing`].
     Connections: Node 1 << 8, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, ClientTokens];
     /// Some entry challenges SYNs. Such a plan also has [`Feature::Continuing`].
-    Challenge: Node 1 << 9, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, SourceTokens];
+    Challenge: Node 1 << 9, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens];
     /// Another program may translate the node's ports, so the flow table also identifies flows by their remote end alone.
     RemoteEnds: Node 1 << 10, Handled, [Flows, FlowSummary, Proofs];
     /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
     Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
-    Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, SourceTokens, ClientTokens];
+    Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
     /// Some rate limit bans the sources that exceed it.
@@ -101,12 +101,12 @@ pub enum Origin {
     Node,
 }
 
-/// How the generated fast path treats a feature.
+/// How the fast path treats a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FastPathRole {
     /// The feature changes nothing that the fast path decides.
     Unaffected,
-    /// The generator emits the feature's code, or leaves the feature's packets to the compiled program.
+    /// The fast path has the feature's code, or leaves the feature's packets to the pipeline.
     Handled,
     /// The program gets no fast path. This is slower but always correct, so a new stage starts here.
     Disables,

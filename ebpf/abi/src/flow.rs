@@ -86,7 +86,7 @@ const RANK: u64 = 1 << 14;
 /// A rejection may replace only entries whose retention is below this.
 pub const REJECTION_REPLACES: u64 = 2 * RANK;
 
-/// Flags in the last argument of the program's functions `is_wanted_flow` and `sluice_connection`. The low eight bits hold the protocol.
+/// Flags in the last argument of the program's function `is_wanted_flow`. The low eight bits hold the protocol.
 pub mod flow_request {
     /// The TCP flags begin at this bit.
     pub const TCP_FLAGS_SHIFT: u32 = 8;
@@ -95,7 +95,7 @@ pub mod flow_request {
     pub const LATER_FRAGMENT: u32 = 1 << 16;
     /// A flow that the node has forwarded counts as wanted.
     pub const OR_FORWARDED: u32 = 1 << 17;
-    /// The rule admits retries. Only `sluice_connection` reads this flag.
+    /// The rule admits retries. Only the fast path reads this flag.
     pub const ADMITS_RETRIES: u32 = 1 << 18;
     /// A flow on which the node has stopped sending does not count as wanted.
     pub const TWO_SIDED: u32 = 1 << 19;

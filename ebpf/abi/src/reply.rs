@@ -1,7 +1,13 @@
-//! The map `REPLIES`, with which the agent limits the node's challenges.
+//! The maps `REPLIES` and `REPLY_TOKENS`, which limit the node's challenges and truncated answers.
 //!
-//! Row [`BUDGET_ROW`] holds the budget. The others form a hash set of the MAC addresses from which each interface may reply. One map
-//! holds both, because a program can use only 64.
+//! In `REPLIES`, row [`BUDGET_ROW`] holds the node's budget. The other rows form a hash set of the MAC addresses from which each
+//! interface may reply.
+//!
+//! All CPUs read the budget, but only one reply of each batch writes to it. Any CPU can therefore use all of it, without contention.
+//! The fewer replies a service has had lately, the further it may overdraw the budget. A flood thus cannot use up the share of
+//! another service.
+
+use crate::defence::{Budget, NETWORK_BUCKETS};
 
 pub type Row = [u64; 8];
 
@@ -12,8 +18,24 @@ pub const ROWS: u32 = BUDGET_ROW + 1;
 pub const INTERVAL: usize = 0;
 /// The word with the budget's token bucket.
 pub const BUCKET: usize = 1;
-/// The bucket holds the challenges of this many nanoseconds, which is two of the longest jiffies.
+/// The word with one less than the replies of a batch, which are a power of two.
+pub const BATCH_MASK: usize = 2;
+/// The bucket holds the replies of this many nanoseconds, which is two of the longest jiffies.
 pub const BURST: u64 = 20_000_000;
+/// A quiet service may overdraw the bucket by this much.
+pub const RESERVE: u64 = 4 * BURST;
+/// A service is quiet while it uses at most one of this many shares of the budget.
+pub const QUIET_SHARES: u64 = 256;
+/// The level of a service is at most this many nanoseconds ahead of the clock. It approaches that as the service's rate grows.
+pub const SERVICE_WINDOW: u64 = 1 << 28;
+
+/// The one value of `REPLY_TOKENS`.
+#[repr(C)]
+pub struct Tokens {
+    /// The time at which each network's bucket is full, in units of 10 ms. They take 512 KiB, which stays in the CPU's cache.
+    pub networks: [u16; NETWORK_BUCKETS as usize],
+    pub services: [u64; Budget::SERVICE_ROWS as usize],
+}
 
 /// `mac` has the address in its low six bytes, the first byte lowest. No key is 0, which marks a free word.
 #[inline(always)]

@@ -7,7 +7,7 @@ use crate::Address;
 use crate::armed_index::ArmedIndex;
 use crate::attempt_log::{LOG_BUCKETS, LogBucket, SEGMENT_BUCKETS};
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
-use crate::defence::{Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
+use crate::defence::{Budget, CLIENT_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
 use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
@@ -93,7 +93,7 @@ shared_maps! {
     Defence: "DEFENCE", "defence", OnDemand, array::<u64>(defence_word::COUNT), Full;
     Retries: "RETRIES", "retries", OnDemand, array::<u64>(RETRY_SLOTS), Full;
     Trusted: "TRUSTED", "trusted", OnDemand, array::<TrustedSource>(TRUSTED_SLOTS), Full;
-    SourceTokens: "SOURCE_TOKENS", "source_tokens", OnDemand, array::<FullAt>(NETWORK_BUCKETS), Full;
+    ReplyTokens: "REPLY_TOKENS", "reply_tokens", OnDemand, array::<reply::Tokens>(1), Full;
     ClientTokens: "CLIENT_TOKENS", "client_tokens", OnDemand, array::<FullAt>(CLIENT_BUCKETS), Full;
     Budgets: "BUDGETS", "budgets", OnDemand, array::<FullAt>(Budget::BUCKETS), Full;
     Attempts: "ATTEMPTS", "attempts", OnDemand, ATTEMPT_LOG, Full;

@@ -7,7 +7,7 @@ use sluice_abi::defence_result::UNDECIDED;
 use sluice_abi::fast_path::Decision;
 use sluice_abi::shape::Transport;
 
-use super::permit::{has_budget, may_reply};
+use super::permit::{NetworkBucket, has_budget, take_permit};
 use super::reply::{TCP_HEADER, finish, ipv4_header, ipv6_header, tcp_header};
 use super::segment::Segment;
 use super::truncation::{QUESTION, find_question_end, rewrite, sum_answer};
@@ -21,7 +21,6 @@ use crate::headers::Headers;
 use crate::packet::Packet;
 use crate::packet::connection::MAY_BE_OFFLOADED;
 use crate::retry::queue::FastAttempt;
-use crate::source_bucket::SourceBucket;
 use crate::standby::fast::index;
 use crate::tap::drops;
 
@@ -48,19 +47,14 @@ fn segment(headers: Headers) -> Segment {
 }
 
 #[inline(always)]
-fn reply_bucket(headers: Headers) -> Option<SourceBucket> {
-    if has_budget() { segment(headers).reply_bucket() } else { None }
-}
-
-#[inline(always)]
 fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
     let (transport, frame) = (headers.shape.transport(), Frame::new(context).by(Access::FirstBuffer));
     let attempt = FastAttempt::begin(segment(headers).attempt(u32::from_be(headers.read(transport + 4))));
-    let bucket = reply_bucket(headers);
+    NetworkBucket::of(&segment(headers)).prefetch();
     if Trust::may_exist(segment(headers).source_hash()) || !attempt.is_dropped() {
         return UNDECIDED;
     }
-    if !may_reply(frame, bucket) {
+    if take_permit(frame, &segment(headers), true).is_none() {
         return XDP_DROP;
     }
     let (syn, packet) = (segment(headers), headers.packet());
@@ -76,15 +70,15 @@ fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
 /// A packet that gets no answer takes the retry test.
 #[inline(always)]
 fn truncate(context: *mut xdp_md, headers: Headers) -> u32 {
-    let bucket = reply_bucket(headers);
+    NetworkBucket::of(&segment(headers)).prefetch();
     if Trust::may_exist(segment(headers).source_hash()) || may_be_served(&headers.packet()) {
         return UNDECIDED;
     }
     let whole = Frame::new(context).by(Access::FirstBuffer);
-    if bucket.is_some()
+    if has_budget(&segment(headers))
         && let Some(frame) = headers.frame::<QUESTION>(context)
         && let Some(question_end) = find_question_end(frame, &headers.packet())
-        && may_reply(whole, bucket)
+        && take_permit(whole, &segment(headers), true).is_some()
     {
         let packet = Packet {
             connection: if index().generic == 0 { 0 } else { MAY_BE_OFFLOADED },

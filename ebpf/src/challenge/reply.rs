@@ -30,7 +30,7 @@ pub extern "C" fn send_challenge(context: *mut xdp_md, packet: *const Packet) ->
 
 #[inline(always)]
 fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
-    take_permit(frame)?;
+    take_permit(frame, &Segment::of(packet), false)?;
     let (network, syn) = (packet.network as usize & 0x1f, Segment::of(packet));
     let transport = network + if syn.is_v6 { 40 } else { 20 };
     frame.write(transport, tcp_header(&syn))?;

@@ -8,7 +8,6 @@ use crate::constants::{limit_seed, multiplier};
 use crate::hash::{mix, sum_of_words};
 use crate::packet::Packet;
 use crate::retry::{Attempt, Service, fold};
-use crate::source_bucket::SourceBucket;
 
 pub const SYN: u32 = 0x02;
 pub const RST: u32 = 0x04;
@@ -49,20 +48,24 @@ impl Segment {
         let [high, low] = self.source;
         let network = if self.is_v6 { [high >> 32, 0] } else { [0, low >> 24] };
         let hash = mix(address_hash(network), (port as u64) << 32 | sequence as u64);
-        Attempt { hash, service: Service::of_challenge(fold(self.is_v6, self.destination), port) }
+        Attempt { hash, service: self.service() }
     }
 
-    /// Returns the bucket that limits the challenges to the source's /24 or /48, so that forged SYNs cannot flood a third party. A
-    /// multicast source has none.
     #[inline(always)]
-    pub fn reply_bucket(&self) -> Option<SourceBucket> {
+    pub fn service(&self) -> Service {
+        Service::of_challenge(fold(self.is_v6, self.destination), self.ports as u16)
+    }
+
+    /// Returns the hash of the source's /24 or /48.
+    #[inline(always)]
+    pub fn network_hash(&self) -> u64 {
         let [high, low] = self.source;
-        let (network, is_multicast) = if self.is_v6 {
-            ([high >> 16, 0], high >> 56 == 0xff)
-        } else {
-            ([0, low as u32 as u64 >> 8], low as u32 >= 0xe000_0000)
-        };
-        if is_multicast { None } else { SourceBucket::of_network(address_hash(network)) }
+        address_hash(if self.is_v6 { [high >> 16, 0] } else { [0, low as u32 as u64 >> 8] })
+    }
+
+    #[inline(always)]
+    pub fn is_from_multicast(&self) -> bool {
+        if self.is_v6 { self.source[0] >> 56 == 0xff } else { self.source[1] as u32 >= 0xe000_0000 }
     }
 
     #[inline(always)]

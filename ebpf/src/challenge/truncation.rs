@@ -4,7 +4,7 @@ use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Feature, kind};
 
-use super::permit::may_reply;
+use super::permit::take_permit;
 use super::reply::{address_sum, finish};
 use super::segment::Segment;
 use crate::barrier::{computed, opaque, untracked};
@@ -67,7 +67,7 @@ pub(super) fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
 pub extern "C" fn may_truncate(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    may_reply(Frame::new(context).by(Access::Helper), Segment::of(packet).reply_bucket()) as u32
+    take_permit(Frame::new(context).by(Access::Helper), &Segment::of(packet), true).is_some() as u32
 }
 
 /// Returns the verdict.

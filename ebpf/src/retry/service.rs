@@ -43,6 +43,11 @@ impl Service {
     }
 
     #[inline(always)]
+    pub fn row(self) -> usize {
+        (self.0 >> ROW_SHIFT) as usize
+    }
+
+    #[inline(always)]
     pub fn is_challenged(self) -> bool {
         self.0 & IS_CHALLENGED != 0
     }

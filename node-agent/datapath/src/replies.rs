@@ -11,6 +11,9 @@ use crate::bpf;
 /// The index that a packet carries, and a MAC address from which a reply may leave there.
 pub type ReplySource = (u32, [u8; 6]);
 
+/// The CPUs write to the budget at most about twice this often per second.
+const BATCHES_PER_SECOND: u32 = 8_192;
+
 /// The map `REPLIES`.
 pub struct ReplyLimits<'a>(pub BorrowedFd<'a>);
 
@@ -19,6 +22,7 @@ impl ReplyLimits<'_> {
     pub fn set_budget(&self, per_second: NonZeroU32) -> io::Result<()> {
         let mut row = Row::default();
         row[reply::INTERVAL] = 1_000_000_000u64.div_ceil(per_second.get().into());
+        row[reply::BATCH_MASK] = (1 << (per_second.get() / BATCHES_PER_SECOND).max(1).ilog2()) - 1;
         bpf::update(self.0, &BUDGET_ROW.to_ne_bytes(), bytemuck::bytes_of(&row))
     }
 

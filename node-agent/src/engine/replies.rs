@@ -1,20 +1,44 @@
-//! Tells the data plane from which MAC addresses it may send challenges.
+//! Tells the data plane how many challenges it may send, and from which MAC addresses.
+
+use std::num::NonZeroU32;
 
 use sluice_datapath::{LinkMode, ReplySource, challenging_filters};
 use sluice_netdev::FdbEntry;
 
 use super::Engine;
+use crate::config::Config;
 use crate::host::node_facts::{mode, own_programs};
 use crate::host::reply_sources::reply_sources;
+
+/// Challenges may fill half of a link. The shortest frame takes 84 bytes on the wire.
+const CHALLENGES_PER_MEGABIT: u32 = 1_000_000 / (84 * 8) / 2;
 
 #[derive(Default)]
 pub(super) struct Replies {
     /// `None` once the node's facts are newer.
     pub fdb: Option<Vec<FdbEntry>>,
-    written: Option<Vec<ReplySource>>,
+    /// The budget that the user has set.
+    budget: Option<NonZeroU32>,
+    written: Option<(NonZeroU32, Vec<ReplySource>)>,
+}
+
+/// Returns the challenges per second that the slowest of these links can carry.
+fn default_budget(speeds_mbps: impl Iterator<Item = Option<u32>>) -> NonZeroU32 {
+    let of_link = |speed: Option<u32>| NonZeroU32::new(speed?.saturating_mul(CHALLENGES_PER_MEGABIT));
+    speeds_mbps
+        .map(|speed| of_link(speed).unwrap_or(Config::FALLBACK_CHALLENGES_PER_SECOND))
+        .min()
+        .unwrap_or(Config::FALLBACK_CHALLENGES_PER_SECOND)
 }
 
 impl Engine {
+    /// Overrides the budget that the links' speed would give.
+    #[must_use]
+    pub fn with_challenge_budget(mut self, budget: Option<NonZeroU32>) -> Engine {
+        self.replies.budget = budget;
+        self
+    }
+
     pub(super) async fn sync_reply_sources(&mut self) {
         let programs = own_programs(self.applied.applied());
         if programs.is_empty() || challenging_filters(&self.applied.plan).is_empty() {
@@ -35,15 +59,37 @@ impl Engine {
             of_each.flat_map(|sources| sources.into_iter().enumerate()).collect();
         ranked.sort_unstable();
         let sources: Vec<ReplySource> = ranked.into_iter().map(|(_, source)| source).collect();
-        if self.replies.written.as_ref() == Some(&sources) {
+        let working = programs.keys().filter_map(|index| facts.nic(*index)).filter(|nic| nic.up);
+        let budget = self.replies.budget.unwrap_or_else(|| default_budget(working.map(|nic| nic.speed_mbps)));
+        let wanted = (budget, sources);
+        if self.replies.written.as_ref() == Some(&wanted) {
             return;
         }
-        let written = self
-            .datapath
-            .call(move |datapath| datapath.reply_limits().set_sources(&sources).map(|()| sources));
+        let written = self.datapath.call(move |datapath| {
+            let limits = datapath.reply_limits();
+            limits.set_budget(wanted.0).and_then(|()| limits.set_sources(&wanted.1)).map(|()| wanted)
+        });
         match written.await.and_then(|written| Ok(written?)) {
-            Ok(sources) => self.replies.written = Some(sources),
-            Err(error) => tracing::error!(%error, "cannot write the MAC addresses for challenges"),
+            Ok(written) => self.replies.written = Some(written),
+            Err(error) => tracing::error!(%error, "cannot write the limits of challenges"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_budget_is_half_of_the_slowest_link() {
+        for (speeds, expected) in [
+            (&[Some(10_000)][..], 7_440_000),
+            (&[Some(10_000), Some(1_000)], 744_000),
+            (&[Some(10_000), None], 250_000),
+            (&[Some(0)], 250_000),
+            (&[], 250_000),
+        ] {
+            assert_eq!(default_budget(speeds.iter().copied()).get(), expected, "{speeds:?}");
         }
     }
 }

@@ -10,6 +10,7 @@
 mod const_propagation;
 mod dead_code;
 mod liveness;
+mod peephole;
 
 use aya_obj::Function;
 
@@ -19,23 +20,24 @@ pub use const_propagation::Constants;
 /// The program's maps and calls must already be relocated.
 pub fn specialise(program: &mut Function, constants: &Constants) {
     let mut code = Code::of(program);
+    peephole::address_values(&mut code);
     // Fold constants first. They determine the reachable code, and liveness considers only that code.
     let reached = const_propagation::fold(&mut code, constants);
     let needed = liveness::needed(&code, &reached);
-    let compacted = dead_code::compact(code, needed);
-    program.instructions = compacted.instructions.into_iter().map(Into::into).collect();
-    let functions = &mut program.func_info;
-    functions.func_info.retain(|function| reached[function.insn_off as usize]);
-    for function in &mut functions.func_info {
-        function.insn_off = compacted.places[function.insn_off as usize];
-    }
-    functions.num_info = functions.func_info.len() as u32;
+    keep(program, code, needed);
+    let mut code = Code::of(program);
+    peephole::join_pairs(&mut code);
+    remove_unreachable(program, code);
 }
 
 /// Makes `code` the program's instructions, without the parts and functions that nothing reaches.
 pub fn remove_unreachable(program: &mut Function, code: Code) {
-    let length = code.0.len();
-    let compacted = dead_code::compact(code, vec![true; length]);
+    let all = vec![true; code.0.len()];
+    keep(program, code, all);
+}
+
+fn keep(program: &mut Function, code: Code, needed: Vec<bool>) {
+    let compacted = dead_code::compact(code, needed);
     let functions = &mut program.func_info;
     for function in &mut functions.func_info {
         function.insn_off = compacted.places[function.insn_off as usize];
@@ -44,6 +46,7 @@ pub fn remove_unreachable(program: &mut Function, code: Code) {
     functions.func_info.reverse();
     functions.func_info.dedup_by_key(|function| function.insn_off);
     functions.func_info.reverse();
+    functions.func_info.retain(|function| (function.insn_off as usize) < compacted.instructions.len());
     functions.num_info = functions.func_info.len() as u32;
     program.instructions = compacted.instructions.into_iter().map(Into::into).collect();
 }

@@ -177,6 +177,40 @@ fn a_node_challenges_from_its_own_mac_within_its_budget_and_still_admits_retries
     });
 }
 
+#[test]
+fn a_flood_above_the_budget_leaves_other_services_their_challenges() {
+    const BUDGET: u32 = 40_000;
+    world::run(|world| {
+        let ingress = world.veth("eth0").ifindex;
+        let plan =
+            compile(&[filter("edge", &["eth0"], vec![rule("all", Action::Challenge, Match::default())])]);
+        for without_fast_path in [false, true] {
+            let spec = LoadSpec { without_fast_path, has_test_clock: true, ..LoadSpec::everything(&plan) };
+            let (loaded, mut sources) =
+                (load(&plan, &spec).unwrap(), (0x40_0000u32..).map(|network| network << 8));
+            let limits = ReplyLimits(loaded.shared(SharedMap::Replies).unwrap());
+            limits.set_budget(BUDGET.try_into().unwrap()).unwrap();
+            limits.set_sources(&[(ingress, V4.frame(&[])[..6].try_into().unwrap())]).unwrap();
+            // In each jiffy of 4 ms, the largest flood comes first. It is three times the budget.
+            let mut services = [(80u16, 480, 0), (443, 16, 0), (993, 1, 0)];
+            for jiffy in 0..200 {
+                loaded.set_clock(Duration::from_millis(1_000_000 + 4 * jiffy)).unwrap();
+                for (port, packets, replies) in &mut services {
+                    for source in sources.by_ref().take(*packets) {
+                        let mut frame = V4.frame(&segment(40_000, SYN, source));
+                        frame[26..30].copy_from_slice(&source.to_be_bytes());
+                        frame[36..38].copy_from_slice(&port.to_be_bytes());
+                        *replies += u32::from(loaded.run_live(&frame, ingress).unwrap().0 == XdpAction::Tx);
+                    }
+                }
+            }
+            let [flooded, busy, quiet] = services.map(|(.., replies)| replies);
+            assert!(quiet == 200 && busy >= 200 * 16 * 95 / 100, "{services:?}");
+            assert!((BUDGET * 7 / 10..BUDGET).contains(&(flooded + busy + quiet)), "{services:?}");
+        }
+    });
+}
+
 fn to_port(port: u16) -> Match {
     Match {
         protocols: vec![6],

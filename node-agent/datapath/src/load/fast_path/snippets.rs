@@ -8,10 +8,9 @@ use std::os::fd::{AsFd, AsRawFd};
 use aya::maps::MapData;
 use aya_obj::btf::Btf;
 use aya_obj::{Function, Object};
-use sluice_abi::fast_path::DIRECT_VALUE;
 
 use crate::load::functions::{starts, type_of};
-use crate::load::instruction::{Code, Instruction, MAP_VALUE, class, op};
+use crate::load::instruction::{Code, Instruction};
 use crate::load::match_programs::Positions;
 use crate::load::specialise::{Constants, specialise};
 use crate::load::stack::frame_size;
@@ -46,7 +45,7 @@ impl Snippets {
     }
 }
 
-/// Cuts off the functions that a snippet calls, and turns its marked loads of maps into loads of their values.
+/// Cuts off the functions that a snippet calls.
 fn detach(mut snippet: Function) -> Function {
     let (mut code, functions) = (Code::of(&snippet), &mut snippet.func_info.func_info);
     let length = functions.get(1).map_or(code.0.len(), |second| second.insn_off as usize);
@@ -54,8 +53,6 @@ fn detach(mut snippet: Function) -> Function {
         let (one, target) = (code.0[place], code.target(place).filter(|_| code.calls(place)));
         if let Some(callee) = functions.iter().find(|function| Some(function.insn_off as usize) == target) {
             code.0[place] = Instruction { src: 0, imm: FIRST_FUNCTION + callee.type_id as i32, ..one };
-        } else if one.code == class::ALU64 | op::XOR && one.imm == DIRECT_VALUE {
-            (code.0[place - 2].src, code.0[place]) = (MAP_VALUE, Instruction::NOTHING);
         }
     }
     functions.truncate(1);

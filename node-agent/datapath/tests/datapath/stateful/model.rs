@@ -17,6 +17,8 @@ use flows::Flows;
 const TICK: u32 = 26;
 const SECOND: u32 = 30;
 const COOKIE_PERIOD: u32 = 36;
+/// A network gains one reply at each multiple of this many nanoseconds, which are about 10 ms.
+const REPLY_STEP: f64 = (1u64 << 32) as f64 / 429.0;
 
 /// These replace the port of a denied sender that changes its port. No client has them.
 const DENIED_ONCE: u16 = 1;
@@ -248,8 +250,12 @@ impl Model {
 
     fn take(&mut self, budget: Budget, per_second: u64, burst: u64) -> bool {
         let (full_at, cost) = (self.budgets.entry(budget).or_default(), 1_000_000_000 / per_second);
-        let next = self.now.max(*full_at) + cost;
-        let has_room = next - self.now <= burst * cost;
+        let now = match budget {
+            Budget::Replies(_) => ((self.now >> 16 << 16) as f64 / REPLY_STEP) as u64 * cost,
+            _ => self.now,
+        };
+        let next = now.max(*full_at) + cost;
+        let has_room = next - now <= burst * cost;
         if has_room {
             *full_at = next;
         }

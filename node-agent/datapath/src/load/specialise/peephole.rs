@@ -1,0 +1,77 @@
+//! Rewrites neighbouring instructions.
+
+use sluice_abi::fast_path::DIRECT_VALUE;
+
+use crate::load::instruction::{BY_REGISTER, Code, Instruction, MAP_VALUE, class, op};
+
+/// Makes each marked load of a map yield the address of its value.
+pub fn address_values(code: &mut Code) {
+    for place in 2..code.0.len() {
+        if code.0[place].code == class::ALU64 | op::XOR
+            && code.0[place].imm == DIRECT_VALUE
+            && code.0[place - 2].is_wide()
+        {
+            (code.0[place - 2].src, code.0[place]) = (MAP_VALUE, Instruction::NOTHING);
+        }
+    }
+}
+
+/// Joins pairs that the compiler emits because it targets the first version of the instruction set.
+/// The second instruction of each joined pair becomes a jump to the next one.
+pub fn join_pairs(code: &mut Code) {
+    let mut is_target = vec![false; code.0.len() + 1];
+    (0..code.0.len())
+        .filter_map(|place| code.target(place))
+        .for_each(|target| is_target[target.min(code.0.len())] = true);
+    for place in (1..code.0.len()).filter(|place| !is_target[*place]) {
+        if let Some(one) = joined(code.0[place - 1], code.0[place]) {
+            (code.0[place - 1], code.0[place]) = (one, Instruction::NOTHING);
+        }
+    }
+}
+
+fn joined(first: Instruction, second: Instruction) -> Option<Instruction> {
+    let shift =
+        |operation| Instruction { code: class::ALU64 | operation, dst: first.dst, src: 0, off: 0, imm: 32 };
+    if (first, second) == (shift(op::LSH), shift(op::RSH)) {
+        return Some(Instruction {
+            code: class::ALU | op::MOV | BY_REGISTER,
+            src: first.dst,
+            imm: 0,
+            ..first
+        });
+    }
+    // A branch over a jump.
+    (first.is_branch() && first.off == 1 && second.is_jump()).then_some(())?;
+    let opposites = [
+        [op::JEQ, op::JNE],
+        [op::JGT, op::JLE],
+        [op::JGE, op::JLT],
+        [op::JSGT, op::JSLE],
+        [op::JSGE, op::JSLT],
+    ];
+    let [one, other] = opposites.into_iter().find(|pair| pair.contains(&first.op()))?;
+    Some(Instruction { code: first.code ^ one ^ other, off: second.off.checked_add(1)?, ..first })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn jump(operation: u8, off: i16) -> Instruction {
+        Instruction { code: class::JMP | operation, dst: 0, src: 0, off, imm: 0 }
+    }
+
+    #[test]
+    fn a_branch_over_a_jump_is_inverted_unless_the_jump_is_a_target() {
+        let (pair, exit) = ([jump(op::JGT, 1), jump(op::JA, 1)], jump(op::EXIT, 0));
+        let mut code = Code([pair, [exit; 2]].concat());
+        join_pairs(&mut code);
+        assert_eq!(code.0, [jump(op::JLE, 2), Instruction::NOTHING, exit, exit]);
+
+        let targeted = [&[jump(op::JEQ, 1)][..], &pair, &[exit; 2]].concat();
+        let mut code = Code(targeted.clone());
+        join_pairs(&mut code);
+        assert_eq!(code.0, targeted);
+    }
+}
