@@ -103,7 +103,7 @@ impl Headers {
 
     /// The barrier keeps the compiler from inverting the comparison, which would give the verifier one byte less.
     #[inline(always)]
-    fn has_bytes(self, bytes: i16, end: *mut u8) -> bool {
+    pub fn has_bytes(self, bytes: i16, end: *mut u8) -> bool {
         computed(self.network.wrapping_offset(bytes.into()) as u64) <= end as u64
     }
 

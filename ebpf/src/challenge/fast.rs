@@ -24,6 +24,9 @@ use crate::retry::queue::FastAttempt;
 use crate::standby::fast::index;
 use crate::tap::drops;
 
+/// The options of macOS, which has the longest.
+const MAX_PADDING: u32 = 24;
+
 /// The stage that replies. `rule` has the slot that counts the packet, and the entry at which the pipeline would take it over.
 #[inline(always)]
 pub fn reply(passage: Passage, rule: Decision) -> u32 {
@@ -64,7 +67,22 @@ fn challenge(context: *mut xdp_md, headers: Headers) -> u32 {
     } else {
         headers.write(0, ipv4_header(&syn));
     }
-    finish(frame, packet.end as i32 - (packet.transport + TCP_HEADER) as i32).map_or(XDP_DROP, |()| XDP_TX)
+    let excess = packet.end - (packet.transport + TCP_HEADER);
+    finish(frame, if pad(frame, headers, excess).is_some() { 0 } else { excess as i32 })
+        .map_or(XDP_DROP, |()| XDP_TX)
+}
+
+/// Turns the options of a usual SYN into padding, which is cheaper than a call that cuts them off. Zeros change no checksum.
+#[inline(always)]
+fn pad(frame: Frame, headers: Headers, excess: u32) -> Option<()> {
+    (excess % 4 == 0 && excess <= MAX_PADDING).then_some(())?;
+    let (start, end) = (headers.shape.headers(), frame.bounds().1);
+    for offset in (0..MAX_PADDING).step_by(4).take_while(|offset| *offset < excess) {
+        headers
+            .has_bytes(start + offset as i16 + 4, end)
+            .then(|| headers.write(start + offset as i16, [0u32]))?;
+    }
+    Some(())
 }
 
 /// A packet that gets no answer takes the retry test.

@@ -137,10 +137,14 @@ fn the_fast_path_and_the_pipeline_agree_on_armed_rules() {
                     }
                     Event::Receive(packet) => {
                         let other_form = random.random_bool(0.5).then(|| varied(&mut random, packet));
-                        let [fast, slow] = nodes.each_mut().map(|node| match &other_form {
+                        let [fast, mut slow] = nodes.each_mut().map(|node| match &other_form {
                             Some(frame) => node.loaded.run_live(frame, ingress).unwrap(),
                             None => (node.receive(packet), Vec::new()),
                         });
+                        if fast.0 == XdpAction::Tx && slow.1.len() < fast.1.len() {
+                            // The fast path pads a challenge to the length of its SYN.
+                            slow.1.resize(fast.1.len(), 0);
+                        }
                         assert_eq!(fast, slow, "seed {seed}, event {position}: {packet:?}, {other_form:x?}");
                         seen[fast.0 as usize] += 1;
                     }
