@@ -10,7 +10,7 @@ use sluice_datapath::test_run::XdpAction;
 use sluice_e2e::oracle::{
     Node, Tally, as_mitigation, balancer_alone, compare, live_interface, ports_alone, random_small_node,
 };
-use sluice_e2e::packets::typical::udp;
+use sluice_e2e::packets::typical::{udp, udp_v6};
 use sluice_e2e::packets::{Generator, Ipv4, Named, corpus, tcp};
 use sluice_plan::Drain;
 use sluice_policy::{Action, CLUSTER, Hook, Rule};
@@ -129,7 +129,10 @@ fn exempt_sources_are_found_in_sets_of_every_size() {
         let mut addresses: Vec<u32> =
             (0..size).map(|number| rng.random::<u32>() >> (number % 2 * 16)).collect();
         addresses.extend((size >= 5).then_some(u32::MAX));
-        let set = addresses.iter().map(|bits| IpNet::from(IpAddr::from(bits.to_be_bytes()))).collect();
+        let v6 = |bits: u32| (0x2a00 << 112 | u128::from(bits) << 48).to_be_bytes();
+        let of_v6 = addresses.iter().rev().take(20_000).map(|bits| IpAddr::from(v6(*bits)));
+        let of_v4 = addresses.iter().map(|bits| IpAddr::from(bits.to_be_bytes()));
+        let set = of_v4.chain(of_v6).map(IpNet::from).collect();
         let mut filters = ports_alone().expect("the policies compile").world.filters;
         let exempt = Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) };
         filters[0].rules = vec![exempt];
@@ -139,8 +142,13 @@ fn exempt_sources_are_found_in_sets_of_every_size() {
         let tried = addresses.iter().rev().take(300).chain(&[0, u32::MAX]);
         let sources =
             tried.flat_map(|bits| [bits.wrapping_sub(1), *bits, bits.wrapping_add(1), bits ^ 0x00f0_0000]);
-        let packet = |bits: u32| Named { name: format!("from {bits:#x}"), frame: udp(bits.to_be_bytes(), 7) };
-        let packets: Vec<Named> = sources.map(packet).collect();
+        let of_both_families = |bits: u32| {
+            let mut frame_v6 = udp_v6(7);
+            frame_v6[22..38].copy_from_slice(&v6(bits));
+            [udp(bits.to_be_bytes(), 7), frame_v6]
+                .map(|frame| Named { name: format!("from {bits:#x}"), frame })
+        };
+        let packets: Vec<Named> = sources.flat_map(of_both_families).collect();
         let tally = compare(&node, &node.plan, &packets).unwrap_or_else(|error| panic!("{size}: {error:#}"));
         assert_eq!(tally.live, packets.len() as u64);
     }

@@ -18,7 +18,6 @@ use crate::flow_table::wanted::{is_wanted, request_of};
 use crate::frame::{Context, Frame};
 use crate::headers::Headers;
 use crate::image::Image;
-use crate::maps::SETS;
 use crate::retry::{Service, fold};
 use crate::sets::{front, is_in_v4, is_in_v6};
 
@@ -44,8 +43,11 @@ fn count(context: *mut Context, _: Headers, counter: u32) -> u32 {
 #[inline(always)]
 fn in_set(_: *mut Context, headers: Headers, high: u64, low: u64, element: u32) -> u32 {
     if headers.shape.is_v6 {
-        // A set without IPv6 addresses has no map, which spares the call.
-        return if SETS.get(element).is_some() { is_in_v6(element, high, low) } else { NO_MATCH };
+        return if front::may_contain(element, [high, low]) {
+            is_in_v6(element, high, low)
+        } else {
+            NO_MATCH
+        };
     }
     const { assert!(NO_MATCH == 0 && MATCH == 1 && NO_FRONT > 1) };
     match front::look_up(element, high as u32) {

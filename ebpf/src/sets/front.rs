@@ -1,11 +1,11 @@
-//! Looks an IPv4 address up in a set's front. The fast path needs no call for that.
+//! Looks an address up in a set's front. The fast path needs no call for that.
 
 use sluice_abi::{
     BucketV4, CUT_BUCKET, NO_FRONT, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_FRONT, SET_LARGE_FRONT, SetHead,
     SetNode,
 };
 
-use super::address::{Address, V4};
+use super::address::{Address, V4, V6};
 use crate::barrier::opaque;
 use crate::maps::{LARGE_FRONTS, SET_FRONTS, SETS};
 
@@ -22,28 +22,45 @@ pub fn look_up(element: u32, address: u32) -> u32 {
     }
 }
 
-/// Takes the first step of `descend`. A set has a front only if all of its cells fit.
+/// Returns false if the IPv6 address is certainly not in the set. The buckets are not worth their code, and the blocks answer for them.
 #[inline(always)]
-fn search<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
+pub fn may_contain(element: u32, address: [u64; 2]) -> bool {
+    match SET_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
+        Some(front) => find_bucket::<SET_FRONT>(front.cast(), V6(address)) != Err(0),
+        None => SETS.get(element).is_some(),
+    }
+}
+
+/// Returns the offset of an IPv4 address's bucket, or the answer if it needs none. A set has a front only if all of its cells fit.
+#[inline(always)]
+fn find_bucket<const SIZE: usize>(front: *const u8, address: impl Address) -> Result<u64, u32> {
     // SAFETY: the front begins with the head and the first node, and is immutable.
     let (head, node) =
         unsafe { (&*front.cast::<SetHead>(), &*front.add(size_of::<SetHead>()).cast::<SetNode>()) };
     if address.is_below(node.lowest) {
-        return 0;
+        return Err(0);
     }
     if !address.is_below(node.highest) {
-        return node.bounds & 1;
+        return Err(node.bounds & 1);
     }
     let cell = address.above(node) * node.scale >> 32;
     let number = cell / SET_CELLS as u64;
     // SAFETY: `element` stays within the front.
-    if unsafe { *element::<u32, SIZE>(front, offset::<u32>(head.cells, number)) } >> (cell % SET_CELLS as u64)
-        & 1
-        == 0
-    {
-        return 0;
+    let cells = unsafe { *element::<u32, SIZE>(front, offset::<u32>(head.cells, number)) };
+    if cells >> (cell % SET_CELLS as u64) & 1 == 0 {
+        Err(0)
+    } else {
+        Ok(offset::<BucketV4>(head.buckets, number))
     }
-    let offset = offset::<BucketV4>(head.buckets, number);
+}
+
+/// Takes the first step of `descend`.
+#[inline(always)]
+fn search<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
+    let offset = match find_bucket::<SIZE>(front, address) {
+        Ok(offset) => offset,
+        Err(answer) => return answer,
+    };
     // A large front has too few of the buckets to be worth the code.
     if SIZE == SET_LARGE_FRONT || offset >= SIZE as u64 {
         return NOT_IN_FRONT;

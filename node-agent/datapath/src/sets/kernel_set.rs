@@ -29,8 +29,8 @@ pub struct KernelSet {
     /// The addresses that the node has removed from the hashed contents, because their entries have expired.
     expired: AddressSet,
     networks: OnceLock<ExemptNetworks>,
-    /// IPv4, IPv6, and the small and the large front of IPv4. A set has at most one front.
-    pub(super) maps: [Option<Blocks>; 4],
+    /// IPv4, IPv6, the small and the large front of IPv4, and the front of IPv6. A family has at most one front.
+    pub(super) maps: [Option<Blocks>; 5],
 }
 
 impl KernelSet {
@@ -40,10 +40,10 @@ impl KernelSet {
             let made = layout.map(|layout| Blocks::make(&layout, shape)).transpose();
             made.context(|| format!("creating a set of {} prefixes in the kernel", contents.len()))
         };
-        let [v4, v6, front, large_front] = layouts(&contents).map(make);
+        let [v4, v6, front, large_front, front_v6] = layouts(&contents).map(make);
         Ok(KernelSet {
             hash,
-            maps: [v4?, v6?, front?, large_front?],
+            maps: [v4?, v6?, front?, large_front?, front_v6?],
             contents,
             expired: AddressSet::default(),
             networks: OnceLock::new(),
@@ -97,16 +97,19 @@ impl KernelSet {
 }
 
 /// Returns the contents and the shape of each map in [`KernelSet::maps`].
-fn layouts(contents: &AddressSet) -> [(Option<Layout>, MapShape<'static>); 4] {
+fn layouts(contents: &AddressSet) -> [(Option<Layout>, MapShape<'static>); 5] {
     let v4 = Layout::v4(contents.v4());
     let front = v4.as_ref().and_then(|layout| layout.front(SET_FRONT));
     let large_front =
         v4.as_ref().filter(|_| front.is_none()).and_then(|layout| layout.front(SET_LARGE_FRONT));
+    let v6 = Layout::v6(contents.v6());
+    let front_v6 = v6.as_ref().and_then(|layout| layout.front(SET_FRONT));
     [
         (v4, SET_BLOCKS),
-        (Layout::v6(contents.v6()), SET_BLOCKS),
+        (v6, SET_BLOCKS),
         (front, SET_FRONT_MAP),
         (large_front, SET_LARGE_FRONT_MAP),
+        (front_v6, SET_FRONT_MAP),
     ]
 }
 
@@ -117,13 +120,13 @@ impl KernelSet {
         let make = |(layout, shape): (Option<Layout>, _)| {
             layout.map(|layout| Blocks::make_open(&layout, shape)).transpose()
         };
-        let [v4, v6, front, large_front] = layouts(&contents).map(make);
+        let [v4, v6, front, large_front, front_v6] = layouts(&contents).map(make);
         Ok(KernelSet {
             hash,
             contents,
             expired: AddressSet::default(),
             networks: OnceLock::new(),
-            maps: [v4?, v6?, front?, large_front?],
+            maps: [v4?, v6?, front?, large_front?, front_v6?],
         })
     }
 

@@ -89,9 +89,9 @@ impl<'a> SetSlots<'a> {
     }
 
     /// Returns the elements of a place, in the order of a set's maps.
-    fn elements(&self, place: u32) -> [Element<'a>; 4] {
+    fn elements(&self, place: u32) -> [Element<'a>; 5] {
         let [v4, v6] = [false, true].map(|is_v6| set_place(place, is_v6));
-        [(self.blocks, v4), (self.blocks, v6), (self.fronts, v4), (self.large_fronts, v4)]
+        [(self.blocks, v4), (self.blocks, v6), (self.fronts, v4), (self.large_fronts, v4), (self.fronts, v6)]
     }
 
     /// Yields each element of the sets' places with the set's name and the map that belongs there.

@@ -58,8 +58,8 @@ fn a_set_changes_without_a_load() {
         assert_eq!(outcome.sets["bad"].hash, datapath.sets()["bad"].hash());
         assert_eq!(
             outcome.sets["bad"].kernel_bytes,
-            (6 * 4096 + sluice_abi::SET_FRONT) as u64,
-            "three blocks for each family, and a front"
+            2 * (3 * 4096 + sluice_abi::SET_FRONT as u64),
+            "three blocks and a front for each family"
         );
         assert!(passes_from([203, 0, 113, 7]) && !passes_from([198, 51, 100, 7]));
         datapath.offer_sets(bad(&[]));
