@@ -58,16 +58,11 @@ pub fn passed(passage: Passage, chosen: Decision) -> u32 {
     if is_test_run(passage.context) {
         return report(passage, Counted::Pass);
     }
-    let is_tcp = headers.shape.is_tcp();
-    if is_tcp && enabled(Feature::Challenge) && chosen != Decision::NONE {
+    if headers.shape.is_tcp() && enabled(Feature::Challenge) && chosen != Decision::NONE {
         if headers.has_flags(SYN | RST | ACK, SYN) {
             return passage.jump(Stage::Reply, chosen.0.into());
         }
         count_live(chosen.slot(), Counted::Continue, passage.length());
-    }
-    // The ACK that completes a handshake earns its source trust.
-    if is_tcp && may_challenge() && is_expected(headers.read(headers.shape.transport() + 8)) {
-        return passage.resume();
     }
     if is_armed() {
         if !headers.shape.is_defended() {
@@ -81,11 +76,15 @@ pub fn passed(passage: Passage, chosen: Decision) -> u32 {
 }
 
 impl Passage {
-    /// Passes the packet, unless its destination may be a VIP.
+    /// Passes the packet, unless its destination may be a VIP. The pipeline takes the ACK that completes a handshake, and trusts its source.
     #[inline(always)]
     pub fn leave(self) -> u32 {
+        let shape = self.headers.shape;
+        if shape.is_tcp() && may_challenge() && is_expected(self.headers.read(shape.transport() + 8)) {
+            return self.resume();
+        }
         match Image::with_vip_like(self.headers) {
-            Some(image) if self.headers.shape.is_ordinary() => self.jump(Stage::Balance, image.address()),
+            Some(image) if shape.is_ordinary() => self.jump(Stage::Balance, image.address()),
             Some(_) => self.resume(),
             None => self.finish(self.length(), XDP_PASS),
         }

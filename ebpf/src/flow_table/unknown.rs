@@ -63,11 +63,17 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
 pub fn test_connection(
     flow: Flow,
     request: u32,
-    service: impl FnOnce() -> Option<Service>,
+    service: impl Fn() -> Option<Service>,
     has_all_flows: impl FnOnce() -> bool,
     spares_served: impl FnOnce() -> bool,
 ) -> u32 {
     let (keys @ [own, peer], ports) = (flow.keys(), flow.ports);
+    // The cache misses of the attempt log and of the flow table then overlap.
+    if flow.protocol == protocol::TCP
+        && let Some(service) = service()
+    {
+        Attempt { hash: sender_hash(keys, ports, flow.protocol), service }.prefetch();
+    }
     if has_flow(own, request) || has_remote_end(peer, ports, request) || !has_all_flows() {
         return KNOWN;
     }
