@@ -77,6 +77,20 @@ impl EgressHook {
         Ok(())
     }
 
+    /// Makes an attachment that is still there run `program`, without a gap. [`Self::damage`] shows whether that has worked.
+    pub fn update(&self, ifindex: u32, program: BorrowedFd<'_>, program_id: u32) {
+        match self.attached.get(&ifindex) {
+            Some(Attachment { link: Some(link), .. }) => _ = bpf::link_update(link.as_fd(), program, None),
+            Some(Attachment { pin, .. })
+                if matches!(clsact::position(ifindex, program_id), Ok(None))
+                    && clsact::replace(self.role, ifindex, program).is_ok() =>
+            {
+                _ = pin::replace(pin, program, Kind::Program);
+            }
+            _ => {}
+        }
+    }
+
     /// Replaces the interface's attachment, with a short gap. `filter` is the link of its egress filter.
     pub fn attach(
         &mut self,

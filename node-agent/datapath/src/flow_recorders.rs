@@ -170,10 +170,14 @@ impl FlowRecorders {
             Some(recorder) if recorder.records_remote_ends == remote_ends => recorder,
             other => other.insert(Recorder::load(&self.root, seed, remote_ends)?),
         };
-        if self.hook.damage(ifindex, recorder.id, filter).is_some() {
-            // The gap is harmless, because entries last for many seconds.
-            self.hook.attach(ifindex, recorder.program.as_fd(), filter)?;
+        let is_damaged = |hook: &EgressHook| hook.damage(ifindex, recorder.id, filter).is_some();
+        if is_damaged(&self.hook) {
             self.seeded_at = None;
+            // In a gap, a filter with `allowEstablished` would drop the replies to new flows.
+            self.hook.update(ifindex, recorder.program.as_fd(), recorder.id);
+            if is_damaged(&self.hook) {
+                self.hook.attach(ifindex, recorder.program.as_fd(), filter)?;
+            }
         }
         Ok(())
     }

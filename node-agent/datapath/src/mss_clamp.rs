@@ -135,6 +135,7 @@ impl MssClamp {
         let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the MSS clamp".into())?;
         let mut failures = Vec::new();
         for &ifindex in &needs.interfaces {
+            self.hook.update(ifindex, program.as_fd(), id);
             if self.hook.damage(ifindex, id, filter_of(ifindex)).is_some_and(needs_repair)
                 && let Err(error) = self.hook.attach(ifindex, program.as_fd(), filter_of(ifindex))
             {

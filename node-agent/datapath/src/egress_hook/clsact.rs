@@ -5,7 +5,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage as Message;
 use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
@@ -30,6 +30,15 @@ pub fn add(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> 
         }
     }
     remove(role, ifindex)?;
+    create(new_filter(role, ifindex, program))
+}
+
+/// Replaces the program of the role's filter atomically. Fails if there is no such filter.
+pub fn replace(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> {
+    change(new_filter(role, ifindex, program), NLM_F_REPLACE)
+}
+
+fn new_filter(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> Message {
     let options = [
         TcFilterBpfOption::ProgFd(program.as_raw_fd().cast_unsigned()),
         TcFilterBpfOption::ProgName(role.program.to_owned()),
@@ -37,7 +46,7 @@ pub fn add(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> 
     ];
     let mut filter = own_filter(role, ifindex);
     filter.attributes.push(TcAttribute::Options(options.map(TcOption::Bpf).into()));
-    create(Message::NewTrafficFilter(filter))
+    Message::NewTrafficFilter(filter)
 }
 
 /// Succeeds if the filter, its qdisc or its interface is already gone.
@@ -120,9 +129,13 @@ fn message(ifindex: u32, parent: TcHandle, handle: TcHandle, kind: &str) -> TcMe
     message
 }
 
-/// The error has the kernel's own text, if there is one.
 fn create(request: Message) -> io::Result<()> {
-    match rtnetlink::request_with(request, NLM_F_CREATE | NLM_F_EXCL)? {
+    change(request, NLM_F_CREATE | NLM_F_EXCL)
+}
+
+/// The error has the kernel's own text, if there is one.
+fn change(request: Message, flags: u16) -> io::Result<()> {
+    match rtnetlink::request_with(request, flags)? {
         Reply::Error { source, text } => Err(text.map_or(source, io::Error::other)),
         Reply::Ack | Reply::Message(_) => Ok(()),
     }

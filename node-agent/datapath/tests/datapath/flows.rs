@@ -7,6 +7,7 @@ mod shapes;
 mod summary;
 mod unknown;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use etherparse::PacketBuilder;
@@ -31,11 +32,14 @@ fn incoming(peer: u8) -> Vec<u8> {
     udp_from([192, 0, 2, peer], NODE, 9, b"incoming")
 }
 
-fn send_to(peer: u8, interface: &str) {
-    let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(NODE, [192, 0, 2, peer], 64);
-    let mut frame = Vec::new();
+fn outgoing(peer: [u8; 4]) -> Vec<u8> {
+    let (header, mut frame) = (PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(NODE, peer, 64), Vec::new());
     header.udp(9, 40_000).write(&mut frame, b"outgoing").unwrap();
-    Wire::on(interface).send(&frame);
+    frame
+}
+
+fn send_to(peer: u8, interface: &str) {
+    Wire::on(interface).send(&outgoing([192, 0, 2, peer]));
 }
 
 /// Whether a new peer's packets pass only once the node has sent to it.
@@ -45,7 +49,7 @@ fn records(peer: u8, interface: &str) -> bool {
     passes("eth0", &incoming(peer))
 }
 
-fn with_and_without_tcx(test: fn(&World, &dyn Fn(sluice_datapath::State) -> Datapath)) {
+fn with_and_without_tcx(test: fn(&World, &(dyn Fn(sluice_datapath::State) -> Datapath + Sync))) {
     world::run(move |world| test(world, &|state| world.open_with(state)));
     world::run(move |world| test(world, &|state| world.open_with(state).recording_without_tcx()));
 }
@@ -80,6 +84,31 @@ fn the_recorder_outlives_the_agent_and_ends_with_the_protection() {
         datapath.apply(&plan(&[]), &eth).unwrap();
         datapath.detach_all().unwrap();
         assert!(!world.root().exists() && egress_filters().is_empty());
+    });
+}
+
+#[test]
+fn a_restart_misses_no_outgoing_flow() {
+    with_and_without_tcx(|world, open| {
+        let (eth, mut datapath) = ([world.veth("eth0")], open(Default::default()));
+        datapath.apply(&plan(&[]), &eth).unwrap();
+        let (state, wire) = (datapath.state().clone(), Wire::on("eth0"));
+        drop(datapath);
+        let (peer, mut peers) = (|number: u32| (0xc612_0000 + number).to_be_bytes(), 0..0);
+        std::thread::scope(|scope| {
+            let restart = scope.spawn(|| open(state).adopt(&plan(&[]), &eth).map(drop).unwrap());
+            while !restart.is_finished() {
+                wire.send(&outgoing(peer(peers.end)));
+                peers.end += 1;
+                std::thread::sleep(Duration::from_micros(200));
+            }
+        });
+        let replies = Vec::from_iter(peers.map(|number| udp_from(peer(number), NODE, 9, b"incoming")));
+        let sender = Wire::on("xeth0");
+        replies.iter().for_each(|reply| sender.send(reply));
+        assert!(records(1, "eth0"));
+        let arrived = BTreeSet::from_iter(wire.arrived());
+        assert_eq!(replies.iter().filter(|reply| !arrived.contains(*reply)).count(), 0);
     });
 }
 
