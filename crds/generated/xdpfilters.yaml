@@ -56,7 +56,7 @@ spec:
                 type: boolean
               allowEstablished:
                 default: false
-                description: "Passes replies before any rule, and counts them as `_established`. A reply belongs to a flow on which the node, a pod or a container has sent, or is an ICMP error about such a flow. An initial SYN is never a reply. Not allowed with hook TcEgress. Default: false."
+                description: "Passes replies before any rule. `_established` counts those that it spares. A reply belongs to a flow on which the node, a pod or a container has sent, or is an ICMP error about such a flow. An initial SYN is never a reply. Not allowed with hook TcEgress. Default: false."
                 type: boolean
               attach:
                 default:
