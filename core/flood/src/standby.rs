@@ -3,33 +3,32 @@
 //!
 //! ```text
 //! sample ─► Guard ─┬─ matches an armed rule ─► its rate, and whether it is wrong
-//!                  └─ waits for the node's reaction ─► Excess of its kind ─► propose ─► armed rule
+//!                  └─ waits for the node's reaction ─► Excess of its kind ─► its defence ─► armed rule
 //! ```
 //!
 //! `docs/design/standby.md` explains the method.
 
 mod armed;
-mod crowds;
+mod case;
+mod defences;
 mod excess;
 mod guard;
+mod knowledge;
 mod leader_rules;
 mod node;
-mod propose;
+mod proposal;
 mod report;
 mod requests;
-mod retry_test;
 mod rule;
 mod senders;
 mod signs;
 mod trickle;
-mod truncation;
 mod waiting;
 
-pub use armed::Armed;
+pub use armed::{Armed, Truncated};
 pub use guard::Guard;
 pub use leader_rules::LeaderRules;
 pub use node::{Node, NodeSample, Treatment};
 pub use report::Report;
 pub use rule::{Rule, Traffic, echo_limit};
 pub use signs::Warning;
-pub use truncation::Truncated;

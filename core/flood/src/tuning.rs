@@ -1,79 +1,58 @@
-//! The thresholds by which nodes and the leader judge a flood. "The threshold" is that of the XdpProtection.
+//! The thresholds that several defences or the leader share. "The threshold" is that of the XdpProtection.
 
 pub struct Tuning {
-    /// A node's flood begins when its excess is worth this many seconds of traffic at the threshold.
-    pub trips_at: f64,
-    /// While a target has a rule, this share of the threshold is enough for another.
-    pub under_attack: f64,
-    /// A flood continues while its rate is above this share of the threshold.
-    pub continues: f64,
-    /// A rule is narrowed to an address, a port or a few sources that have this share of its samples.
-    pub most: f64,
-    /// A ban lists at most this many sources.
-    pub heavy_sources: usize,
-    /// A server that answers this share of the traffic is overloaded, and not attacked.
-    pub answered: f64,
-    /// A client with this many new flows per second comes near the limit for one source, so rules spare it.
-    pub busy_client: f64,
-    /// A defence is wrong if the node takes up this share of the packets that it tests.
-    pub taken_up: f64,
-    /// A lifted rule is not armed again for this long.
-    pub pause_ms: i64,
-    /// For this long, its traffic gets the longest wait for a reaction.
-    pub patience_ms: i64,
-    /// A crowd is doubtful above this multiple of its usual rate. That is also the proposed limit.
-    pub above_usual: f64,
-    /// A surge brings unwanted packets with it. A flood exceeds the growth of the wanted traffic by this factor.
-    pub beyond_surge: f64,
-    /// Other witnesses confirm a flood when they see this share of the threshold.
-    pub confirming: f64,
-    /// The leader lowers the nodes' threshold for a flood that still passes after this time.
-    pub spread_ms: i64,
-    /// The threshold stays low for this long. An armed rule keeps it until the rule ends.
-    pub lowered_ms: i64,
-    /// The leader reports an anomaly without a rule after this time.
-    pub notable_ms: i64,
-    /// The miner looks for a pattern in this much of a flood that has a node's rule.
-    pub refining_seconds: f64,
-    /// The trickle of a retry test stops for this long once a server holds a slot for one of its packets.
-    pub slot_ms: i64,
-    /// The retry test spares the lengths of the usual requests while at most this share of the flood has them.
-    pub passed_by_length: f64,
-    /// A truncation warns once no resolver has come back over TCP for this long.
-    pub unanswered_ms: i64,
-    /// A trial truncates about this many DNS queries. It arms the rule if the share `taken_up` does not come back.
-    pub trial_queries: usize,
-    /// TCP port 53 counts as blocked if nobody comes back after this many truncated queries of known clients.
-    pub canaries: usize,
-    /// A busy source carries clients for this long after each handshake.
-    pub shared_ms: i64,
-    /// The SYNs of such sources are left to the kernel up to this rate, at which its cookies still served 99 % of the clients.
-    pub cookies_per_second: f64,
+    /// A node arms a rule once the excess equals this many seconds at the threshold. Shorter bursts are ordinary.
+    pub excess_seconds: f64,
+    /// An attacked target needs only this share of the threshold for another rule, because attacks mix their vectors.
+    pub second_vector_share: f64,
+    /// A flood continues above this share of the threshold. The gap keeps a rule from flapping.
+    pub release_share: f64,
+    /// A rule is narrowed to the address, port or sources with this share of its samples. The rest may be ordinary traffic.
+    pub dominant_share: f64,
+    /// A server that answers this share of its requests is overloaded. Junk gets far fewer answers.
+    pub overload_answer_share: f64,
+    /// A source with this many new flows per second comes near the data plane's limits for one source, so rules spare it.
+    pub busy_source_per_second: f64,
+    /// A rule is wrong if the node accepts this share of the tested packets. Clients among a flood stay below that.
+    pub false_positive_share: f64,
+    /// A rule passes a kind of request untested while at most this share of the flood is of that kind.
+    pub leak_share: f64,
+    /// A lifted rule is not armed again for this long, so that its clients recover.
+    pub rearm_delay_ms: i64,
+    /// After a lifted rule, the node waits longest for reactions during this time, because the clients may be slow.
+    pub probation_ms: i64,
+    /// Traffic is unusual above this multiple of its usual rate. Daily peaks stay below it.
+    pub baseline_factor: f64,
+    /// A flood exceeds the growth of the wanted traffic by this factor, because a surge brings unwanted packets too.
+    pub surge_factor: f64,
+    /// Other nodes confirm a flood with this share of the threshold, since ECMP may spread it unevenly.
+    pub confirmation_share: f64,
+    /// The leader lowers the nodes' threshold after this time, by which a node would have armed its own rule.
+    pub spread_delay_ms: i64,
+    /// The threshold stays low for this long, so that the plan reaches the nodes and they arm their rules.
+    pub spread_hold_ms: i64,
+    /// The leader reports an anomaly without a rule after this time, which is a node's longest wait for a reaction.
+    pub report_delay_ms: i64,
+    /// The miner gets this much of a flood that has a node's rule. Later samples have hardly any reactions.
+    pub mining_seconds: f64,
 }
 
 pub const TUNING: Tuning = Tuning {
-    trips_at: 0.1,
-    under_attack: 0.25,
-    continues: 0.2,
-    most: 0.8,
-    heavy_sources: 16,
-    answered: 0.125,
-    busy_client: 50.0,
-    taken_up: 0.75,
-    pause_ms: 30_000,
-    patience_ms: 600_000,
-    above_usual: 4.0,
-    beyond_surge: 1.5,
-    confirming: 0.05,
-    spread_ms: 400,
-    lowered_ms: 5_000,
-    notable_ms: 2_000,
-    refining_seconds: 3.0,
-    slot_ms: 60_000,
-    passed_by_length: 0.06,
-    unanswered_ms: 10_000,
-    trial_queries: 8,
-    canaries: 2,
-    shared_ms: 10_000,
-    cookies_per_second: 70_000.0,
+    excess_seconds: 0.1,
+    second_vector_share: 0.25,
+    release_share: 0.2,
+    dominant_share: 0.8,
+    overload_answer_share: 0.125,
+    busy_source_per_second: 50.0,
+    false_positive_share: 0.75,
+    leak_share: 0.06,
+    rearm_delay_ms: 30_000,
+    probation_ms: 600_000,
+    baseline_factor: 4.0,
+    surge_factor: 1.5,
+    confirmation_share: 0.05,
+    spread_delay_ms: 400,
+    spread_hold_ms: 5_000,
+    report_delay_ms: 2_000,
+    mining_seconds: 3.0,
 };

@@ -19,7 +19,7 @@ pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
     let (mut rules, mut capacities) = (Vec::new(), Vec::new());
     for armed in guard.rules() {
         let rule = translate(armed, guard, origin);
-        if armed.needs_challenge() {
+        if armed.needs_challenge {
             let (class, action) = (packet_class::SYN, armed_action::CHALLENGE);
             rules.push(StandbyRule {
                 class,
@@ -31,7 +31,7 @@ pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
         }
         if armed.rule.is_capacity() {
             capacities.push(rule);
-        } else if armed.truncated() != Some(Truncated::None) {
+        } else if armed.truncated != Some(Truncated::None) {
             rules.push(rule);
         }
     }
@@ -74,7 +74,7 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         source_port: traffic.source_port(),
         destination_port: traffic.port(),
         action,
-        flags: flags(armed) | if armed.has_trickle() { 0 } else { NO_TRICKLE },
+        flags: flags(armed) | if armed.has_trickle { 0 } else { NO_TRICKLE },
         limit,
         source_share: capacity.map_or(0, FlowLimit::share_of_source).into(),
         source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),
@@ -97,7 +97,7 @@ fn class(traffic: Traffic) -> u8 {
 }
 
 fn flags(armed: &Armed) -> u32 {
-    match (armed.rule.traffic, armed.truncated()) {
+    match (armed.rule.traffic, armed.truncated) {
         (_, Some(Truncated::Few)) => SPARES_REGULARS | TRUNCATES | PROBES,
         (_, Some(Truncated::UnknownAndFewRegulars)) => {
             SPARES_REGULARS | TRUNCATES | PROBES_REGULARS | SLOW_TRICKLE

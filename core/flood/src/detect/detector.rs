@@ -183,7 +183,8 @@ impl Detector {
         // A node renews a proposal only while it sees an excess.
         let is_proposed =
             |net| settings.known.iter().any(|one| one.kind == RuleKind::Proposed && one.overlaps(&net));
-        self.lowered.retain(|net, (_, needed_at)| now - *needed_at < TUNING.lowered_ms || is_proposed(*net));
+        self.lowered
+            .retain(|net, (_, needed_at)| now - *needed_at < TUNING.spread_hold_ms || is_proposed(*net));
         self.due(now).into_iter().filter_map(|net| self.suspect(net, now)).collect()
     }
 
@@ -251,8 +252,8 @@ impl Detector {
         };
         let attack = draw(start, &belongs);
         let answered = draw(start, &|sample| belongs(sample) && sample.reaction == Reaction::Answered);
-        if lasted >= TUNING.spread_ms
-            && let newest = draw(now - TUNING.spread_ms / 2, &belongs)
+        if lasted >= TUNING.spread_delay_ms
+            && let newest = draw(now - TUNING.spread_delay_ms / 2, &belongs)
             && let Some(divisor) = spread::divisor(target, &newest, floor_of(settings, &net))
         {
             // Each new divisor is a new plan.
@@ -262,7 +263,7 @@ impl Detector {
         let has_enough = attack.len() >= if lasted < 1_000 { ENOUGH_SAMPLES } else { MIN_SAMPLES };
         // The first retries come quickly. An anomaly that persists has no pattern, and is analysed less often.
         target.not_before = now + (lasted / 4).clamp(if has_enough { 300 } else { 0 }, 500);
-        let is_lasting = lasted >= TUNING.notable_ms;
+        let is_lasting = lasted >= TUNING.report_delay_ms;
         target.is_hostile =
             is_lasting && !may_be_clients(&attack.iter().map(|sample| &sample.packet).collect::<Vec<_>>());
         (has_enough || is_lasting && attack.len() >= MIN_SAMPLES_TO_REPORT).then(|| Suspect {
@@ -299,7 +300,7 @@ fn is_attacked(settings: &Settings, net: &IpNet) -> bool {
 }
 
 fn floor_of(settings: &Settings, net: &IpNet) -> Rate {
-    settings.floor().scaled(if is_attacked(settings, net) { TUNING.under_attack } else { 1.0 })
+    settings.floor().scaled(if is_attacked(settings, net) { TUNING.second_vector_share } else { 1.0 })
 }
 
 fn packets((_, target): &Anomaly) -> f64 {

@@ -112,7 +112,7 @@ pub(crate) struct FloodWatch {
 impl FloodWatch {
     /// Whether the miner still gets the flood's samples, in order to refine a node's rule.
     pub fn awaits_miner(&self, kind: RuleKind) -> bool {
-        kind != RuleKind::Mined && self.flooded_seconds < TUNING.refining_seconds
+        kind != RuleKind::Mined && self.flooded_seconds < TUNING.mining_seconds
     }
 
     /// Takes a sample of another witness than the sole one.
@@ -159,7 +159,7 @@ impl FloodWatch {
 
     /// `floor` is the protection's threshold.
     pub fn tick(&mut self, interval: Interval, floor: Rate) {
-        self.is_quiet = !self.all.latest(interval).exceeds(floor.scaled(TUNING.continues));
+        self.is_quiet = !self.all.latest(interval).exceeds(floor.scaled(TUNING.release_share));
         self.flooded_seconds += if self.is_quiet { 0.0 } else { interval.seconds };
         [
             &mut self.all,
@@ -170,7 +170,7 @@ impl FloodWatch {
         ]
         .into_iter()
         .for_each(|meter| meter.tick(interval));
-        let is_flooded = !self.is_quiet && self.all.rate.exceeds(floor.scaled(TUNING.continues));
+        let is_flooded = !self.is_quiet && self.all.rate.exceeds(floor.scaled(TUNING.release_share));
         let longer = self.quiet_ms.map(|quiet| quiet + (interval.seconds * 1e3) as i64);
         self.quiet_ms = is_flooded.then_some(SAMPLE_DELAY_MS).or(longer);
         // The reactions pause while an agent waits for slow answers.
@@ -200,7 +200,8 @@ impl FloodWatch {
         let is_accepted = match self.is_defence {
             false => accepted >= if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD },
             true => {
-                f64::from(accepted) >= TUNING.taken_up * f64::from(u32::BITS) && ignored < IGNORED_BY_DEFENCE
+                f64::from(accepted) >= TUNING.false_positive_share * f64::from(u32::BITS)
+                    && ignored < IGNORED_BY_DEFENCE
             }
         };
         let mistake = if is_accepted {
@@ -211,7 +212,7 @@ impl FloodWatch {
         FloodReport {
             rate,
             at_nodes: self.of_nodes.rate.min(rate),
-            is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(TUNING.confirming)),
+            is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(TUNING.confirmation_share)),
             is_overridden: self.of_failsafe.rate.packets_per_second
                 > rate.packets_per_second * FAILSAFE_SHARE,
             mistake,

@@ -67,8 +67,9 @@ impl Regulars {
             .filter(|tally| tally.votes >= MIN_SAMPLES && self.seconds - tally.since >= MIN_SECONDS);
         let (mut streams, mut clients): (Vec<&Tally>, Vec<&Tally>) =
             judged.partition(|tally| tally.key.1.is_some());
-        clients
-            .retain(|tally| rate(tally) >= TUNING.busy_client && tally.packets >= OWN_SHARE * tally.others);
+        clients.retain(|tally| {
+            rate(tally) >= TUNING.busy_source_per_second && tally.packets >= OWN_SHARE * tally.others
+        });
         streams.retain(|tally| rate(tally) >= STREAM);
         if streams.iter().copied().map(rate).sum::<f64>() <= STREAMS_SHARE * flood {
             clients.extend(streams);
@@ -81,7 +82,7 @@ impl Regulars {
         let slot = self.slot(key);
         let tally = slot.get_or_insert(Tally { key, votes: 0, since: now, packets: 0.0, others: 0.0 });
         // A sender that has been slow so far begins anew, so that its past does not hide a burst.
-        let least = if key.1.is_some() { STREAM } else { TUNING.busy_client };
+        let least = if key.1.is_some() { STREAM } else { TUNING.busy_source_per_second };
         let is_stale = now - tally.since > MIN_SECONDS && tally.packets < least / 2.0 * (now - tally.since);
         if is_stale || (tally.key != key && tally.votes == 1) {
             *slot = None;

@@ -16,6 +16,6 @@ pub(crate) fn divisor(target: &Target, newest: &[AttackSample], floor: Rate) -> 
     let passed = Vec::from_iter(newest.iter().filter(|sample| !sample.is_defended && is_testable(sample)));
     let (_, of_busiest) = *ranked(passed.iter().map(|sample| &sample.witness)).first()?;
     let rate = target.affected_rate().scaled(passed.len() as f64 / newest.len() as f64);
-    let is_flood = rate.exceeds(floor) && rate.packets_per_second > TUNING.beyond_surge * target.surge();
-    is_flood.then(|| (passed.len() as f64 / of_busiest as f64 / TUNING.under_attack) as u32)
+    let is_flood = rate.exceeds(floor) && rate.packets_per_second > TUNING.surge_factor * target.surge();
+    is_flood.then(|| (passed.len() as f64 / of_busiest as f64 / TUNING.second_vector_share) as u32)
 }

@@ -108,7 +108,7 @@ impl Suspect {
             self.is_lasting
                 && !is_early
                 && rate.exceeds(self.floor)
-                && rate.packets_per_second > TUNING.beyond_surge * self.surge
+                && rate.packets_per_second > TUNING.surge_factor * self.surge
         } else {
             // Any busy target looks abnormal while its usual rate is unknown, so the patterns must stand out on their own.
             !is_early || (share >= 0.5 && rate.exceeds(self.floor))
@@ -232,7 +232,7 @@ impl Suspect {
         let (largest, own) = samples.into_iter().max_by_key(|(_, samples)| *samples)?;
         let others = flood.len() - own;
         let is_confirmed = others >= CONFIRMING_SAMPLES
-            && self.rate.scaled(self.share(others)).exceeds(self.floor.scaled(TUNING.confirming));
+            && self.rate.scaled(self.share(others)).exceeds(self.floor.scaled(TUNING.confirmation_share));
         (!is_confirmed).then(|| largest.clone())
     }
 

@@ -205,7 +205,7 @@ impl Ledger {
             bits_per_second: protection.threshold.bits_per_second as f64,
         };
         for at in self.active(|record| record.name == name) {
-            self.update(at, seen, seen.rate.exceeds(floor.scaled(TUNING.continues)), now);
+            self.update(at, seen, seen.rate.exceeds(floor.scaled(TUNING.release_share)), now);
         }
     }
 

@@ -80,7 +80,8 @@ impl SourceWatch {
             protections.flat_map(|settings| settings.known.iter().map(|flood| (flood, settings.floor())));
         let described = floods.filter_map(|(flood, floor)| {
             let Window { packets, seen, volume } = windows.get(&flood.name)?;
-            let continues = *seen >= MIN_SAMPLES && volume.exceeds(floor.scaled(TUNING.continues * seconds));
+            let continues =
+                *seen >= MIN_SAMPLES && volume.exceeds(floor.scaled(TUNING.release_share * seconds));
             continues.then(|| (flood.name.clone(), Sources::of(&Vec::from_iter(packets), &flood.patterns)))
         });
         described.collect()

@@ -8,18 +8,17 @@ use std::sync::Arc;
 use sluice_plan::Standby;
 
 use super::node::{Node, NodeSample, Treatment};
+use super::proposal::Proposal;
 use super::report::Report;
-use super::retry_test::RetryTest;
-use super::rule::{Rule, Traffic};
+use super::rule::Rule;
+use super::signs::Warning;
 use super::trickle::Trickle;
-use super::truncation::{Objection, Truncated, Truncation};
+use super::waiting::SECOND;
 use crate::detect::{CapturedPacket, Interval, Meter, Peak, Rate, Regulars};
 use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
 use crate::tuning::TUNING;
 
 const EVIDENCE: usize = 32;
-/// The interval of reports and of other work that need not be prompt.
-pub(super) const SECOND: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
@@ -31,21 +30,30 @@ pub(super) enum Ending {
     Blocked,
 }
 
-#[derive(Clone)]
-pub(super) struct Proposal {
-    pub rule: Rule,
-    /// Each has the node's reaction.
-    pub samples: Vec<NodeSample>,
-    /// When the flood began.
-    pub began: i64,
-    pub rate: Rate,
-    /// The one-way senders and the busy clients to spare.
-    pub spared: [BTreeSet<IpAddr>; 2],
-    pub banned: BTreeSet<IpAddr>,
-    /// Only the node's rejections show that there is no receiver.
-    pub rests_on_rejections: bool,
-    pub truncation: Option<Truncation>,
+/// The queries that the data plane truncates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Truncated {
+    /// A trial, so that a real crowd stays on UDP.
+    Few,
+    /// The trial waits for its sources.
+    None,
+    Unknown,
+    /// A few regulars show whether TCP port 53 is reachable from outside.
+    UnknownAndFewRegulars,
 }
+
+/// The samples that met a rule in one interval.
+pub(super) struct Tested<'a> {
+    pub dropped: Vec<NodeSample>,
+    pub trickled: Vec<NodeSample>,
+    /// Between two pulses only clients meet the rule, so their samples say nothing about the flood.
+    pub is_flooded: bool,
+    pub node: &'a dyn Node,
+    pub now: i64,
+}
+
+/// A defence's own reason to end its rule. It may also adjust the rule.
+type EndCheck = Box<dyn FnMut(&mut Armed, &Tested) -> Option<Ending> + Send>;
 
 pub struct Armed {
     pub rule: Rule,
@@ -59,12 +67,17 @@ pub struct Armed {
     pub passed_lengths: Range<u16>,
     /// The packets that have passed for their length, and that the node has ignored.
     leaked: Meter,
-    retry_test: RetryTest,
-    truncation: Option<Truncation>,
+    pub has_trickle: bool,
+    pub truncated: Option<Truncated>,
+    /// The SYNs to the same port need a challenge too.
+    pub needs_challenge: bool,
+    pub(super) warning: Option<Warning>,
+    /// Without one, only the trickle shows that the rule is wrong.
+    end_check: Option<EndCheck>,
     /// The data plane does not get the rule, because the mode forbids it.
     pub(super) is_proposed: bool,
     /// The leader may have lowered it.
-    threshold: Rate,
+    pub(super) threshold: Rate,
     pattern: Pattern,
     armed_at: i64,
     pub(super) flooded_at: i64,
@@ -72,62 +85,55 @@ pub struct Armed {
     pub(super) reported_at: Option<i64>,
     /// The reports that have been sent since the end.
     pub(super) final_reports: u32,
-    rests_on_rejections: bool,
     evidence: Arc<[CapturedPacket]>,
     /// The node's reactions before the rule.
     reactions: ReactionCounts,
-    dropped: Meter,
+    pub(super) dropped: Meter,
     dropped_by_filters: Meter,
-    admitted: Meter,
-    peak: Peak,
+    pub(super) admitted: Meter,
+    pub(super) peak: Peak,
     /// The flood's packets and bits for the next reading of the peak, and the time that they cover.
     window: (Rate, i64),
     total: u64,
     /// The samples that it has dropped in this interval, and those that it has let through meanwhile.
     tested: Vec<NodeSample>,
     trickled: Vec<NodeSample>,
-    trickle: Trickle,
+    pub(super) trickle: Trickle,
     regulars: Regulars,
     /// The spared sources that are clients, and the load that the node has ignored from each in this second.
-    busy: BTreeSet<IpAddr>,
+    pub(super) busy: BTreeSet<IpAddr>,
     forged: BTreeMap<IpAddr, f64>,
 }
 
 impl Armed {
-    pub(super) fn new(proposal: Proposal, threshold: Rate, is_proposed: bool, now: i64) -> Armed {
-        let Proposal {
-            rule,
-            samples,
-            spared: [one_way, busy],
-            banned,
-            rests_on_rejections,
-            began,
-            rate,
-            truncation,
-        } = proposal;
+    /// The guard adds the threshold and the spared sources.
+    pub(super) fn new(proposal: &Proposal, now: i64) -> Armed {
+        let &Proposal { rule, ref samples, began, rate } = proposal;
         let reactions = samples.iter().map(|sample| sample.packet.reaction()).collect();
         Armed {
             rule,
-            spared: one_way.into_iter().chain(busy.clone()).take(MAX_SPARED).collect(),
-            busy,
+            spared: BTreeSet::new(),
+            busy: BTreeSet::new(),
             forged: BTreeMap::new(),
-            banned,
+            banned: BTreeSet::new(),
             began,
             regulars_per_second: 0,
             passed_lengths: 0..0,
             leaked: Meter::default(),
-            retry_test: RetryTest::default(),
-            truncation,
-            is_proposed,
-            threshold,
+            has_trickle: true,
+            truncated: None,
+            needs_challenge: false,
+            warning: None,
+            end_check: None,
+            is_proposed: true,
+            threshold: rate,
             pattern: rule.pattern(Vec::new(), &[], reactions),
             armed_at: now,
             flooded_at: now,
             ended: None,
             reported_at: None,
             final_reports: 0,
-            rests_on_rejections,
-            evidence: samples.into_iter().take(EVIDENCE).map(|sample| sample.captured).collect(),
+            evidence: samples.iter().take(EVIDENCE).map(|sample| sample.captured.clone()).collect(),
             reactions,
             dropped: Meter::default(),
             dropped_by_filters: Meter::default(),
@@ -140,6 +146,13 @@ impl Armed {
             trickle: Trickle::default(),
             regulars: Regulars::default(),
         }
+    }
+
+    pub(super) fn ended_by(
+        self,
+        check: impl FnMut(&mut Armed, &Tested) -> Option<Ending> + Send + 'static,
+    ) -> Armed {
+        Armed { end_check: Some(Box::new(check)), ..self }
     }
 
     /// Notes that its flood has exceeded the threshold again.
@@ -159,25 +172,8 @@ impl Armed {
             && (self.banned.is_empty() || self.banned.contains(&packet.source()))
     }
 
-    pub fn has_trickle(&self) -> bool {
-        self.truncation.is_none() && !self.retry_test.is_closed
-    }
-
-    pub fn truncated(&self) -> Option<Truncated> {
-        Some(self.truncation.as_ref()?.truncated)
-    }
-
-    /// Whether the SYNs to the same port need a challenge too.
-    pub fn needs_challenge(&self) -> bool {
-        self.truncation.as_ref().is_some_and(|truncation| truncation.needs_challenge)
-    }
-
-    pub(super) fn is_unanswered(&self) -> bool {
-        self.truncation.as_ref().is_some_and(|truncation| truncation.is_unanswered)
-    }
-
     pub fn is_trial(&self) -> bool {
-        self.truncation.as_ref().is_some_and(Truncation::is_trial)
+        matches!(self.truncated, Some(Truncated::Few | Truncated::None))
     }
 
     /// Takes a matching sample of a flow that the node does not want yet.
@@ -215,13 +211,7 @@ impl Armed {
     }
 
     /// Ends an interval. Returns the reason to end the rule, if there is one.
-    pub(super) fn tick(
-        &mut self,
-        node: &impl Node,
-        hold_down: i64,
-        elapsed: i64,
-        now: i64,
-    ) -> Option<Ending> {
+    pub(super) fn tick(&mut self, node: &dyn Node, hold_down: i64, elapsed: i64, now: i64) -> Option<Ending> {
         let interval = Interval::of(elapsed);
         for meter in [&mut self.dropped, &mut self.dropped_by_filters, &mut self.admitted, &mut self.leaked] {
             meter.tick(interval);
@@ -232,67 +222,35 @@ impl Armed {
             let (volume, covered) = std::mem::take(&mut self.window);
             self.peak.add(volume.scaled(1e3 / covered as f64));
         }
-        let tested = std::mem::take(&mut self.tested);
-        let load: f64 = tested.iter().map(|sample| sample.load(self.threshold)).sum();
-        let is_flooded = load > TUNING.continues * interval.seconds;
-        if let Some(ending) = self.follow_senders(&tested, is_flooded, node, now) {
-            return Some(ending);
-        }
-        let tolerated = self.dropped.rate.max(self.threshold).scaled(TUNING.passed_by_length);
+        let (dropped, trickled) = (std::mem::take(&mut self.tested), std::mem::take(&mut self.trickled));
+        let load: f64 = dropped.iter().map(|sample| sample.load(self.threshold)).sum();
+        let is_flooded = load > TUNING.release_share * interval.seconds;
+        let tolerated = self.dropped.rate.max(self.threshold).scaled(TUNING.leak_share);
         if self.leaked.rate.packets_per_second > tolerated.packets_per_second {
             self.passed_lengths = 0..0;
         }
-        let least = self.threshold.scaled(TUNING.continues);
+        let least = self.threshold.scaled(TUNING.release_share);
         if self.is_trial() || (is_flooded && self.dropped.rate.exceeds(least)) {
             self.flooded_at = now;
         }
         let is_taken_over = self.dropped_by_filters.rate.exceeds(least.max(self.dropped.rate.scaled(4.0)));
-        if self.is_wrong(self.flooded_at == now) {
-            Some(Ending::Lifted)
-        } else {
-            (is_taken_over || now - self.flooded_at > hold_down).then_some(Ending::Expired)
-        }
-    }
-
-    /// Follows some of the senders that met the rule in this interval. Between two pulses only clients do, so those do not count.
-    fn follow_senders(
-        &mut self,
-        tested: &[NodeSample],
-        is_flooded: bool,
-        node: &impl Node,
-        now: i64,
-    ) -> Option<Ending> {
-        let trickled = std::mem::take(&mut self.trickled);
-        if let Some(truncation) = &mut self.truncation {
-            let objection = truncation.tick(tested, self.rule.target.addr(), is_flooded, node, now)?;
-            return Some(match objection {
-                Objection::Crowd => Ending::Lifted,
-                Objection::OnlyClientsRemain => Ending::Expired,
-                Objection::TcpIsBlocked => Ending::Blocked,
-            });
-        }
-        let followed = if let Traffic::Junk { .. } = self.rule.traffic {
-            trickled.iter().for_each(|sample| self.retry_test.add(sample, is_flooded, now));
-            self.retry_test.poll(node, now);
-            // The node takes up the flow of a dropped packet only if its sender retries.
-            &tested[..tested.len().min(3)]
-        } else {
-            &trickled
+        let (tested, mut check) =
+            (Tested { dropped, trickled, is_flooded, node, now }, self.end_check.take());
+        let ending = match &mut check {
+            Some(check) => check(self, &tested),
+            None => self.follow(&tested.trickled, &tested),
         };
-        for sample in followed.iter().filter(|_| is_flooded) {
-            self.trickle.add(sample, self.reactions.typical() == Reaction::Answered, now);
-        }
-        self.trickle.poll(node, now);
-        self.retry_test.is_taken_up().then_some(Ending::Lifted)
+        self.end_check = check;
+        ending.or((is_taken_over || now - self.flooded_at > hold_down).then_some(Ending::Expired))
     }
 
-    fn is_wrong(&self, is_flooded: bool) -> bool {
-        let is_blind = self.trickle.is_empty() && matches!(self.rule.traffic, Traffic::Syns { .. });
-        let admits_most =
-            self.admitted.rate.packets_per_second > TUNING.taken_up * self.dropped.rate.packets_per_second;
-        self.trickle.is_taken_up()
-            || (self.rests_on_rejections && self.trickle.is_never_rejected())
-            || (is_blind && is_flooded && admits_most)
+    /// Follows the flows of these samples, and lifts the rule if the node accepts most of them.
+    pub(super) fn follow(&mut self, samples: &[NodeSample], tested: &Tested) -> Option<Ending> {
+        for sample in samples.iter().filter(|_| tested.is_flooded) {
+            self.trickle.add(sample, self.reactions.typical() == Reaction::Answered, tested.now);
+        }
+        self.trickle.poll(tested.node, tested.now);
+        self.trickle.is_accepted().then_some(Ending::Lifted)
     }
 
     /// Spares the real senders that it has held back, until the flood forges their addresses. A capacity or a ban is meant to hold them back.

@@ -5,8 +5,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 
-use super::armed::Proposal;
 use super::node::NodeSample;
+use super::proposal::Proposal;
 use super::rule::Rule;
 use super::waiting::Wait;
 use crate::detect::Rate;
@@ -73,7 +73,7 @@ impl Excess {
         self.seconds = (self.seconds - allowed).max(0.0);
         let last = self.samples.back().filter(|_| self.seconds > 2.0 * self.step);
         self.exceeded_at = last.map(|(_, arrived)| *arrived).or(self.exceeded_at);
-        self.seconds > TUNING.trips_at.max(MIN_SAMPLES * self.step)
+        self.seconds > TUNING.excess_seconds.max(MIN_SAMPLES * self.step)
     }
 
     /// Returns the rule with the samples that it matches.
@@ -82,17 +82,7 @@ impl Excess {
         let samples =
             samples.filter(|one| rule.is_capacity() || rule.matches(&one.packet)).cloned().collect();
         let lasted = self.first_interval.max(1) + self.latest - self.began;
-        let (spared, banned) = Default::default();
-        Proposal {
-            rule,
-            samples,
-            began: self.began,
-            rate: self.volume.scaled(1e3 / lasted as f64),
-            spared,
-            banned,
-            rests_on_rejections: false,
-            truncation: None,
-        }
+        Proposal { rule, samples, began: self.began, rate: self.volume.scaled(1e3 / lasted as f64) }
     }
 
     /// Notes when the port of a sample had last sent, as of the sample's arrival.

@@ -21,7 +21,7 @@ impl LeaderRules {
     pub fn tick(
         &mut self,
         samples: &[NodeSample],
-        node: &impl Node,
+        node: &dyn Node,
         threshold: Rate,
         elapsed: i64,
         now: i64,
@@ -33,13 +33,13 @@ impl LeaderRules {
             load += sample.load(threshold);
         }
         self.dropped.tick(interval);
-        if load > TUNING.continues * interval.seconds {
+        if load > TUNING.release_share * interval.seconds {
             with(Treatment::Trickled).for_each(|sample| self.trickle.add(sample, false, now));
         }
         self.trickle.poll(node, now);
-        if self.dropped.rate.exceeds(threshold.scaled(TUNING.continues)) {
+        if self.dropped.rate.exceeds(threshold.scaled(TUNING.release_share)) {
             self.flooded_at = Some(now);
         }
-        self.flooded_at.is_some_and(|at| now - at <= PAUSE) && !self.trickle.is_taken_up()
+        self.flooded_at.is_some_and(|at| now - at <= PAUSE) && !self.trickle.is_accepted()
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::ops::Range;
 
-use super::armed::Proposal;
 use super::node::NodeSample;
+use super::proposal::Proposal;
 use crate::mine::{Packet, speaks_protocol};
 use crate::tuning::TUNING;
 
@@ -37,18 +37,20 @@ impl Requests {
     /// Returns the lengths of those requests, if few packets of the flood have them.
     pub fn rare_lengths(&self, proposal: &Proposal) -> Option<Range<u16>> {
         let (lengths, share) = self.lengths(proposal)?;
-        (share <= TUNING.passed_by_length).then_some(lengths)
+        (share <= TUNING.leak_share).then_some(lengths)
     }
 
     /// Whether the flood clearly is no crowd of the service's clients.
     pub fn differs(&self, proposal: &Proposal) -> bool {
         let usual: Vec<&Packet> = self.before(proposal).into_iter().map(|one| &one.packet).collect();
-        let flood: Vec<&Packet> = proposal.samples.iter().map(|one| &one.packet).collect();
         // This bounds the chance that so many of a crowd's requests span the lengths of so small a share of it.
         let chance =
-            |share: f64| usual.len() as f64 * share.max(TUNING.passed_by_length).powi(usual.len() as i32 - 1);
-        self.lengths(proposal).is_some_and(|(_, share)| share < 1.0 - TUNING.taken_up && chance(share) < 1e-3)
-            || (usual.len() >= 8 && speaks_protocol(&usual, &usual) && !speaks_protocol(&flood, &usual))
+            |share: f64| usual.len() as f64 * share.max(TUNING.leak_share).powi(usual.len() as i32 - 1);
+        self.lengths(proposal)
+            .is_some_and(|(_, share)| share < 1.0 - TUNING.false_positive_share && chance(share) < 1e-3)
+            || (usual.len() >= 8
+                && speaks_protocol(&usual, &usual)
+                && !speaks_protocol(&proposal.packets(), &usual))
     }
 
     /// Also returns the share of the flood that has these lengths.

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use sluice_plan::protocol::UDP;
 
-use super::armed::{Proposal, SECOND};
 use super::node::NodeSample;
 use super::rule::{Rule, Traffic};
-use crate::mine::{MAX_SPARED, Reaction, ranked};
+use super::waiting::SECOND;
+use crate::mine::{MAX_SPARED, Reaction};
 use crate::tuning::TUNING;
 
 const CAPACITY: usize = 8_192;
@@ -42,12 +42,12 @@ impl Sender {
     }
 
     fn is_busy(&self) -> bool {
-        self.served * 1e3 >= TUNING.busy_client * (self.last - self.first) as f64
+        self.served * 1e3 >= TUNING.busy_source_per_second * (self.last - self.first) as f64
     }
 
     /// A few answers do not count, because another client may share its address.
     fn is_one_way(&self) -> bool {
-        self.served < TUNING.answered * self.ignored
+        self.served < TUNING.overload_answer_share * self.ignored
     }
 }
 
@@ -105,22 +105,10 @@ impl Senders {
         found.map(|(source, sender)| (source, sender.ttl)).collect()
     }
 
-    /// Narrows a rule for a UDP port to the few sources that send most of its flood. A client is never among them, because its
-    /// address may be forged.
-    pub fn ban(&self, proposal: &Proposal) -> Option<Proposal> {
-        let (Proposal { rule: Rule { target, traffic }, samples, began, .. }, mut ban) =
-            (proposal, proposal.clone());
-        let port = traffic.port()?;
-        let is_client = |source: IpAddr| {
-            let sender = self.0.get(&(source, target.addr(), UDP, port));
-            sender.is_some_and(|sender| sender.served > 0.0 && sender.first + SECOND < *began)
-        };
-        let heaviest =
-            ranked(samples.iter().map(|one| one.packet.source())).into_iter().take(TUNING.heavy_sources);
-        ban.banned.extend(heaviest.filter(|(one, count)| *count > 1 && !is_client(*one)).map(|(one, _)| one));
-        ban.samples.retain(|sample| ban.banned.contains(&sample.packet.source()));
-        ban.rule.traffic = Traffic::HeavySources { port };
-        (ban.samples.len() as f64 >= TUNING.most * samples.len() as f64).then_some(ban)
+    /// Whether the node had served the source at the rule's port at least a second before this time.
+    pub fn is_client(&self, source: IpAddr, rule: &Rule, time: i64) -> bool {
+        let key = (source, rule.target.addr(), rule.protocol(), rule.traffic.port().unwrap_or_default());
+        self.0.get(&key).is_some_and(|sender| sender.served > 0.0 && sender.first + SECOND < time)
     }
 
     fn known(&self, rule: &Rule, is_wanted: impl Fn(&Sender) -> bool) -> BTreeSet<IpAddr> {

@@ -31,7 +31,7 @@ struct Probe {
 }
 
 impl Probe {
-    fn is_taken_up(&self) -> bool {
+    fn is_accepted(&self) -> bool {
         self.reaction == Reaction::Accepted || (self.reaction == Reaction::Answered && !self.needs_more)
     }
 }
@@ -49,13 +49,13 @@ impl Trickle {
         self.probes.drain(..self.probes.len().saturating_sub(KEPT));
     }
 
-    pub fn poll(&mut self, node: &impl Node, now: i64) {
+    pub fn poll(&mut self, node: &dyn Node, now: i64) {
         if now - self.polled_at < POLL_INTERVAL {
             return;
         }
         self.polled_at = now;
         let may_change = |probe: &&mut Probe| {
-            !probe.is_taken_up() && now - probe.at <= Wait::SlowApplication.milliseconds() + POLL_INTERVAL
+            !probe.is_accepted() && now - probe.at <= Wait::SlowApplication.milliseconds() + POLL_INTERVAL
         };
         for probe in self.probes.iter_mut().filter(may_change) {
             probe.reaction = match node.reaction(probe.flow, now - probe.at) {
@@ -71,10 +71,11 @@ impl Trickle {
         self.probes.is_empty()
     }
 
-    pub fn is_taken_up(&self) -> bool {
-        let taken: Vec<bool> = self.probes.iter().map(Probe::is_taken_up).collect();
+    pub fn is_accepted(&self) -> bool {
+        let taken: Vec<bool> = self.probes.iter().map(Probe::is_accepted).collect();
         taken.windows(RUN).any(|run| {
-            run.iter().filter(|is_taken| **is_taken).count() as f64 >= TUNING.taken_up * RUN as f64
+            run.iter().filter(|is_taken| **is_taken).count() as f64
+                >= TUNING.false_positive_share * RUN as f64
         })
     }
 

@@ -5,6 +5,9 @@ use std::collections::VecDeque;
 use super::node::NodeSample;
 use super::rule::Traffic;
 
+/// The interval of reports and of other work that need not be prompt.
+pub(super) const SECOND: i64 = 1_000;
+
 /// The time that the node gets for its reaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Wait {

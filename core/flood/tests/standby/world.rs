@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use sluice_flood::detect::CapturedPacket;
 use sluice_flood::mine::{Packet, Reaction};
-use sluice_flood::standby::{Armed, Guard, Node, NodeSample, Traffic, Treatment, Truncated};
+use sluice_flood::standby::{Guard, Node, NodeSample, Traffic, Treatment, Truncated};
 use sluice_frames::{Ipv4, tcp, udp_of};
 use sluice_plan::{Standby, StandbyDefence};
 
@@ -218,10 +218,10 @@ impl World {
         });
         let is_slow = self.guard.rules().any(|armed| matches!(armed.rule.traffic, Traffic::Junk { .. }));
         let is_due = if is_slow { position == 0 && self.now % 100 == 0 } else { position < 3 };
-        let is_probe = is_due && self.guard.rules().any(|armed| armed.truncated() == Some(Truncated::Few));
+        let is_probe = is_due && self.guard.rules().any(|armed| armed.truncated == Some(Truncated::Few));
         let treatment = match stream.treatment {
             Treatment::Passed if is_probe => Treatment::DroppedByStandby,
-            Treatment::Passed if is_tested && is_due && self.guard.rules().all(Armed::has_trickle) => {
+            Treatment::Passed if is_tested && is_due && self.guard.rules().all(|armed| armed.has_trickle) => {
                 Treatment::Trickled
             }
             Treatment::Passed | Treatment::Balanced if is_tested => Treatment::DroppedByStandby,

@@ -4,17 +4,19 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
 use ipnet::Ipv6Net;
+use sluice_plan::protocol::TCP;
 use sluice_plan::{FlowLimit, Standby};
 
-use super::armed::{Armed, Proposal};
-use super::excess::Excess;
-use super::node::NodeSample;
-use super::report::Report;
-use super::rule::Rule;
 use crate::detect::{Interval, Meter, Rate};
+use crate::standby::armed::Armed;
+use crate::standby::excess::Excess;
+use crate::standby::node::{Node, NodeSample, Treatment};
+use crate::standby::proposal::Proposal;
+use crate::standby::report::Report;
+use crate::standby::rule::Rule;
 use crate::tuning::TUNING;
 
-pub(super) const MAX_CROWDS: usize = 1_024;
+pub const MAX_CROWDS: usize = 1_024;
 /// Bursts of new flows are common, so their excess counts only this much.
 const WEIGHT: f64 = 0.2;
 /// The lowest proposed limit, as a share of the threshold.
@@ -27,7 +29,7 @@ const MEMORY_IN_DOUBT: i64 = 6 * 3_600_000;
 const DOUBT: i64 = 3_000;
 
 #[derive(Default)]
-pub(super) struct Crowds {
+pub struct Crowds {
     crowds: BTreeMap<Rule, Crowd>,
     /// The time that the ticks have covered.
     age: i64,
@@ -50,8 +52,18 @@ struct Doubt {
 }
 
 impl Crowds {
-    pub fn knows(&self, rule: &Rule) -> bool {
-        self.crowds.contains_key(rule)
+    /// Whether a sample counts as soon as it arrives. Without a capacity, a new flow counts only once the node has served it.
+    pub fn counts(&self, rule: &Rule, sample: &NodeSample, settings: &Standby, node: &dyn Node) -> bool {
+        let has_capacity = rule.limit(settings).is_some();
+        // A port that has served no new flow may be the node's own end of a download.
+        let is_service = has_capacity || self.crowds.contains_key(rule);
+        match sample.treatment {
+            Treatment::Passed => has_capacity,
+            // The sample is a SYN that reuses the ports of an earlier connection.
+            Treatment::Wanted if rule.protocol() == TCP => is_service,
+            Treatment::Wanted => is_service && sample.flow.is_some_and(|flow| node.is_one_sided(flow)),
+            _ => false,
+        }
     }
 
     /// Returns the new flows per second that the service's regulars may open during a flood.
@@ -89,7 +101,7 @@ impl Crowds {
             crowd.meter.tick(interval);
             if let Some(proposal) = crowd.take_excess(*rule, elapsed) {
                 let (rate, usual) = (crowd.meter.rate, crowd.usual);
-                let new = || Doubt { proposed: Armed::new(proposal.clone(), rate, true, now), usual };
+                let new = || Doubt { proposed: Armed::new(&proposal, now), usual };
                 crowd.doubt.get_or_insert_with(new).proposed.renew(rate, now);
                 exceeded.push(proposal);
             }
@@ -113,7 +125,7 @@ impl Crowds {
             let Doubt { proposed, usual } = crowd.doubt.as_mut()?;
             let report = proposed.take_report(settings, now)?;
             let least = LEAST_LIMIT * settings.packets_per_second as f64;
-            let per_second = rounded_up((TUNING.above_usual * usual.packets_per_second).max(least));
+            let per_second = rounded_up((TUNING.baseline_factor * usual.packets_per_second).max(least));
             let limit = report.limit.unwrap_or(FlowLimit { per_second, per_source: None });
             Some(Report { limit: Some(limit), usual: Some(*usual), ..report })
         })
@@ -122,7 +134,7 @@ impl Crowds {
 
 impl Crowd {
     fn doubtful_rate(&self, settings: &Standby) -> f64 {
-        (TUNING.above_usual * self.usual.packets_per_second).max(settings.packets_per_second as f64)
+        (TUNING.baseline_factor * self.usual.packets_per_second).max(settings.packets_per_second as f64)
     }
 
     /// Returns the proposal of an excess that has tripped, and resets it.

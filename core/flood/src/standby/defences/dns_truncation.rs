@@ -1,0 +1,153 @@
+//! Truncates the DNS queries of unproven sources. Real resolvers come back over TCP, and forged sources do not.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::mine::{DNS_PORT, Packet, Reaction, has_recurring_flows, reflector_port};
+use crate::standby::armed::{Armed, Ending, Tested, Truncated};
+use crate::standby::case::Case;
+use crate::standby::knowledge::Knowledge;
+use crate::standby::node::{Node, NodeSample, Treatment};
+use crate::standby::rule::{Rule, Traffic};
+use crate::standby::signs::{Sign, Signs, Warning};
+use crate::standby::waiting::Wait;
+use crate::tuning::TUNING;
+
+/// A trial truncates about this many queries. That tells a crowd from a flood, and delays few resolvers.
+const TRIAL_QUERIES: usize = 8;
+/// TCP port 53 counts as blocked if nobody comes back after this many truncated queries of known clients.
+const CANARIES: usize = 2;
+/// The rule warns once no resolver has come back for this long, which exceeds a resolver's timeouts.
+const UNANSWERED_MS: i64 = 10_000;
+
+/// Returns the rule that would test the sample.
+pub fn rule_for(sample: &NodeSample) -> Option<Rule> {
+    let rule = Rule { target: sample.packet.destination().into(), traffic: Traffic::Queries };
+    let is_testable =
+        !sample.is_at_backend && sample.flow.is_some() && reflector_port(&sample.packet).is_none();
+    (rule.matches(&sample.packet) && is_testable).then_some(rule)
+}
+
+/// The server's reaction does not matter, because it answers forged queries too.
+pub fn counts(sample: &NodeSample, rule: &Rule, known: &Knowledge, node: &dyn Node) -> bool {
+    matches!(sample.treatment, Treatment::Passed | Treatment::Balanced | Treatment::OverCapacity)
+        && known.allows(rule)
+        && !known.signs.has(Sign::NeedsNoTruncation(rule.target.addr()))
+        && !known.is_never_dropped(&sample.packet, node)
+        && node.trust_age(sample).is_none()
+}
+
+/// Takes a packet that a filter has dropped, or that the node has ignored or rejected.
+pub fn note_failure(packet: &Packet, signs: &mut Signs, now: i64) {
+    if packet.is_syn() && packet.destination_port() == Some(DNS_PORT) {
+        signs.see(Sign::BlocksDnsOverTcp(packet.destination()), now);
+    }
+}
+
+/// Also raises or clears the warning.
+pub fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: i64) -> bool {
+    let both @ [blocks, warning] = [Sign::BlocksDnsOverTcp(address), Sign::CannotTruncate(address)];
+    match signs.has(blocks) {
+        true if node.has_dns_over_tcp_clients(address) && !signs.has(Sign::LosesResolvers(address)) => {
+            both.into_iter().for_each(|sign| signs.forget(sign))
+        }
+        true => signs.confirm(warning, now),
+        false => {}
+    }
+    signs.has(blocks)
+}
+
+/// Starts a trial where TCP port 53 works.
+pub fn propose(case: &mut Case) -> Option<Armed> {
+    let (node, now, rule) = (case.node, case.now, case.proposal.rule);
+    let is_forwarded = case.proposal.samples.iter().any(|sample| {
+        sample.treatment == Treatment::Balanced
+            || sample.flow.is_some_and(|flow| node.reaction(flow, 0) == Reaction::Unknown)
+    });
+    // The node cannot tell whether the server wants the lasting flows that it only forwards.
+    let may_be_wanted = is_forwarded && has_recurring_flows(&case.proposal.packets());
+    let (address, signs) = (rule.target.addr(), &mut case.known.signs);
+    if may_be_wanted || !node.serves_dns_over_tcp(address) || is_tcp_blocked(address, signs, node, now) {
+        signs.confirm(Sign::NeedsNoTruncation(address), now);
+        return None;
+    }
+    let wait =
+        if case.known.mistakes.contains_key(&rule) { Wait::SlowApplication } else { Wait::Application };
+    let clients = case.known.senders.clients(&rule, case.proposal.began);
+    let mut probes = Probes { clients, wait_ms: wait.milliseconds(), reached_at: now, ..Probes::default() };
+    let mut armed = case.rule().ended_by(move |armed, tested| probes.tick(armed, tested));
+    // If the node does not see the server's SYN-ACKs, only a challenge can prove a source.
+    (armed.truncated, armed.has_trickle, armed.needs_challenge) = (Some(Truncated::Few), false, is_forwarded);
+    Some(armed)
+}
+
+/// Follows the sources of truncated queries.
+#[derive(Default)]
+struct Probes {
+    /// The time that the sources of a trial get.
+    wait_ms: i64,
+    /// The address and TTL of each client from before the flood. A flood rarely forges both.
+    clients: BTreeSet<(IpAddr, u8)>,
+    /// When the queries of such clients were truncated.
+    canaries: Vec<i64>,
+    probes: VecDeque<(NodeSample, i64)>,
+    /// For each of the last probes, its source's network and whether the source has come back.
+    outcomes: VecDeque<(IpNet, bool)>,
+    /// The probes that have not come back so far.
+    missing: usize,
+    /// When a client last connected over TCP, or when the trial began.
+    reached_at: i64,
+}
+
+impl Probes {
+    fn tick(&mut self, armed: &mut Armed, tested: &Tested) -> Option<Ending> {
+        let (&Tested { ref dropped, is_flooded, node, now, .. }, address) =
+            (tested, armed.rule.target.addr());
+        let longest = Wait::SlowApplication.milliseconds();
+        let is_canary = |one: &&NodeSample| {
+            one.packet.question().is_some() && self.clients.contains(&(one.packet.source(), one.packet.ttl))
+        };
+        let found = dropped.iter().filter(is_canary).take(CANARIES - self.canaries.len());
+        self.canaries.extend(found.map(|_| now));
+        // Between two pulses only resolvers are truncated.
+        let (taken, wait) =
+            if armed.is_trial() { (TRIAL_QUERIES, self.wait_ms) } else { (is_flooded.into(), longest) };
+        self.probes.extend(dropped.iter().take(taken).map(|sample| (sample.clone(), now)));
+        while let Some((probe, _)) = self.probes.pop_front_if(|(_, at)| now - *at >= wait) {
+            let (source, has_returned) = (probe.packet.source(), node.trust_age(&probe).is_some());
+            let network = IpNet::new_assert(source, if source.is_ipv4() { 24 } else { 48 }).trunc();
+            self.outcomes.push_back((network, has_returned));
+            self.missing += usize::from(!has_returned && !armed.is_trial());
+        }
+        self.outcomes.drain(..self.outcomes.len().saturating_sub(2 * TRIAL_QUERIES));
+        // A busy network exceeds its budget for answers, so its returning sources stand for the others.
+        let of_live_networks =
+            self.outcomes.iter().filter(|(network, _)| self.outcomes.contains(&(*network, true)));
+        let returned = of_live_networks.count() as f64 / self.outcomes.len() as f64;
+        if armed.is_trial() && self.outcomes.len() < TRIAL_QUERIES {
+            let has_enough = self.probes.len() + self.outcomes.len() >= TRIAL_QUERIES;
+            armed.truncated = Some(if has_enough { Truncated::None } else { Truncated::Few });
+            return (!has_enough && now - self.reached_at > longest).then_some(Ending::Lifted);
+        }
+        if returned
+            > if armed.is_trial() { 1.0 - TUNING.false_positive_share } else { TUNING.false_positive_share }
+        {
+            // After many forged sources, the rule was right, and only its flood has ended.
+            return Some(if self.missing > 2 * TRIAL_QUERIES { Ending::Expired } else { Ending::Lifted });
+        }
+        // A handshake proves nothing for long. It may come from a monitor inside the firewall.
+        let is_reached = node.has_dns_over_tcp_clients(address);
+        if is_reached {
+            (self.canaries, self.reached_at) = (Vec::new(), now);
+        }
+        armed.warning =
+            (now - self.reached_at > UNANSWERED_MS).then_some(Warning::TruncationUnanswered(address));
+        let last_canary = self.canaries.get(CANARIES - 1);
+        let needs_canaries = !is_reached && !self.clients.is_empty() && last_canary.is_none();
+        armed.truncated =
+            Some(if needs_canaries { Truncated::UnknownAndFewRegulars } else { Truncated::Unknown });
+        last_canary.filter(|at| now - **at >= longest).map(|_| Ending::Blocked)
+    }
+}
