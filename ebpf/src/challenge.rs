@@ -78,11 +78,14 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
     if segment.cookie(period.wrapping_sub((period ^ answer) & 1)) != answer {
         return 0;
     }
-    match segment.trust() {
+    if let Some(trust) = segment.trust() {
         // Forged SYNs provoke answers too, so an answer does not extend the trust. An entry of release 0.5.0 lacks its tag.
-        Some(trust) if trust.is_confirmed() => trust.store_tag(),
-        Some(trust) => trust.store(false),
-        None => {}
+        if trust.is_confirmed() {
+            trust.store_tag()
+        } else {
+            trust.store(false)
+        }
+        trust.note_answer();
     }
     proofs::set(proof::UNANSWERED, 0);
     note_dns_client(packet);
@@ -114,6 +117,7 @@ pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) 
         }
     }
     trust.store(true);
+    trust.note_handshake();
     note_dns_client(packet);
     // The network has wanted its truncated answer and its challenge, so many resolvers there do not use up its budget.
     if packet.destination_port == truncation::DNS_PORT {
@@ -160,10 +164,13 @@ fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
 fn is_admitted(packet: &Packet, attempt: Attempt) -> bool {
     let trust = Segment::of(packet).trust().filter(|trust| trust.has_answered());
     let is_trusted = trust.is_some_and(|trust| {
+        let is_repeat = (trust.awaits_repeat() || !trust.is_confirmed()) && attempt.is_repeat();
+        if is_repeat {
+            trust.note_repeat();
+        }
         if trust.is_confirmed() {
             return trust.take_syn();
         }
-        let is_repeat = attempt.is_repeat();
         if is_repeat {
             trust.store(true);
         }

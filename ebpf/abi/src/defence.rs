@@ -9,7 +9,12 @@ pub const CLIENT_BUCKETS: u32 = 1 << 16;
 
 /// Packets of unknown flows that pass per second from an address to which the node has recently sent UDP.
 pub const NEW_FLOWS_PER_PEER: u64 = 300;
+/// The most SYNs that a trusted source may send per second, and the most that it can have in its allowance.
 pub const SYNS_PER_TRUSTED_SOURCE: u64 = 200;
+/// The allowance of a source that has just proved its address. A browser opens fewer connections at once.
+pub const INITIAL_SYNS: u32 = 16;
+/// A handshake earns more than its SYN has cost, so a NAT gateway keeps its allowance even if half of its handshakes fail.
+pub const SYNS_PER_HANDSHAKE: u32 = 2;
 pub const REPLIES_PER_NETWORK: u64 = 100;
 pub const TRUST_SECONDS: u32 = 300;
 
@@ -68,8 +73,10 @@ pub struct TrustedSource {
     /// A hash of the address in the high half. The low half has the second of the answer, above a bit that is set once the source has
     /// also repeated its SYN. A handshake sets both.
     pub identity: u64,
-    /// The token bucket for its SYNs.
-    pub full_at: u64,
+    /// The SYNs that it may still send. Releases up to 0.6.0 keep a time in this field and the next, so any value is valid.
+    pub allowance: u32,
+    /// Its answers to challenges that no repeated SYN has followed yet.
+    pub answers: u32,
 }
 
 /// The results of the fast path's steps.

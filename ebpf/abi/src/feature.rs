@@ -78,7 +78,7 @@ features! {
     /// Some entry matches on `connection`. Such a plan also has [`Feature::Continuing`].
     Connections: Node 1 << 8, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, ClientTokens];
     /// Some entry challenges SYNs. Such a plan also has [`Feature::Continuing`].
-    Challenge: Node 1 << 9, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens];
+    Challenge: Node 1 << 9, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
     /// Another program may translate the node's ports, so the flow table also identifies flows by their remote end alone.
     RemoteEnds: Node 1 << 10, Handled, [Flows, FlowSummary, Proofs];
     /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.

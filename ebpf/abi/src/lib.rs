@@ -60,9 +60,9 @@ pub use classify::{
 pub use config::{Config, Dimension, RX_VLAN_TAG_CALL, dimension, features};
 pub use count::{COUNTER_SHARDS, Counted, Counter, MAX_SLOTS, STAGED_OFFSET, STATS, Stat, VERDICTS};
 pub use defence::{
-    Budget, CLIENT_BUCKETS, NETWORK_BUCKETS, NEW_FLOWS_PER_PEER, REPLIES_PER_NETWORK,
-    SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource, defence_result,
-    defence_word,
+    Budget, CLIENT_BUCKETS, INITIAL_SYNS, NETWORK_BUCKETS, NEW_FLOWS_PER_PEER, REPLIES_PER_NETWORK,
+    SYNS_PER_HANDSHAKE, SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
+    defence_result, defence_word,
 };
 pub use delivery::{ClientEnd, DELIVERY_TIME_SHIFT, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 pub use exception::{

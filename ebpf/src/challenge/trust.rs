@@ -3,12 +3,14 @@
 //! Any live host answers a challenge, even if the SYN was forged. A source is therefore trusted only once it has also repeated its SYN.
 
 use sluice_abi::proof::{TRUSTED_TAGS, short_tag};
-use sluice_abi::{SYNS_PER_TRUSTED_SOURCE, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource};
+use sluice_abi::{
+    INITIAL_SYNS, SYNS_PER_HANDSHAKE, SYNS_PER_TRUSTED_SOURCE, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
+};
 
 use crate::clock::jiffies_ns;
 use crate::maps::TRUSTED;
 use crate::proofs;
-use crate::token_bucket::take_packet;
+use crate::source_bucket::SourceBucket;
 
 /// Seconds are units of 2^30 ns here.
 const SECOND_SHIFT: u32 = 30;
@@ -45,6 +47,9 @@ impl Trust {
     #[inline(always)]
     pub fn store(self, is_confirmed: bool) {
         let identity = self.hash << 32 | now() as u64 | is_confirmed as u64;
+        if !self.has_answered() {
+            self.update(|_, _| (INITIAL_SYNS, 0));
+        }
         // SAFETY: an aligned word of the map.
         unsafe { (&raw mut (*self.source).identity).write_volatile(identity) };
         self.store_tag();
@@ -69,12 +74,48 @@ impl Trust {
         unsafe { (&raw mut (*self.source).identity).write_volatile(0) };
     }
 
-    /// The rate bounds a flood that forges the address of a trusted source.
+    #[inline(always)]
+    pub fn note_handshake(self) {
+        self.update(|allowance, answers| (allowance + SYNS_PER_HANDSHAKE, answers));
+    }
+
+    #[inline(always)]
+    pub fn note_answer(self) {
+        self.update(|allowance, answers| (allowance, answers + 1));
+    }
+
+    #[inline(always)]
+    pub fn awaits_repeat(self) -> bool {
+        // SAFETY: an aligned field of the map.
+        unsafe { (&raw const (*self.source).answers).read_volatile() != 0 }
+    }
+
+    /// An answer and its repeated SYN restore the initial allowance. A node that sees no handshakes has no other way to refill it.
+    #[inline(always)]
+    pub fn note_repeat(self) {
+        self.update(|allowance, answers| (allowance.max(INITIAL_SYNS), answers.saturating_sub(1)));
+    }
+
+    /// Charges a SYN to the source's allowance and to its rate.
     #[inline(always)]
     pub fn take_syn(self) -> bool {
-        // SAFETY: a word of the map.
-        let bucket = unsafe { &raw mut (*self.source).full_at };
-        take_packet::<SYNS_PER_TRUSTED_SOURCE, SYNS_PER_TRUSTED_SOURCE>(bucket, jiffies_ns())
+        self.update(|allowance, answers| (allowance.saturating_sub(1), answers)) != 0
+            && SourceBucket::of_client(self.hash).is_some_and(SourceBucket::take::<SYNS_PER_TRUSTED_SOURCE>)
+    }
+
+    /// Changes the allowance and the answers, and returns the earlier allowance. Two CPUs that race lose one change.
+    #[inline(always)]
+    fn update(self, change: impl FnOnce(u32, u32) -> (u32, u32)) -> u32 {
+        // SAFETY: aligned fields of the map.
+        unsafe {
+            let places = [&raw mut (*self.source).allowance, &raw mut (*self.source).answers];
+            let read = |place: *mut u32| place.read_volatile().min(SYNS_PER_TRUSTED_SOURCE as u32);
+            let before = read(places[0]);
+            let (allowance, answers) = change(before, read(places[1]));
+            places[0].write_volatile(allowance);
+            places[1].write_volatile(answers);
+            before
+        }
     }
 }
 

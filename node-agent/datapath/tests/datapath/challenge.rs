@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etherparse::{NetSlice, SlicedPacket, TransportSlice};
-use sluice_abi::{Counted, REPLIES_PER_NETWORK, SYNS_PER_TRUSTED_SOURCE, SharedMap};
+use sluice_abi::{Counted, INITIAL_SYNS, REPLIES_PER_NETWORK, SharedMap};
 use sluice_datapath::ReplyLimits;
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
@@ -100,8 +100,8 @@ fn a_source_is_trusted_once_it_returns_the_cookie() {
             );
             let passed = (0..2_000)
                 .filter(|port| run(&frame(&segment(*port, SYN, 2))).0 == XdpAction::Pass)
-                .count() as u64;
-            assert!((SYNS_PER_TRUSTED_SOURCE..1_000).contains(&passed), "{passed}");
+                .count() as u32;
+            assert_eq!(passed, INITIAL_SYNS);
         }
     });
 }

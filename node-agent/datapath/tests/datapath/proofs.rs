@@ -10,6 +10,7 @@ use rand::{Rng, SeedableRng};
 use sluice_abi::armed_flags::{SPARES_REGULARS, TRUNCATES};
 use sluice_abi::{armed_action, packet_class};
 use sluice_datapath::StandbyRule;
+use sluice_datapath::test_run::XdpAction;
 use sluice_frames::clients::dns_query_for;
 use sluice_frames::patched;
 
@@ -76,6 +77,30 @@ fn only_the_ack_of_the_nodes_syn_ack_earns_trust() {
 }
 
 #[test]
+fn only_handshakes_refill_the_allowance_of_syns() {
+    world::run(|world| {
+        let (mut node, arming) = crate::stateful::armed::load(false, world.veth("eth0").ifindex);
+        let rule = StandbyRule::plain(ipnet::IpNet::default(), 6, packet_class::SYN, armed_action::CHALLENGE);
+        arming.arm(&[rule], &BTreeSet::new()).unwrap();
+        // The bot completes only its first handshake, and the gateway every second one.
+        let passed = [(1, 1_000), (2, 2)].map(|(host, completes_every)| {
+            let is_passed = |number: &u32| {
+                let (client, service) = (([198, 18, host, 1], 1_024 + *number as u16), (NODE, 443));
+                node.wait(Duration::from_millis(10));
+                let receive = |frame: Vec<u8>| node.loaded.run_live(&frame, node.ingress).unwrap().0;
+                if number.is_multiple_of(completes_every) {
+                    node.recorder.run(&segment(service, client, 0x12, 7), 1, 0).unwrap();
+                    receive(segment(client, service, 0x10, 8));
+                }
+                receive(segment(client, service, 0x02, u32::from(host) << 16 | number)) == XdpAction::Pass
+            };
+            (0..500).filter(is_passed).count()
+        });
+        assert_eq!(passed, [18, 500]);
+    });
+}
+
+#[test]
 fn resolvers_that_come_back_over_tcp_do_not_use_up_the_replies_to_their_network() {
     world::run(|world| {
         let (node, arming) = crate::stateful::armed::load(false, world.veth("eth0").ifindex);
@@ -90,7 +115,7 @@ fn resolvers_that_come_back_over_tcp_do_not_use_up_the_replies_to_their_network(
                     node.recorder.run(&segment((NODE, 53), client, 0x12, 7), 1, 0).unwrap();
                     receive(segment(client, (NODE, 53), 0x10, 8));
                 }
-                verdict == sluice_datapath::test_run::XdpAction::Tx
+                verdict == XdpAction::Tx
             };
             (1..=250).filter(is_answered).count()
         });

@@ -83,6 +83,8 @@ pub struct Model {
     challenges: HashMap<(IpAddr, IpAddr, u16), u64>,
     /// The second of a source's answer, and whether the source has repeated its SYN.
     answers: HashMap<IpAddr, (u64, bool)>,
+    /// The SYNs that a source may still send, and its answers that no repeated SYN has followed.
+    allowances: HashMap<IpAddr, (u32, u32)>,
     /// The time at which each budget is full again.
     budgets: HashMap<Budget, u64>,
     pub reasons: Vec<Reason>,
@@ -90,8 +92,18 @@ pub struct Model {
 
 impl Model {
     pub fn new(policy: Policy, now: Duration) -> Model {
-        let (flows, attempts, challenges, answers, budgets, reasons) = Default::default();
-        Model { policy, now: now.as_nanos() as u64, flows, attempts, challenges, answers, budgets, reasons }
+        let (flows, attempts, challenges, answers, allowances, budgets, reasons) = Default::default();
+        Model {
+            policy,
+            now: now.as_nanos() as u64,
+            flows,
+            attempts,
+            challenges,
+            answers,
+            allowances,
+            budgets,
+            reasons,
+        }
     }
 
     pub fn wait(&mut self, time: Duration) {
@@ -107,6 +119,11 @@ impl Model {
         if period.is_none_or(|period| self.now >> COOKIE_PERIOD > period + 1) {
             return self.receive(Packet { kind: Kind::Reset(0), ..syn });
         }
+        if self.trust(syn.remote).is_none() {
+            self.allowances.insert(syn.remote, (16, 0));
+        }
+        let (_, answers) = self.allowances.get_mut(&syn.remote).unwrap();
+        *answers = (*answers + 1).min(200);
         if self.trust(syn.remote) != Some(true) {
             self.answers.insert(syn.remote, (self.now >> SECOND, false));
         }
@@ -174,16 +191,23 @@ impl Model {
     }
 
     fn is_trusted(&mut self, syn: Packet) -> bool {
-        match self.trust(syn.remote) {
-            None => false,
-            Some(true) => {
+        let Some(is_confirmed) = self.trust(syn.remote) else { return false };
+        let (allowance, answers) = self.allowances.get_mut(&syn.remote).unwrap();
+        let is_repeat = (*answers > 0 || !is_confirmed) && self.attempts.contains_key(&sender(syn, true));
+        if is_repeat {
+            (*allowance, *answers) = (16.max(*allowance), answers.saturating_sub(1));
+        }
+        match is_confirmed {
+            true if *allowance == 0 => false,
+            true => {
+                *allowance -= 1;
                 self.take(Budget::Trusted(syn.remote), 200, 200) && self.because(Reason::Trusted, true)
             }
-            Some(false) if self.attempts.contains_key(&sender(syn, true)) => {
+            false if is_repeat => {
                 self.answers.insert(syn.remote, (self.now >> SECOND, true));
                 true
             }
-            Some(false) => self.take_repeat(syn, true, 1) && self.because(Reason::Doubtful, true),
+            false => self.take_repeat(syn, true, 1) && self.because(Reason::Doubtful, true),
         }
     }
 
