@@ -105,6 +105,18 @@ impl Connection {
         }
     }
 
+    /// Whether any UDP socket would take the connection's packets.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    pub fn has_udp_socket(&self, context: *mut Context) -> bool {
+        let mut tuple = Tuple::of(self);
+        let words = (&raw mut tuple.words).cast();
+        // SAFETY: the kernel provides a valid context, the tuple has the given length, and the socket is released.
+        unsafe {
+            test_and_release(bpf_sk_lookup_udp(context.cast(), words, tuple.length, NAMESPACE, 0), |_| true)
+        }
+    }
+
     #[inline(always)]
     pub fn is_known(&self, context: *mut Context) -> bool {
         match self.protocol {

@@ -62,6 +62,9 @@ pub extern "C" fn standby(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     {
         return NO_SLOT;
     }
+    if rule.flags & armed_flags::CLOSED_PORTS != 0 && datagrams::has_socket(context, packet) != 0 {
+        return NO_SLOT;
+    }
     let has_trickle = rule.action < armed_action::CHECK_DROP && rule.flags & armed_flags::NO_TRICKLE == 0;
     if has_trickle && was_chosen() && trickles(rule, number) {
         packet.connection |= TRICKLED;

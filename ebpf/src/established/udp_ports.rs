@@ -11,10 +11,14 @@ const MEASURED: u64 = 1 << 12;
 const PER_SECOND: u64 = 200_000;
 
 #[inline(always)]
-pub fn needs_lookup(port: u16) -> bool {
+pub fn is_flooded() -> bool {
     // SAFETY: the element is this CPU's own while the program runs.
-    let is_flooded = scratch::socket_misses().is_some_and(|misses| unsafe { (*misses).lasts() });
-    !is_flooded || proofs::get(UDP_PORTS + port as u32) != 0
+    scratch::socket_misses().is_some_and(|misses| unsafe { (*misses).lasts() })
+}
+
+#[inline(always)]
+pub fn needs_lookup(port: u16) -> bool {
+    !is_flooded() || proofs::get(UDP_PORTS + port as u32) != 0
 }
 
 #[inline(always)]
@@ -26,6 +30,11 @@ pub fn note_lookup(port: u16, has_found: bool) {
         // For the defences, this time is too old to count as an answer.
         return proofs::set(UDP_PORTS + port as u32, 1);
     }
+    note_miss();
+}
+
+#[inline(always)]
+pub fn note_miss() {
     // SAFETY: the element is this CPU's own while the program runs.
     scratch::socket_misses()
         .into_iter()

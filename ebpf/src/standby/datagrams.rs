@@ -9,6 +9,7 @@ use super::{is_within_limit, rule, trickles};
 use crate::challenge::is_trusted;
 use crate::challenge::truncation::{may_truncate, question_end};
 use crate::constants::enabled;
+use crate::established::{Connection, udp_ports};
 use crate::flow_table::served::is_regular;
 use crate::flow_table::unknown::attempt_of;
 use crate::packet::Packet;
@@ -66,6 +67,19 @@ fn truncate(context: *mut xdp_md, packet: &mut Packet, rule: &ArmedRule) -> bool
     packet.connection |=
         GETS_TRUNCATED | RETRY_TESTED | UNKNOWN | (rule.flags & GENERIC) / GENERIC * MAY_BE_OFFLOADED;
     true
+}
+
+/// Returns 1 if a socket would receive the datagram. The agent's list of open ports lacks those of the last second.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn has_socket(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let has_socket = Connection::of_ports(packet).has_udp_socket(context);
+    if !has_socket {
+        udp_ports::note_miss();
+    }
+    has_socket as u32
 }
 
 /// Returns 1 if the source may open another flow. That bounds a flood that forges a client's address.

@@ -12,6 +12,7 @@ use crate::balance::forwarded::may_be_forwarded;
 use crate::barrier::opaque;
 use crate::clock::jiffies_ns;
 use crate::constants::enabled;
+use crate::established::udp_ports;
 use crate::fast_path::{Passage, direct_value};
 use crate::flow_table::Flow;
 use crate::flow_table::unknown::{is_complete, test_connection};
@@ -142,6 +143,10 @@ fn judge(rule: &IndexedRule, headers: Headers) -> u32 {
         _ if !headers.shape.is_ordinary() && rule.request != OR_FORWARDED => return step::DEFER,
         _ if !headers.shape.is_ordinary() => OR_FORWARDED,
         Transport::Tcp if rule.unwanted & step::MASK == step::REPLY => return rule.unwanted,
+        // The pipeline looks for a socket, as long as the CPU can afford that.
+        Transport::Udp if rule.flags as u32 & CLOSED_PORTS != 0 && !udp_ports::is_flooded() => {
+            return step::DEFER;
+        }
         Transport::Udp if has_passed_length(rule, headers) => return rule.wanted.into(),
         Transport::Tcp => rule.request & ADMITS_RETRIES | OR_FORWARDED,
         _ => rule.request & (ADMITS_RETRIES | OR_FORWARDED),

@@ -112,6 +112,8 @@ fn a_rule_for_closed_ports_leaves_out_the_open_ones() {
         // The marker of `passes` goes to port 65000.
         datapath.defences().arm(&[closed], &[64, 65_000].into()).unwrap();
         assert_eq!([63, 64, 65].map(|port| arrives(STRANGER, NODE, port)), [false, true, false]);
+        let _opened = UdpSocket::bind("0.0.0.0:66").unwrap();
+        assert!(arrives(STRANGER, NODE, 66));
     });
 }
 
