@@ -15,20 +15,23 @@ use sluice_abi::{
 use crate::balance::forwarded::note_forwarding;
 use crate::barrier::{computed, opaque};
 use crate::branchless::lowest;
-use crate::challenge::challenge_syn;
+use crate::challenge::{challenge_syn, is_trusted};
 use crate::constants::enabled;
 use crate::count::count_live;
-use crate::flow_table::unknown::{note_unknown_flow, test_retry};
+use crate::flow_table::unknown::{attempt_of, note_unknown_flow, test_retry};
 use crate::flow_table::wanted::is_wanted;
 use crate::maps::{ARMED, ARMED_TOKENS, EXEMPTIONS};
 use crate::packet::connection::{RETRY_TESTED, TRICKLED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, SPECIAL, address, protocol};
 use crate::sets::has_source;
+use crate::source_bucket::SourceBucket;
 use crate::tap::flows::was_chosen;
 use crate::token_bucket::take;
 
 /// The bucket of a limit or a trickle holds the packets of this many nanoseconds.
 const BURST: u64 = 100_000_000;
+/// A trusted source may send this many echo requests per second beside the limit. Monitors send fewer.
+const PINGS_PER_TRUSTED_SOURCE: u64 = 10;
 
 #[inline(always)]
 pub fn is_armed() -> bool {
@@ -253,10 +256,20 @@ pub extern "C" fn take_armed_token(bucket: u32, depth: u64, cost: u64) -> u32 {
     take::<1>(bucket, depth * UNITS_PER_NS, cost * UNITS_PER_NS, now * UNITS_PER_NS) as u32
 }
 
+/// Returns 1 if the packet's source is trusted and within its own rate.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_of_monitor(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let bucket = || SourceBucket::of_client(attempt_of(packet).hash);
+    (is_trusted(packet) && bucket().is_some_and(SourceBucket::take::<PINGS_PER_TRUSTED_SOURCE>)) as u32
+}
+
 #[inline(always)]
 fn fails_test(context: *mut xdp_md, packet: &mut Packet, rule: &ArmedRule, number: u32) -> bool {
     match rule.action {
-        armed_action::LIMIT => !is_within_limit(rule, number),
+        armed_action::LIMIT => is_of_monitor(packet) == 0 && !is_within_limit(rule, number),
         armed_action::CHALLENGE | armed_action::CHECK_CHALLENGE => challenge_syn(context, packet) != 0,
         armed_action::DROP_UNKNOWN => {
             if packet.connection & RETRY_TESTED == 0 {

@@ -1,9 +1,9 @@
-//! Finds the senders that a defence would hold back, before any flood: one-way streams, proxies and resolvers.
+//! Finds the senders that a defence would hold back, before any flood: one-way streams, proxies, resolvers and monitors.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use sluice_plan::protocol::UDP;
+use sluice_plan::protocol::{ICMP, ICMPV6, UDP};
 
 use super::node::NodeSample;
 use super::rule::{Rule, Traffic};
@@ -52,10 +52,10 @@ impl Sender {
 }
 
 impl Senders {
-    /// Takes a SYN or a datagram of a new flow.
+    /// Takes a SYN, an echo request or a datagram of a new flow.
     pub fn add(&mut self, sample: &NodeSample, reaction: Reaction, now: i64) {
         let packet = &sample.packet;
-        let Some(port) = packet.destination_port() else { return };
+        let port = packet.destination_port().unwrap_or_default();
         let key = (packet.source(), packet.destination(), packet.protocol(), port);
         if self.0.len() < CAPACITY || self.0.contains_key(&key) {
             let sender = self.0.entry(key).or_insert(Sender {
@@ -70,7 +70,7 @@ impl Senders {
             sender.regular_at =
                 sender.regular_at.or((now > sender.first && sender.ttl == packet.ttl).then_some(now));
             match (packet.protocol(), reaction) {
-                (_, Reaction::Accepted) | (UDP, Reaction::Answered) => {
+                (ICMP | ICMPV6, _) | (_, Reaction::Accepted) | (UDP, Reaction::Answered) => {
                     sender.served += f64::from(sample.rate)
                 }
                 (UDP, Reaction::Unanswered) => sender.ignored += f64::from(sample.rate),
@@ -88,11 +88,11 @@ impl Senders {
         if found.len() <= MAX_SPARED { found } else { BTreeSet::new() }
     }
 
-    /// Returns the known proxies and resolvers that the rule could hold back.
+    /// Returns the known proxies, resolvers and monitors that the rule could hold back.
     pub fn busy(&self, rule: &Rule) -> BTreeSet<IpAddr> {
-        self.known(rule, |sender| {
-            matches!(rule.traffic, Traffic::Syns { .. } | Traffic::Junk { .. } | Traffic::Queries)
-                && sender.is_busy()
+        self.known(rule, |sender| match rule.traffic {
+            Traffic::Syns { .. } | Traffic::Junk { .. } | Traffic::Queries => sender.is_busy(),
+            traffic => traffic == Traffic::EchoRequests && !sender.is_busy(),
         })
     }
 
@@ -127,8 +127,9 @@ impl Senders {
 
     pub fn expire(&mut self, now: i64) {
         let is_crowded = self.0.len() > CAPACITY / 2;
-        self.0.retain(|_, sender| {
-            let matters = sender.is_known() && (sender.is_busy() || sender.is_one_way());
+        self.0.retain(|(_, _, protocol, _), sender| {
+            let is_special = sender.is_known() && (sender.is_busy() || sender.is_one_way());
+            let matters = is_special || matches!(*protocol, ICMP | ICMPV6);
             let pause = match (matters, is_crowded) {
                 (true, false) => PAUSE_OF_KNOWN,
                 (true, true) | (false, false) => 10 * PAUSE,

@@ -108,6 +108,17 @@ fn a_known_one_way_sender_is_no_flood_and_is_spared_during_one() {
 }
 
 #[test]
+fn a_known_monitor_is_spared_during_a_flood_of_pings() {
+    let (mut world, pings) = (World::new(), Stream { protocol: 1, header: |_| icmp(8, 0), ..DATAGRAMS });
+    for _ in 0..3 {
+        world.run(&[Stream { sources: 5, per_second: 1_000, ..pings }], 50);
+        world.run(&[], 60_000);
+    }
+    world.run(&[pings], 500);
+    assert_eq!(Vec::from_iter(world.guard.rules().map(|armed| armed.spared.len())), [5]);
+}
+
+#[test]
 fn fragmented_replies_get_rules_although_their_first_parts_are_below_the_threshold() {
     let first = Stream { per_second: 2 * THRESHOLD / 3, ..NTP_REPLIES };
     let later = Stream { per_second: 4 * THRESHOLD / 3, is_later_fragment: true, ..DATAGRAMS };

@@ -180,7 +180,7 @@ impl Guard {
         if let Some(armed) = self.rule_of(&sample.packet) {
             return armed.add_admitted(&sample, is_served);
         }
-        if is_udp || traffic == Some(SYNS) {
+        if is_udp || matches!(traffic, Some(SYNS | Traffic::EchoRequests)) {
             self.known.senders.add(&sample, reaction, arrived);
         }
         if let Some(traffic) = traffic {
