@@ -29,7 +29,6 @@ const DNS: Scenario = Scenario {
     after: 1,
     dropped: 0.99,
     warning: None,
-    canaries: 0,
 };
 /// The trickle is 4 % of these floods.
 const WEB: Scenario = Scenario {
@@ -78,15 +77,7 @@ fn forged_queries_at_a_vip() {
 #[test]
 fn forged_queries_behind_a_firewall_that_blocks_tcp() {
     let firewall = "chain c { type filter hook forward priority 0; tcp dport 53 drop; };";
-    Scenario {
-        firewall,
-        regulars: &["dig"],
-        dropped: 0.0,
-        warning: Some("DnsTcpUnreachable"),
-        canaries: 2,
-        ..DNS
-    }
-    .check();
+    Scenario { firewall, regulars: &["dig"], warning: Some("DnsTcpUnreachable"), ..DNS }.check();
 }
 
 #[test]

@@ -44,8 +44,6 @@ pub struct Scenario {
     pub dropped: f64,
     /// The reason of a warning that the protection must get.
     pub warning: Option<&'static str>,
-    /// The regulars' queries that the node may truncate in order to find out that TCP is blocked.
-    pub canaries: usize,
 }
 
 impl Scenario {
@@ -68,9 +66,8 @@ impl Scenario {
                 ATTEMPTS - control.len()
             );
         }
-        for (kind, (own, control)) in failures.iter().zip(&control).enumerate() {
-            let allowed = control.len() + if kind < self.regulars.len() { self.canaries } else { 0 };
-            assert!(own.len() <= allowed && own.len() < ATTEMPTS, "{failures:#?}{}", fleet.log_tails());
+        for (own, control) in failures.iter().zip(&control) {
+            assert!(own.len() <= control.len() && own.len() < ATTEMPTS, "{failures:#?}{}", fleet.log_tails());
         }
         assert!(dropped >= self.dropped, "{}", fleet.log_tails());
         if let Some(reason) = self.warning {

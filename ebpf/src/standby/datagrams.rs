@@ -2,7 +2,7 @@
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_get_prandom_u32;
-use sluice_abi::armed_flags::{GENERIC, PROBES, PROBES_REGULARS, TRUNCATES};
+use sluice_abi::armed_flags::{GENERIC, PROBES, TRUNCATES};
 use sluice_abi::{ArmedRule, Feature, NEW_FLOWS_PER_PEER};
 
 use super::{is_within_limit, rule, trickles};
@@ -46,8 +46,7 @@ pub extern "C" fn spares_datagram(context: *mut xdp_md, packet: *mut Packet, num
 #[inline(always)]
 fn may_be_probe(rule: &ArmedRule) -> bool {
     // SAFETY: the helper has no arguments and no preconditions.
-    rule.flags & PROBES_REGULARS != 0
-        || (rule.flags & PROBES != 0 && unsafe { bpf_get_prandom_u32() } & 7 == 0)
+    rule.flags & PROBES != 0 && unsafe { bpf_get_prandom_u32() } & 7 == 0
 }
 
 /// Returns whether the packet is dropped as a test of its source. A packet that gets no answer is left to the retry test.

@@ -38,8 +38,6 @@ pub enum Truncated {
     /// The trial waits for its sources.
     None,
     Unknown,
-    /// A few regulars show whether TCP port 53 is reachable from outside.
-    UnknownAndFewRegulars,
 }
 
 /// The samples that met a rule in one interval.

@@ -135,10 +135,6 @@ impl Guard {
             let state = |armed: &Armed| (armed.has_trickle, armed.truncated, armed.passed_lengths.clone());
             let (before, address) = (state(armed), armed.rule.target.addr());
             let ending = armed.tick(node, hold_down, elapsed, now);
-            if ending == Some(Ending::Blocked) {
-                self.known.signs.confirm(Sign::BlocksDnsOverTcp(address), now);
-                self.known.signs.confirm(Sign::LosesResolvers(address), now);
-            }
             let is_blocked = armed.truncated.is_some()
                 && dns_truncation::is_tcp_blocked(address, &mut self.known.signs, node, now);
             endings.push(is_blocked.then_some(Ending::Blocked).or(ending));

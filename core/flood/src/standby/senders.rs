@@ -28,9 +28,6 @@ pub(super) struct Senders(HashMap<Key, Sender>);
 struct Sender {
     first: i64,
     last: i64,
-    /// When it was seen for the second time.
-    regular_at: Option<i64>,
-    ttl: u8,
     /// Estimates of its new flows that the node has served, and of its other packets.
     served: f64,
     ignored: f64,
@@ -58,17 +55,9 @@ impl Senders {
         let port = packet.destination_port().unwrap_or_default();
         let key = (packet.source(), packet.destination(), packet.protocol(), port);
         if self.0.len() < CAPACITY || self.0.contains_key(&key) {
-            let sender = self.0.entry(key).or_insert(Sender {
-                first: now,
-                last: now,
-                regular_at: None,
-                ttl: packet.ttl,
-                served: 0.0,
-                ignored: 0.0,
-            });
+            let sender =
+                self.0.entry(key).or_insert(Sender { first: now, last: now, served: 0.0, ignored: 0.0 });
             sender.last = sender.last.max(now);
-            sender.regular_at =
-                sender.regular_at.or((now > sender.first && sender.ttl == packet.ttl).then_some(now));
             match (packet.protocol(), reaction) {
                 (ICMP | ICMPV6, _) | (_, Reaction::Accepted) | (UDP, Reaction::Answered) => {
                     sender.served += f64::from(sample.rate)
@@ -96,15 +85,6 @@ impl Senders {
         })
     }
 
-    /// Returns the address and TTL of each client that had used the rule's service more than once when its flood began.
-    pub fn clients(&self, rule: &Rule, began: i64) -> BTreeSet<(IpAddr, u8)> {
-        let is_client = |sender: &Sender| {
-            sender.served > 0.0 && sender.regular_at.is_some_and(|at| at + SECOND / 4 < began)
-        };
-        let found = self.of(rule).filter(|(_, sender)| is_client(sender));
-        found.map(|(source, sender)| (source, sender.ttl)).collect()
-    }
-
     /// Whether the node had served the source at the rule's port at least a second before this time.
     pub fn is_client(&self, source: IpAddr, rule: &Rule, time: i64) -> bool {
         let key = (source, rule.target.addr(), rule.protocol(), rule.traffic.port().unwrap_or_default());
@@ -112,17 +92,14 @@ impl Senders {
     }
 
     fn known(&self, rule: &Rule, is_wanted: impl Fn(&Sender) -> bool) -> BTreeSet<IpAddr> {
-        let found = self.of(rule).filter(|(_, sender)| sender.is_known() && is_wanted(sender));
-        found.map(|(source, _)| source).collect()
-    }
-
-    fn of(&self, rule: &Rule) -> impl Iterator<Item = (IpAddr, &Sender)> {
         let is_affected = |&(_, destination, protocol, port): &Key| {
             rule.target.contains(&destination)
                 && protocol == rule.protocol()
                 && rule.traffic.port().is_none_or(|own| own == port)
         };
-        self.0.iter().filter(move |(key, _)| is_affected(key)).map(|(key, sender)| (key.0, sender))
+        let found =
+            self.0.iter().filter(|(key, sender)| is_affected(key) && sender.is_known() && is_wanted(sender));
+        found.map(|(key, _)| key.0).collect()
     }
 
     pub fn expire(&mut self, now: i64) {

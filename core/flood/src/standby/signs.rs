@@ -23,8 +23,6 @@ pub(super) enum Sign {
     Listened(IpAddr, u16),
     /// Connections to TCP port 53 fail.
     BlocksDnsOverTcp(IpAddr),
-    /// Known clients have not come back over TCP. The handshakes of other hosts do not refute that.
-    LosesResolvers(IpAddr),
     /// The node has just found that truncation does not suit the queries to this address.
     NeedsNoTruncation(IpAddr),
     /// A SYN flood shares this source address with clients.
@@ -52,7 +50,7 @@ impl Sign {
         match self {
             Sign::Sends(_) | Sign::Serves(..) | Sign::IsSlow(..) => 600_000,
             Sign::BlocksDnsOverTcp(_) | Sign::IsTranslated(_) | Sign::CannotTruncate(_) => 600_000,
-            Sign::Listened(..) | Sign::LosesResolvers(_) => 120_000,
+            Sign::Listened(..) => 120_000,
             Sign::Receives(..) => 10_000,
             Sign::NeedsNoTruncation(_) => 5_000,
             Sign::Rejects(..) => 3_000,

@@ -90,17 +90,14 @@ fn nothing_is_truncated_without_tcp_or_against_the_settings() {
 }
 
 #[test]
-fn the_truncation_ends_with_a_warning_if_resolvers_cannot_come_back() {
-    let resolvers = Stream { sources: 100, per_second: 1_000, ..QUERIES };
+fn the_truncation_ends_with_a_warning_if_the_node_drops_the_resolvers_syns() {
     let refused =
         Stream { header: |_| tcp(50_000, 53, 2), per_second: 1_000, treatment: Treatment::Dropped, ..SYNS };
-    for (clients, others_connect) in
-        [(resolvers, false), (refused, false), (resolvers, true), (refused, true)]
-    {
+    for others_connect in [false, true] {
         let mut world = name_server();
         world.facts.has_dns_over_tcp_clients = others_connect;
-        world.run(&[clients], 3_000);
-        world.run(&[QUERIES, clients], 3_000);
+        world.run(&[QUERIES], 1_000).unwrap();
+        world.run(&[QUERIES, refused], 3_000);
         assert_eq!(world.armed() == [Traffic::Queries], others_connect);
         assert_eq!(
             world.guard.warnings().next(),
@@ -110,23 +107,11 @@ fn the_truncation_ends_with_a_warning_if_resolvers_cannot_come_back() {
 }
 
 #[test]
-fn tcp_that_fails_during_a_flood_ends_the_truncation_or_at_least_warns() {
-    let resolvers = [Stream { sources: 100, per_second: 1_000, ..QUERIES }];
-    for (clients, warning) in [
-        (&resolvers[..], Warning::DnsTcpUnreachable(NODE.into())),
-        (&[], Warning::TruncationUnanswered(NODE.into())),
-    ] {
-        let (mut world, streams) = (name_server(), [&[QUERIES], clients].concat());
-        world.facts.has_dns_over_tcp_clients = true;
-        world.run(clients, 3_000);
-        world.run(&streams, 3_000).unwrap();
-        world.facts.has_dns_over_tcp_clients = false;
-        world.run(&streams, 11_000);
-        assert_eq!(world.guard.warnings().next(), Some(warning));
-        world.facts.has_dns_over_tcp_clients = true;
-        world.run(&streams, 3_000);
-        assert_eq!(world.armed().is_empty(), !clients.is_empty());
-    }
+fn clients_that_never_use_tcp_do_not_end_the_truncation() {
+    let (mut world, health_checks) = (name_server(), Stream { sources: 1, per_second: 1_000, ..QUERIES });
+    world.run(&[health_checks], 3_000);
+    assert_eq!(world.run(&[QUERIES, health_checks], 12_000).unwrap().1, 12_000);
+    assert_eq!(world.guard.warnings().next(), Some(Warning::TruncationUnanswered(NODE.into())));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Truncates the DNS queries of unproven sources. Real resolvers come back over TCP, and forged sources do not.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -17,8 +17,6 @@ use crate::tuning::TUNING;
 
 /// A trial truncates about this many queries. That tells a crowd from a flood, and delays few resolvers.
 const TRIAL_QUERIES: usize = 8;
-/// TCP port 53 counts as blocked if nobody comes back after this many truncated queries of known clients.
-const CANARIES: usize = 2;
 /// The rule warns once no resolver has come back for this long, which exceeds a resolver's timeouts.
 const UNANSWERED_MS: i64 = 10_000;
 
@@ -50,7 +48,7 @@ pub fn note_failure(packet: &Packet, signs: &mut Signs, now: i64) {
 pub fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: i64) -> bool {
     let both @ [blocks, warning] = [Sign::BlocksDnsOverTcp(address), Sign::CannotTruncate(address)];
     match signs.has(blocks) {
-        true if node.has_dns_over_tcp_clients(address) && !signs.has(Sign::LosesResolvers(address)) => {
+        true if node.has_dns_over_tcp_clients(address) => {
             both.into_iter().for_each(|sign| signs.forget(sign))
         }
         true => signs.confirm(warning, now),
@@ -75,8 +73,7 @@ pub fn propose(case: &mut Case) -> Option<Armed> {
     }
     let wait =
         if case.known.mistakes.contains_key(&rule) { Wait::SlowApplication } else { Wait::Application };
-    let clients = case.known.senders.clients(&rule, case.proposal.began);
-    let mut probes = Probes { clients, wait_ms: wait.milliseconds(), reached_at: now, ..Probes::default() };
+    let mut probes = Probes { wait_ms: wait.milliseconds(), reached_at: now, ..Probes::default() };
     let mut armed = case.rule().ended_by(move |armed, tested| probes.tick(armed, tested));
     // If the node does not see the server's SYN-ACKs, only a challenge can prove a source.
     (armed.truncated, armed.has_trickle, armed.needs_challenge) = (Some(Truncated::Few), false, is_forwarded);
@@ -88,10 +85,6 @@ pub fn propose(case: &mut Case) -> Option<Armed> {
 struct Probes {
     /// The time that the sources of a trial get.
     wait_ms: i64,
-    /// The address and TTL of each client from before the flood. A flood rarely forges both.
-    clients: BTreeSet<(IpAddr, u8)>,
-    /// When the queries of such clients were truncated.
-    canaries: Vec<i64>,
     probes: VecDeque<(NodeSample, i64)>,
     /// For each of the last probes, its source's network and whether the source has come back.
     outcomes: VecDeque<(IpNet, bool)>,
@@ -106,11 +99,6 @@ impl Probes {
         let (&Tested { ref dropped, is_flooded, node, now, .. }, address) =
             (tested, armed.rule.target.addr());
         let longest = Wait::SlowApplication.milliseconds();
-        let is_canary = |one: &&NodeSample| {
-            one.packet.question().is_some() && self.clients.contains(&(one.packet.source(), one.packet.ttl))
-        };
-        let found = dropped.iter().filter(is_canary).take(CANARIES - self.canaries.len());
-        self.canaries.extend(found.map(|_| now));
         // Between two pulses only resolvers are truncated.
         let (taken, wait) =
             if armed.is_trial() { (TRIAL_QUERIES, self.wait_ms) } else { (is_flooded.into(), longest) };
@@ -138,16 +126,12 @@ impl Probes {
             return Some(if self.missing > 2 * TRIAL_QUERIES { Ending::Expired } else { Ending::Lifted });
         }
         // A handshake proves nothing for long. It may come from a monitor inside the firewall.
-        let is_reached = node.has_dns_over_tcp_clients(address);
-        if is_reached {
-            (self.canaries, self.reached_at) = (Vec::new(), now);
+        if node.has_dns_over_tcp_clients(address) || armed.is_trial() {
+            self.reached_at = now;
         }
         armed.warning =
             (now - self.reached_at > UNANSWERED_MS).then_some(Warning::TruncationUnanswered(address));
-        let last_canary = self.canaries.get(CANARIES - 1);
-        let needs_canaries = !is_reached && !self.clients.is_empty() && last_canary.is_none();
-        armed.truncated =
-            Some(if needs_canaries { Truncated::UnknownAndFewRegulars } else { Truncated::Unknown });
-        last_canary.filter(|at| now - **at >= longest).map(|_| Ending::Blocked)
+        armed.truncated = Some(Truncated::Unknown);
+        None
     }
 }
