@@ -103,6 +103,12 @@ pub extern "C" fn log_attempt(hash: u64, service: u32, next: u64) -> u32 {
 }
 
 impl Attempt {
+    /// Makes all flows of a UDP sender one, because a resolver repeats its query from another port.
+    #[inline(always)]
+    pub fn at_any_port(self) -> Attempt {
+        Attempt { hash: self.hash & !0xffff | 0x5353, ..self }
+    }
+
     /// Applies the retry test.
     #[inline(always)]
     pub fn is_admitted(self) -> bool {

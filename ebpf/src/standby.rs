@@ -60,8 +60,13 @@ pub extern "C" fn standby(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if !is_doubtful(packet, rule) || is_exempt(packet, number) != 0 {
         return NO_SLOT;
     }
-    if rule.flags & armed_flags::SPARES_REGULARS != 0
-        && datagrams::spares_datagram(context, packet, number) != 0
+    if rule.flags & armed_flags::TRUNCATES != 0 {
+        if datagrams::spares_query(context, packet, number) != 0 {
+            return NO_SLOT;
+        }
+        opaque(datagrams::test_query(context, packet, rule.flags).into());
+    } else if rule.flags & armed_flags::SPARES_REGULARS != 0
+        && datagrams::spares_datagram(packet, number) != 0
     {
         return NO_SLOT;
     }
@@ -187,7 +192,10 @@ fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
         // A Challenge rule or a load balancer has already admitted any other SYN.
         armed_action::CHALLENGE => packet.chosen == 0 && packet.decapsulated == 0,
         // The load balancer truncates the queries for its VIPs, because it also sees their clients come back.
-        _ if rule.flags & armed_flags::TRUNCATES != 0 => packet.decapsulated == 0 && !is_wanted(packet, 0),
+        _ if rule.flags & armed_flags::TRUNCATES != 0 => {
+            packet.connection = packet.connection & !UNREQUESTED | !is_wanted(packet, 0) as u32 * UNREQUESTED;
+            packet.decapsulated == 0
+        }
         _ => {
             if packet.connection & UNREQUESTED == 0 {
                 if enabled(Feature::Balancer) {

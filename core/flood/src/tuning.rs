@@ -13,6 +13,8 @@ pub struct Tuning {
     pub overload_answer_share: f64,
     /// A source with this many new flows per second comes near the data plane's limits for one source, so rules spare it.
     pub busy_source_per_second: f64,
+    /// A sender is known after this time, which is longer than a node needs to arm a rule against it.
+    pub known_after_ms: i64,
     /// A rule is wrong if the node accepts this share of the tested packets. Clients among a flood stay below that.
     pub false_positive_share: f64,
     /// A rule passes a kind of request untested while at most this share of the flood is of that kind.
@@ -44,6 +46,7 @@ pub const TUNING: Tuning = Tuning {
     dominant_share: 0.8,
     overload_answer_share: 0.125,
     busy_source_per_second: 50.0,
+    known_after_ms: 5_000,
     false_positive_share: 0.75,
     leak_share: 0.06,
     rearm_delay_ms: 30_000,

@@ -22,8 +22,8 @@ pub struct ArmedIndex {
     pub has_all_flows: u64,
     /// Not 0 if no rule challenges SYNs, so that no RST is an answer.
     pub ignores_resets: u32,
-    /// The rules' flag [`GENERIC`](crate::armed_flags::GENERIC).
-    pub generic: u32,
+    /// The [flags](crate::armed_flags) that any rule has.
+    pub flags: u32,
     /// By the low byte of the destination port.
     pub by_udp_port: [Excluded; 2],
     pub by_tcp_port: [Excluded; 2],

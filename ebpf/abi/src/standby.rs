@@ -89,6 +89,8 @@ pub mod armed_flags {
     pub const TRUNCATES: u32 = 1 << 8;
     /// Only as many queries are truncated as would trickle.
     pub const PROBES: u32 = 1 << 9;
+    /// The queries of stub resolvers pass a truncation. They ask for recursion and have no additional record.
+    pub const PASSES_STUBS: u32 = 1 << 10;
     /// A program runs in generic mode, where a reply inherits its request's checksum offload.
     pub const GENERIC: u32 = 1 << 11;
     /// The bits from this one on hold the start of the flood, as a time of [`Served`](crate::proof::Served).

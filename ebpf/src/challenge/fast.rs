@@ -3,6 +3,7 @@
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::Counted;
+use sluice_abi::armed_flags::{GENERIC, PASSES_STUBS};
 use sluice_abi::defence_result::UNDECIDED;
 use sluice_abi::fast_path::Decision;
 use sluice_abi::shape::Transport;
@@ -10,7 +11,7 @@ use sluice_abi::shape::Transport;
 use super::permit::{NetworkBucket, has_budget, take_permit};
 use super::reply::{TCP_HEADER, finish, ipv4_header, ipv6_header, tcp_header};
 use super::segment::Segment;
-use super::truncation::{QUESTION, find_question_end, rewrite, sum_answer};
+use super::truncation::{QUESTION, find_question_end, is_of_stub, rewrite, sum_answer};
 use super::trust::Trust;
 use crate::count::count_live;
 use crate::fast_path::Passage;
@@ -85,11 +86,20 @@ fn pad(frame: Frame, headers: Headers, excess: u32) -> Option<()> {
     Some(())
 }
 
-/// A packet that gets no answer takes the retry test.
+/// Every packet takes the retry test, and a query that fails gets a truncated answer.
 #[inline(always)]
 fn truncate(context: *mut xdp_md, headers: Headers) -> u32 {
+    let attempt = FastAttempt::begin(attempt_of(&headers.packet()).at_any_port());
     NetworkBucket::of(&segment(headers)).prefetch();
-    if Trust::may_exist(segment(headers).source_hash()) || may_be_served(&headers.packet()) {
+    let may_be_stub = || {
+        index().flags & PASSES_STUBS != 0
+            && headers.frame::<QUESTION>(context).is_none_or(|frame| is_of_stub(frame, &headers.packet()))
+    };
+    if Trust::may_exist(segment(headers).source_hash())
+        || may_be_served(&headers.packet())
+        || may_be_stub()
+        || !attempt.is_dropped()
+    {
         return UNDECIDED;
     }
     let whole = Frame::new(context).by(Access::FirstBuffer);
@@ -99,7 +109,7 @@ fn truncate(context: *mut xdp_md, headers: Headers) -> u32 {
         && take_permit(whole, &segment(headers), true).is_some()
     {
         let packet = Packet {
-            connection: if index().generic == 0 { 0 } else { MAY_BE_OFFLOADED },
+            connection: if index().flags & GENERIC == 0 { 0 } else { MAY_BE_OFFLOADED },
             ..headers.packet()
         };
         let excess = rewrite(
@@ -112,5 +122,5 @@ fn truncate(context: *mut xdp_md, headers: Headers) -> u32 {
         let Some(excess) = excess else { return XDP_DROP };
         return finish(whole, excess).map_or(XDP_DROP, |()| XDP_TX);
     }
-    if FastAttempt::begin(attempt_of(&headers.packet())).is_dropped() { XDP_DROP } else { UNDECIDED }
+    XDP_DROP
 }

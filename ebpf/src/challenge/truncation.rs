@@ -61,6 +61,13 @@ pub(super) fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
     None
 }
 
+/// Whether the packet is a standard query that asks for recursion and has no additional record.
+#[inline(always)]
+pub fn is_of_stub(frame: Frame, packet: &Packet) -> bool {
+    let read = |offset| frame.read::<u16>(packet.transport as usize + offset).map(u16::from_be);
+    read(FLAGS).is_some_and(|flags| flags & 0xf900 == 0x0100) && read(ADDITIONAL) == Some(0)
+}
+
 /// Returns 1 if the budgets of the source's network and of the node allow a reply, and charges them.
 #[unsafe(no_mangle)]
 #[inline(never)]

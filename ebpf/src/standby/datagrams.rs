@@ -2,70 +2,77 @@
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_get_prandom_u32;
-use sluice_abi::armed_flags::{GENERIC, PROBES, TRUNCATES};
-use sluice_abi::{ArmedRule, Feature, NEW_FLOWS_PER_PEER};
+use sluice_abi::armed_flags::{GENERIC, PASSES_STUBS, PROBES};
+use sluice_abi::{Feature, NEW_FLOWS_PER_PEER};
 
 use super::{is_within_limit, rule, trickles};
 use crate::challenge::is_trusted;
-use crate::challenge::truncation::{may_truncate, question_end};
+use crate::challenge::truncation::{is_of_stub, may_truncate, question_end};
 use crate::constants::enabled;
 use crate::established::{Connection, udp_ports};
 use crate::flow_table::served::is_regular;
 use crate::flow_table::unknown::attempt_of;
+use crate::frame::{Access, Frame};
 use crate::packet::Packet;
-use crate::packet::connection::{GETS_TRUNCATED, MAY_BE_OFFLOADED, OF_PEER, RETRY_TESTED, UNKNOWN};
+use crate::packet::connection::{GETS_TRUNCATED, MAY_BE_OFFLOADED, RETRY_TESTED, UNKNOWN, UNREQUESTED};
 use crate::source_bucket::SourceBucket;
 use crate::tap::flows::is_sampled_if_dropped;
 
-/// Returns 1 if the rule passes the datagram of an unknown flow. Otherwise the rule's action applies, which a truncated query fails.
+/// Returns 1 if the rule passes the datagram of an unknown flow. Otherwise the rule's action applies.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn spares_datagram(context: *mut xdp_md, packet: *mut Packet, number: u32) -> u32 {
+pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(rule) = rule(number) else { return 0 };
+    ((rule.share_interval..rule.ceiling_interval).contains(&(packet.end - packet.network))
+        || (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number)))
+        as u32
+}
+
+/// Returns 1 if a truncation passes the packet untested. An answer alone proves nothing, because the node answers forged queries too.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn spares_query(context: *mut xdp_md, packet: *const Packet, number: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(rule) = rule(number) else { return 0 };
+    let is_trial = rule.flags & PROBES != 0;
+    // A trial picks at random. The trickle's budget alone would favour evenly paced clients over a flood that comes in bursts.
+    // SAFETY: the helper has no arguments and no preconditions.
+    if is_trial && (unsafe { bpf_get_prandom_u32() } & 7 != 0 || !is_sampled_if_dropped()) {
+        return 1;
+    }
+    if rule.flags & PASSES_STUBS != 0 && is_of_stub(Frame::new(context).by(Access::Helper), packet) {
+        return 1;
+    }
+    // A flow that the node wants may also carry the replies to its own queries.
+    let is_unlimited = is_trial || packet.connection & UNREQUESTED == 0;
+    if packet.connection & UNREQUESTED == 0 && question_end(context, packet) == 0 {
+        return 1;
+    }
+    let is_known = if is_trusted(packet) {
+        is_unlimited || source_has_room(packet) != 0
+    } else {
+        is_regular(packet, rule.flags)
+            && (is_unlimited || (source_has_room(packet) != 0 && is_within_limit(rule, number)))
+    };
+    (is_known || (is_trial && !trickles(rule, number))) as u32
+}
+
+/// Applies the retry test to a packet that a truncation does not spare. A query that fails gets a truncated answer. The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn test_query(context: *mut xdp_md, packet: *mut Packet, flags: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    let Some(rule) = rule(number) else { return 0 };
-    if (rule.share_interval..rule.ceiling_interval).contains(&(packet.end - packet.network)) {
-        return 1;
+    packet.connection |= RETRY_TESTED | UNKNOWN | (flags & GENERIC) / GENERIC * MAY_BE_OFFLOADED;
+    if attempt_of(packet).at_any_port().is_admitted() {
+        packet.connection &= !UNKNOWN;
+    } else if question_end(context, packet) != 0 && may_truncate(context, packet) != 0 {
+        packet.connection |= GETS_TRUNCATED;
     }
-    if rule.flags & TRUNCATES != 0
-        && is_trusted(packet)
-        && (rule.flags & PROBES != 0 || source_has_room(packet) != 0)
-    {
-        return 1;
-    }
-    let is_spared = rule.flags & PROBES != 0
-        || (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number));
-    let is_probe = || may_be_probe(rule) && is_sampled_if_dropped() && trickles(rule, number);
-    if rule.flags & TRUNCATES == 0 || (is_spared && !is_probe()) {
-        return is_spared as u32;
-    }
-    (!truncate(context, packet, rule) && is_spared) as u32
-}
-
-/// A trial picks at random. The trickle's budget alone would favour evenly paced clients over a flood that comes in bursts.
-#[inline(always)]
-fn may_be_probe(rule: &ArmedRule) -> bool {
-    // SAFETY: the helper has no arguments and no preconditions.
-    rule.flags & PROBES != 0 && unsafe { bpf_get_prandom_u32() } & 7 == 0
-}
-
-/// Returns whether the packet is dropped as a test of its source. A packet that gets no answer is left to the retry test.
-#[inline(always)]
-fn truncate(context: *mut xdp_md, packet: &mut Packet, rule: &ArmedRule) -> bool {
-    // The node has answered the start of the flood, so being its peer proves nothing.
-    packet.connection &= !OF_PEER;
-    if packet.connection & RETRY_TESTED == 0 {
-        packet.connection |= UNKNOWN;
-    }
-    if question_end(context, packet) == 0 {
-        return rule.flags & PROBES != 0;
-    }
-    if may_truncate(context, packet) == 0 {
-        return false;
-    }
-    packet.connection |=
-        GETS_TRUNCATED | RETRY_TESTED | UNKNOWN | (rule.flags & GENERIC) / GENERIC * MAY_BE_OFFLOADED;
-    true
+    1
 }
 
 /// Returns 1 if a socket would receive the datagram. The agent's list of open ports lacks those of the last second.

@@ -74,7 +74,9 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         source_port: traffic.source_port(),
         destination_port: traffic.port(),
         action,
-        flags: flags(armed) | if armed.has_trickle { 0 } else { NO_TRICKLE },
+        flags: flags(armed)
+            | (u32::from(armed.passes_stubs) * PASSES_STUBS)
+            | if armed.has_trickle { 0 } else { NO_TRICKLE },
         limit,
         source_share: capacity.map_or(0, FlowLimit::share_of_source).into(),
         source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),

@@ -41,7 +41,7 @@ fn describe(warning: Warning) -> Problem {
         Warning::TruncationUnanswered(address) => Problem::new(
             reason::DNS_TCP_UNREACHABLE,
             format!(
-                "queries to {address} are truncated, and no resolver comes back over TCP; \
+                "queries to {address} are truncated, and new clients repeat them over UDP instead of TCP; \
                  if a firewall blocks TCP port 53, open it or set defences.dnsTruncation to false"
             ),
         ),

@@ -154,6 +154,11 @@ impl Packet {
             && self.transport.bytes().get(13).is_some_and(|flags| flags & RST != 0)
     }
 
+    /// Whether it is a DNS query that asks for recursion and has no additional record, as those of stub resolvers are.
+    pub(crate) fn is_stub_query(&self) -> bool {
+        matches!(self.payload.bytes(), [_, _, flags, _, _, _, _, _, _, _, 0, 0, ..] if flags & 0xf9 == 1)
+    }
+
     pub fn reaction(&self) -> Reaction {
         self.reaction
     }

@@ -63,7 +63,11 @@ pub struct Armed {
     pub regulars_per_second: u64,
     /// IP packets of these lengths need no retry.
     pub passed_lengths: Range<u16>,
-    /// The packets that have passed for their length, and that the node has ignored.
+    /// The queries of stub resolvers are not truncated.
+    pub passes_stubs: bool,
+    /// The samples of new clients that got in by repeating a truncated query, since a client last connected over TCP.
+    pub(super) repeaters: usize,
+    /// The packets that have passed as stubs, or for their length although the node has ignored them.
     leaked: Meter,
     pub has_trickle: bool,
     pub truncated: Option<Truncated>,
@@ -117,6 +121,8 @@ impl Armed {
             began,
             regulars_per_second: 0,
             passed_lengths: 0..0,
+            passes_stubs: false,
+            repeaters: 0,
             leaked: Meter::default(),
             has_trickle: true,
             truncated: None,
@@ -197,9 +203,12 @@ impl Armed {
     }
 
     /// Takes a sample that the rule has admitted, once the node has reacted to it.
-    pub(super) fn add_admitted(&mut self, sample: &NodeSample, is_served: bool) {
+    pub(super) fn add_admitted(&mut self, sample: &NodeSample, is_served: bool, is_new: bool) {
         let source = sample.packet.source();
-        if is_served {
+        if self.passes_stubs && sample.packet.is_stub_query() {
+            self.leaked.add(f64::from(sample.rate * u32::from(is_new)), sample.captured.length);
+        } else if is_served {
+            self.repeaters += usize::from(is_new);
             self.regulars.add(&sample.packet, sample.rate.into(), true, &self.pattern);
         } else if self.passed_lengths.contains(&sample.packet.length) {
             self.leaked.add(sample.rate.into(), sample.captured.length);
@@ -225,7 +234,7 @@ impl Armed {
         let is_flooded = load > TUNING.release_share * interval.seconds;
         let tolerated = self.dropped.rate.max(self.threshold).scaled(TUNING.leak_share);
         if self.leaked.rate.packets_per_second > tolerated.packets_per_second {
-            self.passed_lengths = 0..0;
+            (self.passed_lengths, self.passes_stubs) = (0..0, false);
         }
         let least = self.threshold.scaled(TUNING.release_share);
         if self.is_trial() || (is_flooded && self.dropped.rate.exceeds(least)) {

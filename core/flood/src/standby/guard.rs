@@ -132,7 +132,9 @@ impl Guard {
         let hold_down = i64::try_from(self.known.settings.hold_down_ms).unwrap_or(i64::MAX);
         let (mut rules, mut endings) = (std::mem::take(&mut self.armed), Vec::new());
         for armed in &mut rules {
-            let state = |armed: &Armed| (armed.has_trickle, armed.truncated, armed.passed_lengths.clone());
+            let state = |armed: &Armed| {
+                (armed.has_trickle, armed.truncated, armed.passed_lengths.clone(), armed.passes_stubs)
+            };
             let (before, address) = (state(armed), armed.rule.target.addr());
             let ending = armed.tick(node, hold_down, elapsed, now);
             let is_blocked = armed.truncated.is_some()

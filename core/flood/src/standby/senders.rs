@@ -12,8 +12,6 @@ use crate::mine::{MAX_SPARED, Reaction};
 use crate::tuning::TUNING;
 
 const CAPACITY: usize = 8_192;
-/// A sender is known after this time. That is longer than a node needs to arm a rule against it.
-const KNOWN_AFTER: i64 = 5_000;
 /// A sender is forgotten after a silence between these two. It is shorter in a crowded table, and for a sender that no rule would
 /// spare.
 const PAUSE: i64 = 3_000;
@@ -35,7 +33,7 @@ struct Sender {
 
 impl Sender {
     fn is_known(&self) -> bool {
-        self.last - self.first >= KNOWN_AFTER
+        self.last - self.first >= TUNING.known_after_ms
     }
 
     fn is_busy(&self) -> bool {

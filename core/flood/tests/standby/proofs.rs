@@ -111,7 +111,39 @@ fn clients_that_never_use_tcp_do_not_end_the_truncation() {
     let (mut world, health_checks) = (name_server(), Stream { sources: 1, per_second: 1_000, ..QUERIES });
     world.run(&[health_checks], 3_000);
     assert_eq!(world.run(&[QUERIES, health_checks], 12_000).unwrap().1, 12_000);
+    assert_eq!(world.guard.warnings().next(), None);
+    world.run(&[QUERIES, Stream { is_admitted: true, ..health_checks }], 1_000);
+    assert_eq!(world.guard.warnings().next(), None);
+    world.run(&[QUERIES, Stream { sources: 1 << 20, is_admitted: true, ..health_checks }], 1_000);
     assert_eq!(world.guard.warnings().next(), Some(Warning::TruncationUnanswered(NODE.into())));
+}
+
+#[test]
+fn a_surge_of_regular_clients_gets_no_trial() {
+    let (mut world, stubs) = (name_server(), Stream { sources: 100, ..QUERIES });
+    world.run(&[Stream { per_second: 1_000, ..stubs }], 8_000);
+    world.run(&[stubs], 8_000);
+    assert_eq!(count(&world, Treatment::DroppedByStandby), 0);
+}
+
+#[test]
+fn many_bots_that_keep_their_sockets_are_truncated_and_a_load_test_is_not() {
+    for (sources, is_armed) in [(30, true), (2, false)] {
+        let bots = Stream { sources, treatment: Treatment::Wanted, ..QUERIES };
+        let mut world = name_server();
+        world.run(&[bots], 200);
+        assert_eq!(world.guard.rules().count(), usize::from(is_armed));
+    }
+}
+
+#[test]
+fn stubs_pass_until_the_flood_imitates_them() {
+    let header = |number| sluice_frames::patched((QUERIES.header)(number), 10, &[0]);
+    let mut world = name_server();
+    world.run(&[Stream { header, ..QUERIES }], 1_000);
+    assert!(world.guard.rules().next().unwrap().passes_stubs);
+    world.run(&[Stream { is_admitted: true, ..QUERIES }], 1_000);
+    assert!(!world.guard.rules().next().unwrap().passes_stubs);
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub struct Stream {
     pub treatment: Treatment,
     /// The sender of a dropped packet gets in with its next one.
     pub retries: bool,
+    /// The packets pass every test.
+    pub is_admitted: bool,
 }
 
 pub const SYNS: Stream = Stream {
@@ -43,6 +45,7 @@ pub const SYNS: Stream = Stream {
     reaction: (Reaction::Answered, 0),
     treatment: Treatment::Passed,
     retries: false,
+    is_admitted: false,
 };
 pub const ACKS: Stream = Stream {
     header: |number| tcp(number as u16 | 0x8000, 443, 0x10),
@@ -220,6 +223,7 @@ impl World {
         let is_due = if is_slow { position == 0 && self.now % 100 == 0 } else { position < 3 };
         let is_probe = is_due && self.guard.rules().any(|armed| armed.truncated == Some(Truncated::Few));
         let treatment = match stream.treatment {
+            treatment if stream.is_admitted => treatment,
             Treatment::Passed if is_probe => Treatment::DroppedByStandby,
             Treatment::Passed if is_tested && is_due && self.guard.rules().all(|armed| armed.has_trickle) => {
                 Treatment::Trickled

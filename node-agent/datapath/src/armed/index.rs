@@ -50,7 +50,7 @@ pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
         rules.iter().all(|rule| rule.action != CHALLENGE && rule.action < CHECK_DROP).into();
     (index.open_ports, index.exempt_networks) = (table.open_ports, *exempt.0);
     for (bit, rule) in rules.iter().enumerate() {
-        index.generic |= rule.flags & GENERIC;
+        index.flags |= rule.flags & (GENERIC | PASSES_STUBS);
         index.rules[position(1 << bit)] = indexed(rule, &rules);
     }
     index
@@ -78,7 +78,7 @@ fn indexed(rule: &ArmedRule, all: &[&ArmedRule]) -> IndexedRule {
         ports_mask: rule.signature_mask as u32,
         request,
         unwanted,
-        wanted: if has_capacity { step::DEFER } else { step::PASS } as u16,
+        wanted: if has_capacity || rule.flags & TRUNCATES != 0 { step::DEFER } else { step::PASS } as u16,
         flags: (rule.flags & (CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS)) as u16,
         passed_lengths: if rule.flags & SPARES_REGULARS == 0 { [0; 2] } else { lengths },
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etherparse::PacketBuilder;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use sluice_abi::armed_flags::{SPARES_REGULARS, TRUNCATES};
+use sluice_abi::armed_flags::{PASSES_STUBS, SPARES_REGULARS, TRUNCATES};
 use sluice_abi::{armed_action, packet_class};
 use sluice_datapath::StandbyRule;
 use sluice_datapath::test_run::XdpAction;
@@ -120,6 +120,24 @@ fn resolvers_that_come_back_over_tcp_do_not_use_up_the_replies_to_their_network(
             (1..=250).filter(is_answered).count()
         });
         assert_eq!(answered, [100, 250]);
+    });
+}
+
+#[test]
+fn a_truncation_admits_a_repeated_query_and_on_request_a_stub() {
+    world::run(|world| {
+        let (mut node, arming) = crate::stateful::armed::load(false, world.veth("eth0").ifindex);
+        let rule =
+            truncation(&StandbyRule::plain(ipnet::IpNet::default(), 17, packet_class::OTHER, 0), NODE.into());
+        arming.arm(&[StandbyRule { flags: rule.flags | PASSES_STUBS, ..rule }], &BTreeSet::new()).unwrap();
+        let (client, server) = (|port| (IpAddr::from([198, 18, 0, 1]), port), (NODE.into(), 53));
+        let mut ask = |after, port, wants_recursion: u8| {
+            node.wait(Duration::from_millis(after));
+            let query = patched(dns_query_for(1, "example", 1), 2, &[wants_recursion, 0]);
+            node.loaded.run_live(&datagram(client(port), server, &query), node.ingress).unwrap().0
+        };
+        let verdicts = [ask(0, 40_000, 0), ask(0, 40_001, 0), ask(0, 40_002, 1), ask(5_000, 40_003, 0)];
+        assert_eq!(verdicts, [XdpAction::Tx, XdpAction::Tx, XdpAction::Pass, XdpAction::Pass]);
     });
 }
 

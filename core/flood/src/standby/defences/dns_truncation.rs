@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::mine::{DNS_PORT, Packet, Reaction, has_recurring_flows, reflector_port};
+use crate::mine::{DNS_PORT, Packet, Reaction, has_recurring_flows, ranked, reflector_port};
 use crate::standby::armed::{Armed, Ending, Tested, Truncated};
 use crate::standby::case::Case;
 use crate::standby::knowledge::Knowledge;
@@ -17,7 +17,7 @@ use crate::tuning::TUNING;
 
 /// A trial truncates about this many queries. That tells a crowd from a flood, and delays few resolvers.
 const TRIAL_QUERIES: usize = 8;
-/// The rule warns once no resolver has come back for this long, which exceeds a resolver's timeouts.
+/// The rule warns if new clients use only UDP for this long, which exceeds a resolver's timeouts.
 const UNANSWERED_MS: i64 = 10_000;
 
 /// Returns the rule that would test the sample.
@@ -28,9 +28,12 @@ pub fn rule_for(sample: &NodeSample) -> Option<Rule> {
     (rule.matches(&sample.packet) && is_testable).then_some(rule)
 }
 
-/// The server's reaction does not matter, because it answers forged queries too.
-pub fn counts(sample: &NodeSample, rule: &Rule, known: &Knowledge, node: &dyn Node) -> bool {
-    matches!(sample.treatment, Treatment::Passed | Treatment::Balanced | Treatment::OverCapacity)
+/// The server's reaction does not matter, because it answers forged queries too. The clients from before `began` are no flood.
+pub fn counts(sample: &NodeSample, rule: &Rule, began: i64, known: &Knowledge, node: &dyn Node) -> bool {
+    let is_query = sample.treatment == Treatment::Wanted && sample.packet.question().is_some();
+    (is_query
+        || matches!(sample.treatment, Treatment::Passed | Treatment::Balanced | Treatment::OverCapacity))
+        && !known.senders.is_client(sample.packet.source(), rule, began)
         && known.allows(rule)
         && !known.signs.has(Sign::NeedsNoTruncation(rule.target.addr()))
         && !known.is_never_dropped(&sample.packet, node)
@@ -60,23 +63,31 @@ pub fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: 
 /// Starts a trial where TCP port 53 works.
 pub fn propose(case: &mut Case) -> Option<Armed> {
     let (node, now, rule) = (case.node, case.now, case.proposal.rule);
-    let is_forwarded = case.proposal.samples.iter().any(|sample| {
+    let (samples, packets) = (&case.proposal.samples, case.proposal.packets());
+    // A few sources that keep their sockets may be forwarders or a load test. The fair share sees to them.
+    let kept = samples.iter().filter(|sample| sample.treatment == Treatment::Wanted).count();
+    (kept * 2 < samples.len() || ranked(packets.iter().map(|one| one.source())).len() > 2 * TRIAL_QUERIES)
+        .then_some(())?;
+    let is_forwarded = samples.iter().any(|sample| {
         sample.treatment == Treatment::Balanced
             || sample.flow.is_some_and(|flow| node.reaction(flow, 0) == Reaction::Unknown)
     });
-    // The node cannot tell whether the server wants the lasting flows that it only forwards.
-    let may_be_wanted = is_forwarded && has_recurring_flows(&case.proposal.packets());
     let (address, signs) = (rule.target.addr(), &mut case.known.signs);
-    if may_be_wanted || !node.serves_dns_over_tcp(address) || is_tcp_blocked(address, signs, node, now) {
+    let has_tcp = node.serves_dns_over_tcp(address) && !is_tcp_blocked(address, signs, node, now);
+    // The node cannot tell whether the server wants the lasting flows that it only forwards.
+    if !has_tcp || (is_forwarded && has_recurring_flows(&packets)) {
         signs.confirm(Sign::NeedsNoTruncation(address), now);
+        (!has_tcp).then(|| signs.confirm(Sign::CannotTruncate(address), now));
         return None;
     }
+    let stubs = packets.iter().filter(|packet| packet.is_stub_query()).count() as f64;
     let wait =
         if case.known.mistakes.contains_key(&rule) { Wait::SlowApplication } else { Wait::Application };
     let mut probes = Probes { wait_ms: wait.milliseconds(), reached_at: now, ..Probes::default() };
     let mut armed = case.rule().ended_by(move |armed, tested| probes.tick(armed, tested));
     // If the node does not see the server's SYN-ACKs, only a challenge can prove a source.
     (armed.truncated, armed.has_trickle, armed.needs_challenge) = (Some(Truncated::Few), false, is_forwarded);
+    armed.passes_stubs = stubs <= TUNING.leak_share * packets.len() as f64;
     Some(armed)
 }
 
@@ -129,8 +140,10 @@ impl Probes {
         if node.has_dns_over_tcp_clients(address) || armed.is_trial() {
             self.reached_at = now;
         }
-        armed.warning =
-            (now - self.reached_at > UNANSWERED_MS).then_some(Warning::TruncationUnanswered(address));
+        // The guard is still judging the queries that passed before.
+        armed.repeaters *= usize::from(now - self.reached_at > longest);
+        let is_unanswered = now - self.reached_at > UNANSWERED_MS && armed.repeaters > 1;
+        armed.warning = is_unanswered.then_some(Warning::TruncationUnanswered(address));
         armed.truncated = Some(Truncated::Unknown);
         None
     }

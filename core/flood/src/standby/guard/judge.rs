@@ -26,6 +26,7 @@ impl Guard {
         };
         self.count_arrival(sample, node, now);
         if sample.treatment == Treatment::Wanted {
+            self.count_query(sample, node, now);
             return self.known.learn(packet, Reaction::Wanted, now);
         }
         let mut is_armed = false;
@@ -99,14 +100,14 @@ impl Guard {
         }
     }
 
-    /// Takes a sample of a new flow that no armed rule matches.
+    /// Takes a sample that no armed rule has tested.
     fn count_query(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let Some(rule) = dns_truncation::rule_for(sample) else { return };
         if let Some(trial) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
             return trial.add(sample);
         }
         let load = sample.load(self.known.threshold_of(&rule));
-        if dns_truncation::counts(sample, &rule, &self.known, node)
+        if dns_truncation::counts(sample, &rule, now - TUNING.known_after_ms, &self.known, node)
             && let Some(excess) = self.excess(&sample.packet, rule.traffic, Wait::Kernel, now)
         {
             excess.add(sample.clone(), now, load);
@@ -177,8 +178,12 @@ impl Guard {
             let port = sample.packet.destination_port().filter(|_| is_udp);
             port.into_iter().for_each(|port| self.known.requests.add(&sample, port, arrived));
         }
-        if let Some(armed) = self.rule_of(&sample.packet) {
-            return armed.add_admitted(&sample, is_served);
+        if let Some(&mut Armed { rule, began, .. }) = self.rule_of(&sample.packet) {
+            let is_new = !self.known.senders.is_client(sample.packet.source(), &rule, began);
+            return self
+                .rule_of(&sample.packet)
+                .into_iter()
+                .for_each(|armed| armed.add_admitted(&sample, is_served, is_new));
         }
         if is_udp || matches!(traffic, Some(SYNS | Traffic::EchoRequests)) {
             self.known.senders.add(&sample, reaction, arrived);

@@ -28,7 +28,7 @@ use crate::plans::{compile, filter, protection, rule};
 use crate::world;
 
 /// The protocol, the class, the action and the flags of the rules that a guard arms.
-const RULES: [(u8, u8, u32, u32); 12] = [
+const RULES: [(u8, u8, u32, u32); 13] = [
     (6, SYN, CHALLENGE, 0),
     (6, SEGMENT, DROP_UNKNOWN, 0),
     (6, SYN_ACK, DROP_UNREQUESTED, 0),
@@ -39,6 +39,7 @@ const RULES: [(u8, u8, u32, u32); 12] = [
     (17, OTHER, DROP_UNKNOWN, CLOSED_PORTS),
     (17, OTHER, DROP_UNKNOWN, SPARES_REGULARS),
     (17, OTHER, DROP_UNREQUESTED, SPARES_REGULARS | LISTED_SOURCES),
+    (17, OTHER, DROP_UNKNOWN, SPARES_REGULARS | TRUNCATES | PASSES_STUBS),
     (17, OTHER, CAPACITY, 0),
     (6, SYN, CAPACITY, 0),
 ];
