@@ -23,6 +23,7 @@ mod rule;
 mod senders;
 mod signs;
 mod trickle;
+mod usual;
 mod waiting;
 
 pub use armed::{Armed, Truncated};

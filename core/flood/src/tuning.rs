@@ -25,6 +25,14 @@ pub struct Tuning {
     pub probation_ms: i64,
     /// Traffic is unusual above this multiple of its usual rate. Daily peaks stay below it.
     pub baseline_factor: f64,
+    /// The time constant of a usual rate. It spans bursts, and follows the time of day.
+    pub baseline_ms: i64,
+    /// The same during a doubt. A crowd that stays is usual after about a third of this time.
+    pub baseline_in_doubt_ms: i64,
+    /// A doubt ends unless its traffic shows again within this time. An excess trips more often.
+    pub doubt_timeout_ms: i64,
+    /// No limit is proposed below this share of the threshold, because such a rate hurts no service.
+    pub min_limit_share: f64,
     /// A flood exceeds the growth of the wanted traffic by this factor, because a surge brings unwanted packets too.
     pub surge_factor: f64,
     /// Other nodes confirm a flood with this share of the threshold, since ECMP may spread it unevenly.
@@ -52,6 +60,10 @@ pub const TUNING: Tuning = Tuning {
     rearm_delay_ms: 30_000,
     probation_ms: 600_000,
     baseline_factor: 4.0,
+    baseline_ms: 300_000,
+    baseline_in_doubt_ms: 6 * 3_600_000,
+    doubt_timeout_ms: 3_000,
+    min_limit_share: 0.05,
     surge_factor: 1.5,
     confirmation_share: 0.05,
     spread_delay_ms: 400,

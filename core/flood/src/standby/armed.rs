@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sluice_plan::Standby;
+use sluice_plan::{FlowLimit, Standby};
 
 use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
@@ -78,6 +78,10 @@ pub struct Armed {
     end_check: Option<EndCheck>,
     /// The data plane does not get the rule, because the mode forbids it.
     pub(super) is_proposed: bool,
+    /// Set if the traffic may be clients. A proposal is then only a doubt.
+    pub(super) usual: Option<Rate>,
+    /// The limit to propose for a service without a capacity.
+    pub(super) limit: Option<FlowLimit>,
     /// The leader may have lowered it.
     pub(super) threshold: Rate,
     pattern: Pattern,
@@ -130,6 +134,8 @@ impl Armed {
             warning: None,
             end_check: None,
             is_proposed: true,
+            usual: None,
+            limit: None,
             threshold: rate,
             pattern: rule.pattern(Vec::new(), &[], reactions),
             armed_at: now,
@@ -174,6 +180,10 @@ impl Armed {
             && !self.is_trial()
             && self.rule.matches(packet)
             && (self.banned.is_empty() || self.banned.contains(&packet.source()))
+    }
+
+    pub(super) fn is_doubt(&self) -> bool {
+        self.is_proposed && self.usual.is_some()
     }
 
     pub fn is_trial(&self) -> bool {
@@ -248,6 +258,7 @@ impl Armed {
             None => self.follow(&tested.trickled, &tested),
         };
         self.end_check = check;
+        let hold_down = if self.is_doubt() { TUNING.doubt_timeout_ms } else { hold_down };
         ending.or((is_taken_over || now - self.flooded_at > hold_down).then_some(Ending::Expired))
     }
 
@@ -300,8 +311,8 @@ impl Armed {
             flood_ms_ago: Some([self.began, self.flooded_at].map(ago)),
             dropped: self.total,
             reactions: self.reactions,
-            limit: self.rule.limit(settings),
-            usual: None,
+            limit: self.rule.limit(settings).or(self.limit),
+            usual: self.usual.filter(|_| self.is_proposed),
             evidence: self.evidence.clone(),
             is_proposed: self.is_proposed,
             banned: self.banned.iter().copied().collect(),

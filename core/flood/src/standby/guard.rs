@@ -49,10 +49,16 @@ impl Guard {
     pub fn configure(&mut self, settings: &Standby, now: i64) {
         self.known.settings.clone_from(settings);
         self.known.targets.targets.clone_from(&settings.targets);
-        self.armed.iter_mut().for_each(|armed| armed.is_proposed = !armed.rule.is_enforced(settings));
-        let endings =
-            self.armed.iter().map(|armed| (!self.known.allows(&armed.rule)).then_some(Ending::Expired));
-        self.end(endings.collect(), now);
+        let mut endings = Vec::new();
+        for armed in &mut self.armed {
+            let is_proposed = !armed.rule.is_enforced(settings);
+            // The limit's last report must not become a doubt.
+            let ends = !self.known.allows(&armed.rule)
+                || (is_proposed && !armed.is_proposed && armed.usual.is_some());
+            armed.is_proposed = if ends { armed.is_proposed } else { is_proposed };
+            endings.push(ends.then_some(Ending::Expired));
+        }
+        self.end(endings, now);
     }
 
     pub fn settings(&self) -> &Standby {
@@ -117,8 +123,7 @@ impl Guard {
         let mut rules = Vec::from_iter(self.ended.iter_mut().chain(&mut self.armed));
         rules.sort_by_key(|armed| armed.reported_at);
         let due = rules.into_iter().filter_map(|armed| armed.take_report(&self.known.settings, now));
-        let mut reports = Vec::from_iter(due.take(limit));
-        reports.extend(self.crowds.take_reports(&self.known.settings, now).take(limit - reports.len()));
+        let reports = Vec::from_iter(due.take(limit));
         self.ended.retain(|armed| armed.final_reports < FINAL_REPORTS);
         reports
     }
@@ -167,11 +172,11 @@ impl Guard {
     }
 
     fn arm_capacities(&mut self, elapsed: i64, now: i64) {
-        for proposal in self.crowds.tick(&self.known.settings, elapsed, now) {
+        for (limit, proposal) in self.crowds.tick(&self.known.settings, elapsed, now) {
             let ban = heavy_sources::ban(&proposal, &self.known)
                 .filter(|ban| ban.repeats_a_new_request(&self.known));
             ban.into_iter().for_each(|ban| _ = self.arm(ban.rule(now), now));
-            self.arm(Armed::new(&proposal, now), now);
+            self.arm(limit, now);
         }
     }
 
@@ -199,7 +204,7 @@ impl Guard {
                 self.known.mistakes.insert(armed.rule, now);
             }
             armed.end(ending, now);
-            self.ended.push(armed);
+            self.ended.extend(Some(armed).filter(|armed| !armed.is_doubt()));
         }
         self.ended.drain(..self.ended.len().saturating_sub(MAX_RULES));
     }

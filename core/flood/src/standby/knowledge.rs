@@ -48,10 +48,7 @@ impl Knowledge {
             && (!needs_retries || self.settings.uses(Traffic::Junk { port: 0 }.defence()))
             && (targets.is_empty() || targets.iter().any(|net| net.contains(&rule.target)))
             && (rule.traffic != Traffic::Queries || rule.is_enforced(&self.settings))
-            && match rule.is_capacity() {
-                true => rule.is_enforced(&self.settings),
-                false => !rejections.iter().any(|rejection| rule.is_rejected(rejection)),
-            }
+            && (rule.is_capacity() || !rejections.iter().any(|rejection| rule.is_rejected(rejection)))
     }
 
     /// Returns the rate against which the rule's traffic is measured. Forged SYNs and queries would use up a capacity below the threshold.

@@ -7,26 +7,18 @@ use ipnet::Ipv6Net;
 use sluice_plan::protocol::TCP;
 use sluice_plan::{FlowLimit, Standby};
 
-use crate::detect::{Interval, Meter, Rate};
+use crate::detect::Interval;
 use crate::standby::armed::Armed;
 use crate::standby::excess::Excess;
 use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::proposal::Proposal;
-use crate::standby::report::Report;
 use crate::standby::rule::Rule;
+use crate::standby::usual::ServiceRate;
 use crate::tuning::TUNING;
 
 pub const MAX_CROWDS: usize = 1_024;
 /// Bursts of new flows are common, so their excess counts only this much.
 const WEIGHT: f64 = 0.2;
-/// The lowest proposed limit, as a share of the threshold.
-const LEAST_LIMIT: f64 = 0.05;
-/// The time constant of a usual rate. A service without new flows is forgotten after the same time.
-const MEMORY: i64 = 300_000;
-/// A doubtful crowd becomes usual after about a third of this time.
-const MEMORY_IN_DOUBT: i64 = 6 * 3_600_000;
-/// A doubt ends unless it is renewed within this time.
-const DOUBT: i64 = 3_000;
 
 #[derive(Default)]
 pub struct Crowds {
@@ -40,15 +32,8 @@ struct Crowd {
     total: Excess,
     /// Only with a limit for each source. A source is removed as soon as it has no excess.
     sources: HashMap<IpAddr, Excess>,
-    meter: Meter,
-    usual: Rate,
-    doubt: Option<Doubt>,
-}
-
-struct Doubt {
-    proposed: Armed,
-    /// As it was before.
-    usual: Rate,
+    rate: ServiceRate,
+    tripped_at: Option<i64>,
 }
 
 impl Crowds {
@@ -68,9 +53,8 @@ impl Crowds {
 
     /// Returns the new flows per second that the service's regulars may open during a flood.
     pub fn allowance(&self, service: &Rule, settings: &Standby) -> u64 {
-        self.crowds
-            .get(service)
-            .map_or(settings.packets_per_second, |crowd| crowd.doubtful_rate(settings) as u64)
+        let threshold = settings.packets_per_second;
+        self.crowds.get(service).map_or(threshold, |crowd| crowd.rate.limit(threshold as f64) as u64)
     }
 
     /// Takes a sample of a new flow.
@@ -82,8 +66,11 @@ impl Crowds {
             return;
         }
         let (crowd, flows) = (self.crowds.entry(rule).or_default(), f64::from(sample.rate));
-        let allowed = limit.map_or_else(|| crowd.doubtful_rate(settings), |limit| limit.per_second.into());
-        crowd.meter.add(flows, sample.captured.length);
+        let allowed = limit.map_or_else(
+            || crowd.rate.limit(settings.packets_per_second as f64),
+            |limit| limit.per_second.into(),
+        );
+        crowd.rate.meter.add(flows, sample.captured.length);
         crowd.total.used_at = arrived;
         crowd.total.add(sample.clone(), arrived, WEIGHT * flows / allowed);
         if let Some(allowed) = limit.and_then(|limit| limit.per_source) {
@@ -92,51 +79,30 @@ impl Crowds {
         }
     }
 
-    /// Ends an interval. Returns the services that exceed their capacity or are doubtful.
-    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<Proposal> {
+    /// Ends an interval. Returns the rules of the services that exceed their capacity or are doubtful, each with its evidence.
+    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<(Armed, Proposal)> {
         self.age += elapsed;
-        let (interval, mut exceeded) = (Interval::of(elapsed), Vec::new());
+        let mut exceeded = Vec::new();
         self.crowds.retain(|rule, crowd| {
-            let is_enforced = rule.is_enforced(settings);
-            crowd.meter.tick(interval);
+            let is_doubtful = crowd.tripped_at.is_some_and(|at| now - at <= TUNING.doubt_timeout_ms);
+            crowd.rate.tick(is_doubtful, self.age, elapsed);
             if let Some(proposal) = crowd.take_excess(*rule, elapsed) {
-                let (rate, usual) = (crowd.meter.rate, crowd.usual);
-                let new = || Doubt { proposed: Armed::new(&proposal, now), usual };
-                crowd.doubt.get_or_insert_with(new).proposed.renew(rate, now);
-                exceeded.push(proposal);
+                let mut armed =
+                    Armed::new(&Proposal { rate: crowd.rate.meter.rate, ..proposal.clone() }, now);
+                let per_second =
+                    rounded_up(crowd.rate.limit(TUNING.min_limit_share * settings.packets_per_second as f64));
+                (armed.usual, armed.limit) =
+                    (Some(crowd.rate.usual), Some(FlowLimit { per_second, per_source: None }));
+                crowd.tripped_at = Some(now);
+                exceeded.push((armed, proposal));
             }
-            crowd.doubt.take_if(|doubt| is_enforced || now - doubt.proposed.flooded_at > DOUBT);
-            // The traffic that a starting agent finds may have been there all along.
-            let memory =
-                if crowd.doubt.is_some() { MEMORY_IN_DOUBT } else { self.age.clamp(elapsed.max(1), MEMORY) };
-            crowd.usual.approach(crowd.meter.rate, (elapsed as f64 / memory as f64).min(1.0));
-            now - crowd.total.used_at < MEMORY
+            now - crowd.total.used_at < TUNING.baseline_ms
         });
         exceeded
-    }
-
-    /// Yields the doubts whose reports are due.
-    pub fn take_reports<'a>(
-        &'a mut self,
-        settings: &'a Standby,
-        now: i64,
-    ) -> impl Iterator<Item = Report> + 'a {
-        self.crowds.values_mut().filter_map(move |crowd| {
-            let Doubt { proposed, usual } = crowd.doubt.as_mut()?;
-            let report = proposed.take_report(settings, now)?;
-            let least = LEAST_LIMIT * settings.packets_per_second as f64;
-            let per_second = rounded_up((TUNING.baseline_factor * usual.packets_per_second).max(least));
-            let limit = report.limit.unwrap_or(FlowLimit { per_second, per_source: None });
-            Some(Report { limit: Some(limit), usual: Some(*usual), ..report })
-        })
     }
 }
 
 impl Crowd {
-    fn doubtful_rate(&self, settings: &Standby) -> f64 {
-        (TUNING.baseline_factor * self.usual.packets_per_second).max(settings.packets_per_second as f64)
-    }
-
     /// Returns the proposal of an excess that has tripped, and resets it.
     fn take_excess(&mut self, rule: Rule, elapsed: i64) -> Option<Proposal> {
         let mut found = None;

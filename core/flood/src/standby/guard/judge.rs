@@ -87,7 +87,7 @@ impl Guard {
     fn count_arrival(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let packet = &sample.packet;
         let Some(rule) = Rule::for_new_flows(packet) else { return };
-        if let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
+        if let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == rule && !armed.is_proposed) {
             if matches!(sample.treatment, Treatment::OverCapacity | Treatment::Passed) {
                 armed.add(sample);
             }
