@@ -19,7 +19,7 @@ use crate::challenge::{challenge_syn, is_trusted};
 use crate::constants::enabled;
 use crate::count::count_live;
 use crate::flow_table::unknown::{attempt_of, note_unknown_flow, test_retry};
-use crate::flow_table::wanted::is_wanted;
+use crate::flow_table::wanted::{is_ignored_flow, is_wanted};
 use crate::maps::{ARMED, ARMED_TOKENS, EXEMPTIONS};
 use crate::packet::connection::{RETRY_TESTED, TRICKLED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, SPECIAL, address, protocol};
@@ -204,6 +204,7 @@ fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
                 note_unknown_flow(packet);
             }
             packet.connection & UNREQUESTED != 0
+                || (rule.flags & armed_flags::LISTED_SOURCES != 0 && is_ignored_flow(packet) != 0)
         }
     }
 }

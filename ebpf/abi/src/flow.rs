@@ -190,6 +190,13 @@ impl FlowEntry {
         self.state_at(now) >= if request & flow_request::SYN != 0 { SENT } else { least } && !is_refused
     }
 
+    /// Whether the node has sent on the flow, but not in this second or the last.
+    #[inline(always)]
+    pub const fn is_ignored(self, now: u64) -> bool {
+        let is_old = (now + CLOCK_SLACK).wrapping_sub(self.time()) & TIME_MASK >= CLOCK_SLACK + 2;
+        self.state_at(now) >= SENT && (is_old || self.0 & ONE_SIDED != 0)
+    }
+
     /// Returns a renewed entry if this one, which has not expired, would do so soon. A stream that the node has requested with one
     /// datagram thus stays wanted while it lasts.
     #[inline(always)]
@@ -242,7 +249,9 @@ impl FlowEntry {
 pub enum Reaction {
     /// The node had sent on the flow before the packet arrived.
     Wanted,
-    /// The same, but the node has stopped sending on the flow.
+    /// The same, but the node has not sent on the flow for a second or two.
+    Ignored,
+    /// The same, and only incoming packets keep the entry alive.
     Tolerated,
     /// The packet began a connection or a conversation.
     Accepted,
@@ -320,6 +329,7 @@ impl SampledFlow {
             _ if self.was_wanted() && entry.is_some_and(|entry| entry.0 & ONE_SIDED != 0) => {
                 Reaction::Tolerated
             }
+            _ if self.was_wanted() && entry.is_some_and(|entry| entry.is_ignored(now)) => Reaction::Ignored,
             _ if self.was_wanted() => Reaction::Wanted,
             FORWARDED if entry.is_some_and(|entry| entry.0 & flow_state::HALF_OPEN != 0) => {
                 Reaction::Answered

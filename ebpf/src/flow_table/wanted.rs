@@ -82,6 +82,16 @@ pub extern "C" fn is_conversation(packet: *const Packet) -> u32 {
     find(key.flow_bucket(), key).is_some_and(|(_, entry)| entry.state_at(now()) == CONVERSING) as u32
 }
 
+/// Returns 1 if the node has stopped sending on a datagram's flow.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_ignored_flow(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let key = recorded_key(Flow::incoming(packet));
+    find(key.flow_bucket(), key).is_some_and(|(_, entry)| entry.is_ignored(now())) as u32
+}
+
 #[inline(always)]
 fn recorded_key(flow: Flow) -> FlowKey {
     let [own, peer] = flow.keys();

@@ -24,7 +24,8 @@ use crate::tap::flows::is_sampled_if_dropped;
 pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    let Some(rule) = rule(number) else { return 0 };
+    // A ban does not spare the flows that the node has stopped answering.
+    let Some(rule) = rule(number).filter(|_| packet.connection & UNREQUESTED != 0) else { return 0 };
     ((rule.share_interval..rule.ceiling_interval).contains(&(packet.end - packet.network))
         || (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number)))
         as u32

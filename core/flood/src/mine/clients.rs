@@ -72,6 +72,12 @@ pub(crate) fn speaks_protocol(members: &[&Packet], clients: &[&Packet]) -> bool 
     members.iter().filter(conforms).count() * 2 > members.len()
 }
 
+/// True if the payloads differ and share a header, as those of a media stream or a tunnel do. Junk is random, or always the same.
+pub(crate) fn is_stream(members: &[&Packet]) -> bool {
+    speaks_protocol(members, members)
+        && members.iter().any(|one| one.payload.bytes() != members[0].payload.bytes())
+}
+
 /// True if the clients' payloads start with the same two bytes no more often than random ones would. A counter or a timestamp differs
 /// only in later bytes.
 pub(crate) fn has_foreign_start(members: &[&Packet], clients: &[&Packet]) -> bool {

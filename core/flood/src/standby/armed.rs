@@ -19,6 +19,8 @@ use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
 use crate::tuning::TUNING;
 
 const EVIDENCE: usize = 32;
+/// The sources that one rule can list.
+pub(crate) const MAX_LISTED: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
@@ -97,7 +99,7 @@ pub struct Armed {
     pub(super) dropped: Meter,
     dropped_by_filters: Meter,
     pub(super) admitted: Meter,
-    pub(super) peak: Peak,
+    peak: Peak,
     /// The flood's packets and bits for the next reading of the peak, and the time that they cover.
     window: (Rate, i64),
     total: u64,
@@ -165,12 +167,13 @@ impl Armed {
         Armed { end_check: Some(Box::new(check)), ..self }
     }
 
-    /// Notes that its flood has exceeded the threshold again.
-    pub(super) fn renew(&mut self, rate: Rate, now: i64) {
+    /// Takes the same rule for a new excess, which may have further sources.
+    pub(super) fn renew(&mut self, again: Armed, now: i64) {
+        self.banned.extend(again.banned.into_iter().take(MAX_LISTED.saturating_sub(self.banned.len())));
         self.flooded_at = now;
         // An armed rule measures its flood itself.
         if self.is_proposed {
-            self.peak.add(rate);
+            self.peak.add(again.peak.rate());
         }
     }
 

@@ -17,6 +17,11 @@ pub(super) struct Case<'a> {
 }
 
 impl Case<'_> {
+    /// Whether the server ignores the flood by choice. A crowd at a stalled server must lose nothing once the server is back.
+    pub fn is_server_running(&self) -> bool {
+        self.excess.is_ignored_by_choice() || self.known.requests.differs(&self.proposal)
+    }
+
     pub fn rule(&self) -> Armed {
         Armed::new(&self.proposal, self.now)
     }

@@ -46,6 +46,7 @@ pub(super) fn propose(case: &mut Case) -> Vec<Armed> {
             let ban = heavy_sources::ban(&case.proposal, case.known);
             return ban.map(|ban| ban.rule(case.now)).into_iter().chain([test]).collect();
         }
-        Traffic::EchoRequests | Traffic::HeavySources { .. } | Traffic::NewFlows { .. } => Some(case.rule()),
+        Traffic::HeavySources { .. } => heavy_sources::propose(case),
+        Traffic::EchoRequests | Traffic::NewFlows { .. } => Some(case.rule()),
     })
 }

@@ -155,8 +155,9 @@ impl Guard {
     fn arm(&mut self, mut armed: Armed, now: i64) -> bool {
         let rule = armed.rule;
         if let Some(known) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
-            known.renew(armed.peak.rate(), now);
-            return known.is_proposed;
+            self.has_changed |= !known.is_proposed && !armed.banned.is_subset(&known.banned);
+            known.renew(armed, now);
+            return known.is_proposed || !known.banned.is_empty();
         }
         let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
         let is_allowed = self.known.allows(&rule)

@@ -16,6 +16,9 @@ pub trait Node {
     /// Whether only incoming packets keep this wanted flow alive.
     fn is_one_sided(&self, flow: u64) -> bool;
 
+    /// Whether the node has not sent on this wanted flow for a second or two.
+    fn is_ignored(&self, flow: u64) -> bool;
+
     /// Whether the node is connected to the leader.
     fn has_leader(&self) -> bool;
 

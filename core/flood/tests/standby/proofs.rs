@@ -200,6 +200,24 @@ fn five_requests_tell_junk_from_a_crowd_at_a_quiet_server_and_two_do_not() {
 }
 
 #[test]
+fn senders_that_were_answered_once_are_banned_unless_they_stream_or_the_server_has_stalled() {
+    let junk = |number: u32| {
+        udp_carrying(50_000, 7777, &u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes())
+    };
+    let media = |number: u32| udp_carrying(50_000, 7777, &(0x8008 << 48 | u64::from(number)).to_be_bytes());
+    for (header, has_stalled, banned) in
+        [(junk as fn(u32) -> _, false, 30), (media, false, 0), (junk, true, 0)]
+    {
+        let mut world = World::new();
+        world.facts.sockets.insert(7777);
+        world.run(&[Stream { header, ..PLAYERS }], 500);
+        world.facts.silence = has_stalled.then_some(0);
+        world.run(&[Stream { header, sources: 30, treatment: Treatment::Wanted, ..DATAGRAMS }], 2_000);
+        assert_eq!(world.guard.rules().map(|armed| armed.banned.len()).sum::<usize>(), banned);
+    }
+}
+
+#[test]
 fn the_trickle_stops_when_a_server_holds_slots_for_it() {
     let mut world = game_server();
     world.run(&[DATAGRAMS], 3_000);

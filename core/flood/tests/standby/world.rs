@@ -95,6 +95,10 @@ impl Node for Facts {
         self.reactions[flow as usize].0 == Reaction::Unanswered
     }
 
+    fn is_ignored(&self, flow: u64) -> bool {
+        self.is_one_sided(flow)
+    }
+
     fn has_leader(&self) -> bool {
         self.has_leader
     }

@@ -219,6 +219,28 @@ fn a_ban_leaves_other_sources_to_the_other_rules() {
 }
 
 #[test]
+fn a_ban_spares_a_flow_only_while_the_node_answers() {
+    world::run(|world| {
+        let (datapath, rule) = node(world, &[]);
+        let answer = || {
+            Wire::on("eth0").send(&sluice_frames::patched(
+                udp_from(NODE, STRANGER, 40_000, b"answer"),
+                34,
+                &[0, 9],
+            ))
+        };
+        let (flags, listed) = (armed_flags::LISTED_SOURCES, vec![(STRANGER.into(), 0)]);
+        datapath.defences().arm(&[StandbyRule { flags, listed, ..rule }], &BTreeSet::new()).unwrap();
+        answer();
+        assert!(arrives(STRANGER, NODE, 9));
+        std::thread::sleep(Duration::from_millis(2_200));
+        assert!(!arrives(STRANGER, NODE, 9));
+        answer();
+        assert!(arrives(STRANGER, NODE, 9));
+    });
+}
+
+#[test]
 fn each_service_of_a_shared_rule_has_its_own_capacity() {
     world::run(|world| {
         let (datapath, rule) = node(world, &[]);

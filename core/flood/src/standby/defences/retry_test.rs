@@ -26,12 +26,12 @@ pub fn propose(case: &Case) -> Option<Armed> {
         sample.flow.is_some_and(|flow| node.reaction(flow, now - arrived).is_reply())
     };
     let answered = excess.samples.iter().filter(is_answered).count() as f64;
-    // A crowd at a stalled server must lose nothing once the server is back.
-    let is_junk = excess.is_ignored_by_choice() || known.requests.differs(proposal);
     let queries = Rule { traffic: Traffic::Queries, ..proposal.rule };
     let is_truncated = proposal.rule.traffic.port() == Some(DNS_PORT)
         && case.armed.iter().any(|armed| armed.rule == queries);
-    (answered < TUNING.overload_answer_share * proposal.samples.len() as f64 && is_junk && !is_truncated)
+    (answered < TUNING.overload_answer_share * proposal.samples.len() as f64
+        && case.is_server_running()
+        && !is_truncated)
         .then_some(())?;
     let mut trickle = Answers::default();
     let mut armed = case.rule().ended_by(move |armed, tested| trickle.tick(armed, tested));

@@ -5,7 +5,7 @@ use sluice_plan::protocol::UDP;
 use super::Guard;
 use crate::mine::{Packet, Reaction, is_amplified, reflector_port};
 use crate::standby::armed::Armed;
-use crate::standby::defences::{self, dns_truncation, syn_challenge};
+use crate::standby::defences::{self, dns_truncation, heavy_sources, syn_challenge};
 use crate::standby::excess::Excess;
 use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::rule::{Rule, Traffic};
@@ -27,6 +27,7 @@ impl Guard {
         self.count_arrival(sample, node, now);
         if sample.treatment == Treatment::Wanted {
             self.count_query(sample, node, now);
+            self.count_ignored(sample, node, now);
             return self.known.learn(packet, Reaction::Wanted, now);
         }
         let mut is_armed = false;
@@ -111,6 +112,22 @@ impl Guard {
             && let Some(excess) = self.excess(&sample.packet, rule.traffic, Wait::Kernel, now)
         {
             excess.add(sample.clone(), now, load);
+        }
+    }
+
+    fn count_ignored(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
+        let (packet, load) =
+            (&sample.packet, sample.load(self.known.threshold(sample.packet.destination().into())));
+        if let Some(port) =
+            packet.destination_port().filter(|_| heavy_sources::is_ignored(sample, &self.known, node))
+            && let Some(excess) = self.excess(packet, Traffic::HeavySources { port }, Wait::Kernel, now)
+        {
+            excess.add(
+                NodeSample { packet: packet.clone().with_reaction(Reaction::Unanswered), ..sample.clone() },
+                now,
+                load,
+            );
+            excess.note_activity(now - node.silence_of(port).unwrap_or(0), now);
         }
     }
 
@@ -222,7 +239,9 @@ impl Guard {
         let service = Rule { target: nets.host, traffic: Traffic::Syns { port: packet.destination_port() } };
         let rule = match traffic {
             // Another address may receive a one-way stream at the same port.
-            Traffic::Junk { .. } | Traffic::Queries => Rule { target: nets.host, traffic },
+            Traffic::Junk { .. } | Traffic::HeavySources { .. } | Traffic::Queries => {
+                Rule { target: nets.host, traffic }
+            }
             // A low capacity must not get other services challenged.
             SYNS if self.known.threshold_of(&service) != self.known.threshold(nets.host) => service,
             _ => Rule { target: nets.whole, traffic },
