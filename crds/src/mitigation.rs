@@ -83,6 +83,9 @@ pub struct XdpMitigationStatus {
     /// The limit that each node applies to new flows. In the phase Doubtful, an approval enforces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<crate::Capacity>,
+    /// The requests per second that each source of the rule may send. In the phase Doubtful, an approval enforces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fair_share: Option<u32>,
     /// The mitigation has ended because the node wanted the traffic that its rules matched.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lifted: bool,

@@ -98,9 +98,13 @@ pub struct Defences {
     /// During a UDP flood, answers that nobody asked for are dropped, and new clients of an attacked port must retry. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrequested_udp: Option<bool>,
-    /// Up to 16 sources that send most of a UDP flood, and are no known clients, are banned from the attacked port. Default: true.
+    /// Sources that send most of the junk at a UDP port are banned from it, and heavy clients get a fair share. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heavy_sources: Option<bool>,
+    /// Whether a fair share needs an approval. It holds new sources to a usual client's rate, while they drive a service far above
+    /// its usual rate. Default: Approve.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fair_share: Option<crate::UpstreamMode>,
     /// During a flood at UDP ports or of a protocol that nothing on the node receives, the node drops it by itself. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_receiver: Option<bool>,

@@ -148,7 +148,9 @@ pub extern "C" fn rank_armed(packet: *const Packet, signature: u64, left: u64, b
     if rule.flags & excluded != 0 || !is_listed(packet, rule, number) {
         return best;
     }
-    best.max(rule.action * MAX_ARMED as u32 + number)
+    // A source's share has precedence over its service's capacity.
+    let is_share = (rule.action == armed_action::CAPACITY) & (rule.flags & armed_flags::LISTED_SOURCES != 0);
+    best.max((rule.action + is_share as u32) * MAX_ARMED as u32 + number)
 }
 
 /// Returns true for a rule without a list.

@@ -28,6 +28,7 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         ("Peak", Some(rate(status.peak))),
         ("Usual", Some(rate(status.usual))),
         ("Limit", status.limit.map(limit)),
+        ("Limit", status.fair_share.map(|share| format!("{share} requests/s from each source of the rule"))),
         ("Nodes", status.nodes.as_ref().map(|nodes| nodes.summary.clone())),
         ("Armed by", Some(status.armed_by.join(", ")).filter(|nodes| !nodes.is_empty())),
         (
@@ -70,7 +71,7 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         };
         print_line(format_args!("\n{advice}: kubectl sluice mitigations approve {name}"))?;
     }
-    if status.phase == MitigationPhase::Doubtful && status.limit.is_some() {
+    if status.phase == MitigationPhase::Doubtful && (status.limit.is_some() || status.fair_share.is_some()) {
         print_line(format_args!(
             "\nThe traffic passes. To limit it: kubectl sluice mitigations approve {name}"
         ))?;

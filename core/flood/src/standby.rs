@@ -31,5 +31,5 @@ pub use guard::Guard;
 pub use leader_rules::LeaderRules;
 pub use node::{Node, NodeSample, Treatment};
 pub use report::Report;
-pub use rule::{Rule, Traffic, echo_limit};
+pub use rule::{Rule, Traffic, echo_limit, network_of};
 pub use signs::Warning;

@@ -15,6 +15,8 @@ pub struct Tuning {
     pub busy_source_per_second: f64,
     /// A sender is known after this time, which is longer than a node needs to arm a rule against it.
     pub known_after_ms: i64,
+    /// A single source is judged by at least this many samples, which rarely agree by chance.
+    pub min_samples: usize,
     /// A rule is wrong if the node accepts this share of the tested packets. Clients among a flood stay below that.
     pub false_positive_share: f64,
     /// A rule passes a kind of request untested while at most this share of the flood is of that kind.
@@ -55,6 +57,7 @@ pub const TUNING: Tuning = Tuning {
     overload_answer_share: 0.125,
     busy_source_per_second: 50.0,
     known_after_ms: 5_000,
+    min_samples: 8,
     false_positive_share: 0.75,
     leak_share: 0.06,
     rearm_delay_ms: 30_000,

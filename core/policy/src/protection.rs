@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use sluice_plan::{Approval, Capacity, GuardSettings, Rejection, Standby, StandbyDefence};
 
@@ -27,6 +27,9 @@ pub struct Protection {
     pub max_mitigations: u32,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_defences: Vec<Defence>,
+    /// A fair share needs no approval of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_automatic_share: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -131,7 +134,19 @@ impl Protection {
             self.disabled_defences.contains(&Defence::from(*defence))
                 && !(is_automatic && StandbyDefence::LISTED.contains(defence))
         });
-        let approvals = if is_automatic { Vec::new() } else { decisions.approvals };
+        let (mut approvals, defence) = (decisions.approvals, StandbyDefence::HeavySources);
+        // Only a fair share needs an approval in the mode Auto.
+        approvals.retain(|approval| !is_automatic || approval.defence == defence);
+        if is_automatic && self.has_automatic_share {
+            let vector = || defence.counter().to_owned();
+            let everywhere = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
+            approvals.extend(everywhere.map(|target| Approval {
+                target,
+                defence,
+                vector: vector(),
+                destination_port: None,
+            }));
+        }
         Standby {
             protection: self.object.uid.clone(),
             defences,

@@ -59,7 +59,7 @@ pub mod armed_action {
     pub const DROP_UNKNOWN: u32 = 3;
     /// Drop as with `connection: Unrequested`.
     pub const DROP_UNREQUESTED: u32 = 4;
-    /// Limit the new flows.
+    /// Limit the new flows. With [`LISTED_SOURCES`](super::armed_flags::LISTED_SOURCES), limit the requests of each source instead.
     pub const CAPACITY: u32 = 5;
     /// For a traffic check: drop every packet. A SYN always gets a challenge, and any other packet ends its source's trust.
     ///

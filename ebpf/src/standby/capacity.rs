@@ -1,4 +1,4 @@
-//! Limits the new flows of a service. `docs/design/standby.md` explains the ranks.
+//! Limits the new flows of a service, and the requests of its heavy sources. `docs/design/standby.md` explains the ranks.
 
 use sluice_abi::{
     ARMED_BUCKETS, Counted, Feature, MAX_ARMED, NO_SLOT, UNITS_PER_NS, armed_flags, flow_rank, kind, proof,
@@ -14,8 +14,8 @@ use crate::flow_table::newcomer::{is_new_flow, rank_new_flow};
 use crate::flow_table::served::is_regular;
 use crate::hash::{mix, sum_of_words};
 use crate::maps::{ARMED_TOKENS, PROOFS};
-use crate::packet::Packet;
 use crate::packet::connection::TRICKLED;
+use crate::packet::{Packet, protocol};
 use crate::source_bucket::{SECOND, SourceBucket};
 use crate::token_bucket::take;
 
@@ -23,6 +23,8 @@ use crate::token_bucket::take;
 const STEP: u64 = 125_000_000;
 /// Retries outrank known sources for one in this many flows.
 const RESERVED_FOR_RETRIES: u64 = 4;
+/// The flags of a new connection, and of the end of a request.
+const SYN_OR_PSH: u32 = 0x0a;
 
 /// Returns the counter slot of the capacity that drops the packet, or `NO_SLOT`.
 #[unsafe(no_mangle)]
@@ -41,15 +43,34 @@ pub extern "C" fn limit_new_flows(packet: *mut Packet) -> u32 {
     if enabled(Feature::Balancer) {
         note_forwarding(packet);
     }
-    if !is_new_flow(packet) || is_exempt(packet, number) != 0 {
+    let is_share = rule.flags & armed_flags::LISTED_SOURCES != 0;
+    if !(is_share || is_new_flow(packet)) || is_exempt(packet, number) != 0 {
         return NO_SLOT;
     }
-    let rank = if is_regular(packet, rule.flags) { flow_rank::KNOWN } else { rank_new_flow(packet) };
-    if admits_new_flow(packet, number, rank) != 0 {
+    let is_admitted = if is_share {
+        is_within_share(packet, rule.interval)
+    } else {
+        let rank = if is_regular(packet, rule.flags) { flow_rank::KNOWN } else { rank_new_flow(packet) };
+        admits_new_flow(packet, number, rank)
+    };
+    if is_admitted != 0 {
         return NO_SLOT;
     }
     count_live(rule.slot, Counted::Drop, packet.length);
     rule.slot
+}
+
+/// Returns 1 if the packet is no request, or its source has room. Acknowledgments pass, so that answers are not sent again.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_within_share(packet: *const Packet, cost: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    if packet.protocol == protocol::TCP && packet.tcp_flags & SYN_OR_PSH == 0 {
+        return 1;
+    }
+    let source = source_bucket(packet).filter(|source| source.debt() + cost as u64 <= SECOND);
+    source.map(|source| source.charge(cost as u64)).is_some() as u32
 }
 
 /// Returns 1 if the source and the service have room. Only an admitted flow is charged, so forged sources fill no bucket.

@@ -4,7 +4,6 @@ mod index;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ pub struct KernelRule {
     pub rule: ArmedRule,
     pub exemptions: Vec<IpNet>,
     /// See [`Exemption::listed`].
-    pub listed: Vec<(IpAddr, u16)>,
+    pub listed: Vec<(IpNet, u16)>,
 }
 
 pub struct ArmedMaps {
@@ -69,9 +68,8 @@ impl ArmedMaps {
             table.rules[position] = ArmedRule { flags, ..*rule };
             table.capacities |= u64::from(rule.action == armed_action::CAPACITY) << position;
             exemptions.extend(prefixes.iter().map(|prefix| exemption(position as u32, *prefix)));
-            let key = |&(address, port): &(IpAddr, u16)| {
-                exemption(Exemption::listed(position as u32, port), address.into())
-            };
+            let key =
+                |&(prefix, port): &(IpNet, u16)| exemption(Exemption::listed(position as u32, port), prefix);
             exemptions.extend(listed.iter().map(key));
         }
         write(&table)?;
@@ -110,7 +108,8 @@ pub fn read_table(map: BorrowedFd) -> io::Result<Box<ArmedRules>> {
 /// Returns the position of each rule, and the bits of those that are already armed.
 fn positions(table: &ArmedRules, rules: &[KernelRule]) -> (Vec<usize>, u64) {
     let identity = |rule: &ArmedRule| {
-        (rule.destination, rule.destination_mask, rule.signature, rule.signature_mask, rule.action)
+        let kind = (rule.action, rule.flags & armed_flags::LISTED_SOURCES);
+        (rule.destination, rule.destination_mask, rule.signature, rule.signature_mask, kind)
     };
     let mut kept = 0u64;
     let mut keep = |wanted: &KernelRule| {

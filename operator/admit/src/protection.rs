@@ -71,6 +71,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         hold_down,
         max_mitigations,
         disabled_defences: disabled(defences.unwrap_or_default()),
+        has_automatic_share: defences.and_then(|one| one.fair_share) == Some(sluice_crds::UpstreamMode::Auto),
         upstream: upstream.as_ref().map(|found| upstream::admit(found, &mut validator)),
         capacities: capacity::services(services, &mut validator),
     };
@@ -83,6 +84,7 @@ fn disabled(
         out_of_state_tcp,
         unrequested_udp,
         heavy_sources,
+        fair_share: _,
         no_receiver,
         echo_limit,
         dns_truncation,

@@ -17,8 +17,8 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         observed_at: rfc3339(record.ended.unwrap_or(record.started)),
     };
     let proposal = || {
-        let limit = record.limit.filter(|_| record.phase == MitigationPhase::Doubtful)?.per_second;
-        Some(format!("it may be real clients; an approval limits each node to {limit} new flows per second"))
+        (record.is_limit() && record.phase == MitigationPhase::Doubtful)
+            .then(|| format!("it may be real clients; an approval limits it to {}", record.limit_text()))
     };
     // The nodes may only have proposed the rule.
     let has_armed = record.phase == MitigationPhase::Enforced || record.dropped > 0;
@@ -34,6 +34,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
             new_flows_per_second: limit.per_second,
             new_flows_per_second_per_source: limit.per_source,
         }),
+        fair_share: record.share,
         lifted: record.is_lifted,
         started_at: rfc3339(record.started),
         ended_at: record.ended.map(rfc3339),

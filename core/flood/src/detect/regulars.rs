@@ -9,9 +9,8 @@ use crate::mine::{Packet, Pattern};
 use crate::tuning::TUNING;
 
 const SLOTS: usize = 4_096;
-/// A sender is judged after this time, and with this many samples.
+/// A sender is judged after this time.
 const MIN_SECONDS: f64 = 1.0;
-const MIN_SAMPLES: u32 = 8;
 /// A busy client's accepted packets are this share of all from its address.
 const OWN_SHARE: f64 = 0.1;
 /// A stream has this many packets per second. All streams together are at most this share of a flood, or they are part of it.
@@ -31,7 +30,7 @@ pub(crate) struct Regulars {
 #[derive(Clone, Copy, Debug)]
 struct Tally {
     key: Key,
-    votes: u32,
+    votes: usize,
     since: f64,
     packets: f64,
     /// The packets from a client's address that were not accepted.
@@ -60,11 +59,10 @@ impl Regulars {
     /// `flood` is the rate of all packets that match the rule.
     pub fn found(&self, flood: f64) -> Vec<IpAddr> {
         let rate = |tally: &Tally| tally.packets / (self.seconds - tally.since);
-        let judged = self
-            .slots
-            .iter()
-            .flatten()
-            .filter(|tally| tally.votes >= MIN_SAMPLES && self.seconds - tally.since >= MIN_SECONDS);
+        let judged =
+            self.slots.iter().flatten().filter(|tally| {
+                tally.votes >= TUNING.min_samples && self.seconds - tally.since >= MIN_SECONDS
+            });
         let (mut streams, mut clients): (Vec<&Tally>, Vec<&Tally>) =
             judged.partition(|tally| tally.key.1.is_some());
         clients.retain(|tally| {

@@ -17,6 +17,7 @@ pub(crate) use stack::{Stack, Syn, option};
 pub(crate) const FIN: u8 = 0x01;
 pub(crate) const SYN: u8 = 0x02;
 pub(crate) const RST: u8 = 0x04;
+pub(crate) const PSH: u8 = 0x08;
 pub(crate) const ACK: u8 = 0x10;
 /// All TCP flags except the two of ECN, which routers and clients set independently of the others.
 pub(crate) const CONTROL_FLAGS: u8 = 0x3f;

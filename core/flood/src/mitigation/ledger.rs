@@ -446,7 +446,7 @@ impl Ledger {
 fn phase_of(record: &Mitigation, mode: ProtectionMode) -> MitigationPhase {
     match mode {
         _ if record.phase == MitigationPhase::Rejected => MitigationPhase::Rejected,
-        ProtectionMode::Observe if record.limit.is_some() => MitigationPhase::Observed,
+        ProtectionMode::Observe if record.is_limit() => MitigationPhase::Observed,
         _ if record.is_in_doubt() => MitigationPhase::Doubtful,
         _ if record.patterns.is_empty() => MitigationPhase::Unmitigated,
         ProtectionMode::Observe => MitigationPhase::Observed,

@@ -1,7 +1,8 @@
 //! The record of one mitigation. Its JSON is a stored format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -77,6 +78,12 @@ pub struct Mitigation {
     /// The limit for new flows that the nodes have armed or propose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<FlowLimit>,
+    /// The requests per second to which the nodes hold each heavy source, or propose to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<u32>,
+    /// All sources that the nodes have listed. The pattern has only the first of them.
+    #[serde(skip)]
+    pub listed: BTreeSet<IpAddr>,
     /// `None` in the records of releases before 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attack: Option<Attack>,
@@ -197,6 +204,8 @@ impl Mitigation {
             annotation: None,
             is_doubtful: finding.is_doubtful,
             limit: None,
+            share: None,
+            listed: BTreeSet::new(),
             node_pause: None,
         }
     }
@@ -245,6 +254,11 @@ impl Mitigation {
     /// Whether it records a rule that nodes have armed by themselves.
     pub fn is_standby(&self) -> bool {
         !self.armed_by.is_empty()
+    }
+
+    /// Whether it limits traffic that the nodes serve.
+    pub fn is_limit(&self) -> bool {
+        self.limit.is_some() || self.share.is_some()
     }
 
     /// Whether it records a defence that nodes would arm if they were allowed to.
@@ -307,7 +321,7 @@ impl Mitigation {
         let kind = match self.phase {
             _ if !self.is_standby() || self.rejections().next().is_some() => RuleKind::Mined,
             MitigationPhase::Enforced => RuleKind::Armed,
-            _ if self.limit.is_none() => RuleKind::Proposed,
+            _ if !self.is_limit() => RuleKind::Proposed,
             _ => return None,
         };
         (self.is_active() && !self.patterns.is_empty()).then(|| KnownFlood {

@@ -29,15 +29,11 @@ impl Mitigation {
         if let Some(pause) = self.node_pause.as_ref().filter(|pause| pause.is_total) {
             return format!("Detected {flood}; it is not dropped, because {}", pause.message);
         }
+        let (limit, reason) = (self.limit_text(), self.message.as_deref().unwrap_or("no pattern is safe"));
         match self.phase {
             MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
-                None if self.limit.is_some() => {
-                    format!(
-                        "Limiting {flood} to {} per second on each node",
-                        self.limit.map_or(0, |limit| limit.per_second)
-                    )
-                }
+                None if self.is_limit() => format!("Limiting {flood} to {limit}"),
                 None if self.is_standby() => {
                     format!("Dropping {flood}, as armed by {}", self.armed_by.join(", "))
                 }
@@ -51,30 +47,29 @@ impl Mitigation {
                     "Detected {flood}; it is not dropped, because the mode is Observe or mitigations are paused"
                 )
             }
-            MitigationPhase::Doubtful => match self.limit {
-                Some(limit) => format!(
-                    "Passing {flood}, which may be real clients; to limit each node to {} new flows per second, run: kubectl sluice mitigations approve {name}",
-                    limit.per_second
-                ),
-                None => format!(
-                    "Passing {flood}, which may be real clients: {}",
-                    self.message.as_deref().unwrap_or("no pattern is safe")
-                ),
-            },
-            MitigationPhase::Unmitigated => {
-                format!("Cannot drop {flood}: {}", self.message.as_deref().unwrap_or("no pattern is safe"))
-            }
+            MitigationPhase::Doubtful if self.is_limit() => format!(
+                "Passing {flood}, which may be real clients; to limit it to {limit}, run: kubectl sluice mitigations approve {name}"
+            ),
+            MitigationPhase::Doubtful => format!("Passing {flood}, which may be real clients: {reason}"),
+            MitigationPhase::Unmitigated => format!("Cannot drop {flood}: {reason}"),
             MitigationPhase::Rejected if self.is_active() => {
                 format!("Not dropping {flood}: the mitigation was rejected")
             }
             MitigationPhase::Expired if self.is_lifted => {
-                format!(
-                    "Ended: {flood}; {}; {dropped} packets were dropped",
-                    self.message.as_deref().unwrap_or("lifted")
-                )
+                format!("Ended: {flood}; {reason}; {dropped} packets were dropped")
             }
             MitigationPhase::Rejected | MitigationPhase::Expired => {
                 format!("Ended: {flood}; {dropped} packets were dropped")
+            }
+        }
+    }
+
+    /// Describes its limit or its fair share.
+    pub fn limit_text(&self) -> String {
+        match self.share {
+            Some(share) => format!("{share} requests per second from each heavy source"),
+            None => {
+                format!("{} new flows per second on each node", self.limit.map_or(0, |one| one.per_second))
             }
         }
     }

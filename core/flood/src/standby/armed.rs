@@ -10,7 +10,7 @@ use sluice_plan::{FlowLimit, Standby};
 use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
 use super::report::Report;
-use super::rule::Rule;
+use super::rule::{Rule, network_of};
 use super::signs::Warning;
 use super::trickle::Trickle;
 use super::waiting::SECOND;
@@ -60,6 +60,8 @@ pub struct Armed {
     pub spared: BTreeSet<IpAddr>,
     /// If there are any, the rule applies only to these sources.
     pub banned: BTreeSet<IpAddr>,
+    /// The requests per second that each of those sources may send.
+    pub share: Option<u32>,
     /// When the flood began. The sources that the node has served earlier are regulars.
     pub began: i64,
     pub regulars_per_second: u64,
@@ -124,6 +126,7 @@ impl Armed {
             busy: BTreeSet::new(),
             forged: BTreeMap::new(),
             banned: BTreeSet::new(),
+            share: None,
             began,
             regulars_per_second: 0,
             passed_lengths: 0..0,
@@ -179,10 +182,11 @@ impl Armed {
 
     /// Whether the data plane tests the packet, if its flow is unknown.
     pub fn matches(&self, packet: &Packet) -> bool {
+        let own = if self.share.is_some() { network_of(packet.source()) } else { packet.source().into() };
         !self.is_proposed
             && !self.is_trial()
             && self.rule.matches(packet)
-            && (self.banned.is_empty() || self.banned.contains(&packet.source()))
+            && (self.banned.is_empty() || self.banned.range(own.network()..=own.broadcast()).next().is_some())
     }
 
     pub(super) fn is_doubt(&self) -> bool {
@@ -296,8 +300,7 @@ impl Armed {
 
     /// Returns a report if one is due. A proposed defence needs a flood of at least a second, because it asks for a person.
     pub(super) fn take_report(&mut self, settings: &Standby, now: i64) -> Option<Report> {
-        let is_brief =
-            self.is_proposed && !self.rule.is_capacity() && self.flooded_at - self.armed_at < SECOND;
+        let is_brief = self.is_proposed && !self.rule.is_limit() && self.flooded_at - self.armed_at < SECOND;
         (!is_brief && !self.is_trial() && self.reported_at.is_none_or(|at| now - at >= SECOND))
             .then_some(())?;
         self.reported_at = Some(now);
@@ -315,6 +318,7 @@ impl Armed {
             dropped: self.total,
             reactions: self.reactions,
             limit: self.rule.limit(settings).or(self.limit),
+            share: self.share,
             usual: self.usual.filter(|_| self.is_proposed),
             evidence: self.evidence.clone(),
             is_proposed: self.is_proposed,

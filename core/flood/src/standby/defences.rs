@@ -6,6 +6,7 @@
 
 pub(super) mod capacity;
 pub(super) mod dns_truncation;
+pub(super) mod fair_share;
 pub(super) mod heavy_sources;
 pub(super) mod no_receiver;
 mod out_of_state_tcp;
@@ -47,6 +48,6 @@ pub(super) fn propose(case: &mut Case) -> Vec<Armed> {
             return ban.map(|ban| ban.rule(case.now)).into_iter().chain([test]).collect();
         }
         Traffic::HeavySources { .. } => heavy_sources::propose(case),
-        Traffic::EchoRequests | Traffic::NewFlows { .. } => Some(case.rule()),
+        Traffic::EchoRequests | Traffic::NewFlows { .. } | Traffic::FairShare { .. } => Some(case.rule()),
     })
 }

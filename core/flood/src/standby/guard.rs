@@ -9,7 +9,8 @@ use std::net::IpAddr;
 use sluice_plan::Standby;
 
 use super::armed::{Armed, Ending};
-use super::defences::capacity::{Crowds, MAX_CROWDS};
+use super::defences::capacity::Crowds;
+use super::defences::fair_share::Shares;
 use super::defences::no_receiver::Receivers;
 use super::defences::syn_challenge::SharedSources;
 use super::defences::{dns_truncation, heavy_sources};
@@ -19,10 +20,11 @@ use super::node::{Node, NodeSample};
 use super::report::Report;
 use super::rule::Rule;
 use super::signs::{Sign, Warning};
+use super::usual::MAX_SERVICES;
 use super::waiting::{SECOND, Wait, Waiting};
 use crate::tuning::TUNING;
 
-/// The defences of one protection, besides its capacities. As many ended ones wait for their reports.
+/// The defences of one protection, besides its limits. As many ended ones wait for their reports.
 const MAX_RULES: usize = 32;
 /// An ended rule is reported this often, because nothing confirms a report.
 const FINAL_REPORTS: u32 = 30;
@@ -38,6 +40,7 @@ pub struct Guard {
     armed: Vec<Armed>,
     ended: Vec<Armed>,
     crowds: Crowds,
+    shares: Shares,
     shared: SharedSources,
     receivers: Receivers,
     tidied_at: i64,
@@ -91,7 +94,7 @@ impl Guard {
             }
             self.arm_tripped(wait, covered, elapsed, node, now);
         }
-        self.arm_capacities(elapsed, now);
+        self.arm_limits(elapsed, now);
         if now - self.tidied_at >= SECOND {
             self.tidy(node, now);
         }
@@ -159,9 +162,9 @@ impl Guard {
             known.renew(armed, now);
             return known.is_proposed || !known.banned.is_empty();
         }
-        let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
+        let alike = self.armed.iter().filter(|armed| armed.rule.is_limit() == rule.is_limit());
         let is_allowed = self.known.allows(&rule)
-            && alike.count() < if rule.is_capacity() { MAX_CROWDS } else { MAX_RULES };
+            && alike.count() < if rule.is_limit() { MAX_SERVICES } else { MAX_RULES };
         if is_allowed {
             (armed.threshold, armed.is_proposed) =
                 (self.known.threshold_of(&rule), !rule.is_enforced(&self.known.settings));
@@ -172,7 +175,10 @@ impl Guard {
         is_allowed
     }
 
-    fn arm_capacities(&mut self, elapsed: i64, now: i64) {
+    fn arm_limits(&mut self, elapsed: i64, now: i64) {
+        for share in self.shares.tick(&self.known, elapsed, now) {
+            self.arm(share, now);
+        }
         for (limit, proposal) in self.crowds.tick(&self.known.settings, elapsed, now) {
             let ban = heavy_sources::ban(&proposal, &self.known)
                 .filter(|ban| ban.repeats_a_new_request(&self.known));

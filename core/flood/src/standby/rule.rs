@@ -17,6 +17,11 @@ pub fn echo_limit(threshold: u64) -> u64 {
     (threshold / 50).max(1)
 }
 
+/// Returns the addresses that a limit counts as one source.
+pub fn network_of(source: IpAddr) -> IpNet {
+    IpNet::new_assert(source, if source.is_ipv4() { 32 } else { 64 }).trunc()
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rule {
     pub target: IpNet,
@@ -62,6 +67,11 @@ pub enum Traffic {
         protocol: u8,
         port: u16,
     },
+    /// The new flows and requests of heavy sources, beyond a usual client's rate.
+    FairShare {
+        protocol: u8,
+        port: u16,
+    },
 }
 
 impl Traffic {
@@ -73,7 +83,7 @@ impl Traffic {
                 StandbyDefence::UnrequestedUdp
             }
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => StandbyDefence::NoReceiver,
-            Traffic::HeavySources { .. } => StandbyDefence::HeavySources,
+            Traffic::HeavySources { .. } | Traffic::FairShare { .. } => StandbyDefence::HeavySources,
             Traffic::Queries => StandbyDefence::DnsTruncation,
             Traffic::EchoRequests => StandbyDefence::EchoLimit,
             Traffic::NewFlows { .. } => StandbyDefence::Capacity,
@@ -83,7 +93,10 @@ impl Traffic {
     /// Returns which flows the rule drops. The challenge and the limit drop by other means.
     pub fn connection(self) -> Option<Connection> {
         match self {
-            Traffic::Syns { .. } | Traffic::EchoRequests | Traffic::NewFlows { protocol: TCP, .. } => None,
+            Traffic::Syns { .. }
+            | Traffic::EchoRequests
+            | Traffic::NewFlows { protocol: TCP, .. }
+            | Traffic::FairShare { .. } => None,
             // Among many ports, the node may overlook a receiver. Its clients then get in with their retry.
             Traffic::Segments { .. }
             | Traffic::Junk { .. }
@@ -96,9 +109,10 @@ impl Traffic {
     pub fn port(self) -> Option<u16> {
         match self {
             Traffic::Syns { port } | Traffic::Segments { port } | Traffic::ClosedPorts { port } => port,
-            Traffic::Junk { port } | Traffic::HeavySources { port } | Traffic::NewFlows { port, .. } => {
-                Some(port)
-            }
+            Traffic::Junk { port }
+            | Traffic::HeavySources { port }
+            | Traffic::NewFlows { port, .. }
+            | Traffic::FairShare { port, .. } => Some(port),
             Traffic::Queries => Some(DNS_PORT),
             _ => None,
         }
@@ -139,7 +153,7 @@ impl Traffic {
             Traffic::Fragments => "unrequested-fragments",
             Traffic::Junk { .. } => "unknown-udp",
             Traffic::Queries => "dns-truncation",
-            Traffic::HeavySources { .. } => "heavy-sources",
+            Traffic::HeavySources { .. } | Traffic::FairShare { .. } => "heavy-sources",
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => "no-receiver",
             Traffic::EchoRequests => "echo-limit",
             Traffic::NewFlows { .. } => "new-flows",
@@ -181,6 +195,7 @@ impl Rule {
             Traffic::Queries => {
                 settings.is_automatic() || settings.enforces_limit(target.addr(), UDP, DNS_PORT)
             }
+            Traffic::FairShare { .. } => settings.guard.approvals.iter().any(is_approved),
             _ => settings.is_automatic() || settings.guard.approvals.iter().any(is_approved),
         }
     }
@@ -189,12 +204,19 @@ impl Rule {
         matches!(self.traffic, Traffic::NewFlows { .. })
     }
 
+    /// Whether it limits traffic that the node serves.
+    pub fn is_limit(&self) -> bool {
+        matches!(self.traffic, Traffic::NewFlows { .. } | Traffic::FairShare { .. })
+    }
+
     pub fn protocol(&self) -> u8 {
         match self.traffic {
             Traffic::Syns { .. } | Traffic::SynAcks | Traffic::Segments { .. } => TCP,
             Traffic::EchoRequests if self.target.addr().is_ipv4() => ICMP,
             Traffic::EchoRequests => ICMPV6,
-            Traffic::Protocol(number) | Traffic::NewFlows { protocol: number, .. } => number,
+            Traffic::Protocol(number)
+            | Traffic::NewFlows { protocol: number, .. }
+            | Traffic::FairShare { protocol: number, .. } => number,
             _ => UDP,
         }
     }
@@ -203,6 +225,9 @@ impl Rule {
     /// tests none.
     pub(super) fn matches(&self, packet: &Packet) -> bool {
         let kind = match self.traffic {
+            Traffic::FairShare { protocol, .. } if protocol == packet.protocol() => {
+                Traffic::of(packet).unwrap_or(self.traffic)
+            }
             Traffic::Syns { .. } => Traffic::Syns { port: None },
             Traffic::Segments { .. } => Traffic::Segments { port: None },
             Traffic::Replies { .. }

@@ -3,6 +3,9 @@
 use crate::detect::{Interval, Meter, Rate};
 use crate::tuning::TUNING;
 
+/// The services whose rates a guard follows. Ports that may not be services get half of the room.
+pub(super) const MAX_SERVICES: usize = 1_024;
+
 #[derive(Default)]
 pub(super) struct ServiceRate {
     pub meter: Meter,

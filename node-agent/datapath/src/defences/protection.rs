@@ -35,8 +35,8 @@ pub struct StandbyRule {
     pub source_ceiling: u64,
     /// Further sources that it leaves alone.
     pub spared: Vec<IpAddr>,
-    /// The addresses and ports of a rule with one of the flags `LISTED_*`.
-    pub listed: Vec<(IpAddr, u16)>,
+    /// The prefixes and ports of a rule with one of the flags `LISTED_*`.
+    pub listed: Vec<(IpNet, u16)>,
     /// When the flood began. The sources that the node has served earlier are regulars.
     pub began: Instant,
     /// The lengths of the IP packets that pass a rule with `SPARES_REGULARS`.

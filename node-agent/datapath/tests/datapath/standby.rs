@@ -57,6 +57,10 @@ pub fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
     (datapath, rule)
 }
 
+fn listing(source: [u8; 4]) -> Vec<(ipnet::IpNet, u16)> {
+    vec![(std::net::IpAddr::from(source).into(), 0)]
+}
+
 pub fn arrives(source: [u8; 4], destination: [u8; 4], port: u16) -> bool {
     passes("eth0", &udp_from(source, destination, port, b"incoming"))
 }
@@ -211,8 +215,7 @@ fn a_ban_leaves_other_sources_to_the_other_rules() {
     world::run(|world| {
         let (datapath, rule) = node(world, &[]);
         let limit = StandbyRule { action: armed_action::LIMIT, ..rule.clone() };
-        let ban =
-            StandbyRule { flags: armed_flags::LISTED_SOURCES, listed: vec![(STRANGER.into(), 0)], ..rule };
+        let ban = StandbyRule { flags: armed_flags::LISTED_SOURCES, listed: listing(STRANGER), ..rule };
         datapath.defences().arm(&[ban, limit], &BTreeSet::new()).unwrap();
         assert_eq!([1, 3, 3].map(|host| arrives([192, 0, 2, host], NODE, 9)), [false, true, false]);
     });
@@ -229,7 +232,7 @@ fn a_ban_spares_a_flow_only_while_the_node_answers() {
                 &[0, 9],
             ))
         };
-        let (flags, listed) = (armed_flags::LISTED_SOURCES, vec![(STRANGER.into(), 0)]);
+        let (flags, listed) = (armed_flags::LISTED_SOURCES, listing(STRANGER));
         datapath.defences().arm(&[StandbyRule { flags, listed, ..rule }], &BTreeSet::new()).unwrap();
         answer();
         assert!(arrives(STRANGER, NODE, 9));
@@ -252,6 +255,34 @@ fn each_service_of_a_shared_rule_has_its_own_capacity() {
             .unwrap();
         for port in [100, 101, 299, 300] {
             assert_eq!([3, 4].map(|host| arrives([192, 0, 2, host], NODE, port)), [true, port == 300]);
+        }
+    });
+}
+
+#[test]
+fn a_share_limits_only_the_requests_of_listed_sources_even_beside_a_capacity() {
+    world::run(|world| {
+        let (datapath, rule) = node(world, &[]);
+        let capacity =
+            StandbyRule { protocol: 6, class: packet_class::SYN, action: armed_action::CAPACITY, ..rule };
+        let share =
+            StandbyRule { flags: armed_flags::LISTED_SOURCES, listed: listing(STRANGER), ..capacity.clone() };
+        let capacity = StandbyRule { limit: 1_000, source_share: 1_000, source_ceiling: 1_000, ..capacity };
+        let rules = [StandbyRule { class: packet_class::SEGMENT, ..share.clone() }, share, capacity];
+        datapath.defences().arm(&rules, &BTreeSet::new()).unwrap();
+        let arrives = |source: [u8; 4], flags| {
+            let header =
+                sluice_frames::Ipv4 { source: source.into(), destination: NODE.into(), ..Default::default() };
+            passes("eth0", &header.frame(6, &sluice_frames::tcp(40_000, 9, flags)))
+        };
+        let [syn, request, ack] = [0x02, 0x18, 0x10];
+        for (flags, expected) in [(syn, false), (request, false), (ack, true)] {
+            assert_eq!(
+                [(); 3].map(|()| arrives(STRANGER, flags)).iter().all(|has| *has),
+                expected,
+                "{flags:#x}"
+            );
+            assert_eq!([(); 3].map(|()| arrives([192, 0, 2, 3], flags)), [true; 3], "{flags:#x}");
         }
     });
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_plan::FlowLimit;
-use sluice_policy::{Protection, ProtectionMode};
+use sluice_policy::{Match, Protection, ProtectionMode};
 
 use super::{Ledger, hold_down};
 use crate::detect::{CapturedPacket, Finding, Rate, Sources};
@@ -20,7 +20,7 @@ const FIGURES_MS: i64 = 5_000;
 const ARMING_MS: i64 = 8_000;
 /// A rule is forgotten after this time without a report.
 const SILENT_MS: i64 = 60_000;
-/// Active records of one protection, for defences and again for limits on new flows.
+/// Active records of one protection, for defences and again for limits.
 const MAX_RECORDS: usize = 32;
 /// The nodes that a record names.
 pub(super) const MAX_NAMED: usize = 16;
@@ -109,6 +109,7 @@ impl Ledger {
             self.measure(at, |peak| peak.raise(report.peak.max(unseen)));
         }
         let record = Arc::make_mut(&mut self.records[at]);
+        record.listed.extend(report.banned.iter().take(MAX_FOLLOWED.saturating_sub(record.listed.len())));
         record.dropped = match dropped_before {
             Some(before) => record.dropped.saturating_add(report.dropped.saturating_sub(before)),
             // An earlier leader may have counted a part of it.
@@ -155,12 +156,16 @@ impl Ledger {
                 }
         };
         let is_capacity = report.rule.is_capacity();
+        // Outside the mode Auto, a node only proposes a share that it would otherwise arm.
+        let is_doubtful = report.is_doubtful() && !(report.share.is_some() && protection.has_automatic_share);
+        // Each node lists the sources that it sees.
+        let rule_of = |pattern: &Pattern| Match { sources: None, ..pattern.to_match() };
         let is_own = |record: &Mitigation| {
             record.is_standby()
                 && record.limit.is_some() == is_capacity
-                && (record.is_doubtful == report.is_doubtful() || record.is_approved)
+                && (record.is_doubtful == is_doubtful || record.is_approved)
                 && record.target == target
-                && record.patterns.iter().map(Pattern::to_match).eq([pattern.to_match()])
+                && record.patterns.iter().map(rule_of).eq([rule_of(&pattern)])
         };
         if let Some(at) = self.records.iter().rposition(|record| is_concurrent(record) && is_own(record)) {
             return Some(at);
@@ -168,7 +173,7 @@ impl Ledger {
         let is_alike = |record: &Mitigation| {
             record.is_standby()
                 && record.protection_uid == protection.object.uid
-                && record.limit.is_some() == is_capacity
+                && record.is_limit() == report.rule.is_limit()
         };
         let has_room = self.active(is_alike).len() < MAX_RECORDS;
         // An approved limit for DNS queries brings the truncation with it.
@@ -188,13 +193,14 @@ impl Ledger {
             patterns,
             rate: report.peak,
             usual: report.usual.unwrap_or_default(),
-            is_doubtful: report.is_doubtful(),
+            is_doubtful,
             evidence: evidence.to_vec(),
             ..Finding::default()
         };
         let record = Mitigation {
             armed_by: vec![node.to_owned()],
             limit: report.limit,
+            share: report.share,
             is_approved,
             ..Mitigation::new(protection, finding, started)
         };

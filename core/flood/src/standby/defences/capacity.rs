@@ -1,9 +1,8 @@
 //! Counts the new flows of each service. An excess arms its limit, or is doubtful if the node may enforce none.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::IpAddr;
 
-use ipnet::Ipv6Net;
+use ipnet::IpNet;
 use sluice_plan::protocol::TCP;
 use sluice_plan::{FlowLimit, Standby};
 
@@ -12,11 +11,10 @@ use crate::standby::armed::Armed;
 use crate::standby::excess::Excess;
 use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::proposal::Proposal;
-use crate::standby::rule::Rule;
-use crate::standby::usual::ServiceRate;
+use crate::standby::rule::{Rule, network_of};
+use crate::standby::usual::{MAX_SERVICES, ServiceRate};
 use crate::tuning::TUNING;
 
-pub const MAX_CROWDS: usize = 1_024;
 /// Bursts of new flows are common, so their excess counts only this much.
 const WEIGHT: f64 = 0.2;
 
@@ -31,7 +29,7 @@ pub struct Crowds {
 struct Crowd {
     total: Excess,
     /// Only with a limit for each source. A source is removed as soon as it has no excess.
-    sources: HashMap<IpAddr, Excess>,
+    sources: HashMap<IpNet, Excess>,
     rate: ServiceRate,
     tripped_at: Option<i64>,
 }
@@ -61,7 +59,7 @@ impl Crowds {
     pub fn add(&mut self, rule: Rule, sample: &NodeSample, settings: &Standby, arrived: i64) {
         let limit = rule.limit(settings);
         // Services without a capacity leave half of the room to those with one.
-        let room = if limit.is_some() { MAX_CROWDS } else { MAX_CROWDS / 2 };
+        let room = if limit.is_some() { MAX_SERVICES } else { MAX_SERVICES / 2 };
         if self.crowds.len() >= room && !self.crowds.contains_key(&rule) {
             return;
         }
@@ -114,14 +112,6 @@ impl Crowd {
         }
         self.sources.retain(|_, excess| excess.is_positive());
         found
-    }
-}
-
-/// Returns the address under which the data plane limits a source.
-fn network_of(source: IpAddr) -> IpAddr {
-    match source {
-        IpAddr::V4(_) => source,
-        IpAddr::V6(address) => Ipv6Net::new_assert(address, 64).network().into(),
     }
 }
 

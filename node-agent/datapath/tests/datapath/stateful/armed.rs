@@ -77,7 +77,7 @@ fn random_rule(random: &mut StdRng, packet: &Packet) -> StandbyRule {
         // The limit for regulars follows the real clock, so it must not be reached.
         limit: if action == CAPACITY { 20 } else { 1_000_000 },
         spared: Vec::from_iter(random.random_bool(0.03).then_some(packet.remote)),
-        listed: vec![(packet.remote, 0)],
+        listed: vec![(packet.remote.into(), 0)],
         passed_lengths: if random.random_bool(0.3) { 70..90 } else { 0..0 },
         ..StandbyRule::plain(IpNet::new_assert(packet.local, length).trunc(), protocol, class, action)
     }
