@@ -135,7 +135,10 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
                 (None, armed) => format!("{armed} armed"),
             }),
             Cell::new(short(status.peak.packets_per_second as f64)),
-            Cell::new(short(status.dropped.as_ref().map_or(0, |dropped| dropped.packets) as f64)),
+            Cell::new(match (&status.dropped, status.would_drop) {
+                (None, Some(packets)) => format!("would {}", short(packets as f64)),
+                (dropped, _) => short(dropped.as_ref().map_or(0, |dropped| dropped.packets) as f64),
+            }),
             Cell::new(age(&status.started_at)),
         ];
         if wide {

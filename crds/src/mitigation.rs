@@ -121,6 +121,9 @@ pub struct XdpMitigationStatus {
     /// Packets that the rules dropped on all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dropped: Option<DroppedSummary>,
+    /// An estimate of the packets that the rules would have dropped in the phases Observed and AwaitingApproval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub would_drop: Option<u64>,
     /// The nodes that have loaded the rules. It is absent while no node should have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<NodeSummary>,

@@ -39,6 +39,7 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
                 .map(|node| format!("{node}, because no other node has sampled the flood")),
         ),
         ("Dropped", status.dropped.as_ref().map(|dropped| format!("{} packets", dropped.packets))),
+        ("Would drop", status.would_drop.map(|packets| format!("about {packets} packets"))),
         ("Upstream", status.not_announced.as_ref().map(|why| format!("not announced: {why}"))),
         ("Flood", upstream.map(|upstream| upstream.mitigation.clone())),
         (

@@ -50,6 +50,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         sources: (!record.sources.is_empty()).then(|| sources(&record.sources)),
         rules: rules(record),
         dropped: (record.dropped > 0).then_some(dropped),
+        would_drop: Some(record.would_drop).filter(|packets| *packets > 0),
         upstream: record.escalation.as_ref().map(|escalation| upstream_status(record, escalation)),
         not_announced: record.not_announced.clone(),
         nodes: None,

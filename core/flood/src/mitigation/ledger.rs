@@ -186,13 +186,16 @@ impl Ledger {
         for at in self.active(|old| has_rule && old.protection_uid == record.protection_uid) {
             let old = &self.records[at];
             if (old.patterns.is_empty() && old.target == record.target)
-                || (old.is_proposal() && standby::describes(&record, &old.evidence))
+                || (old.is_proposal() && standby::replaces(&record, old))
             {
                 self.edit(at).message = Some("a later mitigation has a rule for this flood".to_owned());
                 self.end(at, now);
             }
         }
-        let phase = phase_of(&record, protection.mode);
+        let rejected =
+            self.active(|old| old.phase == MitigationPhase::Rejected && standby::replaces(&record, old));
+        let phase =
+            rejected.first().map_or(phase_of(&record, protection.mode), |_| MitigationPhase::Rejected);
         self.peaks.of_records.insert(record.name.clone(), Peak::estimated(record.peak));
         self.records.push(Arc::new(record));
         self.renew(protection, now);
@@ -302,8 +305,15 @@ impl Ledger {
             (false, Enforced) if record.limit.is_some() && !record.is_doubtful => {
                 return Err(DecisionError::StatedCapacity(name.to_owned()));
             }
-            (false, _) if record.is_active() && !record.patterns.is_empty() => self.set_phase(at, Rejected),
-            (false, _) => return Err(DecisionError::NothingToReject(name.to_owned())),
+            (false, _) => {
+                let has_rules = |other: &Mitigation| other.name == name && !other.patterns.is_empty();
+                let rejected = self.active(|other| has_rules(other) || standby::replaces(other, record));
+                rejected.iter().for_each(|at| self.set_phase(*at, Rejected));
+                return rejected
+                    .first()
+                    .map(|_| Rejected)
+                    .ok_or_else(|| DecisionError::NothingToReject(name.to_owned()));
+            }
         }
         Ok(self.records[at].phase)
     }
@@ -320,6 +330,7 @@ impl Ledger {
     /// Follows the time and the protections: ends, renews and forgets mitigations, and applies a changed mode.
     pub fn advance(&mut self, protections: &[&Protection], now: i64) {
         let find = |uid: &str| protections.iter().find(|protection| protection.object.uid == uid);
+        self.count_passed(now);
         self.now = now;
         self.advance_escalations(protections, now);
         self.armed.forget_silent(now);

@@ -52,6 +52,9 @@ pub struct Mitigation {
     pub peak: Rate,
     pub usual: Rate,
     pub dropped: u64,
+    /// An estimate of the packets that passed only because the rules were not enforced.
+    #[serde(default)]
+    pub would_drop: u64,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,
     /// Set if the record asks routers to drop another record's flood. It then has no patterns.
@@ -195,6 +198,7 @@ impl Mitigation {
             peak: rate,
             usual,
             dropped: 0,
+            would_drop: 0,
             evidence: evidence.into(),
             escalation: None,
             unsafe_upstream: BTreeMap::new(),

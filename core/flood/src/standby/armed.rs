@@ -101,6 +101,8 @@ pub struct Armed {
     pub(super) dropped: Meter,
     dropped_by_filters: Meter,
     pub(super) admitted: Meter,
+    /// The last reading of the flood.
+    rate: Rate,
     peak: Peak,
     /// The flood's packets and bits for the next reading of the peak, and the time that they cover.
     window: (Rate, i64),
@@ -153,6 +155,7 @@ impl Armed {
             dropped: Meter::default(),
             dropped_by_filters: Meter::default(),
             admitted: Meter::default(),
+            rate,
             peak: Peak::estimated(rate),
             window: Default::default(),
             total: 0,
@@ -176,7 +179,8 @@ impl Armed {
         self.flooded_at = now;
         // An armed rule measures its flood itself.
         if self.is_proposed {
-            self.peak.add(again.peak.rate());
+            self.rate = again.rate;
+            self.peak.add(self.rate);
         }
     }
 
@@ -194,7 +198,7 @@ impl Armed {
     }
 
     pub fn is_trial(&self) -> bool {
-        matches!(self.truncated, Some(Truncated::Few | Truncated::None))
+        !self.is_proposed && matches!(self.truncated, Some(Truncated::Few | Truncated::None))
     }
 
     /// Takes a matching sample of a flow that the node does not want yet.
@@ -244,7 +248,8 @@ impl Armed {
         self.window.1 += elapsed;
         if self.window.1 >= SECOND / 4 && !self.is_proposed {
             let (volume, covered) = std::mem::take(&mut self.window);
-            self.peak.add(volume.scaled(1e3 / covered as f64));
+            self.rate = volume.scaled(1e3 / covered as f64);
+            self.peak.add(self.rate);
         }
         let (dropped, trickled) = (std::mem::take(&mut self.tested), std::mem::take(&mut self.trickled));
         let load: f64 = dropped.iter().map(|sample| sample.load(self.threshold)).sum();
@@ -298,9 +303,15 @@ impl Armed {
         (self.ended, self.reported_at, self.regulars) = (Some((ending, now)), None, Regulars::default());
     }
 
-    /// Returns a report if one is due. A proposed defence needs a flood of at least a second, because it asks for a person.
+    /// Returns a report if one is due. A proposal that asks for a person waits until its flood has lasted.
     pub(super) fn take_report(&mut self, settings: &Standby, now: i64) -> Option<Report> {
-        let is_brief = self.is_proposed && !self.rule.is_limit() && self.flooded_at - self.armed_at < SECOND;
+        let delay = match self.rule.limit(settings) {
+            // Another rule may yet describe the traffic.
+            None if self.rule.is_capacity() => TUNING.report_delay_ms,
+            None if !self.rule.is_limit() && !settings.defences.is_empty() => SECOND,
+            _ => 0,
+        };
+        let is_brief = self.is_proposed && self.flooded_at - self.armed_at < delay;
         (!is_brief && !self.is_trial() && self.reported_at.is_none_or(|at| now - at >= SECOND))
             .then_some(())?;
         self.reported_at = Some(now);
@@ -313,6 +324,7 @@ impl Armed {
             armed_ms_ago: ago(self.armed_at),
             ended_ms_ago: self.ended.map(|(_, at)| ago(at)),
             is_lifted: self.ended.is_some_and(|(ending, _)| ending != Ending::Expired),
+            rate: self.rate.scaled(f64::from(now - self.flooded_at < SECOND)),
             peak: self.peak.rate(),
             flood_ms_ago: Some([self.began, self.flooded_at].map(ago)),
             dropped: self.total,

@@ -183,7 +183,15 @@ impl Guard {
             let ban = heavy_sources::ban(&proposal, &self.known)
                 .filter(|ban| ban.repeats_a_new_request(&self.known));
             ban.into_iter().for_each(|ban| _ = self.arm(ban.rule(now), now));
-            self.arm(limit, now);
+            let describes = |other: &Armed| {
+                other.rule.new_flows() == limit.rule
+                    && (other.share.is_some() || other.truncated.is_some())
+                    && !other.is_trial()
+            };
+            // A stated capacity always applies.
+            if limit.rule.limit(&self.known.settings).is_some() || !self.armed.iter().any(describes) {
+                self.arm(limit, now);
+            }
         }
     }
 

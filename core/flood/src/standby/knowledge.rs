@@ -47,7 +47,6 @@ impl Knowledge {
         self.settings.uses(rule.traffic.defence())
             && (!needs_retries || self.settings.uses(Traffic::Junk { port: 0 }.defence()))
             && (targets.is_empty() || targets.iter().any(|net| net.contains(&rule.target)))
-            && (rule.traffic != Traffic::Queries || rule.is_enforced(&self.settings))
             && (rule.is_capacity() || !rejections.iter().any(|rejection| rule.is_rejected(rejection)))
     }
 

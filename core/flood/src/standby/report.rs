@@ -24,6 +24,9 @@ pub struct Report {
     pub ended_ms_ago: Option<u32>,
     /// The node has ended the rule because it was wrong.
     pub is_lifted: bool,
+    /// Release 0.6.0 reports only the peak.
+    #[serde(default)]
+    pub rate: Rate,
     pub peak: Rate,
     /// Estimated from samples.
     pub dropped: u64,

@@ -192,9 +192,7 @@ impl Rule {
         match *traffic {
             Traffic::NewFlows { protocol, port } => settings.enforces_limit(target.addr(), protocol, port),
             // A limit alone would lock out the resolvers that do not retry.
-            Traffic::Queries => {
-                settings.is_automatic() || settings.enforces_limit(target.addr(), UDP, DNS_PORT)
-            }
+            Traffic::Queries if settings.enforces_limit(target.addr(), UDP, DNS_PORT) => true,
             Traffic::FairShare { .. } => settings.guard.approvals.iter().any(is_approved),
             _ => settings.is_automatic() || settings.guard.approvals.iter().any(is_approved),
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Ledger;
 use crate::detect::{Peak, Rate};
-use crate::mitigation::record::{Attack, Mitigation};
+use crate::mitigation::record::{Attack, Mitigation, MitigationPhase};
 
 /// An attack is over after a pause of this length. It resumes if its flood returns while one of its records is active.
 const PAUSE_MS: i64 = 3_000;
@@ -94,12 +94,30 @@ impl Ledger {
         groups
     }
 
+    /// Counts the packets that the rules would have dropped since the last call.
+    pub(super) fn count_passed(&mut self, now: i64) {
+        use MitigationPhase::{AwaitingApproval, Observed};
+        let seconds = (now - self.now).clamp(0, PAUSE_MS) as f64 / 1e3;
+        for at in self.active(|one| matches!(one.phase, Observed | AwaitingApproval) && !one.is_in_doubt()) {
+            let record = &self.records[at];
+            let allowed =
+                f64::from(record.limit.map_or(0, |limit| limit.per_second)) * record.armed_by.len() as f64;
+            let packets = (self.current_rate(record, now).packets_per_second - allowed) * seconds;
+            Arc::make_mut(&mut self.records[at]).would_drop += packets.round() as u64;
+        }
+    }
+
+    /// The leader gets only some of the nodes' samples, and the nodes report only once a second.
+    fn current_rate(&self, record: &Mitigation, now: i64) -> Rate {
+        self.rate(record, now).max(self.armed.rate(&record.name, now))
+    }
+
     /// Two protections may see the same packets, so only the records of one add up.
     fn total_rate<'a>(&self, records: impl Iterator<Item = &'a Mitigation>, now: i64) -> Rate {
         let mut sums = BTreeMap::<&str, Rate>::new();
         for record in records {
             let sum = sums.entry(&record.protection_uid).or_default();
-            *sum = sum.plus(self.rate(record, now));
+            *sum = sum.plus(self.current_rate(record, now));
         }
         sums.into_values().fold(Rate::default(), Rate::max)
     }

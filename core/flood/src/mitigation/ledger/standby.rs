@@ -37,6 +37,7 @@ struct ArmedRule {
     /// The name of its record.
     record: String,
     dropped: u64,
+    rate: Rate,
     limit: Option<FlowLimit>,
     /// The peak of a flood that was over before its first report, so that the leader has no samples of it.
     unseen_peak: Rate,
@@ -57,6 +58,13 @@ impl ArmedRules {
             *peak = peak.max(armed.unseen_peak);
         }
         peaks.into_values().fold(Rate::default(), Rate::plus)
+    }
+
+    /// Returns the current rate of a record's flood on all nodes.
+    pub fn rate(&self, record: &str, now: i64) -> Rate {
+        let current =
+            self.of(record).filter(|armed| !armed.has_ended && now - armed.reported_at < REPORT_GAP_MS);
+        current.map(|armed| armed.rate).fold(Rate::default(), Rate::plus)
     }
 
     fn of(&self, record: &str) -> impl Iterator<Item = &ArmedRule> {
@@ -86,8 +94,15 @@ impl Ledger {
             report.flood_ms_ago.unwrap_or([report.armed_ms_ago, report.ended_ms_ago.unwrap_or(0)]);
         let first = || report.peak.scaled(f64::from(i64::from(last_seen) > REPORT_GAP_MS));
         let unseen_peak = self.armed.0.get(&key).map_or_else(first, |armed| armed.unseen_peak);
-        let armed =
-            ArmedRule { record: name.clone(), dropped, limit, unseen_peak, has_ended, reported_at: now };
+        let armed = ArmedRule {
+            record: name.clone(),
+            dropped,
+            rate: report.rate,
+            limit,
+            unseen_peak,
+            has_ended,
+            reported_at: now,
+        };
         let reported_before = self.armed.0.insert(key, armed).map(|before| before.reported_at);
         if reported_before.is_some_and(|before| before / FIGURES_MS != now / FIGURES_MS) {
             let record = self.edit(at);
@@ -123,7 +138,7 @@ impl Ledger {
             if report.is_lifted {
                 let message = match report.rule.traffic {
                     Traffic::Queries => {
-                        "lifted, because the sources are real resolvers or cannot reach TCP port 53"
+                        "lifted, because the sources are real resolvers, or TCP port 53 fails"
                     }
                     _ => "lifted, because the node receives the packets that the rule lets through",
                 };
@@ -177,8 +192,9 @@ impl Ledger {
         };
         let has_room = self.active(is_alike).len() < MAX_RECORDS;
         // An approved limit for DNS queries brings the truncation with it.
-        let is_approved =
-            report.rule.traffic == Traffic::Queries && protection.mode == ProtectionMode::Approve;
+        let is_approved = report.rule.traffic == Traffic::Queries
+            && protection.mode == ProtectionMode::Approve
+            && !report.is_proposed;
         // A node may still have the plan of another mode.
         let fits_mode = report.is_doubtful()
             || is_approved
@@ -192,6 +208,9 @@ impl Ledger {
             sources: Sources::of(&Vec::from_iter(&packets), &patterns),
             patterns,
             rate: report.peak,
+            remainder: (report.rule.traffic == Traffic::Queries && report.is_proposed).then(|| {
+                "an armed node first truncates a few queries, and stops if their sources come back over TCP".to_owned()
+            }),
             usual: report.usual.unwrap_or_default(),
             is_doubtful,
             evidence: evidence.to_vec(),
@@ -227,8 +246,13 @@ impl Ledger {
 }
 
 /// Whether the record has mined rules for the nodes that match most of these packets.
-pub(super) fn describes(record: &Mitigation, evidence: &[CapturedPacket]) -> bool {
+fn describes(record: &Mitigation, evidence: &[CapturedPacket]) -> bool {
     !record.is_standby() && matches_most(record, evidence)
+}
+
+/// Whether `mined` has the leader's rules for the flood of a node's rule.
+pub(super) fn replaces(mined: &Mitigation, record: &Mitigation) -> bool {
+    record.is_standby() && record.protection_uid == mined.protection_uid && describes(mined, &record.evidence)
 }
 
 fn matches_most(record: &Mitigation, evidence: &[CapturedPacket]) -> bool {

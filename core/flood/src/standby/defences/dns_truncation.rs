@@ -109,6 +109,10 @@ impl Probes {
     fn tick(&mut self, armed: &mut Armed, tested: &Tested) -> Option<Ending> {
         let (&Tested { ref dropped, is_flooded, node, now, .. }, address) =
             (tested, armed.rule.target.addr());
+        if armed.is_proposed {
+            self.reached_at = now;
+            return None;
+        }
         let longest = Wait::SlowApplication.milliseconds();
         // Between two pulses only resolvers are truncated.
         let (taken, wait) =

@@ -114,11 +114,13 @@ impl Guard {
     /// Takes a sample that no armed rule has tested.
     fn count_query(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let Some(rule) = dns_truncation::rule_for(sample) else { return };
-        if let Some(trial) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
-            return trial.add(sample);
-        }
+        let began = match self.armed.iter_mut().find(|armed| armed.rule == rule) {
+            Some(proposed) if proposed.is_proposed => proposed.began,
+            Some(armed) => return armed.add(sample),
+            None => now - TUNING.known_after_ms,
+        };
         let load = sample.load(self.known.threshold_of(&rule));
-        if dns_truncation::counts(sample, &rule, now - TUNING.known_after_ms, &self.known, node)
+        if dns_truncation::counts(sample, &rule, began, &self.known, node)
             && let Some(excess) = self.excess(&sample.packet, rule.traffic, Wait::Kernel, now)
         {
             excess.add(sample.clone(), now, load);
