@@ -2,6 +2,7 @@
 
 mod coverage;
 mod listings;
+mod node_rules;
 pub mod origins;
 mod rules;
 #[cfg(test)]
@@ -38,15 +39,22 @@ pub fn look_up(
             entry.is_open_to(address) && (!facts.fleet.restricts(entry) || is_admin())
         });
         let rules = rules::of(facts, &machines, address, request.all_rules).into_iter();
+        let visible = status.objects.iter().filter(|(key, _)| visibility.allows(key));
+        let mut of_nodes = Vec::from_iter(
+            visible.filter_map(|(_, (input, _))| node_rules::of(facts, input.mitigation()?, address)),
+        );
+        of_nodes.retain(|rule| request.all_rules || rule.by_address);
+        // The reachable ports follow from the filters alone.
+        let has_ports = has_details && of_nodes.iter().all(|rule| rule.audited || !rule.by_address);
         Ok(AddressReport {
             own: own(status, prefix).unwrap_or_default(),
             open_ports: open
                 .map(|entry| format!("{} {}", if entry.protocol == 6 { "TCP" } else { "UDP" }, entry.port))
                 .collect(),
-            reachable: if has_details { super::open_ports::of_source(status, address) } else { Vec::new() },
+            reachable: if has_ports { super::open_ports::of_source(status, address) } else { Vec::new() },
             listings: listings::of(facts, address),
             origin: origins::of(facts, address),
-            rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).collect(),
+            rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).chain(of_nodes).collect(),
         })
     };
     let mut reports = request.prefixes.iter().map(report).collect::<Result<Vec<_>, Status>>()?;

@@ -9,7 +9,7 @@ use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Policy, Snapshot};
 use sluice_lint::machine::{Regions, run_order};
 use sluice_plan::Fleet;
-use sluice_policy::{Filter, ListRef, Origin, SetDefinition};
+use sluice_policy::{Filter, ListRef, Origin, Protection, SetDefinition};
 use sluice_sets::{AddressList, Contents, Database, origin_of};
 
 /// Shares all large parts with the index.
@@ -22,6 +22,7 @@ pub struct AddressFacts {
     pub filters: Vec<Arc<Filter>>,
     /// The XdpFilters that are assigned to each node.
     pub node_filters: BTreeMap<String, Arc<[Arc<Filter>]>>,
+    pub protections: Vec<Protection>,
     pub regions: Regions,
     pub contents: BTreeMap<String, Arc<Contents>>,
     pub definitions: BTreeMap<String, SetDefinition>,
@@ -57,6 +58,7 @@ impl AddressFacts {
             databases: databases(&definitions, &lists),
             node_filters: node_filters(snapshot),
             regions: Regions::of(&definitions, |name| Some(&*snapshot.sets.get(name)?.addresses)),
+            protections: index.protections().cloned().collect(),
             now: snapshot.now,
             fleet: snapshot.fleet.clone(),
             filters,

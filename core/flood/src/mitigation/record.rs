@@ -84,7 +84,7 @@ pub struct Mitigation {
     /// The requests per second to which the nodes hold each heavy source, or propose to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<u32>,
-    /// All sources that the nodes have listed. The pattern has only the first of them.
+    /// All sources that the nodes have listed. The pattern has only the first of them. The next reports tell a new leader.
     #[serde(skip)]
     pub listed: BTreeSet<IpAddr>,
     /// `None` in the records of releases before 0.6.0.

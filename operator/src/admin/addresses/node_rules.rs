@@ -1,0 +1,50 @@
+//! Finds the rules that nodes have armed or proposed by themselves, and that apply to one address.
+
+use std::net::IpAddr;
+
+use sluice_crds::Kind;
+use sluice_flood::mitigation::{Mitigation, MitigationPhase};
+use sluice_flood::standby::network_of;
+use sluice_plan::protocol::{TCP, UDP};
+use sluice_policy::Defence;
+use sluice_proto::v1::AddressRule;
+
+use super::listings::contains;
+use crate::fleet_status::address_facts::AddressFacts;
+
+/// Returns `None` if the record has no such rule.
+pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<AddressRule> {
+    let is_current = record.is_standby() && record.is_active() && record.phase != MitigationPhase::Rejected;
+    let pattern = record.patterns.first().filter(|_| is_current)?;
+    let protection = facts.protections.iter().find(|one| one.object.uid == record.protection_uid)?;
+    let is_spared = pattern.spared().contains(&address)
+        || facts.cluster.contains(address)
+        || protection.never_drop.iter().any(|net| net.contains(&address))
+        || protection.never_drop_sets.iter().any(|set| contains(facts, set, address));
+    let by_address = pattern.defence() == Some(Defence::HeavySources);
+    let source = if record.share.is_some() { network_of(address) } else { address.into() };
+    let is_listed = record.listed.range(source.network()..=source.broadcast()).next().is_some();
+    if is_spared || (by_address && !is_listed) || record.target.addr().is_ipv4() != address.is_ipv4() {
+        return None;
+    }
+    let service = match pattern.service() {
+        (Some(TCP), Some(port)) => format!(" on TCP port {port}"),
+        (Some(UDP), Some(port)) => format!(" on UDP port {port}"),
+        _ => String::new(),
+    };
+    let is_limit = record.is_limit() || pattern.defence() == Some(Defence::EchoLimit);
+    let nodes = record.armed_by.len() as u32;
+    Some(AddressRule {
+        kind: Kind::XdpMitigation.name().to_owned(),
+        policy: record.name.clone(),
+        rule: record.vector(),
+        action: if is_limit { "RateLimit" } else { "Drop" }.to_owned(),
+        audited: record.shown_phase() != MitigationPhase::Enforced,
+        conditions: vec![format!("this defence of {}{service}", record.target)],
+        by_address,
+        prefix: if by_address { source.to_string() } else { String::new() },
+        programmed: nodes,
+        desired: nodes,
+        ..AddressRule::default()
+    })
+}
