@@ -38,7 +38,9 @@ mod tolerances;
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;
 pub use clients::may_be_clients;
-pub(crate) use clients::{has_recurring_flows, is_stream, repeats_contents, speaks_protocol};
+pub(crate) use clients::{
+    has_recurring_flows, has_recurring_senders, is_stream, repeats_contents, speaks_protocol,
+};
 pub(crate) use condition::{Condition, Conditions};
 pub(crate) use counts::ranked;
 pub use evidence::{Evidence, FieldEvidence};

@@ -22,7 +22,7 @@ pub fn may_be_clients(packets: &[&Packet]) -> bool {
         Reaction::Unknown => true,
         Reaction::Rejected => false,
         _ if are_syns => false,
-        Reaction::Unanswered => has_recurring_flows(packets),
+        Reaction::Unanswered => has_recurring_senders(packets),
         _ => true,
     }
 }
@@ -54,6 +54,12 @@ pub(crate) fn has_lasting_flows(members: &[&Packet]) -> bool {
 /// True if one packet in 50 repeats a flow. That shows lasting flows even if there are 25 times as many as samples.
 pub(crate) fn has_recurring_flows(members: &[&Packet]) -> bool {
     counts::flow_sizes(members).len() * 50 < members.len() * 49
+}
+
+/// The same for a source and its destination port, because a sender may open a socket for each packet.
+pub(crate) fn has_recurring_senders(members: &[&Packet]) -> bool {
+    let senders = members.iter().map(|packet| (packet.source, packet.destination_port()));
+    counts::ranked(senders).len() * 50 < members.len() * 49
 }
 
 /// True if the payloads have the constant bytes that the service's clients send, such as a DNS header.

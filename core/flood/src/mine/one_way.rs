@@ -17,8 +17,8 @@ const STREAM_PACKETS: usize = 3;
 ///
 /// Returns `None` if others like these senders must be expected, or if the flood comes from them.
 pub(crate) fn senders(usual: &[&Packet], flood: &[&Packet], expects_answers: bool) -> Option<Vec<IpAddr>> {
-    // Lasting flows to a port that had senders before are more of its senders.
-    if !expects_answers && !usual.is_empty() && clients::has_recurring_flows(flood) {
+    // Recurring sources at a port that had senders before are more of its senders.
+    if !expects_answers && !usual.is_empty() && clients::has_recurring_senders(flood) {
         return None;
     }
     let silent: Vec<&Packet> = usual.iter().copied().filter(|packet| !packet.reaction.is_visible()).collect();

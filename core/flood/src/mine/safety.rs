@@ -52,7 +52,7 @@ impl Refusal {
             }
             Refusal::InBaseline => "they look like the baseline, so a rule would also drop ordinary traffic",
             Refusal::LikeClients => "they differ from the baseline, but only as much as new clients would",
-            Refusal::FewFlows => "they belong to a few lasting flows, which may be ordinary transfers",
+            Refusal::FewFlows => "they come from lasting flows or senders, which may be ordinary transfers",
             Refusal::EssentialReplies => "a rule would also drop ordinary DNS or NTP replies",
             Refusal::PayloadEntries => "a rule would need more payload entries than are allowed",
         }
@@ -170,10 +170,8 @@ fn check_reaction(
     };
     let may_be_one_way = may_be_service && !answers_others;
     let is_silent = matches!(reaction, Reaction::Unanswered | Reaction::Unknown);
-    refuse_if(
-        is_silent && may_be_one_way && clients::has_recurring_flows(&candidate.members),
-        Refusal::FewFlows,
-    )
+    let recurs = if has_port { clients::has_recurring_senders } else { clients::has_recurring_flows };
+    refuse_if(is_silent && may_be_one_way && recurs(&candidate.members), Refusal::FewFlows)
 }
 
 fn refuse_if(is_refused: bool, refusal: Refusal) -> Result<(), Refusal> {
