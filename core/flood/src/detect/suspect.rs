@@ -15,7 +15,7 @@ use crate::detect::rate::Rate;
 use crate::detect::sample::Witness;
 use crate::detect::sources::Sources;
 use crate::detect::summary::summary;
-use crate::mine::{Analysis, DNS_PORT, Options, Packet, Pattern, Reaction};
+use crate::mine::{Analysis, DNS_PORT, Options, Packet, Pattern, Reaction, has_recurring_senders};
 use crate::tuning::TUNING;
 
 /// A mitigation may take this many of a node's 32 payload entries.
@@ -125,13 +125,18 @@ impl Suspect {
         let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));
         let (evidence, sole_witness) =
             (spread.map(|sample| sample.captured.clone()).collect(), self.sole_witness(&flood));
-        let sources = Sources::of(&flood.iter().map(|sample| &sample.packet).collect::<Vec<_>>(), &patterns);
-        let may_be_real = |sample: &&&AttackSample| {
-            sample.packet.protocol() != TCP && sample.packet.reaction() != Reaction::Rejected
-        };
-        let is_doubtful = patterns.is_empty()
-            && !self.guards_uplink
-            && flood.iter().filter(may_be_real).count() * 2 > flood.len();
+        let packets = Vec::from_iter(flood.iter().map(|sample| &sample.packet));
+        let sources = Sources::of(&packets, &patterns);
+        let is_mostly =
+            |holds: fn(&&&Packet) -> bool| packets.iter().filter(holds).count() * 2 > packets.len();
+        // Clients retry at a server that restarts, and the nodes have found no reason for a defence.
+        let are_retries = self.disabled_defences.is_empty()
+            && self.floor == self.current_floor
+            && is_mostly(|packet| packet.reaction().is_visible())
+            && has_recurring_senders(&packets);
+        let may_be_real =
+            is_mostly(|packet| packet.protocol() != TCP && packet.reaction() != Reaction::Rejected);
+        let is_doubtful = patterns.is_empty() && !self.guards_uplink && (may_be_real || are_retries);
         Some(Finding {
             is_doubtful,
             target,

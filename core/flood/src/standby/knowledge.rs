@@ -93,6 +93,9 @@ impl Knowledge {
             (_, Some(port)) if packet.protocol() == UDP && reaction.is_reply() => {
                 self.signs.see(Sign::Serves(packet.destination(), port), now);
             }
+            (_, Some(port)) if reaction.is_welcome() => {
+                self.signs.see(Sign::Accepts(packet.destination(), port), now)
+            }
             _ => {}
         }
     }

@@ -13,6 +13,8 @@ const ENOUGH: u8 = 3;
 pub(super) enum Sign {
     /// The node sends from this address, so its silence there means something.
     Sends(IpAddr),
+    /// The TCP port has had connections.
+    Accepts(IpAddr, u16),
     /// The UDP port answers its clients.
     Serves(IpAddr, u16),
     /// The UDP port's last answers were all late.
@@ -48,7 +50,7 @@ impl Sign {
 
     fn lifetime(self) -> i64 {
         match self {
-            Sign::Sends(_) | Sign::Serves(..) | Sign::IsSlow(..) => 600_000,
+            Sign::Sends(_) | Sign::Accepts(..) | Sign::Serves(..) | Sign::IsSlow(..) => 600_000,
             Sign::BlocksDnsOverTcp(_) | Sign::IsTranslated(_) | Sign::CannotTruncate(_) => 600_000,
             Sign::Listened(..) => 120_000,
             Sign::Receives(..) => 10_000,
@@ -107,7 +109,9 @@ impl Signs {
         self.0.retain(|sign, (sightings, at)| {
             let is_rare = *sightings < ENOUGH || now - *at > sign.lifetime() / 10;
             now - *at < sign.lifetime()
-                && !(is_crowded && is_rare && matches!(sign, Sign::Serves(..) | Sign::Sends(_)))
+                && !(is_crowded
+                    && is_rare
+                    && matches!(sign, Sign::Accepts(..) | Sign::Serves(..) | Sign::Sends(_)))
         });
     }
 }

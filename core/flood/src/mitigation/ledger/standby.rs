@@ -16,7 +16,7 @@ use crate::standby::{Report, Rule, Traffic};
 const REPORT_GAP_MS: i64 = 3_000;
 /// The figures of an active record are committed this often.
 const FIGURES_MS: i64 = 5_000;
-/// After an approval, the plan must reach the nodes, and the detector must forget the samples that no rule has met.
+/// A new rule must reach the nodes and use up its sources' allowances, and the detector must forget the samples that no rule has met.
 const ARMING_MS: i64 = 8_000;
 /// A rule is forgotten after this time without a report.
 const SILENT_MS: i64 = 60_000;
@@ -227,10 +227,12 @@ impl Ledger {
         Some(self.records.len() - 1)
     }
 
-    /// Whether these packets belong to a defence that is proposed, or that the nodes have only just been allowed to arm.
+    /// Whether these packets belong to a defence that is proposed, or that the nodes have only just begun to arm.
     pub(super) fn awaits_defence(&self, protection_uid: &str, evidence: &[CapturedPacket], now: i64) -> bool {
         self.records.iter().filter(|record| record.protection_uid == protection_uid).any(|record| {
-            let is_arming = self.allowed_at.get(&record.name).is_some_and(|at| now - at < ARMING_MS);
+            let is_arming = record.is_standby()
+                && now - self.allowed_at.get(&record.name).unwrap_or(&record.started) < ARMING_MS
+                && !record.is_in_doubt();
             (is_arming || record.is_proposal()) && matches_most(record, evidence)
         })
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::out_of_state_tcp;
-use crate::mine::{MAX_SPARED, Reaction};
+use crate::mine::{MAX_SPARED, Reaction, has_recurring_senders};
 use crate::standby::armed::{Armed, Ending};
 use crate::standby::case::Case;
 use crate::standby::excess::Excess;
@@ -44,6 +44,13 @@ pub fn handshakes_of(segment: &NodeSample) -> Option<f64> {
 
 /// A load balancer learns nothing from a trickle. It lifts the rule if most sources pass the challenge.
 pub fn propose(case: &Case) -> Option<Armed> {
+    let (rule, mut rejected) = (case.proposal.rule, case.proposal.packets());
+    rejected.retain(|packet| packet.reaction() == Reaction::Rejected);
+    // The clients of a server that restarts try again and again.
+    let had_server =
+        rule.traffic.port().is_some_and(|port| case.known.signs.has(Sign::Accepts(rule.target.addr(), port)));
+    (!had_server || rejected.len() * 2 < case.proposal.samples.len() || !has_recurring_senders(&rejected))
+        .then_some(())?;
     Some(out_of_state_tcp::propose(case)?.ended_by(|armed, tested| {
         let [admitted, dropped] = [armed.admitted, armed.dropped].map(|meter| meter.rate.packets_per_second);
         let admits_most = armed.flooded_at == tested.now && admitted > TUNING.false_positive_share * dropped;
