@@ -35,6 +35,7 @@ mod signature;
 mod subdomains;
 mod tolerances;
 
+pub(crate) use analysis::DEFAULT_MAX_PATTERNS;
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;
 pub use clients::may_be_clients;

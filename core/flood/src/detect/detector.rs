@@ -80,7 +80,9 @@ impl Detector {
         let mut watches = Vec::new();
         for flood in &settings.known {
             let before = self.settings.known.iter().position(|old| old.name == flood.name);
-            if before.is_none() && flood.kind == RuleKind::Mined {
+            let has_grown =
+                before.is_none_or(|at| self.settings.known[at].patterns.len() < flood.patterns.len());
+            if has_grown && flood.kind == RuleKind::Mined {
                 self.targets.restart(&flood.target, self.ticked_at);
                 // No tick has marked the samples that arrived while the flood was analysed.
                 self.baseline.discard_recent(&flood.target);

@@ -202,7 +202,7 @@ impl Suspect {
         let for_miner: Vec<Packet> =
             self.attack.iter().map(for_miner).filter(|packet| !is_exempt(packet)).collect();
         let Analysis { patterns, remainder, .. } = self.baseline.mine(&self.target, &for_miner, &options);
-        // A pattern with the retry test is a mitigation of its own. The next analysis finds the others of its kind again.
+        // Patterns with the retry test have a mitigation of their own. The next analysis finds the others again.
         let refined = patterns.into_iter().filter_map(|pattern| self.within_defence(pattern));
         let (mut tested, plain): (Vec<_>, Vec<_>) = refined.partition(Pattern::admits_retries);
         tested.truncate(1);

@@ -14,7 +14,7 @@ use crate::mine::safety::{Refusal, Samples};
 use crate::mine::search::{self, EntryBudget};
 use crate::mine::seeds::Seeds;
 
-const DEFAULT_MAX_PATTERNS: usize = 8;
+pub(crate) const DEFAULT_MAX_PATTERNS: usize = 8;
 const DEFAULT_MAX_PAYLOAD_ENTRIES: usize = 8;
 /// An uncovered share of the excess above this is reported.
 const NOTABLE_SHARE: f64 = 0.1;

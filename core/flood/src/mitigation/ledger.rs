@@ -128,6 +128,12 @@ impl Ledger {
             if finding.patterns.is_empty() {
                 return;
             }
+            if let Some(&at) = covering.iter().find(|at| self.records[**at].can_take(&finding)) {
+                let record = self.edit(at);
+                record.patterns.extend(finding.patterns);
+                (record.message, record.revision) = (finding.remainder, record.revision + 1);
+                return;
+            }
             if !self.make_room(protection, now) {
                 let limit = protection.max_mitigations;
                 finding.remainder = Some(format!(
@@ -230,11 +236,11 @@ impl Ledger {
                 self.changes.transitions.push(self.records[at].clone());
             }
             for source in &report.regulars {
-                if let [pattern] = &self.records[at].patterns[..]
-                    && let Some(sparing) = pattern.also_sparing(*source)
+                if let Some(sparing) =
+                    self.records[at].patterns.first().and_then(|one| one.also_sparing(*source))
                 {
                     let record = self.edit(at);
-                    (record.patterns, record.revision) = (vec![sparing], record.revision + 1);
+                    (record.patterns[0], record.revision) = (sparing, record.revision + 1);
                 }
             }
             for name in &report.existing_names {

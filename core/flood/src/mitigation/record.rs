@@ -11,7 +11,7 @@ use sluice_plan::{Approval, Capacity, FlowLimit, FlowRule, Hash, Rejection, Stan
 use sluice_policy::Protection;
 
 use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Witness, hex_packets};
-use crate::mine::Pattern;
+use crate::mine::{DEFAULT_MAX_PATTERNS, Pattern};
 
 /// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
 const NAME_PART: usize = 27;
@@ -168,10 +168,7 @@ impl Mitigation {
     /// The ledger sets the phase and the deadline.
     pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
         let Finding { target, patterns, rate, usual, evidence, sole_witness, sources, .. } = finding;
-        let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).map(|witness| match witness {
-            Witness::Node(name) => name.to_string(),
-            Witness::Switches => String::new(),
-        });
+        let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).as_ref().map(name_of);
         let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
         let (name, uid) =
             name_and_uid(protection, patterns.first().map_or("flood", Pattern::vector), &identity);
@@ -258,6 +255,18 @@ impl Mitigation {
     /// Whether it records a rule that nodes have armed by themselves.
     pub fn is_standby(&self) -> bool {
         !self.armed_by.is_empty()
+    }
+
+    /// Whether the finding has further patterns for the same flood. Rules that a user has seen and decided stay as they are.
+    pub(crate) fn can_take(&self, finding: &Finding) -> bool {
+        let kind = |one: &Pattern| (one.vector().to_owned(), one.service(), one.admits_retries());
+        let is_open =
+            matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::Observed) && !self.is_approved;
+        is_open
+            && self.target == finding.target
+            && self.sole_witness == finding.sole_witness.as_ref().map(name_of)
+            && self.patterns.len() + finding.patterns.len() <= DEFAULT_MAX_PATTERNS
+            && finding.patterns.iter().all(|new| self.patterns.iter().any(|own| kind(own) == kind(new)))
     }
 
     /// Whether it limits traffic that the nodes serve.
@@ -360,6 +369,10 @@ impl Mitigation {
     pub fn decode(bytes: &[u8]) -> serde_json::Result<Mitigation> {
         serde_json::from_slice(bytes)
     }
+}
+
+fn name_of(witness: &Witness) -> String {
+    if let Witness::Node(name) = witness { name.to_string() } else { String::new() }
 }
 
 fn name_and_uid(protection: &Protection, vector: &str, identity: &str) -> (String, String) {
