@@ -47,7 +47,7 @@ impl Requests {
             |share: f64| usual.len() as f64 * share.max(TUNING.leak_share).powi(usual.len() as i32 - 1);
         self.lengths(proposal)
             .is_some_and(|(_, share)| share < 1.0 - TUNING.false_positive_share && chance(share) < 1e-3)
-            || (usual.len() >= 8
+            || (usual.len() >= TUNING.min_samples / 2
                 && speaks_protocol(&usual, &usual)
                 && !speaks_protocol(&proposal.packets(), &usual))
     }
