@@ -194,3 +194,22 @@ fn a_backends_samples_stand_for_its_load_balancers() {
         assert!(world.findings.iter().all(|(_, found)| found.rate.packets_per_second < 120_000.0));
     }
 }
+
+#[test]
+fn senders_with_a_socket_for_each_datagram_are_only_doubtful() {
+    let mut world = world();
+    world.run_with(3_000, 500, |number, server| {
+        let metric = streams(40, Reaction::Unanswered)(number, server);
+        Sampled::of(patched(metric.frame, 34, &(number as u16 | 0x8000).to_be_bytes()), Reaction::Unanswered)
+    });
+    assert!(!world.findings.is_empty() && world.findings.iter().all(|(_, finding)| finding.is_doubtful));
+}
+
+#[test]
+fn the_refused_connections_of_recurring_clients_are_only_doubtful() {
+    let mut world = world();
+    world.run_with(3_000, 500, |number, server| {
+        Sampled::of(clients::frame(number << 3, 40, server), Reaction::Rejected)
+    });
+    assert!(!world.findings.is_empty() && world.findings.iter().all(|(_, finding)| finding.is_doubtful));
+}

@@ -5,9 +5,11 @@ use sluice_flood::detect::Finding;
 use sluice_flood::mitigation::Ledger;
 use sluice_flood::mitigation::MitigationPhase::*;
 use sluice_flood::standby::Report;
+use sluice_frames::floods::Flood;
 
-use super::{phases, protection, started};
-use crate::standby::world::{NTP_REPLIES, PLAYERS, SYNS, Stream, World};
+use super::{finding, phases, protection, started};
+use crate::standby::shares::{BOTS, visited};
+use crate::standby::world::{NTP_REPLIES, PLAYERS, SYNS, Stream, World, settings};
 
 fn report(flood: Stream, armed_ms_ago: u32, ended_ms_ago: Option<u32>) -> Report {
     let mut world = World::new();
@@ -75,7 +77,7 @@ fn an_approval_turns_a_doubt_into_a_capacity_and_a_rejection_takes_it_back() {
     let (protection, mut ledger, mut world) = (protection(json!({})), Ledger::default(), World::new());
     world.facts.sockets.insert(7777);
     world.run(&[PLAYERS], 60_000);
-    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 2_000);
+    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 3_000);
     let doubt = world.guard.take_reports(1, world.now).remove(0);
     ledger.adopt(&protection, "a", &doubt, 3_000);
     let record = ledger.records()[0].clone();
@@ -104,7 +106,7 @@ fn an_approved_limit_returns_after_a_pause() {
     let (mut ledger, mut world) = (Ledger::default(), World::new());
     world.facts.sockets.insert(7777);
     world.run(&[PLAYERS], 60_000);
-    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 2_000);
+    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 3_000);
     let doubt = world.guard.take_reports(1, world.now).remove(0);
     ledger.adopt(&approving, "a", &doubt, 3_000);
     assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), true), Ok(Enforced));
@@ -151,5 +153,63 @@ fn a_record_is_observed_while_all_of_its_nodes_are_paused() {
         assert_eq!([mined, armed].map(|record| record.shown_phase()), expected);
         assert_eq!([mined, armed].map(|record| record.summary().contains("paused on node a")), [a; 2]);
         assert!(mined.is_on_nodes());
+    }
+}
+
+#[test]
+fn nodes_with_different_heavy_sources_share_one_record_that_one_approval_enforces() {
+    let mut world = visited(&settings());
+    world.run(&[BOTS], 2_000);
+    let proposal = world.guard.take_reports(1, world.now).remove(0);
+    let (protection, mut ledger) = (protection(json!({})), Ledger::default());
+    for (node, banned) in [("a", &proposal.banned[..4]), ("b", &proposal.banned[4..])] {
+        ledger.adopt(&protection, node, &Report { banned: banned.into(), ..proposal.clone() }, 0);
+    }
+    assert_eq!((phases(&ledger), ledger.records()[0].listed.len()), (vec![Doubtful], 10));
+    assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), true), Ok(Enforced));
+    let approvals = Vec::from_iter(ledger.records()[0].approval());
+    let standby = protection.standby(1, sluice_policy::StandbyDecisions { approvals, ..Default::default() });
+    world.guard.configure(&standby, world.now);
+    assert_eq!(world.armed(), [proposal.rule.traffic]);
+}
+
+#[test]
+fn an_observed_flood_has_the_peak_of_all_nodes_and_counts_what_would_be_dropped() {
+    let (protection, mut ledger) = (protection(json!({"mode": "Observe"})), Ledger::default());
+    let proposal = Report { is_proposed: true, dropped: 0, ..report(SYNS, 0, None) };
+    for now in (0..=10_000).step_by(500) {
+        ["a", "b"].into_iter().for_each(|node| ledger.adopt(&protection, node, &proposal, now));
+        ledger.advance(&[&protection], now);
+    }
+    let (record, rate) = (&ledger.records()[0], 2.0 * proposal.rate.packets_per_second);
+    assert!(rate > 0.0 && record.attack.as_ref().unwrap().peak.packets_per_second == rate);
+    assert!((record.would_drop as f64 / rate - 10.0).abs() < 0.01 && record.dropped == 0);
+}
+
+#[test]
+fn a_rejection_covers_the_mined_rule_whichever_comes_first() {
+    let (protection, mined) = (protection(json!({})), finding(Flood::Ntp));
+    let report = Report { evidence: mined.evidence.clone().into(), ..report(NTP_REPLIES, 0, None) };
+    for is_mined_first in [false, true] {
+        let mut ledger = Ledger::default();
+        ledger.adopt(&protection, "a", &report, 0);
+        if is_mined_first {
+            ledger.add(&protection, mined.clone(), 1_000);
+            ledger.adopt(&protection, "a", &Report { ended_ms_ago: Some(0), ..report.clone() }, 1_500);
+        }
+        assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), false), Ok(Rejected));
+        ledger.add(&protection, mined.clone(), 2_000);
+        assert_eq!(phases(&ledger)[1..], [Rejected]);
+    }
+}
+
+#[test]
+fn a_further_pattern_of_a_flood_joins_its_record_unless_a_user_decides() {
+    for (mode, expected) in [("Auto", &[2][..]), ("Approve", &[1, 1])] {
+        let (protection, mut further) = (protection(json!({"mode": mode})), finding(Flood::Ntp));
+        let (mut ledger, _) = started(&protection);
+        further.patterns = vec![further.patterns[0].also_sparing([192, 0, 2, 1].into()).unwrap()];
+        ledger.add(&protection, further, 1_000);
+        assert_eq!(Vec::from_iter(ledger.records().iter().map(|record| record.patterns.len())), expected);
     }
 }

@@ -57,7 +57,7 @@ fn without_a_capacity_a_surge_is_only_reported() {
         let mut world = World::new();
         world.facts.sockets.insert(7777);
         world.run(&[PLAYERS], 60_000);
-        assert_eq!(world.run(&[PLAYERS, surge], 2_000), None);
+        assert_eq!(world.run(&[PLAYERS, surge], 3_000), None);
         let [report] = &world.guard.take_reports(4, world.now)[..] else { panic!("not one report") };
         assert!(report.is_doubtful() && report.rule.traffic == LIMITED);
         assert!((4_000..6_000).contains(&report.limit.unwrap().per_second), "{:?}", report.limit);

@@ -3,6 +3,7 @@
 
 mod capacity;
 mod proofs;
+pub mod shares;
 pub mod world;
 
 use sluice_flood::mine::Reaction::{Accepted, Answered, Rejected, Unanswered, Unknown};
@@ -53,8 +54,13 @@ fn traffic_that_resembles_a_flood_arms_nothing() {
         world.run(&[PLAYERS], 1_000);
     };
     let slow = Stream { reaction: (Answered, 1_200), ..DATAGRAMS };
-    let cases: [(&str, Prepare, &[Stream]); 12] = [
+    let cases: [(&str, Prepare, &[Stream]); 13] = [
         ("a flood below the threshold", |_| (), &[Stream { per_second: THRESHOLD * 9 / 10, ..SYNS }]),
+        (
+            "the clients of a restarting server",
+            |world| _ = world.run(&[Stream { reaction: (Accepted, 100), ..SYNS }], 500),
+            &[Stream { reaction: (Rejected, 0), sources: 40, ..SYNS }],
+        ),
         ("a crowd", |_| (), &[Stream { reaction: (Accepted, 100), ..SYNS }]),
         (
             "a crowd at a load balancer",
