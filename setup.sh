@@ -47,7 +47,7 @@ TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f ipset)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
 SYNPROXY_PACKAGES=(clang-19 libbpf-dev bpftool xz-utils)
-APP_PACKAGES=(bind9 bind9-dnsutils nsd pdns-recursor chrony rsyslog wireguard-go wireguard-tools libenet7)
+APP_PACKAGES=(bind9 bind9-dnsutils nsd knot pdns-recursor dnsdist chrony rsyslog wireguard-go wireguard-tools libenet7 busybox haproxy openvpn)
 FUZZ_PACKAGES=(g++)
 
 step() { printf '==> [%3d s] %s\n' "$SECONDS" "$*"; }
@@ -288,7 +288,7 @@ setup_synproxy() {
 setup_apps() {
   setup_bench
   local folder=$CACHE/tools/apps libraries package
-  [ ! -d "$folder" ] || return 0
+  [ "$(cat "$folder/packages" 2>/dev/null)" != "${APP_PACKAGES[*]}" ] || return 0
   on_debian || fail "make test-apps needs Debian's packages: ${APP_PACKAGES[*]}"
   [ -n "${UPDATED:-}" ] || [ "$(id -u)" != 0 ] || { apt update; UPDATED=1; }
   mapfile -t libraries < <(LC_ALL=C apt-cache depends "${APP_PACKAGES[@]}" | awk '$1 == "Depends:" && $2 ~ /^(lib|bind9-libs)/ {print $2}' | sort -u)
@@ -297,7 +297,8 @@ setup_apps() {
   mkdir -p "$folder.new"
   (cd "$folder.new" && apt download "${APP_PACKAGES[@]}")
   for package in "$folder.new"/*.deb; do dpkg-deb --extract "$package" "$folder.new"; done
-  rm "$folder.new"/*.deb
+  rm -rf "$folder.new"/*.deb "$folder"
+  echo "${APP_PACKAGES[*]}" >"$folder.new/packages"
   mv "$folder.new" "$folder"
 }
 

@@ -1,4 +1,4 @@
-//! Builds the frames of the floods. Their sources do not repeat, and their checksums are valid, so that real servers read them.
+//! Builds the frames of the floods. Their checksums are valid, so that real servers read them.
 
 use std::net::IpAddr;
 
@@ -35,14 +35,31 @@ pub fn datagram(number: u64, server: IpAddr, to: u16, payload: &[u8]) -> Vec<u8>
 
 /// Port 0 stands for random ports.
 pub fn junk<const PORT: u16>(number: u64, server: IpAddr) -> Vec<u8> {
+    junk_from(number, number, server, PORT)
+}
+
+/// Thirty sources keep one socket each.
+pub fn junk_of_bots<const PORT: u16>(number: u64, server: IpAddr) -> Vec<u8> {
+    junk_from(number % 30, number, server, PORT)
+}
+
+fn junk_from(source: u64, number: u64, server: IpAddr, port: u16) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(number);
     let mut payload = vec![0; random.random_range(20..1_300)];
     random.fill(&mut payload[..20]);
-    datagram(number, server, if PORT == 0 { random.random() } else { PORT }, &payload)
+    datagram(source, server, if port == 0 { random.random() } else { port }, &payload)
 }
 
 pub fn queries(number: u64, server: IpAddr) -> Vec<u8> {
     datagram(number, server, 53, &dns_query_for(number as u16, "www.shop", 1))
+}
+
+/// As resolvers send them, and floods that want large answers.
+pub fn queries_with_edns(number: u64, server: IpAddr) -> Vec<u8> {
+    let mut query = dns_query_for(number as u16, "www.shop", 1);
+    query[11] = 1;
+    query.extend([0, 0, 41, 16, 0, 0, 0, 0, 0, 0, 0]);
+    datagram(number, server, 53, &query)
 }
 
 pub fn time_requests(number: u64, server: IpAddr) -> Vec<u8> {

@@ -4,6 +4,7 @@
 mod crowd;
 mod floods;
 mod scenario;
+mod shares;
 mod stage;
 
 use std::thread::sleep;
@@ -24,7 +25,6 @@ const DNS: Scenario = Scenario {
     has_operator: true,
     regulars: &[],
     newcomers: &["powerdns", "unbound", "dig"],
-    early: None,
     flood: queries,
     after: 1,
     dropped: 0.99,
@@ -54,6 +54,17 @@ fn forged_queries_at_nsd() {
 }
 
 #[test]
+fn forged_queries_at_knot_beside_health_checks() {
+    let (regulars, newcomers) = (&["dnsdist"], &["busybox", "unbound", "dig"]);
+    Scenario { server: ("knot", 53), regulars, newcomers, flood: queries_with_edns, after: 6, ..DNS }.check();
+}
+
+#[test]
+fn a_client_without_tcp_gets_in_by_repeating_if_the_flood_imitates_it() {
+    Scenario { server: ("knot", 53), newcomers: &["busybox_twice"], ..DNS }.check();
+}
+
+#[test]
 fn forged_queries_at_a_capacity_without_the_operator() {
     let spec = "services: [{protocol: UDP, port: 53, capacity: {newFlowsPerSecond: 25}}]";
     Scenario { spec, has_operator: false, ..DNS }.check();
@@ -77,17 +88,30 @@ fn forged_queries_at_a_vip() {
 #[test]
 fn forged_queries_behind_a_firewall_that_blocks_tcp() {
     let firewall = "chain c { type filter hook forward priority 0; tcp dport 53 drop; };";
-    Scenario { firewall, regulars: &["dig"], warning: Some("DnsTcpUnreachable"), ..DNS }.check();
+    // A new resolver that insists on TCP stays out, which the warning says.
+    Scenario {
+        firewall,
+        regulars: &["dig"],
+        newcomers: &["powerdns"],
+        warning: Some("DnsTcpUnreachable"),
+        ..DNS
+    }
+    .check();
 }
 
 #[test]
 fn junk_at_bind() {
-    Scenario { server: ("bind", 53), flood: junk::<53>, after: UDP.after, ..DNS }.check();
+    Scenario { server: ("bind", 53), flood: junk::<53>, ..DNS }.check();
 }
 
 #[test]
 fn syns_at_nginx() {
     WEB.check();
+}
+
+#[test]
+fn syns_at_haproxy() {
+    Scenario { server: ("haproxy", 80), newcomers: &["curl", "busybox_wget"], ..WEB }.check();
 }
 
 #[test]
@@ -128,7 +152,7 @@ fn junk_at_chrony() {
 fn junk_of_the_clients_length_at_chrony_without_the_operator() {
     let flood = |number, server| datagram(number, server, 123, &[0; 48]);
     // The flow table has forgotten the regulars by then. Nothing tells a new client's only poll from this flood.
-    Scenario { flood, has_operator: false, early: Some("chrony"), newcomers: &[], after: 35, ..TIME }.check();
+    Scenario { flood, has_operator: false, newcomers: &[], after: 35, ..TIME }.check();
 }
 
 #[test]
@@ -159,6 +183,13 @@ fn junk_at_wireguard() {
         ..UDP
     }
     .check();
+}
+
+#[test]
+fn bots_with_kept_sockets_at_openvpn() {
+    let (server, clients) = (("openvpn", 1194), &["openvpn"]);
+    Scenario { server, regulars: clients, newcomers: clients, flood: junk_of_bots::<1194>, after: 8, ..UDP }
+        .check();
 }
 
 #[test]

@@ -6,7 +6,7 @@
 set -euo pipefail
 apps=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/tools/apps
 libraries=$apps/usr/lib/$(uname -m)-linux-gnu
-PATH=$apps/usr/sbin:$apps/usr/bin:$PATH
+PATH=$apps/usr/sbin:$apps/usr/bin:$apps/bin:$PATH
 port=$((5300 + ${NUMBER:-0}))
 case $SERVER in *:*) family=6 type=AAAA ;; *) family=4 type=A ;; esac
 
@@ -36,12 +36,49 @@ END
   exec nsd -d -c nsd.conf
 }
 
+serve_knot() {
+  write_zone
+  cat >knot.conf <<END
+server:
+  listen: $SERVER@53
+  rundir: $PWD
+database:
+  storage: $PWD
+zone:
+  - domain: .
+    file: $PWD/zone
+END
+  exec knotd -c knot.conf
+}
+
 # The C library's defaults: two attempts of five seconds.
 look_up() { dig -r +short +tries=2 +timeout=5 "$@" www.shop | grep -x 192.0.2.80; }
 ask_resolver() { wait_for_port "$port"; sleep 1; look_up -p "$port" @127.0.0.1; }
 
 ask_dig() { look_up -b "$SOURCE" "@$SERVER"; }
 ask_dig_without_edns() { look_up -b "$SOURCE" +noedns "@$SERVER"; }
+
+# It has no TCP, and takes a truncated answer for an empty one. It cannot bind a source, so a route for its user chooses one.
+ask_busybox() {
+  ip route replace "$SERVER" via 10.81.0.1 src "$SOURCE" table "$port"
+  ip rule add uidrange "$port-$port" table "$port"
+  setpriv --reuid "$port" --{inh,ambient}-caps=+dac_override "$(command -v busybox)" nslookup -type=a www.shop "$SERVER" | grep 192.0.2.80
+}
+
+ask_busybox_twice() { ask_busybox || { sleep 1; ask_busybox; }; }
+
+# It checks its server over UDP, and uses no server that fails the check.
+ask_dnsdist() {
+  cat >dnsdist.conf <<END
+setSecurityPollSuffix("")
+setLocal("127.0.0.1:$port")
+newServer({address="$SERVER", source="$SOURCE", checkName="www.shop."})
+END
+  dnsdist --supervised --disable-syslog -C dnsdist.conf &
+  wait_for_port "$port"
+  sleep 4
+  ask_resolver
+}
 
 ask_glibc() {
   echo "nameserver $SERVER" >resolv.conf
@@ -97,18 +134,51 @@ serve_nginx() {
   exec nginx -e stderr -c "$PWD/nginx.conf"
 }
 
+serve_haproxy() {
+  printf '%s\n' global 'maxconn 500' 'listen web' 'mode http' 'timeout client 50s' 'bind :::80 v4v6' \
+    'http-request return status 200 content-type text/plain string ok' >haproxy.conf
+  exec haproxy -db -f haproxy.conf
+}
+
+ask_busybox_wget() { timeout 3 busybox wget -Y off -qO- "http://$SERVER/"; }
 ask_curl_behind_nat() { curl -qsSf --noproxy '*' --max-time 3 "$@" "http://$SERVER/"; }
 ask_curl() { ask_curl_behind_nat --interface "$SOURCE" "$@"; }
 # Only its first connection may wait for a retransmission.
 ask_health_checker() { ask_curl; for _ in 1 2 3; do ask_curl --connect-timeout 0.9; done; }
 ask_impatient_curl() { ask_curl --connect-timeout 0.9; }
 
+make_certificate() {
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop -keyout "$1/key" -out "$1/certificate"
+}
+
 serve_ngtcp2() {
-  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop -keyout key -out certificate
+  make_certificate .
+  truncate --size 20M large
   exec gtlsserver -q --max-gso-dgrams=1 --mime-types-file=/dev/null -d . "$SERVER" 443 key certificate
 }
 
+ask_ngtcp2_download() { gtlsclient -q --exit-on-all-streams-close --download . "$SERVER" 443 https://shop/large && [ -s large ]; }
 ask_ngtcp2() { gtlsclient --no-quic-dump --exit-on-all-streams-close "$SERVER" 443 https://shop/certificate 2>&1 | grep ':status: 200'; }
+
+serve_iperf() { exec iperf3 --server; }
+ask_transfer() { iperf3 --client "$SERVER" --bind "$SOURCE" --bitrate 20M "$@"; }
+
+# The clients trust the server's certificate, and show the same one.
+run_openvpn() {
+  local fingerprint
+  fingerprint=$(openssl x509 -in ../certificate -noout -fingerprint -sha256)
+  exec openvpn --dev tun --cert ../certificate --key ../key --peer-fingerprint "${fingerprint#*=}" "$@"
+}
+
+serve_openvpn() {
+  make_certificate ..
+  run_openvpn --server 10.92.0.0 255.255.255.0 --topology subnet --dh none --duplicate-cn --local "$SERVER" --verb 0
+}
+
+ask_openvpn() {
+  run_openvpn --client --remote "$SERVER" --local "$SOURCE" --lport "$port" --route-noexec --ifconfig-noexec >output &
+  timeout 10 sh -c "until grep -q 'Initialization Sequence Completed' output; do sleep 0.2; done" || { cat output; false; }
+}
 
 private_key() { echo "$1" | openssl sha256 -binary | base64; }
 

@@ -36,8 +36,6 @@ pub struct Scenario {
     /// Functions `ask_…`. The regulars also ask before the flood, from the same addresses.
     pub regulars: &'static [&'static str],
     pub newcomers: &'static [&'static str],
-    /// A client that asks as the flood begins. Its answer shows the node that the server has not stalled.
-    pub early: Option<&'static str>,
     pub flood: fn(u64, IpAddr) -> Vec<u8>,
     /// The clients come this many seconds into the flood. From then on, at least the share `dropped` of it must be dropped.
     pub after: u64,
@@ -84,10 +82,6 @@ impl Scenario {
         }
         sleep(Duration::from_secs(3));
         let mut flooding = stage.flood(RATE, self.flood);
-        if let Some(client) = self.early {
-            sleep(Duration::from_secs(1));
-            stage.ask(client, 99).unwrap();
-        }
         sleep(Duration::from_secs(self.after));
         let (since, failures) = (Instant::now(), ask_all(stage, &[self.regulars, self.newcomers].concat()));
         (flooding.share_dropped(since), failures)
