@@ -64,8 +64,14 @@ spec:
                     description: "During a flood of echo requests, the node passes a fiftieth of threshold.packetsPerSecond. Default: true."
                     nullable: true
                     type: boolean
+                  fairShare:
+                    description: "Whether a fair share needs an approval. It holds new sources to a usual client's rate, while they drive a service far above its usual rate. Default: Approve."
+                    enum:
+                    - Approve
+                    - Auto
+                    type: string
                   heavySources:
-                    description: "Up to 16 sources that send most of a UDP flood, and are no known clients, are banned from the attacked port. Default: true."
+                    description: "Sources that send most of the junk at a UDP port are banned from it, and heavy clients get a fair share. Default: true."
                     nullable: true
                     type: boolean
                   noReceiver:

@@ -199,6 +199,13 @@ spec:
                 maxLength: 64
                 nullable: true
                 type: string
+              fairShare:
+                description: >-
+                  The requests per second that each source of the rule may send. In the phase
+                  Doubtful, an approval enforces it.
+                minimum: 0.0
+                nullable: true
+                type: integer
               lifted:
                 description: >-
                   The mitigation has ended because the node wanted the traffic that its rules
@@ -1186,6 +1193,13 @@ spec:
                   flowspec or blackhole for a request to routers.
                 maxLength: 1024
                 type: string
+              wouldDrop:
+                description: >-
+                  An estimate of the packets that the rules would have dropped in the phases
+                  Observed and AwaitingApproval.
+                minimum: 0.0
+                nullable: true
+                type: integer
             required:
             - peak
             - phase

@@ -67,7 +67,10 @@ impl Mitigation {
     /// Describes its limit or its fair share.
     pub fn limit_text(&self) -> String {
         match self.share {
-            Some(share) => format!("{share} requests per second from each heavy source"),
+            Some(share) => format!(
+                "{share} request{} per second from each heavy source",
+                if share == 1 { "" } else { "s" }
+            ),
             None => {
                 format!("{} new flows per second on each node", self.limit.map_or(0, |one| one.per_second))
             }

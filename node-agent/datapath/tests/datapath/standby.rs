@@ -248,7 +248,7 @@ fn each_service_of_a_shared_rule_has_its_own_capacity() {
     world::run(|world| {
         let (datapath, rule) = node(world, &[]);
         let (action, flags) = (armed_action::CAPACITY, armed_flags::LISTED_SERVICES);
-        let listed = (100..300).map(|port| (NODE.into(), port)).collect();
+        let listed = (100..300).map(|port| (listing(NODE)[0].0, port)).collect();
         datapath
             .defences()
             .arm(&[StandbyRule { action, flags, listed, destination_port: None, ..rule }], &BTreeSet::new())
