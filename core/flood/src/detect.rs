@@ -32,7 +32,7 @@ mod targets;
 pub use crate::mine::Reaction;
 pub use capacity::Capacity;
 pub use captured::CapturedPacket;
-pub(crate) use captured::hex_packets;
+pub(crate) use captured::{MAX_EVIDENCE, hex_packets};
 pub use detector::Detector;
 pub use flow_spec::FlowSpecVerdict;
 pub use known::{FloodReport, KnownFlood, Mistake, RuleKind};

@@ -1,5 +1,8 @@
 //! A packet that is kept as evidence.
 
+/// The packets that a record keeps. Nodes report half as many, because they do so every second.
+pub(crate) const MAX_EVIDENCE: usize = 64;
+
 /// The start of a sampled frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CapturedPacket {

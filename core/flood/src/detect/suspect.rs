@@ -10,7 +10,7 @@ use sluice_plan::protocol::TCP;
 use sluice_policy::Defence;
 
 use crate::detect::baseline::Snapshot;
-use crate::detect::captured::CapturedPacket;
+use crate::detect::captured::{CapturedPacket, MAX_EVIDENCE};
 use crate::detect::rate::Rate;
 use crate::detect::sample::Witness;
 use crate::detect::sources::Sources;
@@ -20,8 +20,6 @@ use crate::tuning::TUNING;
 
 /// A mitigation may take this many of a node's 32 payload entries.
 const MAX_PAYLOAD_ENTRIES: usize = 4;
-/// Packets that a finding keeps as evidence.
-const EVIDENCE: usize = 64;
 /// A finding for a prefix is narrowed to one host if that host gets this share of the flood.
 const ONE_HOST: f64 = 0.98;
 /// Fewer samples of other witnesses confirm nothing, whatever rate they stand for.
@@ -122,7 +120,7 @@ impl Suspect {
         }
         let target = main_host(flood.iter().map(|sample| sample.packet.destination()).collect())
             .map_or(self.target, IpNet::from);
-        let spread = flood.iter().step_by(flood.len().div_ceil(EVIDENCE).max(1));
+        let spread = flood.iter().step_by(flood.len().div_ceil(MAX_EVIDENCE).max(1));
         let (evidence, sole_witness) =
             (spread.map(|sample| sample.captured.clone()).collect(), self.sole_witness(&flood));
         let packets = Vec::from_iter(flood.iter().map(|sample| &sample.packet));

@@ -5,8 +5,8 @@ use crate::mine::condition::{Condition, Form};
 use crate::mine::counts;
 use crate::mine::field::{Bytes, Field};
 use crate::mine::names::Names;
+use crate::mine::packet::DNS_PORT;
 
-const DNS: u32 = 53;
 const TRANSACTION_ID: Field = Field::Payload(Bytes::at(0, 2));
 const MAX_VALUES: usize = 4;
 /// A host asks far fewer servers than this for one name, and its ids are random.
@@ -14,7 +14,7 @@ const MANY_SERVERS: usize = 32;
 
 fn is_of_dns(candidate: &Candidate) -> bool {
     candidate.seed.origin == Origin::ReflectorPort
-        && candidate.conditions.value(Field::SourcePort) == Some(DNS)
+        && candidate.conditions.value(Field::SourcePort) == Some(DNS_PORT.into())
 }
 
 /// Returns a condition for each name and each id that at least `min_support` replies have.

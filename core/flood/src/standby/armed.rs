@@ -14,11 +14,10 @@ use super::rule::{Rule, network_of};
 use super::signs::Warning;
 use super::trickle::Trickle;
 use super::waiting::SECOND;
-use crate::detect::{CapturedPacket, Interval, Meter, Peak, Rate, Regulars};
+use crate::detect::{CapturedPacket, Interval, MAX_EVIDENCE, Meter, Peak, Rate, Regulars};
 use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
 use crate::tuning::TUNING;
 
-const EVIDENCE: usize = 32;
 /// The sources that one rule can list.
 pub(crate) const MAX_LISTED: usize = 1_024;
 
@@ -150,7 +149,7 @@ impl Armed {
             ended: None,
             reported_at: None,
             final_reports: 0,
-            evidence: samples.iter().take(EVIDENCE).map(|sample| sample.captured.clone()).collect(),
+            evidence: samples.iter().take(MAX_EVIDENCE / 2).map(|sample| sample.captured.clone()).collect(),
             reactions,
             dropped: Meter::default(),
             dropped_by_filters: Meter::default(),

@@ -7,7 +7,7 @@ use sluice_plan::FlowLimit;
 use sluice_policy::{Match, Protection, ProtectionMode};
 
 use super::{Ledger, hold_down};
-use crate::detect::{CapturedPacket, Finding, Rate, Sources};
+use crate::detect::{CapturedPacket, Finding, MAX_EVIDENCE, Rate, Sources};
 use crate::mine::{Packet, Pattern};
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 use crate::standby::{Report, Rule, Traffic};
@@ -26,7 +26,6 @@ const MAX_RECORDS: usize = 32;
 pub(super) const MAX_NAMED: usize = 16;
 /// The rules that the ledger follows, over all nodes.
 const MAX_FOLLOWED: usize = 65_536;
-const MAX_EVIDENCE: usize = 64;
 
 /// By node, rule and the id of the report.
 #[derive(Debug, Default)]

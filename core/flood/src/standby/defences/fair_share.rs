@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use sluice_plan::protocol::TCP;
 
+use crate::detect::MAX_EVIDENCE;
 use crate::mine::{Field, PSH, Packet, is_stream, speaks_protocol};
 use crate::standby::armed::{Armed, MAX_LISTED};
 use crate::standby::knowledge::Knowledge;
@@ -166,9 +168,8 @@ impl Service {
         heavy.retain_mut(|source| {
             // A call, a tunnel or QUIC's acknowledgments differ from the requests that open flows.
             let packets = Vec::from_iter(source.samples.iter().map(|sample| &sample.packet));
-            let is_session = rule.protocol() != sluice_plan::protocol::TCP
-                && is_stream(&packets)
-                && !speaks_protocol(&packets, &openers);
+            let is_session =
+                rule.protocol() != TCP && is_stream(&packets) && !speaks_protocol(&packets, &openers);
             source.is_known = is_session || !known.allows(&rule);
             !source.is_known
         });
@@ -178,7 +179,7 @@ impl Service {
         heavy.truncate(MAX_LISTED);
         let began = heavy.iter().map(|source| source.busy_since).min()?;
         let samples =
-            heavy.iter().flat_map(|source| &source.samples[..2]).take(MAX_LISTED / 32).cloned().collect();
+            heavy.iter().flat_map(|source| &source.samples[..2]).take(MAX_EVIDENCE).cloned().collect();
         let mut armed =
             Armed::new(&Proposal { rule, samples, began, rate: self.rate.meter.rate.scaled(share) }, now);
         armed.banned =
