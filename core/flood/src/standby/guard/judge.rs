@@ -106,7 +106,8 @@ impl Guard {
     }
 
     fn count_request(&mut self, sample: &NodeSample, is_new_flow: bool, node: &dyn Node, now: i64) {
-        if !self.known.is_never_dropped(&sample.packet, node) {
+        let is_junk = !is_new_flow && heavy_sources::is_ignored(sample, &self.known, node);
+        if !is_junk && !self.known.is_never_dropped(&sample.packet, node) {
             self.shares.add(sample, is_new_flow, now);
         }
     }
@@ -217,6 +218,14 @@ impl Guard {
         }
         if is_udp || matches!(traffic, Some(SYNS | Traffic::EchoRequests)) {
             self.known.senders.add(&sample, reaction, arrived);
+        }
+        if let Some(Traffic::Junk { port }) = traffic.filter(|_| reaction == Reaction::Unanswered) {
+            // The bots that no answer has reached yet join the ban of the others.
+            let ban =
+                Rule { target: sample.packet.destination().into(), traffic: Traffic::HeavySources { port } };
+            if self.armed.iter().any(|armed| armed.rule == ban) {
+                self.count(sample.clone(), ban.traffic, Wait::Kernel, arrived, now);
+            }
         }
         if let Some(traffic) = traffic {
             if let Some(excess) = self.excess(&sample.packet, traffic, wait, now) {
