@@ -68,8 +68,8 @@ pub struct Armed {
     pub passed_lengths: Range<u16>,
     /// The queries of stub resolvers are not truncated.
     pub passes_stubs: bool,
-    /// The samples of new clients that got in by repeating a truncated query, since a client last connected over TCP.
-    pub(super) repeaters: usize,
+    /// The last new sources that got in by repeating a truncated query. Forged ones do so only by chance, and once.
+    pub(super) repeaters: Vec<IpAddr>,
     /// The packets that have passed as stubs, or for their length although the node has ignored them.
     leaked: Meter,
     pub has_trickle: bool,
@@ -132,7 +132,7 @@ impl Armed {
             regulars_per_second: 0,
             passed_lengths: 0..0,
             passes_stubs: false,
-            repeaters: 0,
+            repeaters: Vec::new(),
             leaked: Meter::default(),
             has_trickle: true,
             truncated: None,
@@ -228,7 +228,8 @@ impl Armed {
         if self.passes_stubs && sample.packet.is_stub_query() {
             self.leaked.add(f64::from(sample.rate * u32::from(is_new)), sample.captured.length);
         } else if is_served {
-            self.repeaters += usize::from(is_new);
+            self.repeaters.extend(is_new.then_some(source));
+            self.repeaters.drain(..self.repeaters.len().saturating_sub(MAX_SPARED));
             self.regulars.add(&sample.packet, sample.rate.into(), true, &self.pattern);
         } else if self.passed_lengths.contains(&sample.packet.length) {
             self.leaked.add(sample.rate.into(), sample.captured.length);

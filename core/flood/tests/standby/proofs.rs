@@ -115,6 +115,8 @@ fn clients_that_never_use_tcp_do_not_end_the_truncation() {
     world.run(&[QUERIES, Stream { is_admitted: true, ..health_checks }], 1_000);
     assert_eq!(world.guard.warnings().next(), None);
     world.run(&[QUERIES, Stream { sources: 1 << 20, is_admitted: true, ..health_checks }], 1_000);
+    assert_eq!(world.guard.warnings().next(), None);
+    world.run(&[QUERIES, Stream { sources: 8, is_admitted: true, ..health_checks }], 1_000);
     assert_eq!(world.guard.warnings().next(), Some(Warning::TruncationUnanswered(NODE.into())));
 }
 

@@ -145,8 +145,9 @@ impl Probes {
             self.reached_at = now;
         }
         // The guard is still judging the queries that passed before.
-        armed.repeaters *= usize::from(now - self.reached_at > longest);
-        let is_unanswered = now - self.reached_at > UNANSWERED_MS && armed.repeaters > 1;
+        armed.repeaters.retain(|_| now - self.reached_at > longest);
+        let has_client = ranked(armed.repeaters.iter()).first().is_some_and(|(_, count)| *count > 1);
+        let is_unanswered = now - self.reached_at > UNANSWERED_MS && has_client;
         armed.warning = is_unanswered.then_some(Warning::TruncationUnanswered(address));
         armed.truncated = Some(Truncated::Unknown);
         None
