@@ -61,10 +61,20 @@ fn traffic_that_resembles_bots_gets_no_share() {
     let bulk = Stream { header: |_| segment(0x10, 1_400), ..REQUESTS };
     let acknowledgments = Stream { header: |_| segment(0x10, 0), per_second: 320_000, ..REQUESTS };
     let media = |number| udp_carrying(50_000, 7777, &[&[0x80, 0x60][..], &u32::to_be_bytes(number)].concat());
-    let cases: [(&str, &[Stream]); 7] = [
+    let cases: [(&str, &[Stream]); 9] = [
         ("uploads", &[bulk, REQUESTS]),
         ("downloads with window updates", &[acknowledgments, REQUESTS]),
         ("uploads over UDP", &[Stream { header: |_| udp_of(50_000, 7777, 1_300), ..UDP_BOTS }]),
+        (
+            "tunnels without a header",
+            &[Stream {
+                header: |number| {
+                    udp_carrying(50_000, 7777, &number.wrapping_mul(2_654_435_761).to_be_bytes())
+                },
+                ..UDP_BOTS
+            }],
+        ),
+        ("a session with a database", &[Stream { sources: 1, ..REQUESTS }]),
         ("calls", &[Stream { header: media, ..UDP_BOTS }]),
         (
             "offices in a crowd",
@@ -90,8 +100,14 @@ fn known_exempt_and_rejected_sources_are_spared() {
 
     let rejection =
         Rejection { target: "0.0.0.0/0".parse().unwrap(), protocol: None, destination_port: None };
-    let mut world = visited(&Standby { rejections: vec![rejection], ..automatic() });
+    let mut world = visited(&automatic());
+    assert!(world.run(&[VISITORS, BOTS], 2_000).is_some());
+    world.guard.configure(&Standby { rejections: vec![rejection], ..automatic() }, world.now);
     world.run(&[VISITORS, BOTS], 2_000);
-    world.guard.configure(&automatic(), world.now);
+    let mut approved = automatic();
+    world.guard.configure(&approved, world.now);
     assert_eq!(world.run(&[VISITORS, BOTS], 3_000), None);
+    approved.guard.approvals[0].destination_port = Some(443);
+    world.guard.configure(&approved, world.now);
+    assert!(world.run(&[VISITORS, BOTS], 500).is_some());
 }

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use sluice_plan::protocol::TCP;
 
 use crate::detect::MAX_EVIDENCE;
-use crate::mine::{Field, PSH, Packet, is_stream, speaks_protocol};
+use crate::mine::{Field, PSH, Packet, is_stream, ranked, speaks_protocol};
 use crate::standby::armed::{Armed, MAX_LISTED};
 use crate::standby::knowledge::Knowledge;
 use crate::standby::node::NodeSample;
@@ -53,12 +53,13 @@ struct Source {
     /// Its recent new flows, and the requests on its kept ones. Both decay.
     scores: [f64; 2],
     peak: f64,
-    /// Its first samples since it became busy, and when that was.
+    /// Its last samples since it became busy, and when that was.
     samples: Vec<NodeSample>,
     busy_since: i64,
     /// How long it has been busy in quiet times.
     busy_ms: i64,
     is_known: bool,
+    is_rejected: bool,
     /// The address under which a rule lists it.
     listed: Option<IpAddr>,
     used_at: i64,
@@ -101,8 +102,9 @@ impl Shares {
         if before <= bar {
             source.samples.clear();
             source.busy_since = now;
-        } else if weight > 0.0 && source.samples.len() < TUNING.min_samples {
+        } else if weight > 0.0 {
             source.samples.push(sample.clone());
+            source.samples.drain(..source.samples.len().saturating_sub(TUNING.min_samples));
         }
     }
 
@@ -143,7 +145,7 @@ impl Service {
             source.busy_ms += elapsed * i64::from(is_ordinary && source.is_busy(bar));
             source.is_known |= source.busy_ms > known_after;
             of_known = of_known.max(source.peak * f64::from(source.is_known));
-            let is_remembered = source.busy_ms > 0 || source.is_known;
+            let is_remembered = source.busy_ms > 0 || source.is_known || source.is_rejected;
             let stays =
                 now - source.used_at < if is_remembered { TUNING.baseline_ms } else { TUNING.known_after_ms };
             self.peaks.extend((!stays && is_ordinary && source.peak > 0.0).then_some(source.peak));
@@ -159,22 +161,29 @@ impl Service {
         }
     }
 
-    /// A crowd gets no rule, even if a busy office is among it. The sources of a rejected rule become known.
+    /// A crowd gets no rule, even if a busy office is among it. The sources of a rejected rule are not proposed again.
     fn propose(&mut self, rule: Rule, known: &Knowledge, now: i64) -> Option<Armed> {
         let (bar, total) = (self.bar(), self.sources.values().map(Source::score).sum::<f64>());
         let openers = Vec::from_iter(&self.openers);
         let mut heavy =
             Vec::from_iter(self.sources.values_mut().filter(|one| !one.is_known && one.is_busy(bar)));
+        let is_approved =
+            known.settings.guard.approvals.iter().any(|one| one.destination_port == rule.traffic.port());
         heavy.retain_mut(|source| {
             // A call, a tunnel or QUIC's acknowledgments differ from the requests that open flows.
             let packets = Vec::from_iter(source.samples.iter().map(|sample| &sample.packet));
-            let is_session =
-                rule.protocol() != TCP && is_stream(&packets) && !speaks_protocol(&packets, &openers);
-            source.is_known = is_session || !known.allows(&rule);
-            !source.is_known
+            let has_protocol = is_stream(&packets) || speaks_protocol(&openers, &openers);
+            source.is_known = rule.protocol() != TCP && has_protocol && !speaks_protocol(&packets, &openers);
+            source.is_rejected = !known.allows(&rule) || (source.is_rejected && !is_approved);
+            !source.is_known && !source.is_rejected
         });
         let share = heavy.iter().map(|source| source.score()).sum::<f64>() / total;
-        (share > 0.5 && !openers.is_empty()).then_some(())?;
+        // One busy flow is a session with a database or a shell.
+        let flows = heavy
+            .iter()
+            .flat_map(|source| &source.samples)
+            .map(|one| (one.packet.source(), one.packet.source_port()));
+        (share > 0.5 && !openers.is_empty() && ranked(flows).len() > 1).then_some(())?;
         heavy.sort_by(|one, other| other.score().total_cmp(&one.score()));
         heavy.truncate(MAX_LISTED);
         let began = heavy.iter().map(|source| source.busy_since).min()?;
