@@ -80,7 +80,9 @@ pub(crate) fn speaks_protocol(members: &[&Packet], clients: &[&Packet]) -> bool 
 
 /// True if the payloads differ and share a header, as those of a media stream or a tunnel do. Junk is random, or always the same.
 pub(crate) fn is_stream(members: &[&Packet]) -> bool {
-    speaks_protocol(members, members)
+    let majorities = (0..PROTOCOL_HEADER)
+        .filter_map(|offset| counts::majority(members, Field::Payload(Bytes::at(offset, 1))));
+    majorities.filter(|(_, count)| counts::share(*count, members.len()) >= 0.8).count() > 1
         && members.iter().any(|one| one.payload.bytes() != members[0].payload.bytes())
 }
 
