@@ -102,24 +102,24 @@ impl Ledger {
             let record = &self.records[at];
             let allowed =
                 f64::from(record.limit.map_or(0, |limit| limit.per_second)) * record.armed_by.len() as f64;
-            let packets = (self.current_rate(record, now).packets_per_second - allowed) * seconds;
+            // A report is up to two seconds old.
+            let is_sampled = self.readings.contains_key(&record.name);
+            let rate = if is_sampled { self.rate(record, now) } else { self.armed.rate(&record.name, now) };
+            let packets = (rate.packets_per_second - allowed) * seconds;
             Arc::make_mut(&mut self.records[at]).would_drop += packets.round() as u64;
         }
     }
 
-    /// The leader gets only some of the nodes' samples, and the nodes report only once a second.
-    fn current_rate(&self, record: &Mitigation, now: i64) -> Rate {
-        self.rate(record, now).max(self.armed.rate(&record.name, now))
-    }
-
-    /// Two protections may see the same packets, so only the records of one add up.
+    /// Two protections may see the same packets, so only the records of one add up. The leader gets only some of the nodes' samples,
+    /// so their own reports may be higher.
     fn total_rate<'a>(&self, records: impl Iterator<Item = &'a Mitigation>, now: i64) -> Rate {
-        let mut sums = BTreeMap::<&str, Rate>::new();
+        let mut sums = BTreeMap::<&str, [Rate; 2]>::new();
         for record in records {
-            let sum = sums.entry(&record.protection_uid).or_default();
-            *sum = sum.plus(self.current_rate(record, now));
+            let [sampled, reported] = sums.entry(&record.protection_uid).or_default();
+            (*sampled, *reported) =
+                (sampled.plus(self.rate(record, now)), reported.plus(self.armed.rate(&record.name, now)));
         }
-        sums.into_values().fold(Rate::default(), Rate::max)
+        sums.into_values().flatten().fold(Rate::default(), Rate::max)
     }
 
     /// The figures of a running attack are committed with the next renewal.
