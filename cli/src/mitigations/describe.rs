@@ -144,6 +144,12 @@ fn defence(name: &str, matches: &Match) -> Option<&'static str> {
         _ if name == "new-flows" => {
             Some("It drops only the new flows above the limit. Known sources and retries get in first.")
         }
+        _ if name == "dns-truncation" => {
+            Some("It sends new sources a truncated answer. They get in over TCP, or by repeating their query.")
+        }
+        Some(Connection::Unrequested) if name == "heavy-sources" => {
+            Some("It bans the sources of junk. Their flows pass only while the node answers them.")
+        }
         Some(Connection::Unrequested) => Some("It drops only packets of flows that the node has not sent on."),
         Some(Connection::Unknown) => {
             Some("It drops only packets of flows that the node has not sent on. A new client gets in with its first retry.")
@@ -152,6 +158,6 @@ fn defence(name: &str, matches: &Match) -> Option<&'static str> {
             Some("It answers a SYN with a challenge, which a real client passes in one round trip. Forged SYNs do not reach the node.")
         }
         None => (name == "heavy-sources")
-            .then_some("It bans sources that send most of the flood and are no known clients. Flows that the node has sent on go on."),
+            .then_some("It applies only to these heavy sources. A fair share limits their connections and requests, and counts an IPv6 /64 as one source."),
     }
 }

@@ -135,6 +135,12 @@ impl Pattern {
         }
     }
 
+    /// Shows the sources that the nodes have listed so far, or as many as a status holds.
+    pub(crate) fn list_sources(&mut self, sources: impl Iterator<Item = IpAddr>) {
+        let sources = Vec::from_iter(sources.take(one_way::MAX_SPARED));
+        *self = self.clone().into_defence(Defence::HeavySources, self.connection, sources);
+    }
+
     #[must_use]
     pub(crate) fn sparing(mut self, mut spared: Vec<IpAddr>) -> Pattern {
         spared.sort_unstable();

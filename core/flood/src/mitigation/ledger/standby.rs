@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_plan::FlowLimit;
-use sluice_policy::{Match, Protection, ProtectionMode};
+use sluice_policy::{Defence, Match, Protection, ProtectionMode};
 
 use super::{Ledger, hold_down};
 use crate::detect::{CapturedPacket, Finding, MAX_EVIDENCE, Rate, Sources};
@@ -124,6 +124,13 @@ impl Ledger {
         }
         let record = Arc::make_mut(&mut self.records[at]);
         record.listed.extend(report.banned.iter().take(MAX_FOLLOWED.saturating_sub(record.listed.len())));
+        if let Some(pattern) = record
+            .patterns
+            .first_mut()
+            .filter(|one| !report.banned.is_empty() && one.defence() == Some(Defence::HeavySources))
+        {
+            pattern.list_sources(record.listed.iter().copied());
+        }
         record.dropped = match dropped_before {
             Some(before) => record.dropped.saturating_add(report.dropped.saturating_sub(before)),
             // An earlier leader may have counted a part of it.
