@@ -111,3 +111,10 @@ fn known_exempt_and_rejected_sources_are_spared() {
     world.guard.configure(&approved, world.now);
     assert!(world.run(&[VISITORS, BOTS], 500).is_some());
 }
+
+#[test]
+fn more_players_of_the_usual_kind_get_no_share() {
+    let (mut world, players) = (visited(&automatic()), Stream { per_second: 1_000, ..UDP_BOTS });
+    world.run(&[QUERIES, players], 8_000);
+    assert_eq!(world.run(&[QUERIES, Stream { sources: 50, per_second: 15_000, ..players }], 4_000), None);
+}

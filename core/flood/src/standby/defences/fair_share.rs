@@ -138,26 +138,26 @@ impl Service {
 
     fn follow_sources(&mut self, is_quiet: bool, known_after: i64, elapsed: i64, now: i64) {
         let (bar, decay) = (self.bar(), (-elapsed as f64 / 1e3 / VISIT_SECONDS).exp());
-        let (mut of_known, visits) = (0.0f64, self.peaks.len());
+        let mut of_known = Vec::new();
         self.sources.retain(|_, source| {
             source.scores = source.scores.map(|score| score * decay);
             let is_ordinary = is_quiet && source.listed.is_none();
             source.busy_ms += elapsed * i64::from(is_ordinary && source.is_busy(bar));
             source.is_known |= source.busy_ms > known_after;
-            of_known = of_known.max(source.peak * f64::from(source.is_known));
+            of_known.extend(source.is_known.then_some(source.peak));
             let is_remembered = source.busy_ms > 0 || source.is_known || source.is_rejected;
             let stays =
                 now - source.used_at < if is_remembered { TUNING.baseline_ms } else { TUNING.known_after_ms };
             self.peaks.extend((!stays && is_ordinary && source.peak > 0.0).then_some(source.peak));
             stays
         });
-        if self.peaks.len() < TUNING.min_samples {
-            // All clients may come through a few proxies.
-            self.usual_score = if is_quiet { of_known / TUNING.baseline_factor } else { self.usual_score };
-        } else if self.peaks.len() > visits {
-            self.peaks.drain(..self.peaks.len().saturating_sub(TUNING.min_samples.pow(2)));
-            let mut peaks = Vec::from(self.peaks.clone());
-            self.usual_score = *peaks.select_nth_unstable_by(self.peaks.len() * 9 / 10, f64::total_cmp).1;
+        self.peaks.drain(..self.peaks.len().saturating_sub(TUNING.min_samples.pow(2)));
+        // Busy sources are the usual ones at a game server, or if all clients come through a few proxies.
+        let are_usual = of_known.len() >= TUNING.min_samples || self.peaks.len() < TUNING.min_samples;
+        let mut peaks = if are_usual && !of_known.is_empty() { of_known } else { self.peaks.clone().into() };
+        if is_quiet && !peaks.is_empty() {
+            let at = peaks.len() * 9 / 10;
+            self.usual_score = *peaks.select_nth_unstable_by(at, f64::total_cmp).1;
         }
     }
 
