@@ -9,8 +9,8 @@ use sluice_testkit::netns::mac;
 use super::{Scene, assert_contains};
 use crate::cli::fleet::PATIENCE;
 
-/// With the scene's filter and a protection, these leave a node no room for a mitigation.
-const FILLERS: usize = 62;
+/// With one more protection, these take all places that a mitigation could get.
+const FILLERS: usize = 63;
 
 fn object(kind: &str, name: &str, spec: &str) -> String {
     format!(
@@ -23,8 +23,8 @@ fn object(kind: &str, name: &str, spec: &str) -> String {
 fn a_flood_that_no_node_drops_is_not_shown_as_dropped() {
     let scene = Scene::start("slld");
     let filler = |number| {
-        let rule = format!("{{name: r, action: Drop, match: {{destinationPorts: ['{}']}}}}", 100 + number);
-        object("XdpFilter", &format!("f{number}"), &format!("rules: [{rule}]"))
+        let spec = format!("mode: Observe, targets: {{cidrs: [198.19.{number}.0/24]}}");
+        object("XdpProtection", &format!("f{number}"), &spec)
     };
     let protection = object(
         "XdpProtection",
