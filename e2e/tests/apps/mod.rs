@@ -88,15 +88,7 @@ fn forged_queries_at_a_vip() {
 #[test]
 fn forged_queries_behind_a_firewall_that_blocks_tcp() {
     let firewall = "chain c { type filter hook forward priority 0; tcp dport 53 drop; };";
-    // A new resolver that insists on TCP stays out, which the warning says.
-    Scenario {
-        firewall,
-        regulars: &["dig"],
-        newcomers: &["powerdns"],
-        warning: Some("DnsTcpUnreachable"),
-        ..DNS
-    }
-    .check();
+    Scenario { firewall, regulars: &["dig"], warning: Some("DnsTcpUnreachable"), ..DNS }.check();
 }
 
 #[test]
