@@ -316,6 +316,21 @@ fn a_new_leader_gives_no_slots_to_a_backend_before_its_node_reports() {
 }
 
 #[test]
+fn a_backend_that_has_replaced_all_others_does_not_wait_for_its_node() {
+    let mut registry = NodeRegistry::default();
+    registry.await_reconnect("host", None, 0);
+    let mut replaced = balancer(false);
+    replaced.backends.iter_mut().for_each(|backend| backend.weight = (backend.address != ip(OTHER)).into());
+    let snapshot = Snapshot { balancers: vec![Arc::new(replaced)], ..with_backend_node() };
+    let out = |unused: &[&str]| {
+        let rings = repair_all(&Rings::new(), &balancer(false), &unused.iter().map(|one| ip(one)).collect());
+        unhealthy_beside(&[(UID.to_owned(), rings)].into(), &snapshot, &registry, 1)
+    };
+    assert!(out(&[ONE]).is_empty(), "an empty ring would lose the open connections");
+    assert_eq!(out(&[ONE, OTHER, V6]), [ip(ONE)], "the rings are empty already");
+}
+
+#[test]
 fn backends_that_only_their_own_nodes_reach_are_reported_as_failing() {
     let snapshot = snapshot(balancer(true), true, &["one", "other"]);
     let failing = |registry: &NodeRegistry| {
