@@ -162,6 +162,19 @@ fn a_service_drains_a_slot_until_its_previous_node_has_no_connection_there() {
 }
 
 #[test]
+fn a_slot_stays_unsettled_while_a_spare_has_a_connection_there() {
+    let mut service = Service::new(TCP);
+    service.balancer.options.service = Some("shop".to_owned());
+    service.live.serving = ['A', 'B', 'C'].map(address).into();
+    service.live.idle.all = [(address('A'), (0..256).collect()), (address('B'), (1..256).collect())].into();
+    service.set("Abc", 0).set("abC", 10);
+    assert_eq!(service.advance(5000).list(), "C110");
+    assert!(service.previous(1).is_empty());
+    service.live.serving.remove(&address('B'));
+    assert!(service.advance(5001).drains.is_empty(), "the spare has failed");
+}
+
+#[test]
 fn connections_that_nodes_sent_to_a_substitute_survive_the_next_plan() {
     let mut service = Service::new(TCP);
     let before = service.set("ABCD", 0).ring().clone();

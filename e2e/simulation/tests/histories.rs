@@ -213,6 +213,19 @@ fn a_substitute_keeps_its_connections_for_hours_without_the_operator() {
 }
 
 #[test]
+fn a_spare_keeps_its_connections_for_hours_after_the_operator_has_found_the_moved_pod() {
+    for node in [1, 2] {
+        let events = [
+            (15, 60, StopOperator),
+            (20, END, MoveTo(node)),
+            (25, END, Reboot(0)),
+            (80, 90, Pause { minutes: 180 }),
+        ];
+        assert_no_reset(Setup { nodes: 3, pods: 1, ..SETUP }, &events);
+    }
+}
+
+#[test]
 fn a_restarted_agent_soon_bypasses_a_node_that_failed_meanwhile() {
     for node in 0..3 {
         assert_no_reset(

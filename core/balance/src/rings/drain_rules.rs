@@ -35,6 +35,8 @@ pub(crate) struct DrainRules<'a> {
     is_udp: bool,
     /// The backends that may have connections, and may keep them.
     holders: BTreeSet<IpAddr>,
+    /// The nodes of a Service that have no weight. They take connections while the other backends fail, without the leader's knowledge.
+    spares: Vec<IpAddr>,
     /// Drains outlast their deadline in the slots that are not idle.
     waits_until_idle: bool,
     timeout: Duration,
@@ -66,6 +68,8 @@ impl<'a> DrainRules<'a> {
                 !unhealthy.contains(backend) && (balancer.health_check.is_some() || is_listed(*backend))
             }
         });
+        let spares = balancer.backends_of(vip.address).filter(|backend| backend.weight == 0);
+        let spares = spares.map(|spare| spare.address).filter(|spare| live.serving.contains(spare)).collect();
         let waits_until_idle = is_service && !timeout.is_zero();
         DrainRules {
             balancer,
@@ -76,6 +80,7 @@ impl<'a> DrainRules<'a> {
             live,
             is_udp,
             holders,
+            spares,
             waits_until_idle,
             timeout,
             now,
@@ -154,9 +159,8 @@ impl<'a> DrainRules<'a> {
             }
         }
         let deadline = entries.iter().map(|entry| entry.deadline).max().unwrap_or(self.now);
-        if deadline <= self.now
-            && !self.holders.iter().any(|holder| *holder != owner && self.is_busy(*holder, slot))
-        {
+        let mut others = self.holders.iter().chain(&self.spares).filter(|other| **other != owner);
+        if deadline <= self.now && !others.any(|other| self.is_busy(*other, slot)) {
             return Vec::new();
         }
         entries.retain(|entry| entry.backend != owner && self.lasts(entry, slot));
