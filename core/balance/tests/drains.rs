@@ -175,6 +175,18 @@ fn a_slot_stays_unsettled_while_a_spare_has_a_connection_there() {
 }
 
 #[test]
+fn the_slots_after_a_services_empty_ring_are_unsettled_if_another_node_could_serve() {
+    for (protocol, serving, list) in [(TCP, "BC", "C120"), (TCP, "C", ""), (UDP, "BC", "")] {
+        let mut service = Service::new(protocol);
+        service.balancer.options.service = Some("shop".to_owned());
+        service.live.serving = serving.chars().map(address).collect();
+        service.set("Abc", 0).unhealthy = [address('A')].into();
+        assert!(service.advance(10).ring().is_empty());
+        assert_eq!(service.set("abC", 20).list(), list, "{protocol} {serving}");
+    }
+}
+
+#[test]
 fn connections_that_nodes_sent_to_a_substitute_survive_the_next_plan() {
     let mut service = Service::new(TCP);
     let before = service.set("ABCD", 0).ring().clone();

@@ -226,6 +226,14 @@ fn a_spare_keeps_its_connections_for_hours_after_the_operator_has_found_the_move
 }
 
 #[test]
+fn a_spare_keeps_the_connections_that_it_took_while_the_ring_was_empty() {
+    for node in [1, 2] {
+        let events = [(15, END, Reboot(0)), (75, 110, StopOperator), (80, END, MoveTo(node))];
+        assert_no_reset(Setup { nodes: 3, pods: 1, ..SETUP }, &events);
+    }
+}
+
+#[test]
 fn a_restarted_agent_soon_bypasses_a_node_that_failed_meanwhile() {
     for node in 0..3 {
         assert_no_reset(

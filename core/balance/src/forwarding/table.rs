@@ -49,7 +49,9 @@ impl SlotTable {
         table
     }
 
-    /// A slot is unsettled if the plan says so, or if its owner has a detour. A UDP slot, or one without an owner, only gets a receiver.
+    /// A slot is unsettled if the plan says so, or if its owner has a detour. A UDP slot only gets a receiver.
+    ///
+    /// So does a static load balancer's slot without an owner. A Service's is unsettled, so that the next owner finds its connections.
     fn unsettle(&mut self, port: &Port, receivers: &Receivers) {
         let (size, is_udp) = (self.slots.len(), port.part.vips[port.position.0 as usize].protocol == UDP);
         let numbers = |backends: &[IpAddr]| {
@@ -62,9 +64,11 @@ impl SlotTable {
         }
         for (slot, previous) in lists.into_iter().enumerate() {
             let owner = self.slots[slot] as u16;
-            if is_udp || usize::from(owner) >= port.targets.len() {
+            let has_owner = usize::from(owner) < port.targets.len();
+            if is_udp || (!has_owner && !port.part.settings.is_service) {
                 self.slots[slot] = receivers.first(slot as u32, owner).into();
-            } else if !previous.is_empty() || receivers.has_detour(owner) {
+            } else if !has_owner || !previous.is_empty() || receivers.has_detour(owner) {
+                let owner = if has_owner { owner } else { receivers.first(slot as u32, owner) };
                 let (named, last) = receivers.named(slot as u32, owner, previous);
                 self.slots[slot] = self.position_of(&named[1..], last) << 16 | u32::from(named[0]);
             }

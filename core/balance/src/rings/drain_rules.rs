@@ -89,8 +89,11 @@ impl<'a> DrainRules<'a> {
 
     /// Returns the drains of the ring `after`.
     pub fn next(&self) -> Vec<Drain> {
-        if self.before.is_empty() || self.after.is_empty() || self.balancer.options.tunnel == Tunnel::None {
+        if self.after.is_empty() || self.balancer.options.tunnel == Tunnel::None {
             return Vec::new();
+        }
+        if self.before.is_empty() {
+            return self.after_empty_ring();
         }
         if self.is_unchanged() {
             return self.drains.to_vec();
@@ -115,6 +118,21 @@ impl<'a> DrainRules<'a> {
             drains.extend(self.departed(&drains));
         }
         drains
+    }
+
+    /// While a Service's ring is empty, each node hands new connections to its own kube-proxy. Any of them may therefore hold some.
+    fn after_empty_ring(&self) -> Vec<Drain> {
+        if self.is_udp || !self.waits_until_idle || self.live.serving.len() < 2 {
+            return Vec::new();
+        }
+        let mut owned = BTreeMap::<IpAddr, Vec<u32>>::new();
+        for (slot, owner) in (0..).zip(self.after.owners().flatten()) {
+            owned.entry(owner).or_default().push(slot);
+        }
+        owned
+            .into_iter()
+            .map(|(owner, slots)| Drain { previous: vec![self.starting(owner)], slots })
+            .collect()
     }
 
     /// Most plans change nothing here, and this check is much cheaper than the rules.
