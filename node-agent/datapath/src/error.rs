@@ -18,7 +18,6 @@ pub use mismatch::Mismatch;
 /// Machine-readable reasons for status conditions.
 pub mod reason {
     pub const INTERFACE_MISSING: &str = "InterfaceMissing";
-    pub const INTERFACE_REFUSED: &str = "InterfaceRefused";
     pub const NO_ETHERNET: &str = "NoEthernet";
     pub const FOREIGN_PROGRAM: &str = "ForeignProgram";
     pub const ATTACH_REFUSED: &str = "AttachRefused";
