@@ -61,7 +61,7 @@ export PATH=/usr/sbin:/usr/bin
 dpkg --log /run/logs/dpkg --install /run/sluice.deb
 problems=$(dpkg --verify sluice && systemd-analyze verify /usr/lib/systemd/system/sluice-*.service 2>&1) || fail "$problems"
 [ -z "$problems" ] || fail "$problems"
-grep -q '^Debian source package glibc ' /usr/share/doc/sluice/copyright || fail "the package has no licence notices"
+grep -q '^glibc [0-9]' /usr/share/doc/sluice/copyright || fail "the package has no licence notices"
 await_output '^standalone$' kubectl_complete-sluice stan
 
 write_policy /etc/sluice/policies
