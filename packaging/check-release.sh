@@ -41,13 +41,15 @@ check_manual() {
 }
 
 # A page's results stand between two marks, and name the build that they describe.
+# The benchmarks run at the end of a version's work, so an unreleased version may still show the figures of the last release.
 check_figures() {
-  local place
+  local place released
+  released=$(awk '/^## / && !/unreleased/ {print $2; exit}' CHANGELOG.md)
   while read -r place; do
     problem "$place: these figures are not from a release build of $version: run their benchmark again"
-  done < <(find docs -name '*.md' -exec awk -v build="Sluice $version, release build" '
+  done < <(find docs -name '*.md' -exec awk -v current="Sluice $version, release build" -v released="Sluice $released, release build" '
     /^<!-- .*: from here on / {place = FILENAME ":" FNR; found = 0}
-    index($0, build) {found = 1}
+    index($0, current) || index($0, released) {found = 1}
     /^<!-- .*: to here -->/ && !found {print place}' {} +)
 }
 
