@@ -29,8 +29,8 @@ NEXTEST := e2e/scripts/run-tests.sh
 TEST_DOCKERFILE := packaging/tests/dockerfile.sh $(DEBUG)
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
-# The previous release, 0.6.0. Its chart and stores are in e2e/fixtures. FORMER=cc10c24d upgrades from 0.5.0.
-FORMER ?= d2c127c8
+# The previous release, 0.7.0. Its chart and stores are in e2e/fixtures. FORMER=d2c127c8 upgrades from 0.6.0.
+FORMER ?= bb1c4277
 WITH_FORMER = former=$$(e2e/scripts/former.sh $(FORMER) $(1)) && SLUICE_FORMER=$$former
 
 help: ## this list

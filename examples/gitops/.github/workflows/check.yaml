@@ -8,7 +8,7 @@ jobs:
     - uses: actions/checkout@v4
     - name: Install the plugin, the schemas and kubeconform
       run: |
-        curl -fsSL https://downloads.example.com/sluice-0.7.0-linux-amd64.tar.gz | tar -xz --strip-components=1 -C "$RUNNER_TEMP"
+        curl -fsSL https://downloads.example.com/sluice-0.8.0-linux-amd64.tar.gz | tar -xz --strip-components=1 -C "$RUNNER_TEMP"
         GOBIN=$RUNNER_TEMP/bin go install github.com/yannh/kubeconform/cmd/kubeconform@v0.7.0
         echo "$RUNNER_TEMP/bin" >>"$GITHUB_PATH"
     - run: ./check.sh "$RUNNER_TEMP/schemas"
