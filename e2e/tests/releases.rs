@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use sluice_testkit::process::run;
 
 /// The releases that have a folder in `e2e/fixtures`, the latest first.
-pub const RELEASES: [&str; 5] = ["0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0"];
+pub const RELEASES: [&str; 6] = ["0.7.0", "0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0"];
 
 /// Returns the path of a file in the fixtures of a release.
 pub fn fixture(release: &str, file: &str) -> String {
@@ -20,8 +20,12 @@ pub fn former_programs() -> Option<PathBuf> {
 
 /// Returns [`former_programs`], unless they are older than `release`.
 pub fn former_programs_since(release: &str) -> Option<PathBuf> {
+    former_programs().filter(|_| former_release_is_at_least(release))
+}
+
+pub fn former_release_is_at_least(release: &str) -> bool {
     let position = RELEASES.iter().position(|other| *other == release).expect("the release has fixtures");
-    former_programs().filter(|_| RELEASES[..=position].contains(&former_release()))
+    RELEASES[..=position].contains(&former_release())
 }
 
 /// Returns the release of [`former_programs`], or else the latest one.

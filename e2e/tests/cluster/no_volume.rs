@@ -13,6 +13,7 @@ use sluice_testkit::process::eventually;
 use super::doc_commands::Terminal;
 use super::lan_client::Client;
 use super::{NAMESPACE, PATIENCE, address, install, upgrades};
+use crate::releases::former_release_is_at_least;
 
 const NODES: [&str; 2] = ["node-a", "node-b"];
 const HELM: &str = "--namespace sluice-system --wait --timeout 180s";
@@ -90,8 +91,15 @@ fn upgrades_keep_the_state_and_the_ca_with_and_without_a_volume() {
     };
     let upgrade = format!("helm upgrade sluice charts/sluice {HELM} --reset-then-reuse-values");
     let with_volume = |has_volume: bool| format!("{upgrade} --set operator.persistence.enabled={has_volume}");
+    // The quota keeps the operator from saving a new checkpoint.
+    site.run(&format!("kubectl create quota no-secrets -n {NAMESPACE} --hard=secrets=0"));
+    site.run(&format!(
+        "kubectl wait quota/no-secrets -n {NAMESPACE} '--for=jsonpath={{.status.used.secrets}}'"
+    ));
+    site.run(&format!("kubectl delete secrets -n {NAMESPACE} -l sluice.dev/checkpoint"));
     let refused = format!("{:#}", site.terminal.run(&with_volume(false)).unwrap_err());
     assert!(refused.contains("has saved no checkpoint"), "{refused}");
+    site.run(&format!("kubectl delete quota no-secrets -n {NAMESPACE}"));
     change(&upgrade, true);
     change(&format!("helm rollback sluice {HELM}"), true);
     // Like Argo CD: the fields' owner applies a render that was made without a cluster.
@@ -104,6 +112,12 @@ fn upgrades_keep_the_state_and_the_ca_with_and_without_a_volume() {
         true,
     );
     change(&format!("{} --take-ownership", with_volume(false)), true);
+    // Without a volume, each release continues from the other's checkpoint.
+    if former_release_is_at_least("0.7.0") {
+        let previous = upgrades::previous_chart();
+        change(&format!("helm upgrade sluice {previous} {HELM} --reset-then-reuse-values"), true);
+        change(&upgrade, true);
+    }
     // The volume still has the pause.
     site.run("kubectl sluice mitigations resume");
     change(&with_volume(true), false);

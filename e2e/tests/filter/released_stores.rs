@@ -2,6 +2,7 @@
 //!
 //! Certificates, blocks and mitigations expire, so each test runs at a date shortly after its recording.
 
+use std::path::Path;
 use std::time::Duration;
 
 use sluice_crds::{MitigationPhase, XdpMitigation};
@@ -22,7 +23,11 @@ fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traf
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
     run("tar", &["xf", &fixture(release, "stores.tar.xz"), "-C", path]).unwrap();
-    run("cp", &["-r", &fixture(release, "policies"), path]).unwrap();
+    // From release 0.7.0 on, the archive has all policies.
+    let policies = fixture(release, "policies");
+    if Path::new(&policies).exists() {
+        run("cp", &["-r", &policies, path]).unwrap();
+    }
     let mut fleet = Fleet::build(Options::unique(prefix, 2, directory.path())).unwrap();
     fleet.accept_xdp_frames().unwrap();
 
@@ -164,35 +169,46 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_5_0() {
     });
 }
 
-/// No mitigation has reached its deadline. The operator cannot reach a name server, and the set `unloaded` still has no contents.
 #[test]
 fn agents_and_operator_resume_from_the_stores_of_release_0_6_0() {
     at_date("2027-01-02T20:30:00Z", || {
-        let (mut fleet, _directory, traffic) = agents_without_operator("slr6", "0.6.0");
-        fleet.start_operator().unwrap();
-        for policy in ["edge", "bans", "home", "manual", "sluice-blocked"] {
-            fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
-        }
-        assert_rollout_is_paused(&fleet);
-        let statuses = fleet.statuses().unwrap();
-        let allow_list = statuses.iter().find(|status| status.name == "allow-list").unwrap();
-        assert!(allow_list.message.starts_with("2 of 2 nodes enforce generation 1"), "{allow_list:?}");
-        // `why` exits with 1 here, because no node can enforce the filter `offload`.
-        let mut why = fleet.hub.command(program("kubectl-sluice").unwrap());
-        let why = why.args(["why", "100.64.32.1", "--data"]).arg(fleet.data()).output().unwrap();
-        assert!(String::from_utf8_lossy(&why.stdout).contains("in host home.example"), "{why:?}");
-
-        // The NTP flood has records of a defence, a pattern, a FlowSpec rule and a blackhole route.
-        let attacks = mitigations(&fleet).into_iter().filter_map(|mitigation| mitigation.status?.attack);
-        assert_eq!(attacks.filter(|attack| attack.id == "ddos-unrequested-udp-4dc767").count(), 4);
-
-        // An upgrade loses the contents of a pin whose name or shape has changed, unless the agent migrates them.
-        let pins = run(&fixture("0.6.0", "list-pins.py"), &[fleet.bpffs(1).to_str().unwrap()]).unwrap();
-        // The tokens for challenges have another map now. They last for a second, so there is nothing to migrate.
-        let released = std::fs::read_to_string(fixture("0.6.0", "pins.txt")).unwrap();
-        for pin in released.lines().filter(|pin| !pin.starts_with("source_tokens ")) {
-            assert!(pins.lines().any(|line| line == pin), "{pin} is not among:\n{pins}");
-        }
-        assert_no_wrong_verdict(traffic);
+        resume_with_attacks_and_pins("slr6", "0.6.0", "ddos-unrequested-udp-4dc767")
     });
+}
+
+#[test]
+fn agents_and_operator_resume_from_the_stores_of_release_0_7_0() {
+    at_date("2027-01-04T17:25:00Z", || {
+        resume_with_attacks_and_pins("slr7", "0.7.0", "ddos-unrequested-udp-52fd83")
+    });
+}
+
+/// No mitigation has reached its deadline. The operator cannot reach a name server, and the set `unloaded` still has no contents.
+fn resume_with_attacks_and_pins(prefix: &str, release: &str, ntp_attack: &str) {
+    let (mut fleet, _directory, traffic) = agents_without_operator(prefix, release);
+    fleet.start_operator().unwrap();
+    for policy in ["edge", "bans", "home", "manual", "sluice-blocked"] {
+        fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+    }
+    assert_rollout_is_paused(&fleet);
+    let statuses = fleet.statuses().unwrap();
+    let allow_list = statuses.iter().find(|status| status.name == "allow-list").unwrap();
+    assert!(allow_list.message.starts_with("2 of 2 nodes enforce generation 1"), "{allow_list:?}");
+    // `why` exits with 1 here, because no node can enforce the filter `offload`.
+    let mut why = fleet.hub.command(program("kubectl-sluice").unwrap());
+    let why = why.args(["why", "100.64.32.1", "--data"]).arg(fleet.data()).output().unwrap();
+    assert!(String::from_utf8_lossy(&why.stdout).contains("in host home.example"), "{why:?}");
+
+    // The NTP flood has records of a defence, a pattern, a FlowSpec rule and a blackhole route.
+    let attacks = mitigations(&fleet).into_iter().filter_map(|mitigation| mitigation.status?.attack);
+    assert_eq!(attacks.filter(|attack| attack.id == ntp_attack).count(), 4);
+
+    // An upgrade loses the contents of a pin whose name or shape has changed, unless the agent migrates them.
+    let pins = run(&fixture("0.6.0", "list-pins.py"), &[fleet.bpffs(1).to_str().unwrap()]).unwrap();
+    // The tokens for challenges have another map since release 0.7.0. They last for a second, so there is nothing to migrate.
+    let released = std::fs::read_to_string(fixture(release, "pins.txt")).unwrap();
+    for pin in released.lines().filter(|pin| !pin.starts_with("source_tokens ")) {
+        assert!(pins.lines().any(|line| line == pin), "{pin} is not among:\n{pins}");
+    }
+    assert_no_wrong_verdict(traffic);
 }

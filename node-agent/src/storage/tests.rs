@@ -63,13 +63,15 @@ fn the_cluster_store_of_release_0_4_0_opens_whole() {
 }
 
 #[test]
-fn the_stores_of_releases_0_5_0_and_0_6_0_decode_completely() {
+fn the_stores_of_releases_from_0_5_0_on_decode_completely() {
     for (file, set, new_sections) in [
         ("0.5.0/stores.tar.xz", "geo", &["advertising/1", "bgp-options/1", "standby/1"][..]),
         // This node's sets exceed its limit, so it gets no standby defences.
         ("0.5.0/cluster-stores.tar.xz", "growing", &["advertising/1"]),
         ("0.6.0/stores.tar.xz", sluice_plan::NEVER_BANNED, &["standby-guard/1", "bans/1"]),
         ("0.6.0/cluster-stores.tar.xz", "growing", &["advertising/1"]),
+        ("0.7.0/stores.tar.xz", sluice_plan::NEVER_BANNED, &["standby-guard/1", "bans/1"]),
+        ("0.7.0/cluster-stores.tar.xz", "growing", &["advertising/1", "fallback/1"]),
     ] {
         let (_directory, store) = archived_store(file);
         let stored = store.get(PLAN).unwrap().unwrap();

@@ -184,3 +184,43 @@ async fn compress(base: &Bytes, contents: &Bytes) -> anyhow::Result<Vec<u8>> {
     let (base, contents) = (base.clone(), contents.clone());
     Ok(spawn_blocking(move || delta::encode(&base, &contents)).await??)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::process::Command;
+
+    use serde_json::Value;
+
+    use super::*;
+
+    /// Returns a client of an API server that has only this list of Secrets.
+    fn client_with(list: Value) -> Client {
+        let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let name = request.uri().path().rsplit('/').next().unwrap();
+            let mut secrets = list["items"].as_array().unwrap().iter();
+            let answer = secrets.find(|secret| secret["metadata"]["name"] == name).unwrap_or(&list);
+            let body = kube::client::Body::from(answer.to_string().into_bytes());
+            std::future::ready(Ok::<_, Infallible>(http::Response::new(body)))
+        });
+        Client::new(service, "sluice-system")
+    }
+
+    #[tokio::test]
+    async fn the_checkpoint_of_release_0_7_0_has_the_whole_store() {
+        let directory = tempfile::tempdir().unwrap();
+        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../e2e/fixtures/0.7.0/cluster-stores.tar.xz");
+        assert!(
+            Command::new("tar").args(["xf", archive]).current_dir(&directory).status().unwrap().success()
+        );
+        let list = std::fs::read(directory.path().join("checkpoint.json")).unwrap();
+        let client = client_with(serde_json::from_slice(&list).unwrap());
+
+        let mut secrets = Secrets::new(client, "sluice-system");
+        let checkpoint = secrets.load().await.unwrap().unwrap().unwrap();
+
+        let store = Backup::read(&directory.path().join("operator/raft")).unwrap().unwrap();
+        assert_eq!(secrets.base.parts.len(), 1);
+        assert!(checkpoint == store, "{:?} differs from {:?}", checkpoint.state.epoch, store.state.epoch);
+    }
+}

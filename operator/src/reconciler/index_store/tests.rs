@@ -2,6 +2,7 @@
 
 mod release_0_5_0;
 mod release_0_6_0;
+mod release_0_7_0;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

@@ -1,0 +1,40 @@
+//! Tests the records and the plan section that release 0.7.0 added.
+
+use sluice_crds::Kind;
+use sluice_index::ObjectKey;
+use sluice_raft::Blob;
+
+use super::{
+    archived_store, assert_records_compile_to_stored_plans, released_store, whole_index, whole_mitigations,
+    whole_plan,
+};
+use crate::planner::AllDrains;
+
+#[tokio::test]
+async fn the_index_and_mitigations_open_whole() {
+    let store = released_store("0.7.0").await;
+    let index = whole_index(&store);
+    let manual = index.entries[&ObjectKey::new(Kind::XdpProtection, "", "manual")].protection().unwrap();
+    assert!(manual.has_automatic_share);
+    assert_eq!(sluice_plan::encode(&AllDrains::of(&store)), store.blobs[AllDrains::KEY]);
+
+    let mitigations = whole_mitigations(&store);
+    assert!(mitigations.iter().any(|mitigation| mitigation.would_drop > 0));
+}
+
+#[tokio::test]
+async fn the_cluster_store_and_its_fallback_section_open_whole() {
+    let store = archived_store("0.7.0/cluster-stores.tar.xz").await;
+    assert!(!whole_index(&store).services.is_empty());
+    assert!(!whole_mitigations(&store).is_empty());
+
+    let plan = whole_plan(&store, "edge-1");
+    let fallbacks: Vec<_> = plan.balancers.parts.iter().map(|part| &part.fallback).collect();
+    assert!(fallbacks.iter().any(|fallback| fallback.cluster_ip.is_some()), "{fallbacks:?}");
+    assert!(fallbacks.iter().any(|fallback| !fallback.excluded.is_empty()), "{fallbacks:?}");
+}
+
+#[tokio::test]
+async fn the_records_compile_to_the_stored_plans() {
+    assert_records_compile_to_stored_plans("0.7.0").await;
+}
