@@ -25,7 +25,7 @@ pub enum Tone {
 /// Creates a table without borders, like kubectl's. On a terminal, cells wrap to fit the width.
 pub fn table(heads: &[Head]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header(heads.iter().map(|head| match head {
         Head::Text(name) | Head::Number(name) => *name,
     }));

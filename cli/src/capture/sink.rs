@@ -83,7 +83,7 @@ fn describe(
 }
 
 fn text(zone: &TimeZone, node: &str, origin: &PacketOrigin, packet: &CapturedPacket) -> String {
-    let time = time(packet).to_zoned(zone.clone()).strftime("%H:%M:%S.%6f");
+    let time = time(packet).to_zoned_datetime(zone.clone()).strftime("%H:%M:%S.%6f");
     let (headers, length) = (summary(&packet.packet, packet.length), packet.length);
     format!("{time} {node} {} {headers}, length {length} -- {}", place(origin), comment(&decision(origin)))
 }

@@ -11,7 +11,7 @@ use crate::origin;
 
 /// Formats the local time and the packet like tcpdump, followed by the policy and rule that dropped the packet.
 pub fn text(node: &str, drop: &Drop, sample: &DropSample) -> String {
-    let time = time(sample).to_zoned(TimeZone::system()).strftime("%H:%M:%S.%6f");
+    let time = time(sample).to_zoned_datetime(TimeZone::system()).strftime("%H:%M:%S.%6f");
     let DropSample { name, stage, interface, length, packet, .. } = sample;
     let packet = summary(packet, *length);
     format!("{time} {node} {interface} {packet}, length {length} -- {}: {name} ({stage})", policy(drop))

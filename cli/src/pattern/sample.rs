@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_flood::mine::Packet;
 
 use crate::pcap;

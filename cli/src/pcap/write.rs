@@ -2,17 +2,16 @@
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use byteorder_slice::LittleEndian;
-use pcap_file::pcapng::PcapNgWriter;
-use pcap_file::pcapng::blocks::PcapNgBlock;
 use pcap_file::pcapng::blocks::enhanced_packet::{EnhancedPacketBlock, EnhancedPacketOption};
 use pcap_file::pcapng::blocks::interface_description::{
-    InterfaceDescriptionBlock, InterfaceDescriptionOption,
+    InterfaceDescriptionBlock, InterfaceDescriptionOption, InterfaceTsResolution,
 };
-use pcap_file::pcapng::blocks::{ENHANCED_PACKET_BLOCK, RawBlock};
-use pcap_file::{DataLink, Endianness, PcapError};
+use pcap_file::pcapng::blocks::opt_common::{CommonOption, UnknownOption};
+use pcap_file::pcapng::{PcapNgBlock, PcapNgWriteError, PcapNgWriter};
+use pcap_file::{DataLink, Endianness};
 use sluice_crds::printable;
 
 use super::Frame;
@@ -22,11 +21,8 @@ use crate::evaluate::Decision;
 const VERDICT: u16 = 7;
 /// The verdict type `Linux_eBPF_XDP`, whose value has eight bytes.
 const OF_XDP: u8 = 2;
-const NANOSECONDS: u8 = 9;
-/// Bytes of the option that ends the options.
-const END_OF_OPTIONS: usize = 4;
-/// Bytes of a block around its body: type, and length twice.
-const BLOCK_FRAME: usize = 12;
+/// The format counts nanoseconds in 64 bits.
+const LATEST_TIME: Duration = Duration::from_nanos(u64::MAX);
 
 pub struct Writer {
     path: PathBuf,
@@ -78,7 +74,7 @@ impl Writer {
         }
         interface.options.extend([
             InterfaceDescriptionOption::IfDescription(printable(description)),
-            InterfaceDescriptionOption::IfTsResol(NANOSECONDS),
+            InterfaceDescriptionOption::IfTsResol(InterfaceTsResolution::NANO),
         ]);
         self.out.write_block(&interface.into_block()).map_err(|error| failed(&self.path, error))?;
         Ok(number)
@@ -95,27 +91,31 @@ impl Writer {
         decision: &Decision,
         comment: String,
     ) -> anyhow::Result<()> {
-        let block = packet_block(interface, frame, vec![EnhancedPacketOption::Comment(printable(&comment))]);
-        let mut body = Vec::new();
-        block.write_to::<LittleEndian, _>(&mut body)?;
-        // pcap-file has no verdict option, so insert one before the end-of-options marker.
-        let end = body.len() - END_OF_OPTIONS;
-        body.splice(end..end, verdict(decision));
-        let length = u32::try_from(body.len() + BLOCK_FRAME).context("a packet of more than 4 GB")?;
-        let raw = RawBlock {
-            type_: ENHANCED_PACKET_BLOCK,
-            initial_len: length,
-            body: body.into(),
-            trailer_len: length,
-        };
-        self.out.write_raw_block(&raw).map_err(|error| failed(&self.path, error))?;
-        Ok(())
+        let comment = CommonOption::Comment(printable(&comment));
+        let options = [comment, verdict(decision)].map(EnhancedPacketOption::Common);
+        self.write_packet(interface, frame, options.into())
     }
 
     /// Writes a packet without a verdict.
     pub fn write_plain(&mut self, interface: u32, frame: &Frame) -> anyhow::Result<()> {
-        let block = packet_block(interface, frame, Vec::new()).into_block();
-        self.out.write_block(&block).map(drop).map_err(|error| failed(&self.path, error))
+        self.write_packet(interface, frame, Vec::new())
+    }
+
+    fn write_packet(
+        &mut self,
+        interface_id: u32,
+        frame: &Frame,
+        options: Vec<EnhancedPacketOption>,
+    ) -> anyhow::Result<()> {
+        let block = EnhancedPacketBlock {
+            interface_id,
+            timestamp: frame.time.min(LATEST_TIME),
+            original_len: frame.bytes.len() as u32,
+            data: frame.bytes[..frame.captured].into(),
+            options,
+        };
+        self.out.write_pcapng_block(block).map_err(|error| failed(&self.path, error))?;
+        Ok(())
     }
 
     pub fn flush(&mut self) -> anyhow::Result<()> {
@@ -131,17 +131,8 @@ impl Writer {
     }
 }
 
-fn packet_block<'a>(
-    interface_id: u32,
-    frame: &'a Frame,
-    options: Vec<EnhancedPacketOption<'a>>,
-) -> EnhancedPacketBlock<'a> {
-    let (original_len, data) = (frame.bytes.len() as u32, (&frame.bytes[..frame.captured]).into());
-    EnhancedPacketBlock { interface_id, timestamp: frame.time, original_len, data, options }
-}
-
-/// Encodes the option: code, length, verdict type and `enum xdp_action`, padded to a multiple of four bytes.
-fn verdict(decision: &Decision) -> Vec<u8> {
+/// Returns the option with the verdict type and `enum xdp_action`.
+fn verdict(decision: &Decision) -> CommonOption<'static> {
     let action: u64 = match decision.verdict {
         "Aborted" => 0,
         "Drop" => 1,
@@ -150,15 +141,13 @@ fn verdict(decision: &Decision) -> Vec<u8> {
         _ => 2,
     };
     let value = [&[OF_XDP][..], &action.to_le_bytes()].concat();
-    let padding = value.len().next_multiple_of(4) - value.len();
-    let head = [VERDICT.to_le_bytes(), (value.len() as u16).to_le_bytes()].concat();
-    [&head[..], &value, &[0; 3][..padding]].concat()
+    CommonOption::Unknown(UnknownOption { code: VERDICT, value: value.into() })
 }
 
-fn failed(path: &Path, error: PcapError) -> anyhow::Error {
+fn failed(path: &Path, error: PcapNgWriteError) -> anyhow::Error {
     match error {
         // A closed pipe must stay recognisable.
-        PcapError::IoError(error) => anyhow::Error::new(error).context(path.display().to_string()),
+        PcapNgWriteError::Io(error) => anyhow::Error::new(error).context(path.display().to_string()),
         error => anyhow!("{}: {error}", path.display()),
     }
 }

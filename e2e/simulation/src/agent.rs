@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sluice_abi::{HopState, NextHop};
 use sluice_balance::attraction::{Attraction, revision};

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::faults::Pod;
 use crate::network::{Flag, HostId, SECOND, Segment, Time};

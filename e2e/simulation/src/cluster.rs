@@ -1,7 +1,7 @@
 //! Advances the control plane: the hosts, their checks and announcements, the leader and the router.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_balance::Input;
 use sluice_balance::checks::{Cause, Route};
 use sluice_election::frames::{self, Message};

@@ -6,7 +6,7 @@ use std::fmt;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::network::{HostId, SECOND, Time};
 

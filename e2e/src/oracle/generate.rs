@@ -7,7 +7,7 @@ mod programs;
 mod sets;
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use rand::Rng;
+use rand::RngExt;
 use sluice_compile::MAX_CONTINUING_RULES;
 use sluice_crds::Kind;
 use sluice_interpret::{Service, Sets};
@@ -29,7 +29,7 @@ const PROTOCOLS: [u8; 12] = [6, 17, 1, 58, 132, 136, 33, 47, 50, 4, 112, 59];
 /// The limit for all filters together. It leaves space for their default actions on one node.
 const MAX_TOTAL_RULES: usize = 960;
 
-pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
+pub fn random_node(rng: &mut impl RngExt) -> anyhow::Result<Node> {
     let sets = sets::random(rng);
     if rng.random_bool(0.25) {
         let filter = few_comparisons(rng, &sets);
@@ -69,7 +69,7 @@ pub fn random_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
 
 /// Returns a node whose rules use every field, and are few enough for the fast path. Some nodes begin with a mitigation, for which
 /// the fast path handles only a part of the rules.
-pub fn random_small_node(rng: &mut impl Rng) -> anyhow::Result<Node> {
+pub fn random_small_node(rng: &mut impl RngExt) -> anyhow::Result<Node> {
     let (sets, patterns) = (sets::random(rng), Patterns::random(rng));
     let mut make = |name: &str, number: usize, mut continuing: usize| {
         let rules = (0..number).map(|index| {
@@ -101,7 +101,7 @@ pub fn as_mitigation(mut filter: Filter) -> Filter {
 }
 
 /// Returns a filter that needs no tables. Its rules are inlined, and the fast path decides most packets.
-fn few_comparisons(rng: &mut impl Rng, sets: &Sets) -> Filter {
+fn few_comparisons(rng: &mut impl RngExt, sets: &Sets) -> Filter {
     let rules = (0..rng.random_range(0..8)).map(|index| {
         let Match { sources, destinations, protocols, source_ports, destination_ports, .. } =
             random_match(rng);
@@ -134,7 +134,7 @@ fn few_comparisons(rng: &mut impl Rng, sets: &Sets) -> Filter {
     }
 }
 
-fn filters(rng: &mut impl Rng, sets: &Sets) -> Vec<Filter> {
+fn filters(rng: &mut impl RngExt, sets: &Sets) -> Vec<Filter> {
     // Small filters make a wrong rule easy to find. Large ones cross the word boundaries of a rule bitmap.
     let per_filter = [3, 8, 8, 20, 60, 200][rng.random_range(0..6)];
     let count = rng.random_range(0..6);
@@ -158,7 +158,7 @@ fn filters(rng: &mut impl Rng, sets: &Sets) -> Vec<Filter> {
         .collect()
 }
 
-fn default_action(rng: &mut impl Rng) -> Action {
+fn default_action(rng: &mut impl RngExt) -> Action {
     match rng.random_range(0..6) {
         0 => Action::Pass,
         1 => Action::Drop,
@@ -167,7 +167,7 @@ fn default_action(rng: &mut impl Rng) -> Action {
 }
 
 fn random_rule(
-    rng: &mut impl Rng,
+    rng: &mut impl RngExt,
     index: usize,
     patterns: &Patterns,
     sets: &Sets,
@@ -197,14 +197,14 @@ fn random_rule(
     rule
 }
 
-fn mark(rng: &mut impl Rng) -> Mark {
+fn mark(rng: &mut impl RngExt) -> Mark {
     let mask = [u32::MAX, 0xff, 0xf0, 1 << 31][rng.random_range(0..4)];
     Mark { value: rng.random::<u32>() & mask, mask }
 }
 
 /// Returns a limit on which the kernel and the interpreter agree exactly. A limit with many keys is never reached.
 /// Any other has a rate that the kernel represents without rounding, and so few keys that no two share a bucket.
-fn rate_limit(rng: &mut impl Rng) -> RateLimit {
+fn rate_limit(rng: &mut impl RngExt) -> RateLimit {
     let short = [0, 1][rng.random_range(0..2)];
     let few = [LimitKey::Rule, LimitKey::SourcePrefix { v4: short, v6: 1 - short }];
     let many = [LimitKey::Source, LimitKey::Destination, LimitKey::SourceMac];
@@ -227,7 +227,7 @@ fn rate_limit(rng: &mut impl Rng) -> RateLimit {
     RateLimit { rate, burst: rng.random_range(1..20), per, ban_seconds: None }
 }
 
-fn random_match(rng: &mut impl Rng) -> Match {
+fn random_match(rng: &mut impl RngExt) -> Match {
     let mut matches = Match::default();
     if rng.random_bool(0.4) {
         matches.sources = Some(prefix_set(rng));
@@ -252,7 +252,7 @@ fn random_match(rng: &mut impl Rng) -> Match {
 }
 
 /// Adds port, TCP flag or ICMP matches together with compatible protocols, as validation requires.
-fn layer4(rng: &mut impl Rng, matches: &mut Match) {
+fn layer4(rng: &mut impl RngExt, matches: &mut Match) {
     let needed: &[u8] = match rng.random_range(0..8) {
         0 => &PROTOCOLS,
         1 | 2 => {
@@ -286,7 +286,7 @@ fn layer4(rng: &mut impl Rng, matches: &mut Match) {
     }
 }
 
-fn some_of<T: Copy>(rng: &mut impl Rng, of: &[T]) -> Vec<T> {
+fn some_of<T: Copy>(rng: &mut impl RngExt, of: &[T]) -> Vec<T> {
     let mut some: Vec<T> = of.iter().copied().filter(|_| rng.random_bool(0.4)).collect();
     if some.is_empty() {
         some.push(of[rng.random_range(0..of.len())]);
@@ -294,7 +294,7 @@ fn some_of<T: Copy>(rng: &mut impl Rng, of: &[T]) -> Vec<T> {
     some
 }
 
-fn port_ranges(rng: &mut impl Rng) -> Vec<PortRange> {
+fn port_ranges(rng: &mut impl RngExt) -> Vec<PortRange> {
     (0..rng.random_range(1..4))
         .map(|_| {
             let (one, other) = (ports(rng), if rng.random_bool(0.4) { Some(ports(rng)) } else { None });
@@ -304,13 +304,13 @@ fn port_ranges(rng: &mut impl Rng) -> Vec<PortRange> {
         .collect()
 }
 
-fn tcp_flags(rng: &mut impl Rng) -> TcpFlags {
+fn tcp_flags(rng: &mut impl RngExt) -> TcpFlags {
     let set = [0x02, 0x10, 0x12, 0x01, 0x04, 0][rng.random_range(0..6)];
     let unset: u8 = [0x10, 0x02, 0x04, 0, 0xff][rng.random_range(0..5)] & !set;
     if set == 0 && unset == 0 { TcpFlags { set: 0x02, unset: 0x10 } } else { TcpFlags { set, unset } }
 }
 
-fn icmp_match(rng: &mut impl Rng) -> IcmpMatch {
+fn icmp_match(rng: &mut impl RngExt) -> IcmpMatch {
     let family = if rng.random() { IcmpFamily::V4 } else { IcmpFamily::V6 };
     let types = [0, 3, 8, 11, 128, 129, 135, 255];
     let icmp_type = rng.random_bool(0.8).then(|| types[rng.random_range(0..types.len())]);
@@ -318,7 +318,7 @@ fn icmp_match(rng: &mut impl Rng) -> IcmpMatch {
     IcmpMatch { family, icmp_type, code }
 }
 
-fn prefix_set(rng: &mut impl Rng) -> PrefixSet {
+fn prefix_set(rng: &mut impl RngExt) -> PrefixSet {
     let mut set = PrefixSet::default();
     for _ in 0..rng.random_range(0..4) {
         if rng.random() { set.v4.push(v4(rng)) } else { set.v6.push(v6(rng)) }
@@ -330,17 +330,17 @@ fn prefix_set(rng: &mut impl Rng) -> PrefixSet {
     set
 }
 
-pub fn v4(rng: &mut impl Rng) -> Ipv4Net {
+pub fn v4(rng: &mut impl RngExt) -> Ipv4Net {
     let length = [0, 1, 8, 16, 24, 25, 31, 32, 32, rng.random_range(0..=32)][rng.random_range(0..10)];
     Ipv4Net::new(addresses::v4(rng), length).expect("at most 32").trunc()
 }
 
-pub fn v6(rng: &mut impl Rng) -> Ipv6Net {
+pub fn v6(rng: &mut impl RngExt) -> Ipv6Net {
     let length = [0, 1, 32, 48, 64, 65, 127, 128, 128, rng.random_range(0..=128)][rng.random_range(0..10)];
     Ipv6Net::new(addresses::v6(rng), length).expect("at most 128").trunc()
 }
 
-fn service(rng: &mut impl Rng) -> Service {
+fn service(rng: &mut impl RngExt) -> Service {
     let all = parsed(&["10.20.0.1", "10.20.0.2", "10.20.0.3", "fd00::1", "fd00::2"]);
     let backends =
         all.iter().map(|address| Backend { address: *address, weight: rng.random_range(0..4) }).collect();

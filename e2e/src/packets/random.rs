@@ -4,7 +4,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::build::clients::dns_query_for;
@@ -74,7 +74,7 @@ pub mod addresses {
     ];
 
     /// Returns a listed address, a neighbour of one, or a random address.
-    pub fn v4(rng: &mut impl Rng) -> Ipv4Addr {
+    pub fn v4(rng: &mut impl RngExt) -> Ipv4Addr {
         let known = V4[rng.random_range(0..V4.len())].to_bits();
         Ipv4Addr::from_bits(match rng.random_range(0..8) {
             0..5 => known,
@@ -84,7 +84,7 @@ pub mod addresses {
         })
     }
 
-    pub fn v6(rng: &mut impl Rng) -> Ipv6Addr {
+    pub fn v6(rng: &mut impl RngExt) -> Ipv6Addr {
         let known = V6[rng.random_range(0..V6.len())].to_bits();
         Ipv6Addr::from_bits(match rng.random_range(0..8) {
             0..5 => known,
@@ -96,7 +96,7 @@ pub mod addresses {
 }
 
 /// Usually returns a port that policies match, and otherwise a random one.
-pub fn ports(rng: &mut impl Rng) -> u16 {
+pub fn ports(rng: &mut impl RngExt) -> u16 {
     if rng.random_bool(0.85) { PORTS[rng.random_range(0..PORTS.len())] } else { rng.random() }
 }
 
@@ -104,7 +104,7 @@ pub struct Generator<R> {
     rng: R,
 }
 
-impl<R: Rng> Generator<R> {
+impl<R: RngExt> Generator<R> {
     pub fn new(rng: R) -> Self {
         Generator { rng }
     }
@@ -246,11 +246,11 @@ impl<R: Rng> Generator<R> {
     }
 }
 
-fn hop_limit(rng: &mut impl Rng) -> u8 {
+fn hop_limit(rng: &mut impl RngExt) -> u8 {
     *[64, 64, 64, 255, 1, 0, 2, 63, 65, 128].choose(rng).unwrap_or(&64)
 }
 
-fn traffic_class(rng: &mut impl Rng) -> u8 {
+fn traffic_class(rng: &mut impl RngExt) -> u8 {
     if rng.random_bool(0.5) {
         0
     } else {
@@ -258,11 +258,11 @@ fn traffic_class(rng: &mut impl Rng) -> u8 {
     }
 }
 
-fn protocol(rng: &mut impl Rng) -> u8 {
+fn protocol(rng: &mut impl RngExt) -> u8 {
     if rng.random_bool(0.92) { PROTOCOLS[rng.random_range(0..PROTOCOLS.len())] } else { rng.random() }
 }
 
-fn fragment_field(rng: &mut impl Rng) -> u16 {
+fn fragment_field(rng: &mut impl RngExt) -> u16 {
     match rng.random_range(0..10) {
         0 => 0x2000,
         1 => 0x2000 | rng.random_range(0..4),
@@ -273,7 +273,7 @@ fn fragment_field(rng: &mut impl Rng) -> u16 {
 }
 
 /// Returns a mix of valid options, padding and occasional corrupt options, padded to a multiple of four bytes.
-fn options(rng: &mut impl Rng) -> Vec<u8> {
+fn options(rng: &mut impl RngExt) -> Vec<u8> {
     let mut options = Vec::new();
     for _ in 0..rng.random_range(0..5) {
         let kind = *[7, 68, 130, 131, 136, 137, 148, 134, 0xff].choose(rng).unwrap_or(&7);
@@ -293,7 +293,7 @@ fn options(rng: &mut impl Rng) -> Vec<u8> {
     options
 }
 
-fn extensions(rng: &mut impl Rng) -> Vec<Extension> {
+fn extensions(rng: &mut impl RngExt) -> Vec<Extension> {
     let count = match rng.random_range(0..10) {
         0..5 => 0,
         5..9 => rng.random_range(1..4),
@@ -302,7 +302,7 @@ fn extensions(rng: &mut impl Rng) -> Vec<Extension> {
     (0..count).map(|_| extension(rng)).collect()
 }
 
-fn extension(rng: &mut impl Rng) -> Extension {
+fn extension(rng: &mut impl RngExt) -> Extension {
     match EXTENSIONS[rng.random_range(0..EXTENSIONS.len())] {
         44 => match rng.random_range(0..4) {
             0 => Extension::fragment(0, false),
@@ -315,7 +315,7 @@ fn extension(rng: &mut impl Rng) -> Extension {
     }
 }
 
-fn payload(rng: &mut impl Rng, protocol: u8) -> Vec<u8> {
+fn payload(rng: &mut impl RngExt, protocol: u8) -> Vec<u8> {
     let (source, destination) = (ports(rng), ports(rng));
     let mut payload = match protocol {
         6 if rng.random_bool(0.2) => {
@@ -343,7 +343,7 @@ fn payload(rng: &mut impl Rng, protocol: u8) -> Vec<u8> {
     payload
 }
 
-fn flags(rng: &mut impl Rng) -> u8 {
+fn flags(rng: &mut impl RngExt) -> u8 {
     if rng.random_bool(0.7) {
         [0x02, 0x12, 0x10, 0x11, 0x04, 0x18][rng.random_range(0..6)]
     } else {
@@ -351,7 +351,7 @@ fn flags(rng: &mut impl Rng) -> u8 {
     }
 }
 
-fn icmp_type(rng: &mut impl Rng) -> u8 {
+fn icmp_type(rng: &mut impl RngExt) -> u8 {
     if rng.random_bool(0.8) {
         [0, 3, 8, 11, 128, 129, 130, 133, 135, 136, 143][rng.random_range(0..11)]
     } else {

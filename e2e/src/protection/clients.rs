@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_frames::clients::{DNS_PORT, ECHO_PORT, HTTP_PORT, dns_query};
 use socket2::{Domain, Socket, Type};
 

@@ -2,12 +2,12 @@
 
 use std::time::SystemTime;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use serde_json::{Value, json};
 use sluice_e2e::harness::client_certificate::ClientCertificate;
+use sluice_pki::crypto_provider;
 use sluice_pki::user_proof;
 use sluice_proto::v1::ListRequest;
 use sluice_proto::v1::admin_client::AdminClient;
@@ -25,7 +25,7 @@ pub fn list_nodes(
     impersonate: Option<Value>,
 ) -> Result<(), Status> {
     let key =
-        default_provider().key_provider.load_private_key(PrivateKeyDer::from_pem_file(&user.key).unwrap());
+        crypto_provider().key_provider.load_private_key(PrivateKeyDer::from_pem_file(&user.key).unwrap());
     let identity =
         CertifiedKey::new(vec![CertificateDer::from_pem_file(&user.certificate).unwrap()], key.unwrap());
     let proof = user_proof::sign(&identity, &operator.ca, SystemTime::now()).unwrap();

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use etherparse::{IpHeaders, PacketBuilder, PacketBuilderStep};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_frames::clients::dns_query_for;
 
 pub const NETWORKS: [&str; 2] = ["198.18.0.0/15", "2001:db8:8000::/33"];

@@ -49,7 +49,7 @@ fn frames() -> Vec<Vec<u8>> {
 fn write_capture(file: &Path) {
     let mut capture = PcapWriter::new(File::create(file).unwrap()).unwrap();
     for frame in frames() {
-        capture.write_packet(&PcapPacket::new(Duration::ZERO, frame.len() as u32, &frame)).unwrap();
+        capture.write_packet(&PcapPacket::new(Duration::ZERO, frame.len() as u32, &frame).unwrap()).unwrap();
     }
 }
 

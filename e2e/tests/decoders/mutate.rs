@@ -1,6 +1,6 @@
 //! Mutates valid messages into slightly corrupted ones.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Applies one to six changes that tend to break decoders, such as oversized lengths, truncation, and duplicated or spliced

@@ -11,12 +11,12 @@ use prost::Message;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rcgen::{CertificateParams, KeyPair};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use sluice_address_set::AddressSet;
 use sluice_e2e::oracle::random_node;
+use sluice_pki::crypto_provider;
 use sluice_plan::{Hash, Schema};
 use sluice_proto::v1;
 use sluice_raft::{Command, Plan, State, fuzzing};
@@ -264,7 +264,7 @@ fn user_proof() -> Vec<u8> {
     let user = AUTHORITY.issue_admin("ann", *NOW).unwrap();
     let chain = CertificateDer::pem_slice_iter(user.certificate.as_bytes()).map(Result::unwrap).collect();
     let key = PrivateKeyDer::from_pem_slice(user.key.as_bytes()).unwrap();
-    let identity = CertifiedKey::from_der(chain, key, &default_provider()).unwrap();
+    let identity = CertifiedKey::from_der(chain, key, &crypto_provider()).unwrap();
     sluice_pki::user_proof::sign(&identity, AUTHORITY.pem(), *NOW).unwrap()
 }
 

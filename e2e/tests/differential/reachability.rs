@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_address_set::AddressSet;
 use sluice_e2e::packets::{Ipv4, Ipv6, tcp, udp};
 use sluice_interpret::{Connection, NodeContext, Verdict, evaluate};

@@ -229,7 +229,9 @@ fn simulate_decides_a_jumbo_frame_at_a_tc_hook() {
     let frame = Ipv4::default().frame(6, &[tcp(4000, 25, 0x10), vec![0; 8900]].concat());
     let mut writer = pcap_file::pcap::PcapWriter::new(std::fs::File::create(&capture).unwrap()).unwrap();
     writer
-        .write_packet(&pcap_file::pcap::PcapPacket::new(Default::default(), frame.len() as u32, &frame))
+        .write_packet(
+            &pcap_file::pcap::PcapPacket::new(Default::default(), frame.len() as u32, &frame).unwrap(),
+        )
         .unwrap();
 
     let mut simulate = Command::new(program("kubectl-sluice").unwrap());

@@ -4,7 +4,7 @@ use hickory_proto::op::Query;
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use regex::bytes::Regex;
 use serde_json::{Value, json};
 use sluice_e2e::packets::build::{tag, udp_carrying};

@@ -6,7 +6,7 @@ mod syn;
 use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use sluice_pattern::p0f::{of_packet, parse};
 use sluice_policy::pattern::{P0fSignature, P0fTtl, P0fWindow};

@@ -151,7 +151,7 @@ fn in_wireshark(datagrams: &[Vec<u8>], capture: &Path, own: &Totals) {
     for frame in
         datagrams.iter().map(|datagram| Ipv4::default().frame(17, &udp_carrying(5000, 6343, datagram)))
     {
-        writer.write_packet(&PcapPacket::new(Duration::ZERO, frame.len() as u32, &frame)).unwrap();
+        writer.write_packet(&PcapPacket::new(Duration::ZERO, frame.len() as u32, &frame).unwrap()).unwrap();
     }
     let fields = tshark(
         capture,

@@ -94,7 +94,7 @@ pub(crate) fn example_config() -> PeerConfig {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 pub(crate) struct Backoff {
     least: Duration,
@@ -18,7 +18,7 @@ impl Backoff {
     }
 
     /// Returns a uniformly random delay between `least` and a limit that doubles with each attempt, up to `most`.
-    pub fn next(&mut self, random: &mut impl Rng) -> Duration {
+    pub fn next(&mut self, random: &mut impl RngExt) -> Duration {
         let doubled = self.least.saturating_mul(2u32.saturating_pow(self.attempts + 1));
         self.attempts = self.attempts.saturating_add(1).min(30);
         random.random_range(self.least..=doubled.min(self.most).max(self.least))

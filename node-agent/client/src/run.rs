@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use sluice_proto::v1::GoAway;
 use tokio::sync::{Notify, oneshot};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadableDatabase, TableDefinition, TableError};
+use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, TableError};
 use sluice_plan::Hash;
 
 use crate::store::database::Store;

@@ -70,7 +70,7 @@ fn tail<'a>(base: &'a [u8], new: &'a [u8], offset: usize) -> &'a [u8] {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -139,7 +139,7 @@ impl Lease {
         lease.spec = Some(api::LeaseSpec {
             holder_identity: Some(self.holder.clone()),
             lease_duration_seconds: Some(seconds),
-            renew_time: Some(MicroTime(jiff::Timestamp::now())),
+            renew_time: Some(MicroTime(k8s_openapi::jiff::Timestamp::now())),
             ..api::LeaseSpec::default()
         });
         match lease.resource_version() {

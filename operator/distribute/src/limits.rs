@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use sluice_pki::CertificateAuthority;
 
 /// Limits and timeouts that protect the operator from its agents, and agents from each other.

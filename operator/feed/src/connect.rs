@@ -29,6 +29,7 @@ pub fn tls(authorities: impl IntoIterator<Item = CertificateDer<'static>>) -> Ar
     let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     roots.add_parsable_certificates(authorities);
+    #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -51,7 +51,7 @@ impl Proxies {
             .parse()
             .map_err(|_| FetchError::Url(url.to_string()))?;
         let intercept =
-            |no_proxy: &str| Matcher::builder().all(value).no(no_proxy).build().intercept(&origin);
+            |no_proxy: &str| Matcher::builder().all(value).no(no_proxy).build_lossy().intercept(&origin);
         let invalid = || FetchError::ProxyVariable(variable);
         let found = intercept("").ok_or_else(invalid)?;
         if intercept(&self.no_proxy).is_none() {

@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
+use crate::crypto_provider;
 use crate::{CertificateAuthority, KeyAndCertificate, PkiError};
 
 /// Replaces the certificate and its key after half of their lifetime, or if the clock is now before their issue time.
@@ -91,7 +91,7 @@ fn issue(
     let unfit = |error: &dyn fmt::Display| PkiError::Request(error.to_string());
     let chain = CertificateDer::pem_slice_iter(pair.certificate.as_bytes()).collect::<Result<_, _>>();
     let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).map_err(|error| unfit(&error))?;
-    let shown = CertifiedKey::from_der(chain.map_err(|error| unfit(&error))?, key, &default_provider());
+    let shown = CertifiedKey::from_der(chain.map_err(|error| unfit(&error))?, key, &crypto_provider());
     let shown = Arc::new(shown.map_err(|error| unfit(&error))?);
     Ok(Current { pair: Arc::new(pair), shown, issued: now, replace_at: now + valid / 2 })
 }

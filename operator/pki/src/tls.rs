@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use libc::POLLRDHUP;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::WebPkiClientVerifier;
@@ -23,6 +22,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::crypto_provider;
 use crate::{Credentials, PkiError};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ pub fn server_tls(credentials: Arc<Credentials>) -> Result<Arc<ServerConfig>, Pk
         let root = root.map_err(|error| unfit(error.to_string()))?;
         roots.add(root).map_err(|error| unfit(error.to_string()))?;
     }
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crypto_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let clients = clients.allow_unauthenticated().build().map_err(|error| unfit(error.to_string()))?;
     let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);

@@ -12,12 +12,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ring::digest::{SHA256, digest};
 use rustls::SignatureScheme;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate};
+
+use crate::crypto_provider;
 
 /// The gRPC metadata key that carries a proof.
 pub const HEADER: &str = "sluice-certificate-proof-bin";
@@ -109,7 +110,7 @@ fn verify_signature(proof: &Proof, certificate: &X509Certificate<'_>) -> Result<
     let scheme = SignatureScheme::from(proof.scheme);
     let (key, message) =
         (&certificate.public_key().subject_public_key.data, [DOMAIN, &proof.statement].concat());
-    let supported = default_provider().signature_verification_algorithms.mapping;
+    let supported = crypto_provider().signature_verification_algorithms.mapping;
     let matching = supported.iter().filter(|(known, _)| *known == scheme && SCHEMES.contains(known));
     let mut algorithms = matching.flat_map(|(_, algorithms)| algorithms.iter());
     let is_valid =

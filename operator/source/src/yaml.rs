@@ -83,6 +83,8 @@ impl YamlFile {
             },
             // Some readers take 010 for octal and others for decimal.
             leading_zero_numbers_as_strings: true,
+            // Templates often quote numbers and booleans.
+            coerce_quoted_scalars: true,
             emit_comments: false,
             with_snippet: false,
         }

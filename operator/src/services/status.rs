@@ -129,7 +129,9 @@ pub fn changed_condition(
         return None;
     }
     let (status, why, message) = parts(result);
-    let since = previous.filter(|old| old.status == status).map_or(now, |old| old.last_transition_time.0);
+    let since = previous
+        .filter(|old| old.status == status)
+        .map_or(now, |old| sluice_status::from_api_time(&old.last_transition_time));
     Some(json!({
         "type": type_,
         "status": status,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_client::AppliedVersion;
 use sluice_client::fake::policies_of;
 use sluice_plan::{Epoch, Hash, Schema};

@@ -197,7 +197,7 @@ fn traffic(view: &View, chart_width: usize) -> [Line; 2] {
 
 fn clock(time_ms: i64) -> String {
     let time = Timestamp::from_millisecond(time_ms).unwrap_or_default();
-    time.to_zoned(TimeZone::system()).strftime("%H:%M:%S").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%H:%M:%S").to_string()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use snapshot::Learned;
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Packet, Pattern, mine};
 use sluice_frames::{patched, tag};

@@ -1,6 +1,6 @@
 //! Ordinary clients of an HTTP, a DNS and a UDP echo service.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sluice_frames::udp_carrying;
 

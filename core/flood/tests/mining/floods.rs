@@ -1,6 +1,6 @@
 //! Generated floods, in both address families.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sluice_frames::{Extension, Ipv4, Ipv6, icmp, udp_carrying};
 

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use sluice_flood::mine::Packet;
 use sluice_frames::{Extension, Ipv4, Ipv6, patched, tcp_with};

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Packet, mine};
 use sluice_frames::{CLIENT4, CLIENT6, Extension, Ipv4, Ipv6, ethernet, tag, tcp, udp};

@@ -1,7 +1,7 @@
 //! Small reflected DNS replies beside the answers to the host's own queries.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_flood::mine::{Options, Pattern, mine};
 use sluice_frames::clients::dns_query_for;
 use sluice_frames::udp_carrying;

@@ -1,7 +1,7 @@
 //! Traffic that must not get a pattern.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_flood::mine::{Options, mine};
 use sluice_frames::udp_carrying;
 

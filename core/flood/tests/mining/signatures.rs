@@ -1,7 +1,7 @@
 //! SYN floods that only their p0f signature sets apart.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Pattern, mine};
 use sluice_frames::patched;

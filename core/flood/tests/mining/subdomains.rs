@@ -1,7 +1,7 @@
 //! Random-subdomain floods beside real DNS queries.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_admit::export_mined_match;
 use sluice_flood::mine::{Options, Pattern, mine};
 use sluice_frames::clients::dns_query_for;

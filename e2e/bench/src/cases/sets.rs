@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_address_set::AddressSet;
 use sluice_datapath::bench::{Flow, Flows, Foreign};
 use sluice_datapath::test_run::XdpAction;

@@ -13,7 +13,7 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use rand::Rng;
+use rand::RngExt;
 use sluice_datapath::PacketSocket;
 use sluice_datapath::bench::{Repeatable, attach};
 use sluice_testkit::netns::index;

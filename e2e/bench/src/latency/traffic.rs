@@ -6,7 +6,7 @@ use anyhow::ensure;
 use etherparse::PacketBuilder;
 use ipnet::Ipv4Net;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub const RECEIVER_MAC: [u8; 6] = [2, 0, 0, 0, 0, 1];
 pub const ROUTER_MAC: [u8; 6] = [2, 0, 0, 0, 0, 2];

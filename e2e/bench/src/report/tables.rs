@@ -217,7 +217,7 @@ impl Table {
     pub fn aligned(&self) -> comfy_table::Table {
         let mut table = comfy_table::Table::new();
         table
-            .load_preset(presets::NOTHING)
+            .load_style(presets::NOTHING)
             .set_content_arrangement(ContentArrangement::Disabled)
             .set_header(self.heads.iter().map(|head| head.to_uppercase()));
         self.rows.iter().for_each(|row| _ = table.add_row(row));

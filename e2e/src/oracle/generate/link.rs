@@ -1,6 +1,6 @@
 //! Generates random matches on link-layer fields.
 
-use rand::Rng;
+use rand::RngExt;
 use sluice_policy::{MacMatch, Match, NO_VLAN};
 
 use super::network::ranges;
@@ -20,7 +20,7 @@ const MASKS: [[u8; 6]; 6] = [
 const ETHER_TYPES: [u16; 11] =
     [0x0800, 0x86dd, 0x0600, 0x0806, 0x8100, 0x8847, 0x8863, 0x88a8, 0x88cc, 0x8809, 0xffff];
 
-pub fn add(rng: &mut impl Rng, matches: &mut Match) {
+pub fn add(rng: &mut impl RngExt, matches: &mut Match) {
     let ids: Vec<u16> = VLANS.into_iter().chain([NO_VLAN, NO_VLAN]).collect();
     if rng.random_bool(0.06) {
         matches.source_macs = macs(rng);
@@ -43,7 +43,7 @@ pub fn add(rng: &mut impl Rng, matches: &mut Match) {
     }
 }
 
-fn macs(rng: &mut impl Rng) -> Vec<MacMatch> {
+fn macs(rng: &mut impl RngExt) -> Vec<MacMatch> {
     (0..rng.random_range(1..4))
         .map(|_| mac(MACS[rng.random_range(0..MACS.len())], MASKS[rng.random_range(0..MASKS.len())]))
         .collect()

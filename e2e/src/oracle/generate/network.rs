@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use rand::Rng;
+use rand::RngExt;
 use sluice_policy::{ExtensionHeader, IpOption, Match};
 
 use super::some_of;
@@ -20,7 +20,7 @@ const HEADERS: [ExtensionHeader; 9] = {
     [Any, HopByHop, Routing, Fragment, Authentication, DestinationOptions, Mobility, Hip, Shim6]
 };
 
-pub fn add(rng: &mut impl Rng, matches: &mut Match) {
+pub fn add(rng: &mut impl RngExt, matches: &mut Match) {
     if rng.random_bool(0.08) {
         matches.length = ranges(rng, &LENGTHS);
     }
@@ -42,7 +42,7 @@ pub fn add(rng: &mut impl Rng, matches: &mut Match) {
 }
 
 /// Returns one or two ranges whose bounds are taken from `values`.
-pub fn ranges(rng: &mut impl Rng, values: &[u16]) -> Vec<RangeInclusive<u16>> {
+pub fn ranges(rng: &mut impl RngExt, values: &[u16]) -> Vec<RangeInclusive<u16>> {
     let mut one = || {
         let value = values[rng.random_range(0..values.len())];
         let other = if rng.random_bool(0.5) { values[rng.random_range(0..values.len())] } else { value };

@@ -1,6 +1,6 @@
 //! Generates random payload matches at fixed offsets.
 
-use rand::Rng;
+use rand::RngExt;
 use sluice_abi::MAX_PATTERNS;
 use sluice_policy::{Layer, Match, PayloadMatch};
 
@@ -13,7 +13,7 @@ const OFFSETS: [u16; 16] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 12, 13, 14, 16, 20, 40, 1
 pub struct Patterns(Vec<PayloadMatch>);
 
 impl Patterns {
-    pub fn random(rng: &mut impl Rng) -> Patterns {
+    pub fn random(rng: &mut impl RngExt) -> Patterns {
         let count = if rng.random_bool(0.4) { rng.random_range(1..=MAX_PATTERNS) } else { 0 };
         let mut patterns: Vec<_> = (0..count).map(|_| pattern(rng)).collect();
         patterns.sort_unstable();
@@ -21,7 +21,7 @@ impl Patterns {
         Patterns(patterns)
     }
 
-    pub fn add(&self, rng: &mut impl Rng, matches: &mut Match) {
+    pub fn add(&self, rng: &mut impl RngExt, matches: &mut Match) {
         if !self.0.is_empty() && rng.random_bool(0.3) {
             let mut one = || self.0[rng.random_range(0..self.0.len())].clone();
             let first = one();
@@ -32,7 +32,7 @@ impl Patterns {
 }
 
 /// The mask has few bits, so that random packets often match.
-fn pattern(rng: &mut impl Rng) -> PayloadMatch {
+fn pattern(rng: &mut impl RngExt) -> PayloadMatch {
     let length = [1, 1, 1, 2, 3, 4, 8, 15, 16][rng.random_range(0..9)];
     let mut mask = vec![0; length];
     for _ in 0..rng.random_range(1..4) {

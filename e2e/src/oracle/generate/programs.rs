@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use sluice_abi::MAX_CHECKED_RULES;
 use sluice_policy::{Filter, Match, Patterns};
@@ -12,7 +12,7 @@ use crate::oracle::policies::patterns::examples;
 static EXAMPLES: LazyLock<Vec<Match>> = LazyLock::new(examples);
 
 /// Changes one node in three.
-pub fn add(rng: &mut impl Rng, filters: &mut [Filter]) {
+pub fn add(rng: &mut impl RngExt, filters: &mut [Filter]) {
     if !rng.random_bool(1.0 / 3.0) {
         return;
     }

@@ -1,7 +1,7 @@
 //! Generates random address sets and rules that reference them.
 
 use ipnet::IpNet;
-use rand::Rng;
+use rand::RngExt;
 use sluice_interpret::Sets;
 use sluice_policy::{Match, PrefixSet};
 
@@ -10,12 +10,12 @@ use super::{v4, v6};
 /// The number of random addresses per family that pad a large set.
 const FILLER_ADDRESSES: u32 = 3000;
 
-pub fn random(rng: &mut impl Rng) -> Sets {
+pub fn random(rng: &mut impl RngExt) -> Sets {
     let count = if rng.random_bool(0.5) { rng.random_range(1..8) } else { 0 };
     (0..count).map(|number| (format!("s{number}"), nets(rng).into_iter().collect())).collect()
 }
 
-fn nets(rng: &mut impl Rng) -> Vec<IpNet> {
+fn nets(rng: &mut impl RngExt) -> Vec<IpNet> {
     let few = rng.random_range(0..6);
     let mut nets: Vec<IpNet> =
         (0..few).map(|_| if rng.random() { v4(rng).into() } else { v6(rng).into() }).collect();
@@ -32,7 +32,7 @@ fn nets(rng: &mut impl Rng) -> Vec<IpNet> {
 }
 
 /// Adds set references to the sources or destinations, either beside their prefixes or instead of them.
-pub fn add(rng: &mut impl Rng, sets: &Sets, matches: &mut Match) {
+pub fn add(rng: &mut impl RngExt, sets: &Sets, matches: &mut Match) {
     if sets.is_empty() {
         return;
     }

@@ -1,7 +1,7 @@
 //! Tests checkpoints that are damaged, incomplete, missing or too large.
 
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use sluice_raft::{Command, Options, Raft};
 
 use super::site::Site;

@@ -35,7 +35,9 @@ impl P0f {
         let file = BufWriter::new(File::create(directory.path().join("capture")).unwrap());
         let mut writer = PcapWriter::new(file).unwrap();
         for frame in frames {
-            writer.write_packet(&PcapPacket::new(Duration::from_secs(1), frame.len() as u32, frame)).unwrap();
+            writer
+                .write_packet(&PcapPacket::new(Duration::from_secs(1), frame.len() as u32, frame).unwrap())
+                .unwrap();
         }
         P0f(directory)
     }

@@ -1,6 +1,6 @@
 //! Builds SYNs that have a signature, and mutates them.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use sluice_policy::pattern::{P0fQuirk, P0fSignature, P0fTtl, P0fVersion, P0fWindow};

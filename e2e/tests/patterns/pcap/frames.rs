@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_capture::Reader;
 use sluice_e2e::packets::Generator;
 use sluice_frames::{

@@ -16,12 +16,12 @@ impl Capture {
     pub fn new(frames: &[Vec<u8>]) -> Capture {
         let mut writer = PcapWriter::new(Vec::new()).expect("a capture header");
         for (number, frame) in (0..).zip(frames) {
-            let packet = PcapPacket::new(Duration::from_secs(number), frame.len() as u32, frame);
+            let packet = PcapPacket::new(Duration::from_secs(number), frame.len() as u32, frame).unwrap();
             writer.write_packet(&packet).expect("a frame fits the capture");
         }
         // AppArmor lets tcpdump read files with this suffix.
         let file = NamedTempFile::with_suffix(".pcap").expect("a temporary file");
-        std::fs::write(&file, writer.into_writer()).expect("the capture is written");
+        std::fs::write(&file, writer.into_inner()).expect("the capture is written");
         Capture { file, frames: frames.len() }
     }
 
@@ -40,7 +40,7 @@ impl Capture {
         let mut selected = vec![false; self.frames];
         let mut reader = PcapReader::new(&output.stdout[..]).expect("tcpdump writes a capture");
         while let Some(packet) = reader.next_packet() {
-            selected[packet.expect("tcpdump writes whole frames").timestamp.as_secs() as usize] = true;
+            selected[packet.expect("tcpdump writes whole frames").timestamp().as_secs() as usize] = true;
         }
         Ok(selected)
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use etherparse::PacketBuilder;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_abi::armed_flags::{PASSES_STUBS, SILENT, SPARES_REGULARS, TRUNCATES};
 use sluice_abi::{armed_action, packet_class};
 use sluice_datapath::StandbyRule;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use http::uri::Authority;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio_rustls::TlsConnector;
@@ -37,7 +36,8 @@ pub(super) async fn connect(
 }
 
 fn config(protocol: &[u8]) -> Result<ClientConfig, Error> {
-    let provider = default_provider();
+    #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
+    let provider = rustls::crypto::ring::default_provider();
     let verifier = AcceptAny(provider.signature_verification_algorithms.supported_schemes());
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()?

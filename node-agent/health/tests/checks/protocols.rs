@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use sluice_health::{Check, Route};
 use sluice_plan::Probe;
@@ -63,7 +62,8 @@ async fn http_passes_with_a_status_from_200_to_399() {
 async fn https_accepts_any_certificate_and_sends_the_host_as_sni() {
     let own = rcgen::generate_simple_self_signed(["other.example".to_owned()]).expect("a certificate");
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
+    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let config = builder.with_single_cert(vec![own.cert.der().clone()], key.into()).expect("a configuration");
     let (listener, address) = listen().await;

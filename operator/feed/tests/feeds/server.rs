@@ -96,6 +96,7 @@ fn tls() -> (ServerConfig, CertificateDer<'static>) {
     let leaf = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
     let leaf = leaf.signed_by(&own, &issuer).expect("a certificate");
     let key = PrivateKeyDer::try_from(own.serialize_der()).expect("a key");
+    #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has the default versions")

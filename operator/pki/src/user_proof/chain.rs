@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::RootCertStore;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::parse;
+use crate::crypto_provider;
 
 /// Returns the reason if `leaf` is not valid for client authentication at `now`, in seconds since the Unix epoch.
 pub fn verify(
@@ -26,7 +26,7 @@ pub fn verify(
     }
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(roots);
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(store), Arc::new(default_provider()));
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(store), Arc::new(crypto_provider()));
     let verifier = verifier.build().map_err(|error| error.to_string())?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
     verifier.verify_client_cert(leaf, intermediates, now).map(drop).map_err(|error| error.to_string())

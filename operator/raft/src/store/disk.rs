@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rand08::Rng;
-use redb::{Database, StorageBackend};
+use redb::{BackendError, Database, StorageBackend};
 
 use crate::seeded_runtime::Drawn;
 
@@ -130,32 +130,32 @@ impl Open {
 }
 
 impl StorageBackend for Open {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.image()?.cached.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let image = self.image()?;
         let start = usize::try_from(offset).map_err(io::Error::other)?;
         let found = image.cached.get(start..start + out.len());
-        out.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(found.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut image = self.image()?;
         let len = usize::try_from(len).map_err(io::Error::other)?;
         if image.full && len > image.cached.len() {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         image.cached.resize(len, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut image = self.image()?;
         if image.full || image.fails_after.is_some_and(|syncs| image.syncs >= syncs) {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         image.syncs += 1;
         image.synced = image.cached.clone();
@@ -163,16 +163,16 @@ impl StorageBackend for Open {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut image = self.image()?;
         let start = usize::try_from(offset).map_err(io::Error::other)?;
         let room = image.cached.get_mut(start..start + data.len());
-        room.ok_or(io::ErrorKind::UnexpectedEof)?.copy_from_slice(data);
+        room.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?.copy_from_slice(data);
         image.unsynced.push((start, data.to_vec()));
         Ok(())
     }
 
-    fn close(&self) -> Result<(), io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         self.image()?.holder = None;
         Ok(())
     }

@@ -101,23 +101,23 @@ impl Index {
         for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
             let at = (span.start.line() as u64, span.start.col() as u64 + 1);
             match event {
-                Event::Scalar(text, ..) => {
+                Event::Scalar { value: text, .. } => {
                     let text: String = text.chars().take(MAX_QUOTED).collect();
                     match open.last_mut() {
                         Some(Open { items: None, key: key @ None, .. }) => *key = Some((text, at)),
                         parent => drop(index.add(parent, at, format!("\"{text}\""))),
                     }
                 }
-                Event::Alias(..) => drop(index.add(open.last_mut(), at, "an alias".to_owned())),
-                Event::SequenceStart(..) => {
+                Event::Alias { .. } => drop(index.add(open.last_mut(), at, "an alias".to_owned())),
+                Event::SequenceStart { .. } => {
                     let node = index.add(open.last_mut(), at, "a list".to_owned());
                     open.push(Open { node, items: Some(0), key: None });
                 }
-                Event::MappingStart(..) => {
+                Event::MappingStart { .. } => {
                     let node = index.add(open.last_mut(), at, "a mapping".to_owned());
                     open.push(Open { node, items: None, key: None });
                 }
-                Event::SequenceEnd | Event::MappingEnd => drop(open.pop()),
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => drop(open.pop()),
                 _ => {}
             }
         }

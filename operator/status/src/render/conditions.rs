@@ -1,11 +1,11 @@
 //! Builds status conditions, updating a condition's transition time only when its status changes.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sluice_crds::{Condition, condition_type, reason};
 use sluice_lint::Reason;
 use sluice_policy::Share;
 
 use super::stall;
+use crate::api_time::to_api_time;
 use crate::input::{Detail, RolloutInfo, StatusInput};
 use crate::progress::NodeCounts;
 
@@ -50,7 +50,7 @@ impl<'a> Conditions<'a> {
             let (kind, why, since) = stall::judge(input, why, self.previous, self.generation, self.now);
             self.set(kind, true, why, message);
             if let Some((made, since)) = self.made.last_mut().zip(since) {
-                made.last_transition_time = Time(since);
+                made.last_transition_time = to_api_time(since);
             }
         }
         self.made
@@ -58,7 +58,8 @@ impl<'a> Conditions<'a> {
 
     fn push(&mut self, kind: &str, status: &str, reason: &str, message: String) {
         let before = self.previous.iter().find(|old| old.type_ == kind && old.status == status);
-        let last_transition_time = before.map_or(Time(self.now), |old| old.last_transition_time.clone());
+        let last_transition_time =
+            before.map_or(to_api_time(self.now), |old| old.last_transition_time.clone());
         self.made.push(Condition {
             type_: kind.to_owned(),
             status: status.to_owned(),

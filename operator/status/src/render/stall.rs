@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use sluice_crds::condition_type::{RECONCILING, STALLED};
 use sluice_crds::{Condition, reason};
 
+use crate::api_time::from_api_time;
 use crate::input::StatusInput;
 
 /// The time that a fault gets to clear by itself, for example because the rest of a commit arrives.
@@ -35,7 +36,7 @@ pub fn judge<'a>(
             && old.observed_generation == Some(generation)
             && !ADVANCING.contains(&old.reason.as_str())
     });
-    let since = wait.map_or(now, |old| old.last_transition_time.0);
+    let since = wait.map_or(now, |old| from_api_time(&old.last_transition_time));
     let is_over = wait.is_some_and(|old| old.type_ == STALLED) || now.duration_since(since) >= MAX_WAIT;
     if ADVANCING.contains(&why) {
         (RECONCILING, why, None)

@@ -126,8 +126,8 @@ impl Miner<'_> {
                 .filter(move |packet| self.target.contains(&packet.destination()) == is_own)
         };
         let others = of(false).count().min(FOR_MINING - OWN_FOR_MINING);
-        let mut chosen = of(true).choose_multiple(random, FOR_MINING - others);
-        chosen.extend(of(false).choose_multiple(random, FOR_MINING - chosen.len()));
+        let mut chosen = of(true).sample(random, FOR_MINING - others);
+        chosen.extend(of(false).sample(random, FOR_MINING - chosen.len()));
         chosen.into_iter().cloned().collect()
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_abi::{NextHop, handshake, search, signal};
 use sluice_balance::checks::to_abi;
 use sluice_balance::forwarding::{Detour, Detours};

@@ -7,7 +7,7 @@ use aya::maps::{Array, Map, MapData};
 use ipnet::IpNet;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sluice_abi::armed_action::*;
 use sluice_abi::armed_flags::*;
 use sluice_abi::armed_index::ArmedIndex;

@@ -182,6 +182,6 @@ fn transition_time_changes_only_with_the_status() {
     let changed = Conditions::new(&after, 1, later).of_policy(&input, &broken);
     let of =
         |list: &[Condition], kind: &str| list.iter().find(|one| one.type_ == kind).expect("there").clone();
-    assert_eq!(of(&changed, "Ready").last_transition_time.0, later);
-    assert_eq!(of(&changed, "Accepted").last_transition_time.0, first);
+    assert_eq!(of(&changed, "Ready").last_transition_time, to_api_time(later));
+    assert_eq!(of(&changed, "Accepted").last_transition_time, to_api_time(first));
 }
