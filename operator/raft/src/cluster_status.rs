@@ -1,5 +1,7 @@
 //! The status of the raft cluster, for metrics and the admin API.
 
+use openraft::async_runtime::WatchReceiver;
+
 use crate::Raft;
 use crate::lease::leads;
 
@@ -31,7 +33,7 @@ pub struct Member {
 impl Raft {
     pub fn report(&self) -> Report {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         Report {
             leads: leads(&metrics),
             term: metrics.current_term,
@@ -43,7 +45,7 @@ impl Raft {
     /// Lists the members. The replication fields are only meaningful on the leader.
     pub fn members(&self) -> Vec<Member> {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
         let voters: Vec<u64> = members.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or(0);

@@ -126,6 +126,13 @@ impl Command {
     }
 }
 
+/// openraft logs commands with this. It shows only the size, because a command can hold the signing key.
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "command of {} bytes", self.size())
+    }
+}
+
 /// Identifies the nodes that share one plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClassKey(pub String);

@@ -1,12 +1,16 @@
 //! The types and timing configuration of openraft.
 
 use bytes::Bytes;
-use openraft::{BasicNode, Config, SnapshotPolicy};
+use openraft::type_config::alias::{
+    DefaultEntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf, WatchReceiverOf,
+};
+use openraft::vote::leader_id_adv::CommittedLeaderId;
+use openraft::{BasicNode, Config, RaftMetrics, SnapshotPolicy};
 
 use crate::{Applied, Command, OpenError};
 
 #[cfg(not(feature = "simulation"))]
-use openraft::TokioRuntime as Runtime;
+use openraft_rt_tokio::TokioRuntime as Runtime;
 
 #[cfg(feature = "simulation")]
 use crate::seeded_runtime::Runtime;
@@ -17,17 +21,22 @@ openraft::declare_raft_types!(
         R = Applied,
         NodeId = u64,
         Node = BasicNode,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Bytes,
         AsyncRuntime = Runtime,
 );
 
-pub type Entry = openraft::Entry<TypeConfig>;
-pub type LogId = openraft::LogId<u64>;
-pub type Vote = openraft::Vote<u64>;
-pub type Membership = openraft::StoredMembership<u64, BasicNode>;
-pub type SnapshotMeta = openraft::SnapshotMeta<u64, BasicNode>;
-pub type StorageError = openraft::StorageError<u64>;
+pub type Entry = DefaultEntryOf<TypeConfig>;
+pub type LogId = LogIdOf<TypeConfig>;
+pub type Vote = VoteOf<TypeConfig>;
+pub type Membership = StoredMembershipOf<TypeConfig>;
+pub type Snapshot = SnapshotOf<TypeConfig, Bytes>;
+pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
+pub type Metrics = RaftMetrics<TypeConfig>;
+pub type MetricsReceiver = WatchReceiverOf<TypeConfig, Metrics>;
+
+/// Returns the id of the entry that the replica `leader` wrote in `term`.
+pub fn log_id(term: u64, leader: u64, index: u64) -> LogId {
+    LogId::new(CommittedLeaderId { term, node_id: leader }, index)
+}
 
 /// A log larger than this is compacted after the next command, however few entries it has.
 pub const LOG_BYTES: usize = 16 << 20;

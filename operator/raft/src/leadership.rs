@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::lease::{holds, left};
@@ -29,8 +30,7 @@ impl Raft {
     pub async fn lead(&self) -> Result<Leadership, ProposeError> {
         let mut metrics = self.inner.raft.metrics();
         loop {
-            // Drop the borrow before the next await, because it would block openraft's core task.
-            let term = metrics.wait_for(|metrics| metrics.state == ServerState::Leader).await;
+            let term = metrics.wait_until(|metrics| metrics.state == ServerState::Leader).await;
             let term = term.map(|metrics| metrics.current_term).map_err(|_| ended())?;
             if self.is_confirmed(term).await {
                 return Ok(Leadership { raft: self.clone(), term, lapses: Arc::default() });
@@ -52,13 +52,13 @@ impl Raft {
             // This replica may win the next election before the write fails.
             () = self.term_ended(term) => return false,
         };
-        agreed.is_ok_and(|applied| !applied.void) && holds(&self.inner.raft.metrics().borrow(), term)
+        agreed.is_ok_and(|applied| !applied.void) && holds(&self.inner.raft.metrics().borrow_watched(), term)
     }
 
     /// Checks only the local state, without asking a quorum.
     fn leads_in(&self, term: u64) -> bool {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics.current_term == term && metrics.state == ServerState::Leader
     }
 }

@@ -2,30 +2,32 @@
 
 use std::time::Duration;
 
-use openraft::{BasicNode, RaftMetrics, ServerState};
+use openraft::{Instant, ServerState};
 
-/// Whether this replica holds a valid lease in `term`.
-pub fn holds(metrics: &RaftMetrics<u64, BasicNode>, term: u64) -> bool {
-    metrics.current_term == term && leads(metrics)
-}
-
-/// Returns the time that remains of the lease in `term`.
-pub fn left(metrics: &RaftMetrics<u64, BasicNode>, term: u64) -> Option<Duration> {
-    if !holds(metrics, term) {
-        return None;
-    }
-    let lone = metrics.membership_config.membership().voter_ids().count() == 1;
-    let old = metrics.millis_since_quorum_ack.filter(|_| !lone);
-    Some(old.map_or(FOR_EVER, |old| Duration::from_millis(LEASE_MS.saturating_sub(old))))
-}
-
-pub fn leads(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
-    let lone = metrics.membership_config.membership().voter_ids().count() == 1;
-    metrics.state == ServerState::Leader
-        && (lone || metrics.millis_since_quorum_ack.is_some_and(|ms| ms < LEASE_MS))
-}
+use crate::config::Metrics;
 
 /// The lease duration. It is shorter than the time that a follower waits before it votes for another leader; see `config`.
-const LEASE_MS: u64 = 1000;
-/// The lease of a single voter never expires.
-const FOR_EVER: Duration = Duration::MAX;
+const LEASE: Duration = Duration::from_secs(1);
+
+/// Whether this replica holds a valid lease in `term`.
+pub fn holds(metrics: &Metrics, term: u64) -> bool {
+    left(metrics, term).is_some()
+}
+
+/// Whether this replica holds a valid lease in its current term.
+pub fn leads(metrics: &Metrics) -> bool {
+    holds(metrics, metrics.current_term)
+}
+
+/// Returns the time that remains of the lease in `term`, or `None` if this replica has no valid lease.
+pub fn left(metrics: &Metrics, term: u64) -> Option<Duration> {
+    if metrics.state != ServerState::Leader || metrics.current_term != term {
+        return None;
+    }
+    // The lease of a single voter never expires.
+    if metrics.membership_config.membership().voter_ids().count() == 1 {
+        return Some(Duration::MAX);
+    }
+    let since_quorum = metrics.last_quorum_acked?.elapsed();
+    LEASE.checked_sub(since_quorum).filter(|left| !left.is_zero())
+}

@@ -4,22 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::{BasicNode, ChangeMembers, Membership, RaftMetrics, ServerState};
+use openraft::async_runtime::WatchReceiver;
+use openraft::{BasicNode, ChangeMembers, Membership, ServerState};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::config::TypeConfig;
+use crate::config::Metrics;
 use crate::peers::Peers;
 use crate::rpc::Reply;
+use crate::store::OpenRaft;
 use crate::{Command, Identity};
 
 /// The address of a replica that asks to join, and the channel for the reply.
 pub type Join = (String, oneshot::Sender<Reply>);
-type Raft = openraft::Raft<TypeConfig>;
-type Metrics = RaftMetrics<u64, BasicNode>;
 
 /// Runs until `joins` is closed.
-pub async fn run(raft: Raft, cluster_id: String, peers: Peers, mut joins: mpsc::Receiver<Join>) {
+pub async fn run(raft: OpenRaft, cluster_id: String, peers: Peers, mut joins: mpsc::Receiver<Join>) {
     let mut ticks = interval(PACE);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -32,7 +32,7 @@ pub async fn run(raft: Raft, cluster_id: String, peers: Peers, mut joins: mpsc::
                 _ = reply.send(answer);
             }
             _ = ticks.tick() => {
-                let metrics = raft.metrics().borrow().clone();
+                let metrics = raft.metrics().borrow_watched().clone();
                 if let Some(change) = next_change(&metrics, &peers.own, &peers.all) {
                     tracing::info!(?change, "changing the raft membership");
                     within(raft.change_membership(change, false)).await;
@@ -43,7 +43,7 @@ pub async fn run(raft: Raft, cluster_id: String, peers: Peers, mut joins: mpsc::
 }
 
 /// Adds a replica without a store as a learner. Its id is the index of a new log entry, so no id is ever reused.
-async fn admit(raft: &Raft, cluster_id: &str, address: String) -> Reply {
+async fn admit(raft: &OpenRaft, cluster_id: &str, address: String) -> Reply {
     let written = raft.client_write(Command::PutBlobs { blobs: BTreeMap::new() });
     let Some(position) = within(written).await else { return Reply::Elsewhere(leader(raft)) };
     let node_id = position.log_id.index;
@@ -55,8 +55,8 @@ async fn admit(raft: &Raft, cluster_id: &str, address: String) -> Reply {
     Reply::Joined(Identity { cluster_id: cluster_id.to_owned(), node_id })
 }
 
-fn leader(raft: &Raft) -> Option<String> {
-    leader_address(&raft.metrics().borrow())
+fn leader(raft: &OpenRaft) -> Option<String> {
+    leader_address(&raft.metrics().borrow_watched())
 }
 
 /// Returns the leader's address, as far as this replica knows it.
@@ -89,7 +89,7 @@ fn next_change(metrics: &Metrics, own: &str, all: &[String]) -> Option<ChangeMem
 fn superseded(members: &Membership<u64, BasicNode>) -> Option<ChangeMembers<u64, BasicNode>> {
     let newest =
         |address: &str| members.nodes().filter(|(_, node)| node.addr == address).map(|(id, _)| *id).max();
-    let learners = members.learner_ids();
+    let learners = members.non_write_voter_ids();
     let old = learners.filter(|id| {
         members.get_node(id).and_then(|node| newest(&node.addr)).is_some_and(|newest| newest != *id)
     });
@@ -123,7 +123,7 @@ fn promoted(
     let has_caught_up = |id: &u64| {
         replicated.get(id).copied().flatten().is_some_and(|matching| matching.index + BEHIND >= last)
     };
-    let learner = members.learner_ids().find(has_caught_up)?;
+    let learner = members.non_write_voter_ids().find(has_caught_up)?;
     let address = &members.get_node(&learner)?.addr;
     voters.retain(|voter| members.get_node(voter).is_none_or(|node| node.addr != *address));
     voters.insert(learner);
@@ -163,11 +163,12 @@ mod tests {
         let configs = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
         let nodes: BTreeMap<u64, BasicNode> =
             nodes.iter().map(|(id, address)| (*id, BasicNode::new(*address))).collect();
-        let position = |index| openraft::LogId::new(openraft::CommittedLeaderId::new(1, 1), index);
+        let position = |index| crate::config::log_id(1, 1, index);
         let mut metrics = Metrics::new_initial(1);
         metrics.state = ServerState::Leader;
         metrics.last_log_index = Some(100);
-        metrics.membership_config = StoredMembership::new(None, Membership::new(configs, nodes)).into();
+        metrics.membership_config =
+            StoredMembership::new(None, Membership::new(configs, nodes).unwrap()).into();
         metrics.replication = Some(reached.iter().map(|(id, index)| (*id, Some(position(*index)))).collect());
         metrics
     }

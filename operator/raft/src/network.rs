@@ -1,27 +1,26 @@
 //! Implements openraft's network traits on top of a [`Transport`](crate::Transport).
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use openraft::error::{
-    Fatal, InstallSnapshotError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
-};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    SnapshotResponse, VoteRequest, VoteResponse,
-};
-use openraft::{BasicNode, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::Identity;
-use crate::append::{Answer, Appends, Request};
-use crate::config::{TypeConfig, Vote};
+use crate::config::{Snapshot, TypeConfig, Vote};
 use crate::peers::Peers;
 use crate::rpc::{Call, Reply};
+
+/// The timeout of one append, long enough for a slow link. openraft sends heartbeats through another client meanwhile.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay before an unreachable replica is called again.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+type Unreachable = openraft::errors::Unreachable<TypeConfig>;
 
 /// Creates a client for each member.
 pub struct Network {
@@ -35,65 +34,63 @@ pub struct Network {
 #[derive(Clone, Default)]
 pub struct Silent(Arc<Mutex<BTreeSet<u64>>>);
 
+/// Calls one member.
 pub struct Client {
-    member: Member,
-    appends: Appends,
-    silent: Silent,
-}
-
-/// The target of the calls, and the transport that reaches it.
-struct Member {
     to: Identity,
     address: String,
     peers: Option<Peers>,
+    silent: Silent,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Client {
-        let to = Identity { cluster_id: self.cluster_id.clone(), node_id: target };
-        let member = Member { to, address: node.addr.clone(), peers: self.peers.clone() };
-        Client { member, appends: Appends::default(), silent: self.silent.clone() }
-    }
-}
-
-impl Member {
-    fn call(&self, call: Call, within: Duration) -> impl Future<Output = Result<Reply, String>> + use<> {
-        let (peers, address, to) = (self.peers.clone(), self.address.clone(), self.to.clone());
-        async move {
-            let peers = peers.ok_or("this replica was started without --replicas")?;
-            let reply = peers.ask(&address, Some(to.clone()), call, within).await;
-            match reply.map_err(|error| error.to_string())? {
-                Reply::Is(found) => Err(format!("{address} is {found}, not {to}")),
-                Reply::Empty => Err(format!("{address} has lost the store of {to}")),
-                Reply::Refused(reason) => Err(reason),
-                reply => Ok(reply),
-            }
+        Client {
+            to: Identity { cluster_id: self.cluster_id.clone(), node_id: target },
+            address: node.addr.clone(),
+            peers: self.peers.clone(),
+            silent: self.silent.clone(),
         }
-    }
-
-    fn append(&self, request: Request) -> impl Future<Output = Answer> + use<> {
-        self.call(Call::Append(request), LONGEST).map(|answer| match answer {
-            Ok(Reply::Append(response)) => Ok(response),
-            other => Err(reason(other)),
-        })
     }
 }
 
 impl Client {
+    async fn call(&self, call: Call, within: Duration) -> Result<Reply, String> {
+        let Client { to, address, .. } = self;
+        let peers = self.peers.as_ref().ok_or("this replica was started without --replicas")?;
+        let reply = peers.ask(address, Some(to.clone()), call, within).await;
+        match reply.map_err(|error| error.to_string())? {
+            Reply::Is(other) => Err(format!("{address} is {other}, not {to}")),
+            Reply::Empty => Err(format!("{address} has lost the store of {to}")),
+            Reply::Refused(reason) => Err(reason),
+            reply => Ok(reply),
+        }
+    }
+
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, String> {
+        let preceding = request.prev_log_id;
+        let last_sent = request.last_log_id();
+        match self.call(Call::Append(request), APPEND_TIMEOUT).await {
+            Ok(Reply::Append(appended)) => appended
+                .into_result(preceding, last_sent)
+                .ok_or_else(|| "the reply does not fit the entries that were sent".to_owned()),
+            other => Err(failure(other)),
+        }
+    }
+
     /// Logs only changes of reachability. openraft itself would log the failure five times per second.
-    fn tell(&self, failed: Option<&String>) {
-        let Member { to, address, .. } = &self.member;
-        let changed = self.silent.set(to.node_id, failed.is_some());
-        match failed {
-            Some(reason) if changed => {
-                tracing::warn!(replica = %to, address, reason, "a replica is unreachable");
-            }
-            None if changed => {
-                tracing::info!(replica = %to, address, "a replica is reachable again");
-            }
-            _ => {}
+    fn record_reachability(&self, failure: Option<&String>) {
+        let Client { to, address, .. } = self;
+        if !self.silent.set(to.node_id, failure.is_some()) {
+            return;
+        }
+        match failure {
+            Some(reason) => tracing::warn!(replica = %to, address, reason, "a replica is unreachable"),
+            None => tracing::info!(replica = %to, address, "a replica is reachable again"),
         }
     }
 }
@@ -115,70 +112,58 @@ impl Silent {
     }
 }
 
-type RpcResult<T, E = openraft::error::Infallible> = Result<T, RPCError<u64, BasicNode, RaftError<u64, E>>>;
+impl RaftNetworkV2<TypeConfig> for Client {
+    type SnapshotData = Bytes;
 
-impl RaftNetwork<TypeConfig> for Client {
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<u64>> {
-        let answer = self.appends.append(rpc, |request| self.member.append(request)).await;
-        self.tell(answer.as_ref().err());
-        answer.map_err(|reason| RPCError::Unreachable(unreachable(Err(reason))))
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let result = self.append(request).await;
+        self.record_reachability(result.as_ref().err());
+        result.map_err(|reason| Unreachable::from_string(reason).into())
     }
 
-    async fn install_snapshot(
+    async fn vote(
         &mut self,
-        _rpc: InstallSnapshotRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> RpcResult<InstallSnapshotResponse<u64>, InstallSnapshotError> {
-        // openraft calls full_snapshot instead.
-        Err(RPCError::Unreachable(unreachable(Err("snapshots are sent whole".to_owned()))))
-    }
-
-    async fn vote(&mut self, rpc: VoteRequest<u64>, option: RPCOption) -> RpcResult<VoteResponse<u64>> {
-        match self.member.call(Call::Vote(rpc), option.hard_ttl()).await {
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let call = Call::Vote { vote: request.vote, last_log_id: request.last_log_id };
+        match self.call(call, option.hard_ttl()).await {
             Ok(Reply::Vote(response)) => Ok(response),
-            other => Err(RPCError::Unreachable(unreachable(other))),
+            other => Err(Unreachable::from_string(failure(other)).into()),
         }
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        // The snapshot outdates the answers to earlier appends.
-        self.appends = Appends::default();
-        let Snapshot { meta, snapshot: state } = snapshot;
-        let state: Bytes = *state;
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let call = Call::Snapshot { vote, meta: snapshot.meta, state: snapshot.snapshot };
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = self.member.call(Call::Snapshot { vote, meta, state }, option.hard_ttl()) => match answer {
+            answer = self.call(call, option.hard_ttl()) => match answer {
                 Ok(Reply::Snapshot(response)) => Ok(response),
-                other => Err(StreamingError::Unreachable(unreachable(other))),
+                other => Err(Unreachable::from_string(failure(other)).into()),
             },
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(AGAIN))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
     }
 }
 
-fn unreachable(answer: Result<Reply, String>) -> Unreachable {
-    Unreachable::new(&io::Error::other(reason(answer)))
+/// Describes a call that has failed or got the wrong kind of reply.
+fn failure(answer: Result<Reply, String>) -> String {
+    match answer {
+        Ok(reply) => format!("unexpected reply {reply:?}"),
+        Err(reason) => reason,
+    }
 }
-
-fn reason(answer: Result<Reply, String>) -> String {
-    answer.map_or_else(|reason| reason, |reply| format!("unexpected reply {reply:?}"))
-}
-
-/// The timeout of one append, long enough for a slow link.
-const LONGEST: Duration = Duration::from_secs(30);
-/// The delay before an unreachable replica is called again.
-const AGAIN: Duration = Duration::from_millis(200);

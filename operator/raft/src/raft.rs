@@ -5,19 +5,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::{ClientWriteError, Fatal, InitializeError, RaftError};
-use openraft::{BasicNode, RaftMetrics};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
+use openraft::{BasicNode, ReadPolicy};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{LOG_BYTES, TypeConfig, config};
+use crate::config::{LOG_BYTES, MetricsReceiver, config};
 use crate::lease::leads;
 use crate::members::{self, Join, leader_address};
 use crate::network::{Network, Silent};
 use crate::peers::Peers;
 use crate::rpc::{Call, Reply};
-use crate::store::{self, BeforePublish, Location, LogStore, Stop, Store};
+use crate::store::{self, BeforePublish, Location, LogStore, OpenRaft, Stop, Store};
 use crate::{Applied, Command, Identity, OpenError, ProposeError, State};
 
 pub struct Options {
@@ -49,7 +50,7 @@ pub struct Raft {
 }
 
 pub(crate) struct Inner {
-    pub raft: openraft::Raft<TypeConfig>,
+    pub raft: OpenRaft,
     identity: Identity,
     state: watch::Receiver<Arc<State>>,
     pub(crate) log: LogStore,
@@ -152,10 +153,9 @@ impl Raft {
 
     /// Commits `command` as a single log entry.
     ///
-    /// openraft never answers a write whose entry a later leader replaces with a snapshot. The write therefore fails some time after
-    /// this replica is deposed.
+    /// A deposed leader may never learn what became of the entry. The write therefore fails some time after this replica is deposed.
     pub(crate) async fn write_one(&self, command: Command) -> Result<Applied, ProposeError> {
-        let term = self.inner.raft.metrics().borrow().current_term;
+        let term = self.inner.raft.metrics().borrow_watched().current_term;
         let abandoned = async {
             self.term_ended(term).await;
             sleep(self.inner.propose_timeout).await;
@@ -173,13 +173,15 @@ impl Raft {
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
                 Err(ProposeError::Elsewhere(self.leader_address()))
             }
+            // Another leader may still commit its copy of the entry, so the command must not be forwarded.
+            Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::NotLeader),
             Err(error) => Err(ProposeError::Stopped(error.to_string())),
         }
     }
 
     /// Waits until this replica learns of a later term, or until raft has stopped.
     pub(crate) async fn term_ended(&self, term: u64) {
-        drop(self.inner.raft.metrics().wait_for(|metrics| metrics.current_term > term).await);
+        drop(self.inner.raft.metrics().wait_until(|metrics| metrics.current_term > term).await);
     }
 
     /// Sends `command` to the leader. Returns `None` if no leader is known, or if the called replica is not the leader.
@@ -203,14 +205,14 @@ impl Raft {
     /// Returns the leader's identity and address.
     pub fn leader(&self) -> Option<(Identity, String)> {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let Identity { cluster_id, .. } = self.identity().clone();
         Some((Identity { cluster_id, node_id: metrics.current_leader? }, leader_address(&metrics)?))
     }
 
     /// Returns the leader's address, as far as this replica knows it. A single replica has no address.
     pub fn leader_address(&self) -> Option<String> {
-        leader_address(&self.inner.raft.metrics().borrow())
+        leader_address(&self.inner.raft.metrics().borrow_watched())
     }
 
     /// Waits until [`Raft::leader_address`] may have changed.
@@ -218,7 +220,7 @@ impl Raft {
         let mut metrics = self.inner.raft.metrics();
         let before = metrics.borrow_and_update().current_leader;
         // After raft has stopped, the leader never changes again.
-        if metrics.wait_for(|metrics| metrics.current_leader != before).await.is_err() {
+        if metrics.wait_until(|metrics| metrics.current_leader != before).await.is_err() {
             std::future::pending().await
         }
     }
@@ -226,7 +228,7 @@ impl Raft {
     /// Returns the addresses of the other members.
     pub fn others(&self) -> Vec<String> {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let nodes = metrics.membership_config.membership().nodes();
         let others = nodes.filter(|(id, _)| **id != self.inner.identity.node_id);
         others.map(|(_, node)| node.addr.clone()).collect()
@@ -242,7 +244,7 @@ impl Raft {
         loop {
             if let Some(index) = self.agreed().await {
                 let mut metrics = self.inner.raft.metrics();
-                let applied = metrics.wait_for(|metrics| metrics.last_applied.map(|at| at.index) >= index);
+                let applied = metrics.wait_until(|metrics| metrics.last_applied.map(|at| at.index) >= index);
                 // An error means that raft has stopped, so there is nothing to wait for.
                 drop(applied.await);
                 return;
@@ -253,14 +255,21 @@ impl Raft {
 
     /// Asks the leader for its commit index. The outer `None` means that no leader answered.
     async fn agreed(&self) -> Option<Option<u64>> {
-        if let Ok(position) = self.inner.raft.ensure_linearizable().await {
-            return Some(position.map(|position| position.index));
+        if let Some(index) = self.confirmed_commit_index().await {
+            return Some(Some(index));
         }
-        let ((to, leader), peers) = (self.leader()?, self.inner.peers.as_ref()?);
+        let (to, leader) = self.leader()?;
+        let peers = self.inner.peers.as_ref()?;
         match peers.ask(&leader, Some(to), Call::Agreed, self.inner.propose_timeout).await {
             Ok(Reply::Agreed(index)) => Some(index),
             _ => None,
         }
+    }
+
+    /// Returns the commit index if a quorum confirms that this replica is the leader.
+    pub(crate) async fn confirmed_commit_index(&self) -> Option<u64> {
+        let position = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.ok()?;
+        Some(position.log_id().index)
     }
 
     /// Subscribes to the committed state. Each state is on disk before it is published.
@@ -270,18 +279,18 @@ impl Raft {
 
     /// Returns the node ids of the voters.
     pub fn voters(&self) -> BTreeSet<u64> {
-        self.inner.raft.metrics().borrow().membership_config.membership().voter_ids().collect()
+        self.inner.raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect()
     }
 
     /// Whether this replica is the leader and holds a valid lease.
     pub fn is_leader(&self) -> bool {
-        leads(&self.inner.raft.metrics().borrow())
+        leads(&self.inner.raft.metrics().borrow_watched())
     }
 
     /// Whether this replica holds a valid lease or knows of another leader.
     pub fn is_led(&self) -> bool {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics.current_leader.is_some_and(|leader| leader != metrics.id || leads(&metrics))
     }
 
@@ -312,17 +321,15 @@ impl Raft {
             return Err(nobody());
         }
         let mut metrics = self.inner.raft.metrics();
-        // Drop the borrow before the next await, because it would block openraft's core task.
-        let found = timeout_at(deadline, metrics.wait_for(|metrics| metrics.current_leader.is_some())).await;
-        match found.map(|found| found.map(drop)) {
-            Ok(Ok(())) => Ok(()),
+        match timeout_at(deadline, metrics.wait_until(|metrics| metrics.current_leader.is_some())).await {
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ProposeError::Stopped("raft has stopped".to_owned())),
             Err(_) => Err(nobody()),
         }
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        self.inner.raft.metrics().borrow().running_state.is_err()
+        self.inner.raft.metrics().borrow_watched().running_state.is_err()
     }
 
     /// Triggers a snapshot if the log is large. openraft's own policy counts only entries, and each can have megabytes.
@@ -347,11 +354,7 @@ fn identify(dir: &Path) -> Result<Option<Identity>, OpenError> {
 }
 
 /// Initializes a single-voter cluster. Does nothing if the store is already initialized.
-async fn initialize(
-    raft: &openraft::Raft<TypeConfig>,
-    node_id: u64,
-    peers: Option<&Peers>,
-) -> Result<(), OpenError> {
+async fn initialize(raft: &OpenRaft, node_id: u64, peers: Option<&Peers>) -> Result<(), OpenError> {
     let own = peers.map(|peers| BasicNode::new(&peers.own)).unwrap_or_default();
     match raft.initialize(BTreeMap::from([(node_id, own)])).await {
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
@@ -359,18 +362,11 @@ async fn initialize(
     }
 }
 
-async fn tell_when_failed(
-    mut metrics: watch::Receiver<RaftMetrics<u64, BasicNode>>,
-    on_fatal: Box<dyn FnOnce(String) + Send>,
-) {
-    let ended = metrics.wait_for(|metrics| metrics.running_state.is_err()).await;
-    let reason = match &ended {
-        Ok(metrics) => metrics.running_state.clone().expect_err("waited for"),
-        Err(_) => Fatal::Stopped,
-    };
-    drop(ended);
-    if reason != Fatal::Stopped {
-        on_fatal(reason.to_string());
+async fn tell_when_failed(mut metrics: MetricsReceiver, on_fatal: Box<dyn FnOnce(String) + Send>) {
+    let Ok(last) = metrics.wait_until(|metrics| metrics.running_state.is_err()).await else { return };
+    match last.running_state {
+        Ok(()) | Err(Fatal::Stopped) => {}
+        Err(reason) => on_fatal(reason.to_string()),
     }
 }
 

@@ -2,13 +2,11 @@
 //! but an identity cannot.
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{SnapshotMeta, TypeConfig, Vote};
+use crate::config::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::{Applied, Command, Identity};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,7 +25,10 @@ pub enum Call {
         address: String,
     },
     Append(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<u64>),
+    Vote {
+        vote: Vote,
+        last_log_id: Option<LogId>,
+    },
     Snapshot {
         vote: Vote,
         meta: SnapshotMeta,
@@ -48,15 +49,53 @@ pub enum Reply {
     Is(Identity),
     /// The identity that was assigned to the caller.
     Joined(Identity),
-    Append(AppendEntriesResponse<u64>),
-    Vote(VoteResponse<u64>),
-    Snapshot(SnapshotResponse<u64>),
+    Append(Appended),
+    Vote(VoteResponse<TypeConfig>),
+    Snapshot(SnapshotResponse<TypeConfig>),
     Proposed(Applied),
     /// The commit index, or `None` if the log is empty.
     Agreed(Option<u64>),
     /// Redirects to the leader's address. `None` means that there is no leader and the caller should retry.
     Elsewhere(Option<String>),
     Refused(String),
+}
+
+/// A follower's reply to [`Call::Append`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Appended {
+    All,
+    /// The follower has accepted only the entries up to this one.
+    UpTo(Option<LogId>),
+    /// The follower's log lacks the entry that precedes the request's entries.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl Appended {
+    /// Converts openraft's result on the follower. `last_sent` is the position at which the request ends.
+    pub fn from_result(result: AppendResult<TypeConfig>, last_sent: Option<LogId>) -> Appended {
+        match result {
+            Ok(accepted) if accepted == last_sent => Appended::All,
+            Ok(accepted) => Appended::UpTo(accepted),
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote),
+        }
+    }
+
+    /// Converts the reply for openraft on the leader. Returns `None` if the reply cannot belong to a request with these positions.
+    pub fn into_result(
+        self,
+        preceding: Option<LogId>,
+        last_sent: Option<LogId>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        match self {
+            Appended::All => Some(Ok(last_sent)),
+            Appended::UpTo(accepted) if (preceding..=last_sent).contains(&accepted) => Some(Ok(accepted)),
+            Appended::UpTo(_) => None,
+            Appended::Conflict => Some(Err(AppendError::Conflict { log_id: preceding?, hint: None })),
+            Appended::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        }
+    }
 }
 
 /// The format version, which is the first byte of every message.
@@ -81,12 +120,12 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
+    use openraft::{BasicNode, EntryPayload, Membership};
     use sluice_plan::Hash;
 
     use super::*;
     use crate::ClassPlan;
-    use crate::config::{Entry, LogId};
+    use crate::config::{Entry, log_id};
 
     /// During a rolling upgrade, each release must read the other's messages.
     #[test]
@@ -103,9 +142,13 @@ mod tests {
         let identity = || Identity { cluster_id: "c".to_owned(), node_id: 7 };
         let to = || Some(identity());
         let request = |to, call| encode(&Request { to, call });
-        let at = |index| LogId::new(CommittedLeaderId::new(3, 7), index);
+        let at = |index| log_id(3, 7, index);
         let vote = Vote::new_committed(3, 7);
-        let members = Membership::new(vec![[1, 7].into()], BTreeMap::from([(7, BasicNode::new("a"))]));
+        let members = Membership::new(
+            vec![[1, 7].into()],
+            BTreeMap::from([(1, BasicNode::default()), (7, BasicNode::new("a"))]),
+        )
+        .unwrap();
         let payloads = commands().into_iter().map(EntryPayload::Normal);
         let payloads = payloads.chain([EntryPayload::Blank, EntryPayload::Membership(members.clone())]);
         let entries =
@@ -113,7 +156,6 @@ mod tests {
         let meta = SnapshotMeta {
             last_log_id: Some(at(9)),
             last_membership: openraft::StoredMembership::new(Some(at(8)), members),
-            snapshot_id: "3-9".to_owned(),
         };
         let append =
             AppendEntriesRequest { vote, prev_log_id: Some(at(4)), entries, leader_commit: Some(at(4)) };
@@ -121,13 +163,13 @@ mod tests {
             request(None, Call::Who),
             request(None, Call::Join { address: "a:1".to_owned() }),
             request(to(), Call::Append(append)),
-            request(to(), Call::Vote(VoteRequest { vote: Vote::new(4, 7), last_log_id: Some(at(9)) })),
+            request(to(), Call::Vote { vote: Vote::new(4, 7), last_log_id: Some(at(9)) }),
             request(to(), Call::Snapshot { vote, meta, state: "state".into() }),
             request(to(), Call::Agreed),
             encode(&Reply::Empty),
             encode(&Reply::Is(identity())),
             encode(&Reply::Joined(identity())),
-            encode(&Reply::Append(AppendEntriesResponse::PartialSuccess(Some(at(5))))),
+            encode(&Reply::Append(Appended::UpTo(Some(at(5))))),
             encode(&Reply::Vote(VoteResponse { vote, vote_granted: true, last_log_id: Some(at(9)) })),
             encode(&Reply::Snapshot(SnapshotResponse { vote })),
             encode(&Reply::Proposed(Applied { epoch: Default::default(), void: true })),

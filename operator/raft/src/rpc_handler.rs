@@ -1,11 +1,11 @@
 //! Handles RPCs from other replicas.
 
 use bytes::Bytes;
-use openraft::Snapshot;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::VoteRequest;
 use tokio::sync::oneshot;
 
-use crate::rpc::{Call, Reply, Request, decode, encode};
+use crate::config::Snapshot;
+use crate::rpc::{Appended, Call, Reply, Request, decode, encode};
 use crate::{ProposeError, Raft};
 
 /// Answers an RPC on a replica that has no store yet.
@@ -34,21 +34,28 @@ impl Raft {
         match call {
             Call::Who => Reply::Is(self.identity().clone()),
             Call::Join { address } => self.join(address).await,
-            Call::Append(rpc) => {
-                let is_heartbeat = rpc.entries.is_empty();
-                let answer = raft.append_entries(rpc).await;
+            Call::Append(request) => {
+                let is_heartbeat = request.entries.is_empty();
+                let last_sent = request.last_log_id();
+                let result = match raft.append_entries(request).await {
+                    Ok(result) => result,
+                    Err(error) => return refused(&error),
+                };
                 // The last entries stay in the log however large they are, so do not retry the compaction on every heartbeat.
-                if !is_heartbeat && answer.as_ref().is_ok_and(AppendEntriesResponse::is_success) {
+                if !is_heartbeat && result.is_ok() {
                     self.cut_a_large_log().await;
                 }
-                answer.map_or_else(|error| refused(&error), Reply::Append)
+                Reply::Append(Appended::from_result(result, last_sent))
             }
-            Call::Vote(rpc) => raft.vote(rpc).await.map_or_else(|error| refused(&error), Reply::Vote),
+            Call::Vote { vote, last_log_id } => {
+                let response = raft.vote(VoteRequest::new(vote, last_log_id)).await;
+                response.map_or_else(|error| refused(&error), Reply::Vote)
+            }
             Call::Snapshot { vote, meta, state } => {
                 if let Err(error) = self.inner.log.receive(meta.clone(), state.clone()).await {
                     return refused(&error);
                 }
-                let snapshot = Snapshot { meta, snapshot: Box::new(state) };
+                let snapshot = Snapshot { meta, snapshot: state };
                 let installed = raft.install_full_snapshot(vote, snapshot).await;
                 installed.map_or_else(|error| refused(&error), Reply::Snapshot)
             }
@@ -63,9 +70,9 @@ impl Raft {
                 }
                 Reply::Is(self.identity().clone())
             }
-            Call::Agreed => match raft.ensure_linearizable().await {
-                Ok(position) => Reply::Agreed(position.map(|position| position.index)),
-                Err(_) => Reply::Elsewhere(self.leader_address()),
+            Call::Agreed => match self.confirmed_commit_index().await {
+                Some(index) => Reply::Agreed(Some(index)),
+                None => Reply::Elsewhere(self.leader_address()),
             },
         }
     }

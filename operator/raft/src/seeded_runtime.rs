@@ -1,11 +1,13 @@
 //! An async runtime whose election timeouts are reproducible, for simulations.
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
-use rand08::rngs::SmallRng;
-use rand08::{RngCore, SeedableRng};
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::TokioRuntime;
+use rand::rngs::SmallRng;
+use rand::{SeedableRng, TryRng};
 
 /// Seeds the random numbers of all elections on this thread.
 pub fn seed(seed: u64) {
@@ -17,31 +19,28 @@ thread_local! {
 }
 
 /// The tokio runtime with a seeded random number generator.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Runtime;
+#[derive(Debug)]
+pub struct Runtime(TokioRuntime);
 
 /// The thread's seeded generator, or an unseeded one if [`seed`] was not called.
 pub struct Drawn;
 
-impl RngCore for Drawn {
-    fn next_u32(&mut self) -> u32 {
-        self.next_u64() as u32
+impl TryRng for Drawn {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(self.try_next_u64()? as u32)
     }
 
-    fn next_u64(&mut self) -> u64 {
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
         DRAWN.with_borrow_mut(|drawn| match drawn {
-            Some(drawn) => drawn.next_u64(),
-            None => rand08::thread_rng().next_u64(),
+            Some(drawn) => drawn.try_next_u64(),
+            None => rand::rng().try_next_u64(),
         })
     }
 
-    fn fill_bytes(&mut self, dest: &mut [u8]) {
-        rand08::RngCore::fill_bytes(&mut SmallRng::seed_from_u64(self.next_u64()), dest);
-    }
-
-    fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), rand08::Error> {
-        self.fill_bytes(dest);
-        Ok(())
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        SmallRng::seed_from_u64(self.try_next_u64()?).try_fill_bytes(bytes)
     }
 }
 
@@ -53,9 +52,18 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = Drawn;
-    type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiverError = <TokioRuntime as AsyncRuntime>::OneshotReceiverError;
-    type OneshotReceiver<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotReceiver<T>;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn new(threads: usize) -> Self {
+        Runtime(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
+    }
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
@@ -93,9 +101,5 @@ impl AsyncRuntime for Runtime {
 
     fn thread_rng() -> Drawn {
         Drawn
-    }
-
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        TokioRuntime::oneshot()
     }
 }

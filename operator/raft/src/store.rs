@@ -29,7 +29,11 @@ pub use machine::{BeforePublish, StateMachine};
 use tables::Loaded;
 pub use writer::Stop;
 
+use crate::config::TypeConfig;
 use crate::{Identity, OpenError, State};
+
+/// openraft's handle to a replica that runs on this store.
+pub type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// The storage for openraft, and the handles that the rest of the crate needs.
 pub struct Store {

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rand08::Rng;
+use rand::RngExt;
 use redb::{BackendError, Database, StorageBackend};
 
 use crate::seeded_runtime::Drawn;
@@ -107,13 +107,13 @@ impl Disk {
 impl Image {
     /// Keeps or drops the unsynced length and each unsynced sector at random, regardless of their order.
     fn tear(&mut self) {
-        if Drawn.gen_bool(0.5) {
+        if Drawn.random_bool(0.5) {
             self.synced.resize(self.cached.len(), 0);
         }
         for (start, data) in self.unsynced.drain(..) {
             for (at, sector) in (start..).step_by(SECTOR).zip(data.chunks(SECTOR)) {
                 let room = self.synced.get_mut(at..at + sector.len());
-                if let Some(room) = room.filter(|_| Drawn.gen_bool(0.5)) {
+                if let Some(room) = room.filter(|_| Drawn.random_bool(0.5)) {
                     room.copy_from_slice(sector);
                 }
             }

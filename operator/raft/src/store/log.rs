@@ -7,13 +7,13 @@ use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 
 use super::codec::encode;
 use super::contents::{Log, StoredSnapshot};
 use super::writer::{Done, Op, Writer};
-use crate::config::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
+use crate::config::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// The size limit of one replication batch, in bytes.
 const BATCH: usize = 4 << 20;
@@ -55,7 +55,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let bounds = (range.start_bound().cloned(), range.end_bound().cloned());
         if is_empty(&bounds) {
             return Ok(Vec::new());
@@ -63,8 +63,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.lock().entries.range(bounds).map(|(_, entry)| entry.clone()).collect())
     }
 
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.lock().vote)
+    }
+
     /// Returns the entries for one append call: the first entry, and as many more as fit into [`BATCH`].
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let (log, mut bytes) = (self.lock(), 0);
         let fitting = log.entries.range(start..end).take_while(|(index, entry)| {
             if let EntryPayload::Normal(command) = &entry.payload {
@@ -79,7 +83,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let log = self.lock();
         let last = log.entries.last_key_value().map(|(_, entry)| entry.log_id);
         Ok(LogState { last_purged_log_id: log.purged, last_log_id: last.or(log.purged) })
@@ -89,17 +93,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.writer.write(Op::Vote(*vote)).await.map_err(|error| StorageIOError::write_vote(&error))?;
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.writer.write(Op::Vote(*vote)).await?;
         self.lock().vote = Some(*vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.lock().vote)
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -115,15 +115,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.lock().entries.split_off(&log_id.index);
-        let written = self.writer.write(Op::Truncate(log_id.index)).await;
-        Ok(written.map_err(|error| StorageIOError::write_logs(&error))?)
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        let first_removed = last_kept.map_or(0, |log_id| log_id.index + 1);
+        self.lock().entries.split_off(&first_removed);
+        self.writer.write(Op::Truncate(first_removed)).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let written = self.writer.write(Op::Purge(log_id)).await;
-        written.map_err(|error| StorageIOError::write_logs(&error))?;
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        self.writer.write(Op::Purge(log_id)).await?;
         let mut log = self.lock();
         log.entries = log.entries.split_off(&(log_id.index + 1));
         log.purged = Some(log_id);

@@ -1,19 +1,21 @@
 //! openraft's state machine. `apply` writes the data, the log position and the membership in one transaction before it returns. A
 //! restart therefore never goes back in time, and the commit index need not be stored separately.
 
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use openraft::storage::RaftStateMachine;
-use openraft::{OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 
 use super::contents::{Changes, Machine, StoredSnapshot};
 use super::snapshot;
 use super::writer::{Op, Writer};
-use crate::config::{Entry, LogId, Membership, SnapshotMeta, StorageError, TypeConfig};
-use crate::{Applied, State};
+use crate::State;
+use crate::config::{LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
 
 /// Receives each changed state once it is on disk. Readers and the proposer wait for the returned future.
 pub type BeforePublish = Box<dyn Fn(Arc<State>) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -55,32 +57,43 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         Ok((self.machine.applied, self.machine.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (mut after, mut changes) = (self.machine.clone(), Changes::default());
-        let applied = entries.into_iter().map(|entry| after.apply(entry, &mut changes)).collect();
+        let mut after = self.machine.clone();
+        let mut changes = Changes::default();
+        let mut responses = Vec::new();
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let applied = after.apply(entry, &mut changes);
+            if let Some(responder) = responder {
+                responses.push((responder, applied));
+            }
+        }
         if !changes.any {
             // Keep the same `Arc`, so that readers are not woken.
             after.state = self.machine.state.clone();
         }
-        let (before, blobs) = (self.machine.state.clone(), changes.blobs);
-        let op = Op::Apply { before, after: after.clone(), blobs };
-        let written = self.writer.write(op).await;
-        written.map_err(|error| StorageIOError::write_state_machine(&error))?;
-        if let Some(before_publish) = self.before_publish.as_ref().filter(|_| changes.any) {
+        let before = self.machine.state.clone();
+        self.writer.write(Op::Apply { before, after: after.clone(), blobs: changes.blobs }).await?;
+        if changes.any
+            && let Some(before_publish) = &self.before_publish
+        {
             before_publish(after.state.clone()).await;
         }
         self.take_over(after);
-        Ok(applied)
+        // A proposal returns only when its result is on disk and visible to readers.
+        for (responder, applied) in responses {
+            responder.send(applied);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -91,32 +104,21 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Bytes>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Bytes>,
-    ) -> Result<(), StorageError> {
-        let failed = |error: &dyn std::fmt::Display| {
-            StorageIOError::write_snapshot(Some(meta.signature()), &std::io::Error::other(error.to_string()))
-        };
-        let snapshot = StoredSnapshot { meta: meta.clone(), bytes: *snapshot };
-        let mut machine = snapshot.machine().map_err(|error| failed(&error))?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<()> {
+        let snapshot = StoredSnapshot { meta: meta.clone(), bytes };
+        let mut machine = snapshot.machine().map_err(io::Error::other)?;
         // The snapshot may skip any number of epochs.
         Arc::make_mut(&mut machine.state).step = self.machine.state.step.leap();
         let op = Op::Install { machine: machine.clone(), snapshot: snapshot.clone() };
-        self.writer.write(op).await.map_err(|error| failed(&error))?;
+        self.writer.write(op).await?;
         set(&self.snapshot, snapshot);
         self.take_over(machine);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let stored = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Ok(stored.map(|stored| Snapshot { meta: stored.meta, snapshot: Box::new(stored.bytes) }))
+        Ok(stored.map(|stored| Snapshot { meta: stored.meta, snapshot: stored.bytes }))
     }
 }
 
@@ -128,16 +130,15 @@ pub struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
+    type SnapshotData = Bytes;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let Machine { applied, membership, state } = self.machine.clone();
-        let position =
-            applied.map_or_else(|| "empty".to_owned(), |at| format!("{}-{}", at.leader_id.term, at.index));
-        let meta = SnapshotMeta { last_log_id: applied, last_membership: membership, snapshot_id: position };
+        let meta = SnapshotMeta { last_log_id: applied, last_membership: membership };
         let stored = StoredSnapshot { meta: meta.clone(), bytes: snapshot::encode(&state).into() };
-        let written = self.writer.write(Op::Snapshot(stored.clone())).await;
-        written.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), &error))?;
+        self.writer.write(Op::Snapshot(stored.clone())).await?;
         set(&self.snapshot, stored.clone());
-        Ok(Snapshot { meta, snapshot: Box::new(stored.bytes) })
+        Ok(Snapshot { meta, snapshot: stored.bytes })
     }
 }
 

@@ -1,10 +1,11 @@
 //! Runs openraft's storage test suite.
 
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use super::{LogStore, StateMachine, Stop};
-use crate::config::{StorageError, TypeConfig};
+use crate::config::TypeConfig;
 
 struct Builder;
 
@@ -21,14 +22,14 @@ impl Drop for Guard {
 }
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let store = super::open(&super::Location::Directory(dir.path()), None).expect("a fresh store opens");
         Ok((Guard { stop: Some(store.stop), _dir: dir }, store.log, store.machine))
     }
 }
 
-#[test]
-fn store_passes_the_openraft_suite() {
-    Suite::test_all(Builder).unwrap();
+#[tokio::test]
+async fn store_passes_the_openraft_suite() {
+    Suite::test_all(Builder).await.unwrap();
 }

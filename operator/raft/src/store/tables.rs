@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership, StoredMembership};
+use openraft::{BasicNode, EntryPayload, Membership, StoredMembership};
 use redb::{
     Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction,
 };
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::codec::{Error, FORMAT, decode, encode};
 use super::contents::{Log, Machine, StoredSnapshot};
-use crate::config::{Entry, LogId, SnapshotMeta, Vote};
+use crate::config::{Entry, LogId, SnapshotMeta, Vote, log_id};
 use crate::state::{Plan, SetManifest};
 use crate::{BlobCache, ClassKey, Command, Identity, State, Step};
 
@@ -197,15 +197,12 @@ pub fn stand_alone(db: &Database, former: &Identity, own: &str) -> Result<Identi
     let last =
         log.entries.last_key_value().map(|(_, entry)| entry.log_id).or(log.purged).max(machine.applied);
     let next = last.map_or(0, |last| last.index + 1);
-    let only = Membership::new(vec![[id].into()], BTreeMap::from([(id, BasicNode::new(own))]));
+    let only = single_member(id, own);
     let agreed = [
         EntryPayload::Membership(only),
         EntryPayload::Normal(Command::Recover { seen_incarnation: machine.state.epoch.incarnation }),
     ];
-    let entry = |(index, payload)| {
-        let log_id = LogId::new(CommittedLeaderId::new(term, id), index);
-        (index, encode(&Entry { log_id, payload }))
-    };
+    let entry = |(index, payload)| (index, encode(&Entry { log_id: log_id(term, id, index), payload }));
     let entries: Vec<_> = (next..).zip(agreed).map(entry).collect();
     let txn = db.begin_write()?;
     append(&txn, &entries)?;
@@ -217,14 +214,18 @@ pub fn stand_alone(db: &Database, former: &Identity, own: &str) -> Result<Identi
 
 /// Gives an empty store a snapshot of `state`, which the next start installs. Replicas that join later receive it too.
 pub fn seed(db: &Database, id: u64, state: &State, own: &str) -> Result<(), Error> {
-    let last_log_id = Some(LogId::new(CommittedLeaderId::new(state.epoch.term, id), state.epoch.index + 1));
-    let only = Membership::new(vec![[id].into()], BTreeMap::from([(id, BasicNode::new(own))]));
+    let last_log_id = Some(log_id(state.epoch.term, id, state.epoch.index + 1));
+    let only = single_member(id, own);
     let last_membership = StoredMembership::new(last_log_id, only);
-    let meta = SnapshotMeta { last_log_id, last_membership, snapshot_id: "restored".to_owned() };
+    let meta = SnapshotMeta { last_log_id, last_membership };
     let txn = db.begin_write()?;
     put_snapshot(&txn, &StoredSnapshot { meta, bytes: super::snapshot::encode(state).into() })?;
     put_vote(&txn, &Vote::new(state.epoch.term, id))?;
     Ok(txn.commit()?)
+}
+
+fn single_member(id: u64, address: &str) -> Membership<u64, BasicNode> {
+    BTreeMap::from([(id, BasicNode::new(address))]).into()
 }
 
 /// Stores the snapshot unless a later one exists, because the log may have been purged up to that one.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use redb::Database;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
@@ -40,7 +40,7 @@ pub enum Op {
 }
 
 pub enum Done {
-    Flushed(LogFlushed<TypeConfig>),
+    Flushed(IOFlushed<TypeConfig>),
     Written(oneshot::Sender<io::Result<()>>),
 }
 
@@ -172,7 +172,7 @@ impl Done {
     fn tell(self, result: Result<(), &io::Error>) {
         let result = result.map_err(|error| io::Error::new(error.kind(), error.to_string()));
         match self {
-            Done::Flushed(callback) => callback.log_io_completed(result),
+            Done::Flushed(callback) => callback.io_completed(result),
             // The caller may have stopped waiting, which does not affect the write.
             Done::Written(waiter) => drop(waiter.send(result)),
         }

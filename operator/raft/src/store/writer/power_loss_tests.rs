@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use openraft::CommittedLeaderId;
 
 use super::{Op, Writer, start};
 use crate::State;
@@ -142,7 +141,7 @@ async fn snapshot_replaces_conflicting_entries() {
     let disk = Disk::default();
     let (writer, stop) = disk.start().unwrap();
     let (_, new) = step(&Machine::default(), 20);
-    let agreed = LogId::new(CommittedLeaderId::new(2, 1), 20);
+    let agreed = crate::config::log_id(2, 1, 20);
     let meta = SnapshotMeta { last_log_id: Some(agreed), ..SnapshotMeta::default() };
     for index in 1..=25 {
         writer.write(append(index)).await.unwrap();
@@ -184,7 +183,7 @@ fn append(index: u64) -> Op {
 }
 
 fn at(index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(1, 1), index)
+    crate::config::log_id(1, 1, index)
 }
 
 /// Starts and reboots a store on a disk.
