@@ -82,7 +82,7 @@ test-full: build-tests ## also the long fault, upgrade and simulation suites, an
 	$(if $(TESTS),,cargo test --workspace --doc)
 	$(if $(TESTS),,$(TEST_DOCKERFILE))
 
-test-release: ## every release suite that has not passed on this commit, the quickest first (SUITES='cni full', SUITES=--status)
+test-release: ## every release suite whose inputs have changed since its last pass (SUITES='cni full', SUITES=--status)
 	@$(if $(filter -%,$(SUITES)),,.ci/in-copy) e2e/scripts/test-release.py $(SUITES)
 
 test-dist: release ## install the release's tarball, .deb and manifest, and `cargo install --git`, and drop packets with each

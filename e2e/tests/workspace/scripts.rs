@@ -74,7 +74,8 @@ fn the_copy_stays_locked_while_the_command_of_a_killed_script_runs() {
 }
 
 const MAKEFILE: &str = "
-test-chaos test-apps test-kernels test-cni test-dist: ; echo $@$(KERNELS) >>../ran
+check-release: ;
+docs test-chaos test-apps test-kernels test-cni test-dist test-simulation: ; echo $@$(KERNELS) >>../ran; test ! -e ../$@-fails
 test-upgrade: ; $(NEXTEST) a_upgrade
 test-full: ; NEXTEST_TEST_THREADS=1 $(NEXTEST) $(TESTS)
 ";
@@ -86,32 +87,60 @@ fn sh(script: &str) { assert!(std::process::Command::new("sh").args(["-c", scrip
 #[test] fn c_last() { sh("echo c >>../ran; . ../last") }
 "#;
 
-#[test]
-fn a_release_run_resumes_and_repeats_nothing_that_has_passed_on_the_commit() {
-    let project = Project::with(&[("Makefile", MAKEFILE), ("src/lib.rs", TESTS)]);
-    let release = |preparation: &str, suites: &str| {
+const ALL_SUITES: &str =
+    "a b c docs test-apps test-chaos test-cni test-dist test-kernels6.1 test-kernels6.12 test-simulation";
+
+impl Project {
+    fn with_suites() -> Project {
+        let project = Project::with(&[("Makefile", MAKEFILE), ("src/lib.rs", TESTS)]);
+        project.sh("echo true >../last").unwrap();
+        project
+    }
+
+    /// Runs the release suites. Returns whether they have passed, and the sorted names of the targets and tests that ran.
+    fn test_release(&self, preparation: &str, suites: &str) -> (bool, String) {
         let start =
             r#"setsid --wait sh -c 'echo $$ >../group; exec "$@"' sh "$ROOT/e2e/scripts/test-release.py""#;
-        let result = project.sh(&format!(": >../ran; {preparation}; {start} {suites}"));
+        let result = self.sh(&format!(": >../ran; {preparation}; {start} {suites}"));
         println!("{result:?}");
-        (result.is_ok(), project.sh("xargs <../ran").unwrap().trim().to_owned())
-    };
-    let all = "test-chaos test-apps a test-kernels6.1 test-kernels6.12 test-cni test-dist b c";
-    let interrupt = "echo 'kill -s INT -- -$(cat ../group); sleep 60' >../last";
-    assert_eq!(release(interrupt, ""), (false, all.into()));
-    assert_eq!(release("echo false >../last; export TESTS=b_other", ""), (false, "c".into()));
-    assert_eq!(release("echo true >../last", ""), (true, "c".into()));
-    assert_eq!(release("true", ""), (true, "".into()));
+        (result.is_ok(), self.sh("sort ../ran | xargs").unwrap().trim().to_owned())
+    }
+}
 
-    assert_eq!(release("echo fix >new", ""), (false, "".into()));
-    assert_eq!(release(COMMIT, "cni"), (true, "test-cni".into()));
+#[test]
+fn a_release_run_resumes_and_repeats_nothing_that_has_passed() {
+    let project = Project::with_suites();
+    let interrupt = "echo 'kill -s INT -- -$(cat ../group); sleep 60' >../last";
+    let preparation = format!("{interrupt}; touch ../test-apps-fails");
+    assert_eq!(project.test_release(&preparation, ""), (false, ALL_SUITES.into()));
+    let narrowed = "rm ../test-apps-fails; echo false >../last; export TESTS=b_other";
+    assert_eq!(project.test_release(narrowed, ""), (false, "c test-apps".into()));
+    assert_eq!(project.test_release("echo true >../last", ""), (true, "c".into()));
+    assert_eq!(project.test_release("true", ""), (true, "".into()));
+
+    assert_eq!(project.test_release("echo fix >new", ""), (false, "".into()));
+    assert_eq!(project.test_release(COMMIT, "cni"), (true, "test-cni".into()));
     let status = project.sh(r#""$ROOT/e2e/scripts/test-release.py" --status"#).unwrap();
-    assert_eq!(
-        ["this commit", "the earlier commit"].map(|text| status.matches(text).count()),
-        [1, 7],
-        "{status}"
-    );
+    assert_eq!(status.matches(" passed (").count(), 1, "{status}");
+    assert_eq!(status.matches("its inputs changed").count(), 9, "{status}");
     // Only the suite `upgrade` has the previous release's programs, so a pass in `full` does not count for it.
-    assert_eq!(release("true", "full"), (true, "a b c".into()));
-    assert_eq!(release("true", "upgrade"), (true, "a".into()));
+    assert_eq!(project.test_release("true", "full"), (true, "a b c".into()));
+    assert_eq!(project.test_release("true", "upgrade"), (true, "a".into()));
+}
+
+#[test]
+fn an_edit_repeats_only_the_release_suites_that_read_the_file() {
+    let project = Project::with_suites();
+    assert_eq!(project.test_release("true", ""), (true, ALL_SUITES.into()));
+    for (file, repeated) in [
+        ("CHANGELOG.md", "docs"),
+        ("docs/design/balancer.md", "docs"),
+        ("docs/guides/writing-filters.md", "b c docs test-cni"),
+        ("e2e/tests/kernels/bond.rs", "docs test-kernels6.1 test-kernels6.12"),
+        ("packaging/tests/deb.sh", "docs test-dist"),
+        ("ebpf/src/program.rs", ALL_SUITES),
+    ] {
+        let edit = format!("mkdir -p $(dirname {file}); echo edit >{file}; {COMMIT}");
+        assert_eq!(project.test_release(&edit, ""), (true, repeated.into()), "{file}");
+    }
 }
