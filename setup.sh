@@ -177,17 +177,19 @@ daemon() {
   if [ -d /run/systemd/system ]; then quietly systemctl disable --now "$3"; fi
 }
 
-# Debian ships promtool with the Prometheus server. Installing that package would start the server, so it is only unpacked.
+# Debian 12 ships promtool with the Prometheus server. Installing that package would start the server, so it is only unpacked.
+# From Debian 13 on, promtool has its own package.
 promtool_from_debian() {
   ! command -v promtool >/dev/null || return 0
   step "promtool"
-  local folder=$CACHE/tools/promtool
+  local folder=$CACHE/tools/promtool package=promtool
   rm -rf "$folder"
   mkdir -p "$folder" "${CARGO_HOME:-$HOME/.cargo}/bin"
   [ -n "${UPDATED:-}" ] || [ "$(id -u)" != 0 ] || { apt update; UPDATED=1; }
-  (cd "$folder" && apt download prometheus)
-  dpkg-deb --fsys-tarfile "$folder"/prometheus_*.deb | tar --extract --directory "$folder" ./usr/bin/promtool
-  rm "$folder"/prometheus_*.deb
+  [ -n "$(apt-cache show promtool 2>/dev/null)" ] || package=prometheus
+  (cd "$folder" && apt download $package)
+  dpkg-deb --fsys-tarfile "$folder"/*.deb | tar --extract --directory "$folder" ./usr/bin/promtool
+  rm "$folder"/*.deb
   ln -sf "$folder/usr/bin/promtool" "${CARGO_HOME:-$HOME/.cargo}/bin/"
 }
 

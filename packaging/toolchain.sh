@@ -90,8 +90,8 @@ has_recent_rust() {
 print_path() {
   local path=$PATH directory
   has_recent_rust || path=$prefix/rust:$path
-  # Debian leaves the sbin directories out of an ordinary user's PATH.
-  for directory in /usr/sbin /sbin "$prefix/bin" "${micromamba%/*}"; do
+  # Debian leaves the sbin directories out of an ordinary user's PATH. setup.sh puts tools in Cargo's directory, which only rustup adds.
+  for directory in /usr/sbin /sbin "$prefix/bin" "${micromamba%/*}" "${CARGO_HOME:-${HOME:-}/.cargo}/bin"; do
     [[ :$path: = *":$directory:"* ]] || path+=:$directory
   done
   echo "$path"

@@ -2,9 +2,10 @@
 
 mod cluster_start;
 mod scripts;
+mod setup;
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,14 @@ use sluice_testkit::netns::ip;
 use sluice_testkit::process::run;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// Writes an executable shell script, and creates its directory.
+fn write_script(path: impl AsRef<Path>, commands: &str) {
+    let path = path.as_ref();
+    fs::create_dir_all(path.parent().expect("a directory")).expect("create the directory");
+    fs::write(path, format!("#!/bin/sh\n{commands}\n")).expect("write the script");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("make the script executable");
+}
 
 /// This test creates no namespace itself, so it sees what every test begins with.
 #[test]
