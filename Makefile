@@ -5,6 +5,8 @@
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-simulation test-release
 .PHONY: test-dockerfile test-fresh-system screenshot test-ipvs test-cgroup-v2 check-client test-client clients release-clients test-dist-clients
 
+# The user's locale would change decimal marks, sort orders, character ranges and the messages of tools.
+export LC_ALL := C
 export PATH := $(shell packaging/toolchain.sh path)
 AS_ROOT := e2e/scripts/as-root.sh
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)

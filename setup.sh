@@ -36,6 +36,8 @@
 # Safe to run again: what is there is left alone, and then nothing needs root or the network.
 # What is expensive to make is kept outside the tree, in ${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}.
 set -euo pipefail
+# apt translates the output that this script parses.
+export LC_ALL=C
 ROOT=$(dirname "$(readlink -f "$0")")
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 PATH=$("$ROOT/packaging/toolchain.sh" path)
@@ -202,7 +204,7 @@ unpack_from_debian() {
   rm -rf "$folder.new"
   mkdir -p "$folder.new"
   [ -n "${UPDATED:-}" ] || [ "$(id -u)" != 0 ] || { apt update; UPDATED=1; }
-  mapfile -t libraries < <(LC_ALL=C apt-cache depends "$2" | awk -v wanted="$3" '$1 == "Depends:" && $2 ~ wanted {print $2}')
+  mapfile -t libraries < <(apt-cache depends "$2" | awk -v wanted="$3" '$1 == "Depends:" && $2 ~ wanted {print $2}')
   (cd "$folder.new" && apt download "$2" "${libraries[@]}")
   for package in "$folder.new"/*.deb; do dpkg-deb --extract "$package" "$folder.new"; done
   rm "$folder.new"/*.deb
@@ -293,7 +295,7 @@ setup_apps() {
   [ "$(cat "$folder/packages" 2>/dev/null)" != "${APP_PACKAGES[*]}" ] || return 0
   on_debian || fail "make test-apps needs Debian's packages: ${APP_PACKAGES[*]}"
   [ -n "${UPDATED:-}" ] || [ "$(id -u)" != 0 ] || { apt update; UPDATED=1; }
-  mapfile -t libraries < <(LC_ALL=C apt-cache depends "${APP_PACKAGES[@]}" | awk '$1 == "Depends:" && $2 ~ /^(lib|bind9-libs)/ {print $2}' | sort -u)
+  mapfile -t libraries < <(apt-cache depends "${APP_PACKAGES[@]}" | awk '$1 == "Depends:" && $2 ~ /^(lib|bind9-libs)/ {print $2}' | sort -u)
   packages "real servers and clients" "${libraries[@]}"
   rm -rf "$folder.new"
   mkdir -p "$folder.new"

@@ -2,6 +2,8 @@
 # Functions that the packaging scripts share. The scripts source this file.
 # push.sh also sources it on macOS, so bash 3.2 must be able to parse it.
 
+# The user's locale would change decimal marks, sort orders, character ranges and the messages of tools.
+export LC_ALL=C
 CHECKOUT=$(CDPATH='' cd -P "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 workspace_field() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" "$CHECKOUT/Cargo.toml"; }
@@ -13,7 +15,7 @@ run_helm() { "$(command -v helm || echo "$CHECKOUT/e2e/cluster/helm")" "$@"; }
 
 # architecture PROGRAM: prints Debian's name for the program's architecture.
 architecture() {
-  case $(LC_ALL=C readelf --file-header "$1") in
+  case $(readelf --file-header "$1") in
     *X86-64*) echo amd64 ;;
     *AArch64*) echo arm64 ;;
     *) echo "$1 is not a program for amd64 or arm64" >&2; return 1 ;;
@@ -32,4 +34,4 @@ run_program() {
   if is_native "$1"; then "$@"; else "$(emulator "$1")" "$@"; fi
 }
 
-is_static() { ! grep -qE 'INTERP|NEEDED' <<<"$(LC_ALL=C readelf --wide --program-headers --dynamic "$1")"; }
+is_static() { ! grep -qE 'INTERP|NEEDED' <<<"$(readelf --wide --program-headers --dynamic "$1")"; }

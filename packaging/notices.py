@@ -42,7 +42,7 @@ def read(path: Path) -> str:
 
 
 def run(*command: str) -> str:
-    return subprocess.check_output(command, cwd=ROOT, text=True)
+    return subprocess.check_output(command, cwd=ROOT, encoding="utf-8")
 
 
 def toolchain() -> Path:

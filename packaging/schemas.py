@@ -42,7 +42,7 @@ def main(crds: Path, out: Path) -> None:
                 "metadata": {"type": "object"},
             }
             text = json.dumps(schema, indent=2, sort_keys=True)
-            (out / f"{kind.lower()}_{version['name']}.json").write_text(text + "\n")
+            (out / f"{kind.lower()}_{version['name']}.json").write_text(text + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

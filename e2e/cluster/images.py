@@ -24,7 +24,7 @@ ROOT = os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..")
 def stages(bin_dir: str) -> dict[str, dict]:
     """Returns the image configuration and the files of each stage after `programs`."""
     found: dict[str, dict] = {}
-    with open(os.path.join(ROOT, "Dockerfile")) as file:
+    with open(os.path.join(ROOT, "Dockerfile"), encoding="utf-8") as file:
         lines = file.read().split(" AS programs\n")[1].replace("\\\n", " ").splitlines()
     for line in filter(None, (line.split("#")[0].strip() for line in lines)):
         instruction, rest = line.split(None, 1)
@@ -83,7 +83,7 @@ def main() -> None:
     if len(sys.argv) < 3:
         sys.exit(__doc__)
     bin_dir, out_dir, *wanted = sys.argv[1:]
-    with open(os.path.join(ROOT, "Cargo.toml")) as file:
+    with open(os.path.join(ROOT, "Cargo.toml"), encoding="utf-8") as file:
         version = re.search(r'^version = "(.*)"', file.read(), re.MULTILINE).group(1)
     registry, tag = os.environ.get("REGISTRY", "localhost"), os.environ.get("TAG", version)
     os.makedirs(out_dir, exist_ok=True)

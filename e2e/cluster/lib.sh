@@ -8,6 +8,9 @@
 #
 # SRC is this folder, BIN the binaries, IMAGES the image archives that every node imports, STATE what belongs
 # to this cluster alone and goes with it: certificates, logs, etcd's data, the nodes' disks.
+
+# The user's locale would change decimal marks, sort orders, character ranges and the messages of tools.
+export LC_ALL=C
 SRC=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 CLUSTER=${CLUSTER:-sluice}
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/cluster

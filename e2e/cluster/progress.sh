@@ -2,7 +2,7 @@
 # Sourced by lib.sh: waits for a part of the cluster to start, for as long as it makes progress.
 
 # count_messages: counts the kinds of lines in its input. It ignores words with digits, so a repeated error is no progress.
-count_messages() { LC_ALL=C sed -E 's/[[:alnum:]]*[0-9][[:alnum:]]*| +//g' | LC_ALL=C sort -u | wc -l; }
+count_messages() { sed -E 's/[[:alnum:]]*[0-9][[:alnum:]]*| +//g' | sort -u | wc -l; }
 
 # await_start WHAT LOGS COMMAND...: waits until the command succeeds. LOGS names a function that prints the paths of the relevant logs.
 #

@@ -23,7 +23,7 @@ MAY_BE_UNSAFE = ("ebpf/", "node-agent/datapath/")
 
 
 def output(*command: str) -> str:
-    return subprocess.run(command, cwd=ROOT, check=True, text=True, stdout=subprocess.PIPE).stdout
+    return subprocess.run(command, cwd=ROOT, check=True, encoding="utf-8", stdout=subprocess.PIPE).stdout
 
 
 def workspace_manifests() -> dict[str, str]:
@@ -58,7 +58,7 @@ def problems() -> Iterator[str]:
             if chain[-1] in forbidden and forbidden.isdisjoint(chain[:-1]):
                 yield f"{layer} must not depend on {chain[-1]}: {' -> '.join(chain)}"
     for path in manifests.values():
-        if "[lints]\nworkspace = true" not in (ROOT / path).read_text():
+        if "[lints]\nworkspace = true" not in (ROOT / path).read_text(encoding="utf-8"):
             yield f"{path} lacks the workspace's lints: add [lints] with workspace = true"
     for path in output("git", "grep", "--untracked", "-lw", "unsafe_code", "--", "*.rs").splitlines():
         if not path.startswith(MAY_BE_UNSAFE):

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Runs shellcheck on shell scripts, ruff on Python, and mypy on Python outside of tests. Skips the files in unlinted.txt.
 set -euo pipefail
+# Without UTF-8, shellcheck fails when it quotes a line that is not ASCII.
+export LC_ALL=C.UTF-8
 cd "$(dirname "$(readlink -f "$0")")/../.."
 cache=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 linters=$cache/tools/python/bin

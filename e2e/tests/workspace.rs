@@ -1,6 +1,7 @@
 //! Tests how the workspace builds and runs its tests.
 
 mod cluster_start;
+mod locale;
 mod scripts;
 mod setup;
 

@@ -3,6 +3,8 @@
 #
 # Another architecture than the machine's needs Debian's cross compiler. `./setup.sh arm64` and the Dockerfile install it.
 set -euo pipefail
+# In a Turkish locale, the upper case of "linux" is not "LINUX".
+export LC_ALL=C
 here=$(dirname "$(readlink -f "$0")")
 case ${1:-} in
   amd64) machine=x86_64 ;;

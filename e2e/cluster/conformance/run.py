@@ -74,7 +74,7 @@ def output(command: list[str | Path]) -> str:
 
 def read_report(report: Path) -> dict[str, Any]:
     """Returns the tests of a Ginkgo report by name."""
-    specs = json.loads(report.read_text())[0]["SpecReports"]
+    specs = json.loads(report.read_text(encoding="utf-8"))[0]["SpecReports"]
     return {
         " ".join(filter(None, [*(spec["ContainerHierarchyTexts"] or []), spec["LeafNodeText"]])): spec
         for spec in specs
