@@ -59,7 +59,7 @@ push_manifest_list() {
 }
 
 push_with_engine() {
-  local stage image
+  local stage image variables=" ${MAKEFLAGS:-}"
   [ -z "${PREBUILT:-}${SKOPEO:-}" ] || fail "PREBUILT and SKOPEO do not apply to $engine: omit them, or omit ENGINE"
   engine_works "$engine" || fail "$engine does not work: check \`$engine info\`; Docker also needs its buildx plugin"
   architectures=${architectures:-$(default_architecture)}
@@ -67,7 +67,8 @@ push_with_engine() {
     *arm64*:*BIN=*target/x86_64-* | *amd64*:*BIN=*target/aarch64-*) fail "the programs in BIN are not for $architectures: set ARCHITECTURES to theirs" ;;
   esac
   # MAKEFLAGS has the variables of make's command line. The environment may use these names for something else.
-  case " ${MAKEFLAGS:-}" in
+  # A space within a value has a backslash before it, and starts no variable.
+  case ${variables//\\ /_} in
     *" ARCH="*) fail "$engine does not use ARCH: set ARCHITECTURES to amd64, arm64 or amd64,arm64" ;;
     *" PROFILE="* | *" BIN="*) fail "pass PROFILE and BIN to $engine as in BUILD_FLAGS='--build-arg PROFILE=demo'" ;;
   esac

@@ -2,6 +2,7 @@
 
 mod cluster_start;
 mod locale;
+mod push;
 mod scripts;
 mod setup;
 

@@ -42,7 +42,8 @@ fn the_shared_libraries_and_make_reset_the_locale() {
 
 #[test]
 fn a_wait_of_the_cluster_retries_despite_a_decimal_comma() {
-    let script = ". e2e/cluster/lib.sh; tries=0; third_try() { ((++tries == 3)); }; await 60 third_try; echo $tries";
+    let script =
+        ". e2e/cluster/lib.sh; tries=0; third_try() { ((++tries == 3)); }; await 60 third_try; echo $tries";
     assert_eq!(run_with_decimal_comma(script), "3\n");
 }
 
