@@ -12,8 +12,16 @@ cd "$CHECKOUT"
 fail() { echo "push.sh: $*" >&2; exit 1; }
 
 # cannot_push PROGRAM IMAGE
-cannot_push() { fail "cannot push $2: if the registry needs credentials, run: $1 login ${REGISTRY%%/*}
-For a registry without TLS, see PUSH_FLAGS and SKOPEO in docs/install/kubernetes.md."; }
+cannot_push() {
+  local host=${REGISTRY%%/*} without_tls
+  case $1 in
+    docker) without_tls="add $host to insecure-registries in Docker's daemon.json, and restart Docker" ;;
+    skopeo) without_tls="set SKOPEO=--dest-tls-verify=false" ;;
+    *) without_tls="set PUSH_FLAGS=--tls-verify=false" ;;
+  esac
+  fail "cannot push $2: if the registry needs credentials, run: $1 login $host
+If it has no TLS, $without_tls."
+}
 
 # Docker's old builder cannot cross-compile, and a `docker` without buildx may be an alias of podman.
 engine_works() {
@@ -33,16 +41,36 @@ find_engine() {
 # A Mac's processor says nothing about the nodes, so it gets the chart's default.
 default_architecture() { if [ "$(uname -s)" = Linux ]; then native_architecture; else echo amd64; fi; }
 
+# Succeeds if Docker's setting insecure-registries names the registry.
+is_insecure_registry() {
+  local hosts
+  hosts=$(docker info --format '{{range .RegistryConfig.IndexConfigs}}{{if not .Secure}}{{.Name}} {{end}}{{end}}')
+  [[ " $hosts " = *" ${REGISTRY%%/*} "* ]]
+}
+
+# join_images IMAGE PART…: buildx ignores insecure-registries, so such a registry needs the older `docker manifest`.
+join_images() {
+  if is_insecure_registry; then
+    # A failed run leaves its list behind.
+    docker manifest rm "$1" >/dev/null 2>&1 || true
+    docker manifest create --insecure "$@" && docker manifest push --insecure --purge "$1"
+  else
+    docker buildx imagetools create --tag "$@"
+  fi
+}
+
 # push_with_docker STAGE IMAGE: Docker's classic image store holds one architecture for each tag, so the registry joins them.
 push_with_docker() {
   local arch part parts=""
+  # In Docker's containerd store, an attestation turns an image into a list, which `docker manifest` cannot join.
+  if is_insecure_registry; then export BUILDX_NO_DEFAULT_ATTESTATIONS=1; fi
   for arch in $architectures; do
     part=$2
     [ "$architectures" = "$arch" ] || part=$2-$arch parts="$parts $2-$arch"
     docker buildx build --load --platform "linux/$arch" --target "$1" --tag "$part" ${BUILD_FLAGS:-} .
     docker push ${PUSH_FLAGS:-} "$part" || cannot_push docker "$part"
   done
-  [ -z "$parts" ] || docker buildx imagetools create --tag "$2" $parts || cannot_push docker "$2"
+  [ -z "$parts" ] || join_images "$2" $parts || cannot_push docker "$2"
 }
 
 # push_manifest_list STAGE IMAGE: for podman and buildah. Without --layers, buildah would compile again for each stage.

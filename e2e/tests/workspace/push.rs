@@ -7,7 +7,12 @@ use sluice_e2e::harness::cluster::output;
 
 use super::{ROOT, write_script};
 
-const DOCKER: &str = r#"echo "docker $*""#;
+/// Its setting `insecure-registries` has one host, and it cannot reach another.
+const DOCKER: &str = r#"case "$*" in
+    "info --format"*) echo "lan.example.com:5000 " ;;
+    "push unreachable."*) exit 1 ;;
+    *) echo "docker $*" ;;
+esac"#;
 
 /// Returns the output of `make push`, or its error.
 fn push(variables: &[&str]) -> Result<String, String> {
@@ -38,4 +43,21 @@ fn variables_that_the_engine_would_ignore_are_rejected() {
         let error = push(&["BUILD_FLAGS=--quiet --pull", variable]).unwrap_err();
         assert!(error.contains(advice), "{error}");
     }
+}
+
+#[test]
+fn only_a_registry_that_docker_lists_as_insecure_is_reached_without_tls() {
+    for (host, is_insecure) in [("lan.example.com:5000", true), ("lan.example.com", false)] {
+        let printed = push(&[&format!("REGISTRY={host}"), "ARCHITECTURES=amd64,arm64"]).unwrap();
+        let image = format!("{host}/sluice-agent:test");
+        let join = if is_insecure { "manifest create --insecure" } else { "imagetools create --tag" };
+        assert!(printed.contains(&format!("{join} {image} {image}-amd64 {image}-arm64\n")), "{printed}");
+        assert_eq!(printed.contains("manifest push --insecure"), is_insecure, "{printed}");
+    }
+}
+
+#[test]
+fn a_failed_push_names_dockers_setting() {
+    let error = push(&["REGISTRY=unreachable.example.com/sluice"]).unwrap_err();
+    assert!(error.contains("add unreachable.example.com to insecure-registries"), "{error}");
 }
