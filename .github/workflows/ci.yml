@@ -22,9 +22,9 @@ jobs:
       matrix:
         command: [.ci/run, make docs check-release check-workflows, make test-client check-client]
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v7
       with: {persist-credentials: false}
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with: {micromamba-version: 2.9.0-0, init-shell: none}
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - run: ${{ matrix.command }}

@@ -30,15 +30,15 @@ jobs:
       HOMEPAGE: ${{ github.server_url }}/${{ github.repository }}
       DIST_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v7
       with: {fetch-depth: 0, persist-credentials: false}
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with: {micromamba-version: 2.9.0-0, init-shell: none}
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
     # An image's name must be in lower case, and a repository's need not be.
     - run: make ${{ matrix.targets }} REGISTRY="ghcr.io/${GITHUB_REPOSITORY,,}"
       shell: bash
-    - uses: actions/upload-artifact@v4
+    - uses: actions/upload-artifact@v7
       with:
         name: ${{ matrix.directory }}
         path: target/${{ matrix.directory }}
@@ -56,10 +56,10 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v7
       with: {persist-credentials: false}
     # Each artifact gets its own directory, because some files have the same name in both.
-    - uses: actions/download-artifact@v4
+    - uses: actions/download-artifact@v8
       with: {path: target}
     - name: Push the images and the chart
       shell: bash

@@ -25,9 +25,9 @@ jobs:
         target: [test-full, test-upgrade, test-kernels, test-cni, test-chaos, test-dist]
     steps:
     # The upgrade and chaos tests build the previous release from the history.
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v7
       with: {fetch-depth: 0, persist-credentials: false}
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with: {micromamba-version: 2.9.0-0, init-shell: none}
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - run: make ${{ matrix.target }}

@@ -5,7 +5,7 @@ jobs:
   policies:
     runs-on: ubuntu-24.04
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v7
     - name: Install the plugin, the schemas and kubeconform
       run: |
         curl -fsSL https://downloads.example.com/sluice-0.8.0-linux-amd64.tar.gz | tar -xz --strip-components=1 -C "$RUNNER_TEMP"
