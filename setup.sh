@@ -211,6 +211,11 @@ unpack_from_debian() {
   mv "$folder.new" "$folder"
 }
 
+frr() {
+  packages "FRR" liblua5.3-0 libunwind8
+  unpack_from_debian frr frr '^lib(yang|json-c|c-ares)'
+}
+
 open_vswitch() {
   packages "Open vSwitch" libnuma1 libunbound8 libxdp1
   unpack_from_debian openvswitch openvswitch-switch '^openvswitch-common$'
@@ -238,7 +243,7 @@ setup_test() {
     packages "the tests" "${TEST_PACKAGES[@]}"
     sflow_collectors
     daemon BGP gobgpd gobgpd
-    unpack_from_debian frr frr '^lib(yang|json-c|c-ares)'
+    frr
     open_vswitch
     daemon fail2ban fail2ban fail2ban
     daemon "host names" unbound unbound
