@@ -130,7 +130,8 @@ impl Request {
                     format!("spec.loadBalancerIP and the annotation {ADDRESSES_ANNOTATION} are both set");
                 return Err(invalid(format!("{both}: remove one of the two")));
             }
-            (None, Some(text)) => ("spec.loadBalancerIP".to_owned(), text.clone()),
+            (None, Some(text)) => annotation_with_address(service, text)
+                .unwrap_or_else(|| ("spec.loadBalancerIP".to_owned(), text.clone())),
             (_, None) => annotation(service, ADDRESSES_ANNOTATIONS)
                 .unwrap_or_else(|| ("the assigned address".to_owned(), String::new())),
         };
@@ -156,6 +157,16 @@ impl Request {
 fn annotation(service: &Service, names: &[&str]) -> Option<(String, String)> {
     let (name, value) = names.iter().find_map(|name| service.annotations().get_key_value(*name))?;
     (!value.trim().is_empty()).then(|| (format!("annotation {name}"), value.trim().to_owned()))
+}
+
+/// Returns the Service's address annotation if it is valid and lists `address`.
+///
+/// kube-vip writes both addresses of a dual-stack Service into its annotation, and only the first into `spec.loadBalancerIP`.
+fn annotation_with_address(service: &Service, address: &str) -> Option<(String, String)> {
+    let address: IpAddr = address.parse().ok()?;
+    let (field, text) = annotation(service, ADDRESSES_ANNOTATIONS)?;
+    let listed = parse_addresses(service, &text).ok()?;
+    listed.contains(&address).then_some((field, text))
 }
 
 fn parse_addresses(service: &Service, text: &str) -> Result<Vec<IpAddr>, Problem> {

@@ -47,6 +47,23 @@ fn families_and_requests_decide_the_addresses() {
 }
 
 #[test]
+fn an_annotation_that_lists_the_load_balancer_ip_adds_the_other_family() {
+    let dual_stack = json!(["IPv4", "IPv6"]);
+    for (families, listed, expected) in [
+        (&dual_stack, "203.0.113.5,2001:db8::5", "[203.0.113.5, 2001:db8::5] Pending"),
+        (&dual_stack, "203.0.113.6,2001:db8::5", "[203.0.113.5, 2001:db8::1] Pending"),
+        (&json!(["IPv4"]), "203.0.113.5,2001:db8::5", "[203.0.113.5] Pending"),
+    ] {
+        let annotations = json!({"kube-vip.io/loadbalancerIPs": listed});
+        let fields =
+            json!({"ipFamilies": families, "loadBalancerIP": "203.0.113.5", "annotations": annotations});
+        let mut world = World::with_pool(&[POOL, "2001:db8::/64"]);
+        world.apply("shop", fields);
+        world.expect("shop", expected);
+    }
+}
+
+#[test]
 fn a_bad_edit_is_reported_once_and_keeps_the_last_good_balancer() {
     let annotated = |text: &str| json!({"annotations": {"sluice.dev/addresses": text}});
     let many: Vec<_> = (1..=65).map(|port| json!({"port": port})).collect();
