@@ -75,13 +75,18 @@ rules:
   resources: [configmaps]
   resourceNames: [extension-apiserver-authentication, cilium-config]
   verbs: [get]
-# Calico's XDP setting.
+# Calico's XDP setting. A Calico with native CRDs has only the second group.
 - apiGroups: [crd.projectcalico.org]
+  resources: [felixconfigurations]
+  resourceNames: [default]
+  verbs: [get]
+- apiGroups: [projectcalico.org]
   resources: [felixconfigurations]
   resourceNames: [default]
   verbs: [get]
 # The pod networks of Calico and Cilium, for allowCluster.
 - {apiGroups: [crd.projectcalico.org], resources: [ippools], verbs: [list]}
+- {apiGroups: [projectcalico.org], resources: [ippools], verbs: [list]}
 - {apiGroups: [cilium.io], resources: [ciliumpodippools], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

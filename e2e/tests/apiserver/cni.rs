@@ -53,7 +53,7 @@ fn a_conflicting_setting_is_reported_with_a_fix_that_works() {
     let server = Server::start("slic");
     let results = || check(&server.cluster.kubeconfig, &[]);
     assert_eq!([&results().1["calico-xdp"], &results().1["cilium-xdp"]], ["Passed"; 2]);
-    install(&server, "crd.projectcalico.org/v1", "FelixConfiguration", &json!({}));
+    install(&server, "projectcalico.org/v3", "FelixConfiguration", &json!({}));
     assert_eq!((results().0, &*results().1["calico-xdp"]), (Some(1), "Warning"));
 
     let _operator = server.start_operator();

@@ -23,7 +23,7 @@ pub fn each_permission_is_required(server: &Server, operator: Operator) {
     let (read, done): (Vec<Permission>, Vec<Permission>) =
         roles.lines().into_iter().partition(is_read_at_the_start);
     assert!(
-        read.len() == 29 && done.len() == 25,
+        read.len() == 31 && done.len() == 25,
         "the permissions changed: update these counts and `exercise`"
     );
     each_is_required_at_runtime(&mut roles, &done, server, &operator);

@@ -125,7 +125,10 @@ fn the_operator_has_only_the_permissions_it_needs() {
         "tokenreviews: create",
         "subjectaccessreviews: create",
         "configmaps: get",
+        // Calico has two API groups.
         "felixconfigurations: get",
+        "felixconfigurations: get",
+        "ippools: list",
         "ippools: list",
         "ciliumpodippools: list",
     ];

@@ -2,6 +2,9 @@
 //!
 //! The operator polls them, because Calico's CRD is absent from most clusters and the settings rarely change.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,6 +20,19 @@ const INTERVAL: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The namespaces in which Cilium is usually installed.
 const CILIUM_NAMESPACES: [&str; 3] = ["kube-system", "cilium", "cilium-system"];
+/// Calico's API groups with their versions, in the order in which they are tried.
+///
+/// The second has Calico's native CRDs. Where the first has objects, Calico's own API server may serve the second. That server is a pod,
+/// and an allow-list could cut it off until the pools are known.
+const CALICO_APIS: [(&str, &str); 2] = [("crd.projectcalico.org", "v1"), ("projectcalico.org", "v3")];
+
+/// The pod networks that each source had when it was last readable.
+#[derive(Default)]
+struct Pools {
+    cilium_config: Vec<IpNet>,
+    calico: Vec<IpNet>,
+    cilium: Vec<IpNet>,
+}
 
 /// Returns the data of the ConfigMap `cilium-config`, or `None` without Cilium.
 pub async fn cilium_config(client: &Client) -> kube::Result<Option<BTreeMap<String, String>>> {
@@ -32,15 +48,16 @@ pub async fn cilium_config(client: &Client) -> kube::Result<Option<BTreeMap<Stri
 
 /// Returns the `spec` of the FelixConfiguration `default`, or `None` without Calico.
 pub async fn felix_config(client: &Client) -> kube::Result<Option<serde_json::Value>> {
-    let kind = GroupVersionKind::gvk("crd.projectcalico.org", "v1", "FelixConfiguration");
-    let api: Api<DynamicObject> =
-        Api::all_with(client.clone(), &ApiResource::from_gvk_with_plural(&kind, "felixconfigurations"));
-    match api.get("default").await {
-        Ok(found) => Ok(Some(found.data["spec"].clone())),
-        // The answer for a missing CRD is no Status object, so `get_opt` does not recognise it.
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-        Err(error) => Err(error),
+    for (group, version) in CALICO_APIS {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, "FelixConfiguration"));
+        match Api::<DynamicObject>::all_with(client.clone(), &resource).get("default").await {
+            Ok(config) => return Ok(Some(config.data["spec"].clone())),
+            // The answer for a missing CRD is no Status object, so `get_opt` does not recognise it.
+            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            Err(error) => return Err(error),
+        }
     }
+    Ok(None)
 }
 
 /// `xdpEnabled` is on by default. The eBPF data plane does not use it.
@@ -53,9 +70,10 @@ pub(super) fn poll(client: Client, changed: mpsc::Sender<()>) -> watch::Receiver
     let mut settings = CniSettings { pools_unread: true, ..CniSettings::default() };
     let (sender, receiver) = watch::channel(settings.clone());
     tokio::spawn(async move {
+        let mut pools = Pools::default();
         let mut reported = Vec::new();
         while !sender.is_closed() {
-            if let Ok(errors) = timeout(TIMEOUT, read(&client, &mut settings)).await {
+            if let Ok(errors) = timeout(TIMEOUT, read(&client, &mut settings, &mut pools)).await {
                 for error in errors.iter().filter(|error| !reported.contains(*error)) {
                     tracing::warn!(%error, "cannot read the CNI's settings, so policies get no warning about them, and allowCluster may miss its pools");
                 }
@@ -84,15 +102,28 @@ async fn specs(
     }
 }
 
-/// Returns the networks of Calico's IPPools and of Cilium's pool objects. A disabled IPPool can still have pods.
-async fn pools(client: &Client) -> kube::Result<Vec<IpNet>> {
-    let calico = specs(client, "crd.projectcalico.org", "v1", "IPPool").await?;
-    let calico = calico.iter().filter(|pool| pool["allowedUses"] != serde_json::json!(["LoadBalancer"]));
-    let cilium = specs(client, "cilium.io", "v2alpha1", "CiliumPodIPPool").await?;
-    let cilium =
-        cilium.iter().flat_map(|pool| ["ipv4", "ipv6"].map(|family| pool[family]["cidrs"].as_array()));
-    let cidrs = calico.map(|pool| &pool["cidr"]).chain(cilium.flatten().flatten());
-    Ok(cidrs.filter_map(|cidr| cidr.as_str()?.parse().ok()).collect())
+/// Returns the networks of Calico's IPPools. A disabled IPPool can still have pods.
+async fn calico_pools(client: &Client) -> kube::Result<Vec<IpNet>> {
+    for (group, version) in CALICO_APIS {
+        let pools = specs(client, group, version, "IPPool").await?;
+        if !pools.is_empty() {
+            let for_pods =
+                pools.iter().filter(|pool| pool["allowedUses"] != serde_json::json!(["LoadBalancer"]));
+            return Ok(for_pods.filter_map(|pool| network(&pool["cidr"])).collect());
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Returns the networks of Cilium's pool objects.
+async fn cilium_pools(client: &Client) -> kube::Result<Vec<IpNet>> {
+    let pools = specs(client, "cilium.io", "v2alpha1", "CiliumPodIPPool").await?;
+    let lists = pools.iter().flat_map(|pool| ["ipv4", "ipv6"].map(|family| pool[family]["cidrs"].as_array()));
+    Ok(lists.flatten().flatten().filter_map(network).collect())
+}
+
+fn network(cidr: &serde_json::Value) -> Option<IpNet> {
+    cidr.as_str()?.parse().ok()
 }
 
 /// Returns the networks of Cilium's default IPAM mode.
@@ -104,18 +135,41 @@ fn cluster_pools(config: &BTreeMap<String, String>) -> impl Iterator<Item = IpNe
 }
 
 /// Updates the settings that are readable, and returns the errors of the others.
-async fn read(client: &Client, settings: &mut CniSettings) -> Vec<String> {
-    let (cilium, felix, pools) = tokio::join!(cilium_config(client), felix_config(client), pools(client));
-    if let (Ok(config), Ok(pools)) = (&cilium, &pools) {
-        settings.pools = config.iter().flat_map(cluster_pools).chain(pools.iter().copied()).collect();
+async fn read(client: &Client, settings: &mut CniSettings, pools: &mut Pools) -> Vec<String> {
+    let (config, felix, calico, cilium) =
+        tokio::join!(cilium_config(client), felix_config(client), calico_pools(client), cilium_pools(client));
+    let mut errors = Vec::new();
+    match config {
+        Ok(config) => {
+            settings.cilium = config.as_ref().and_then(CiliumXdp::of);
+            pools.cilium_config = config.iter().flat_map(cluster_pools).collect();
+        }
+        Err(error) => errors.push(error),
     }
+    match calico {
+        Ok(networks) => pools.calico = networks,
+        Err(error) => errors.push(error),
+    }
+    match cilium {
+        Ok(networks) => pools.cilium = networks,
+        Err(error) => errors.push(error),
+    }
+    settings.pools = pools.cilium_config.iter().chain(&pools.calico).chain(&pools.cilium).copied().collect();
     // A missing permission can last, and must not keep removed `clusterNetworks` in force.
-    let is_temporary = |error: &kube::Error| !matches!(error, kube::Error::Api(status) if status.code == 403);
-    settings.pools_unread &=
-        cilium.as_ref().is_err_and(is_temporary) || pools.as_ref().is_err_and(is_temporary);
-    let cilium = cilium.map(|config| settings.cilium = config.as_ref().and_then(CiliumXdp::of));
-    let felix = felix.map(|spec| settings.calico_removes_xdp = spec.as_ref().is_some_and(felix_removes_xdp));
-    let message =
-        |error| if let kube::Error::Api(status) = error { status.message } else { error.to_string() };
-    [cilium, felix, pools.map(drop)].into_iter().filter_map(Result::err).map(message).collect()
+    if errors.iter().all(is_forbidden) {
+        settings.pools_unread = false;
+    }
+    match felix {
+        Ok(spec) => settings.calico_removes_xdp = spec.as_ref().is_some_and(felix_removes_xdp),
+        Err(error) => errors.push(error),
+    }
+    errors.into_iter().map(message).collect()
+}
+
+fn is_forbidden(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == 403)
+}
+
+fn message(error: kube::Error) -> String {
+    if let kube::Error::Api(status) = error { status.message } else { error.to_string() }
 }
