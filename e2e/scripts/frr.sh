@@ -10,16 +10,29 @@ root=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/tools/frr
 [ -d "$root" ] || { echo "$0: there is no FRR in $root: run ./setup.sh test" >&2; exit 1; }
 libraries=$root/usr/lib/$(uname -m)-linux-gnu
 export LD_LIBRARY_PATH="$libraries:$libraries/frr"
-touch "$directory/$daemon.conf"
+
+set -- --user root --group root --log stdout --limit-fds 1024 --vty_port 0 --vty_socket "$directory" \
+  --socket "$directory/zebra.api" --pid_file "$directory/$daemon.pid"
+if [ "$daemon" != mgmtd ]; then
+  touch "$directory/$daemon.conf"
+  set -- "$@" --config_file "$directory/$daemon.conf"
+fi
+
+# Without mgmtd, the zebra of FRR 10 logs errors in a busy loop. FRR 8 has no such daemon.
+if [ "$daemon" = zebra ] && [ -x "$root/usr/lib/frr/mgmtd" ]; then
+  setpriv --pdeathsig KILL "$0" "$directory" mgmtd &
+fi
 
 # FRR needs the group frrvty, and writes to fixed paths. Private mounts keep both off the machine.
 printf 'root:x:0:\nfrrvty:x:900:root\n' >"$directory/$daemon.group"
+mkdir -p "$directory/run"
 # shellcheck disable=SC2016 # The inner shell expands these.
 exec unshare --mount sh -ec '
-  mount --bind "$0" /etc/group
+  mount --bind "$0/$1.group" /etc/group
   mount -t tmpfs none /var/tmp
   mount -t tmpfs none /run
+  for path in /etc/frr /var/lib/frr; do [ ! -d "$path" ] || mount -t tmpfs none "$path"; done
   mkdir /run/frr
-  exec "$@"' "$directory/$daemon.group" \
-  "$root/usr/lib/frr/$daemon" --user root --group root --log stdout --limit-fds 1024 --vty_port 0 --vty_socket "$directory" \
-  --config_file "$directory/$daemon.conf" --socket "$directory/zebra.api" --pid_file "$directory/$daemon.pid"
+  mount --bind "$0/run" /run/frr
+  shift
+  exec "$@"' "$directory" "$daemon" "$root/usr/lib/frr/$daemon" "$@"
