@@ -32,6 +32,10 @@ for node in "$@"; do
   namespace "$ns"
   ip -n "$CONTROL_PLANE" link add "v-$node" type veth peer name eth0 netns "$ns"
   ip -n "$CONTROL_PLANE" link set "v-$node" master br0 up
+  # Like a NIC, a node must get its own unicast frames and no others. e2e/testkit/src/bridge.rs has the reason.
+  ip -n "$CONTROL_PLANE" link set "v-$node" type bridge_slave flood off
+  mac=$(ip -n "$ns" -brief link show eth0 | awk '{print $3}')
+  bridge -n "$CONTROL_PLANE" fdb replace "$mac" dev "v-$node" master static
   ip -n "$ns" addr add "${CONTROL_PLANE_IP%.*}.$last/24" dev eth0
   ip -n "$ns" link set eth0 up
   ip -n "$ns" route add default via $CONTROL_PLANE_IP

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde_json::Value;
+use sluice_testkit::bridge;
 use sluice_testkit::netns::Netns;
 use sluice_testkit::process::{eventually, program};
 
@@ -74,6 +75,17 @@ impl Cluster {
     pub fn script(&self, name: &str, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new(self.scripts.join(name));
         output(command.env("CLUSTER", &self.name).args(arguments))
+    }
+
+    /// Cuts the node off. Its link stays up, as behind a failed switch.
+    pub fn unplug(&self, node: &str) -> anyhow::Result<()> {
+        self.netns("cp").ip(&["link", "set", &format!("v-{node}"), "nomaster"])?;
+        Ok(())
+    }
+
+    /// Reconnects a node after [`Cluster::unplug`].
+    pub fn plug_in(&self, node: &str) -> anyhow::Result<()> {
+        bridge::plug_in(&self.netns("cp"), "br0", &format!("v-{node}"), &self.netns(node))
     }
 
     /// Builds `e2e/cluster/web.c` and loads it onto every node. Returns the image's name.

@@ -3,6 +3,7 @@
 //! This crate depends on no other crate of the workspace. `sluice-e2e` builds fleets and clusters on it.
 
 pub mod bird;
+pub mod bridge;
 pub mod delay_line;
 pub mod disk;
 pub mod frame_sender;

@@ -2,11 +2,12 @@
 //!
 //! The VIPs lie in the LAN's subnets, so the router has no route for them and relies on the nodes' announcements.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
+use sluice_testkit::bridge;
 use sluice_testkit::netns::{End, Netns, connect};
 use sluice_testkit::process::eventually;
 
@@ -48,12 +49,8 @@ impl Lan {
         );
         for (number, edge) in (1..).zip(&mut fleet.edges) {
             let port = format!("to-{}", edge.name);
-            sh(
-                &fleet.hub,
-                &format!(
-                    "ip addr flush dev {port}; ethtool -K {port} tx off gro on; ip link set {port} master lan"
-                ),
-            );
+            sh(&fleet.hub, &format!("ip addr flush dev {port}; ethtool -K {port} tx off gro on"));
+            bridge::plug_in(&fleet.hub, "lan", &port, &edge.netns).unwrap();
             let (v4, v6) = (v4(number), v6(number));
             sh(
                 &edge.netns,
@@ -170,4 +167,29 @@ pub fn sh(netns: &Netns, script: &str) -> String {
     let output = netns.command("sh").args(["-ec", script]).output().unwrap();
     assert!(output.status.success(), "{script}: {output:?}");
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
+}
+
+#[test]
+fn the_frames_for_a_lost_node_reach_no_other_node() {
+    let lan = Lan::open("slfl", &["", ""]);
+    let switch = &lan.fleet.hub;
+    let lost_address = SocketAddr::new(v4(1), 9000);
+    let receiver = lan.node(1).inside(|| Ok(UdpSocket::bind(lost_address)?)).unwrap();
+    receiver.set_read_timeout(Some(PATIENCE)).unwrap();
+    let sender = switch.inside(|| Ok(UdpSocket::bind("192.0.2.1:0")?)).unwrap();
+    let send = || sender.send_to(b"x", lost_address).unwrap();
+    let flooded = || bridge::packets_for_other_hosts(lan.node(2)).unwrap();
+    send();
+    receiver.recv(&mut [0]).expect("the router resolves the node");
+
+    sh(switch, "ip link set to-edge-1 nomaster");
+    send();
+    bridge::plug_in(switch, "lan", "to-edge-1", lan.node(1)).unwrap();
+    send();
+    receiver.recv(&mut [0]).expect("a node that returns gets its frames");
+    assert_eq!(flooded(), 0);
+
+    sh(switch, "ip link set to-edge-1 nomaster; bridge link set dev to-edge-2 flood on");
+    send();
+    lan.wait_until("the counter shows a flooded packet", || flooded() > 0);
 }

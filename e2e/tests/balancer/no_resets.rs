@@ -202,11 +202,7 @@ fn no_planned_change_resets_a_connection() {
     assert_ne!(test.owner(), leaving, "a returning node takes no VIP");
 
     let (lost, begun) = (test.owner(), Instant::now());
-    // The bridge would flood the lost node's frames, and a veth, unlike a NIC, does not filter them by address.
-    sh(
-        &test.lan.fleet.hub,
-        &format!("bridge link set dev to-edge-{} flood off; ip link set to-edge-{lost} down", 3 - lost),
-    );
+    sh(&test.lan.fleet.hub, &format!("ip link set to-edge-{lost} down"));
     test.lan
         .wait_until("the other balancer answers", || VIPS.iter().all(|vip| test.lan.ask(vip, 80, 1).is_ok()));
     println!("the other balancer took over after {:?}", begun.elapsed());

@@ -44,7 +44,7 @@ fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one(lan:
     a_shared_address_without_a_common_node_is_reported(lan, lost);
     only_the_anycast_pool_withdraws_a_service_without_pods(lan);
 
-    lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{lost}"), "nomaster"]).unwrap();
+    lan.cluster.unplug(lost).unwrap();
     lan.wait("the router withdraws the node", || next_hops() == 2);
     held.extend(lan.open(&[vip], 90));
     lan.check(&mut held, "a node was lost");

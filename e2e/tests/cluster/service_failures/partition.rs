@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use sluice_e2e::harness::cluster::output;
+use sluice_testkit::bridge;
 
 use super::Lan;
 use crate::cluster::{NAMESPACE, NODES, address};
@@ -30,14 +31,17 @@ fn a_node_gets_no_new_connections_right_after_a_partition() {
         let rule = [verb, "INPUT", "-p", "tcp", "--sport", "443", "-j", "DROP"];
         output(lan.cluster.netns(cut_off).command("iptables").args(rule)).unwrap();
     };
-    let (switch, port) = (lan.cluster.netns("cp"), format!("v-{cut_off}"));
-    switch.ip(&["link", "set", &port, "nomaster"]).unwrap();
+    lan.cluster.unplug(cut_off).unwrap();
     let end = Instant::now() + OUTAGE;
     firewall("-I");
     lan.add_pod("new", &with_operator);
     lan.kubectl("delete pod old");
     sleep(end.saturating_duration_since(Instant::now()));
-    switch.ip(&["link", "set", &port, "master", "br0"]).unwrap();
+    for node in NODES {
+        let flooded = bridge::packets_for_other_hosts(&lan.cluster.netns(node)).unwrap();
+        assert_eq!(flooded, 0, "{node} must get no packet for the node that is cut off");
+    }
+    lan.cluster.plug_in(cut_off).unwrap();
     lan.client.requests_during(vip, "the node returns", || sleep(OUTAGE / 2));
     assert!(lan.client.open(node_port, 30).is_err(), "the node's kube-proxy must still have the old pod");
 
@@ -77,7 +81,7 @@ fn a_node_without_an_agent_keeps_its_connections_while_another_is_cut_off() {
     held.extend(open());
     // The node keeps its VIPs for 10 s, and cannot avoid a failed backend meanwhile.
     sleep(Duration::from_secs(13));
-    lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{cut_off}"), "nomaster"]).unwrap();
+    lan.cluster.unplug(cut_off).unwrap();
     lan.wait("new connections avoid the silent node", || lan.client.open(vip, 30).is_ok());
     lan.check(&mut held, "another node was cut off");
 }

@@ -86,16 +86,10 @@ impl World {
         self.kubectl(&format!("uncordon {node}"));
     }
 
-    /// The node's link stays up, as behind a failed switch.
     fn unplugged(&self, node: Node, work: impl FnOnce()) {
-        let (switch, port) = (self.lan.cluster.netns("cp"), format!("v-{node}"));
-        // A NIC ignores frames for another MAC address, but a veth gives them to XDP.
-        for other in self.nodes.iter().map(|other| format!("v-{other}")) {
-            switch.ip(&["link", "set", &other, "type", "bridge_slave", "flood", "off"]).unwrap();
-        }
-        switch.ip(&["link", "set", &port, "nomaster"]).unwrap();
+        self.lan.cluster.unplug(node).unwrap();
         work();
-        switch.ip(&["link", "set", &port, "master", "br0"]).unwrap();
+        self.lan.cluster.plug_in(node).unwrap();
     }
 
     /// The node's network namespace outlives the power-off, so its NAT rules and its pods' interfaces are removed by hand.
