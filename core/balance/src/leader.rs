@@ -2,10 +2,12 @@
 
 mod backends;
 mod eligibility;
+mod first_report;
 mod pod_losses;
 mod quorum;
 
 pub use backends::Sightings;
 pub use eligibility::{Evidence, Objection};
+pub use first_report::needing_first_report;
 pub use pod_losses::PodLosses;
 pub use quorum::{BackendVotes, Ballot, Vote, Voter, disputed, holds_no_slot, unhealthy};

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_balance::leader::holds_no_slot;
-use sluice_balance::rings::Ring;
+use sluice_balance::leader::needing_first_report;
 use sluice_index::Snapshot;
 use sluice_proto::v1::VerdictStage;
 use sluice_status::{NodeRegistry, NodeState};
@@ -22,22 +21,11 @@ pub fn refusals(
     let mut all = BTreeMap::new();
     for balancer in &snapshot.balancers {
         let uid = &balancer.object.uid;
-        let (rings, held) = (rings.get(uid), snapshot.held_backends.get(uid));
-        let is_unused = |backend: IpAddr| {
-            held.is_none_or(|held| !held.contains(&backend))
-                && rings.is_some_and(|rings| holds_no_slot(backend, rings))
-        };
-        let keeps_a_backend = |vip: &IpAddr| {
-            balancer.backends_of(*vip).any(|backend| backend.weight > 0 && !is_unused(backend.address))
-        };
-        // The wait must not empty a ring, because the nodes would then lose its open connections.
-        let may_wait = balancer.addresses.iter().all(keeps_a_backend)
-            || rings.is_some_and(|rings| rings.values().all(Ring::is_empty));
+        let needing_report = needing_first_report(balancer, rings.get(uid), snapshot.held_backends.get(uid));
         let refused = all_backends(snapshot, balancer).filter_map(|backend| {
             let messages = snapshot.backend_nodes.get(&backend)?.iter().map(|name| {
                 let node = registry.nodes().get(name)?;
-                // A new leader does not know which nodes rejected the balancer, so an unused backend waits for its node's report.
-                let waits = may_wait && !node.reported && !node.is_unreachable(now) && is_unused(backend);
+                let waits = !node.reported && !node.is_unreachable(now) && needing_report.contains(&backend);
                 rejection(name, node, uid)
                     .or_else(|| waits.then(|| format!("node {name} has not reported yet")))
             });
