@@ -145,7 +145,7 @@ test-chaos: build-tests ## random histories of overlapping events under traffic 
 
 test-simulation: ## random histories of the load balancer, without a kernel (SIMULATION='--count 10000')
 	./setup.sh build
-	cargo run -q --release -p sluice-simulation -- $(SIMULATION)
+	cargo run -q --profile simulation -p sluice-simulation -- $(SIMULATION)
 
 test-conformance: build-tests ## run Kubernetes' own LoadBalancers tests (TESTS=regex, CONFORMANCE='--dual-stack --proxy-mode nftables')
 	./setup.sh conformance $(if $(findstring cilium,$(CONFORMANCE)),cni)
