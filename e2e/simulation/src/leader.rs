@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use sluice_balance::Report;
 use sluice_balance::leader::{
-    BackendVotes, Ballot, Evidence, PodLosses, Sightings, Voter, disputed, holds_no_slot, unhealthy,
+    BackendVotes, Ballot, Evidence, PodLosses, Sightings, Voter, disputed, holds_no_slot,
+    needing_first_report, unhealthy,
 };
 use sluice_balance::rings::{
     Drains, IdleSlots, LiveBackends, Rings, advance, draining_backends, held_backends, next_deadline,
@@ -37,6 +38,13 @@ struct Known {
     /// Whether each backend is healthy.
     votes: BTreeMap<IpAddr, bool>,
     report: Report,
+}
+
+impl Known {
+    /// Whether the agent still has time to find this leader.
+    fn is_expected(&self, now: i64) -> bool {
+        !self.has_greeted && now <= self.deadline
+    }
 }
 
 #[derive(Default)]
@@ -115,8 +123,10 @@ impl Leader {
             self.pod_losses.update(&[&before], &[&balancer], now);
         }
         let votes = self.votes(now);
-        let unhealthy = self.unhealthy(&balancer, &votes);
-        let backends = self.backends(&balancer, &unhealthy, &votes, faults, now);
+        let unreported = self.unreported(&balancer, now);
+        let unhealthy = &self.unhealthy(&balancer, &votes) | &unreported;
+        let disputed = &disputed(&unhealthy, &votes) - &unreported;
+        let backends = self.backends(&balancer, &unhealthy, disputed, faults, now);
         (self.rings, self.drains) = advance(&self.rings, &self.drains, &balancer, &unhealthy, &backends, now);
         self.held = held_backends(&self.rings, &self.drains);
         let ranges = vec![AddressRange { first: VIP, last: VIP, is_prefix: false }];
@@ -157,7 +167,7 @@ impl Leader {
     fn votes(&self, now: i64) -> BackendVotes {
         let mut ballot = Ballot::default();
         for (host, node) in self.nodes.iter().enumerate() {
-            let is_current = node.is_connected || (!node.has_greeted && now <= node.deadline);
+            let is_current = node.is_connected || node.is_expected(now);
             for (&backend, healthy) in &node.votes {
                 let voter = if backend == address(host) { Voter::Own } else { Voter::Other };
                 ballot.cast(
@@ -174,14 +184,26 @@ impl Leader {
         let held = &self.held;
         let leaving =
             held.iter().filter(|held| balancer.backends.iter().all(|backend| backend.address != **held));
-        unhealthy(balancer, leaving, votes, Some(&self.rings).filter(|rings| !rings.is_empty()), Some(held))
+        unhealthy(balancer, leaving, votes, self.committed_rings(), Some(held))
+    }
+
+    /// Returns the backends that wait for their node's first report. A simulated agent sends that report with its greeting.
+    fn unreported(&self, balancer: &Balancer, now: i64) -> BTreeSet<IpAddr> {
+        let mut backends = needing_first_report(balancer, self.committed_rings(), Some(&self.held));
+        backends
+            .retain(|backend| self.nodes.get(host_at(*backend)).is_some_and(|node| node.is_expected(now)));
+        backends
+    }
+
+    fn committed_rings(&self) -> Option<&Rings> {
+        Some(&self.rings).filter(|rings| !rings.is_empty())
     }
 
     fn backends(
         &self,
         balancer: &Balancer,
         unhealthy: &BTreeSet<IpAddr>,
-        votes: &BackendVotes,
+        disputed: BTreeSet<IpAddr>,
         faults: &Faults,
         now: i64,
     ) -> LiveBackends {
@@ -207,7 +229,7 @@ impl Leader {
             let is_leaving = !balancer.backends.iter().any(|listed| listed.address == backend);
             (backend, Evidence { is_silent, is_spare, is_leaving, ..self.evidence(backend, faults, now) })
         });
-        LiveBackends::of(evidence.collect(), unhealthy, disputed(unhealthy, votes), &sightings, idle)
+        LiveBackends::of(evidence.collect(), unhealthy, disputed, &sightings, idle)
     }
 
     fn evidence(&self, backend: IpAddr, faults: &Faults, now: i64) -> Evidence {

@@ -234,6 +234,14 @@ fn a_spare_keeps_the_connections_that_it_took_while_the_ring_was_empty() {
 }
 
 #[test]
+fn connections_survive_the_operators_return_after_the_only_pod_has_moved() {
+    let events = [(15, 60, StopOperator), (20, END, MoveTo(1))];
+    for backends in [Backends::Cluster, Backends::Local] {
+        assert_nothing_breaks(Setup { nodes: 3, backends, ..HOME }, &events);
+    }
+}
+
+#[test]
 fn a_restarted_agent_soon_bypasses_a_node_that_failed_meanwhile() {
     for node in 0..3 {
         assert_no_reset(
