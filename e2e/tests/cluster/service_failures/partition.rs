@@ -9,6 +9,7 @@ use sluice_e2e::harness::cluster::output;
 use sluice_testkit::bridge;
 
 use super::Lan;
+use crate::cluster::lan_client::Connection;
 use crate::cluster::{NAMESPACE, NODES, address};
 
 const OUTAGE: Duration = Duration::from_secs(10);
@@ -60,14 +61,23 @@ fn a_node_without_an_agent_keeps_its_connections_while_another_is_cut_off() {
     for (pod, node) in [("first", with_operator.as_str()), ("unattended", unattended), ("lost", cut_off)] {
         lan.add_pod(pod, node);
     }
-    let vip = lan.expose("web", "Local", json!({}));
-    let open = || Vec::from_iter(lan.open(&[vip], 30).into_iter().filter(|one| one.pod == "unattended"));
-    lan.wait("the node forwards connections", || !open().is_empty());
+    let cluster_vip = lan.expose("cluster", "Cluster", json!({}));
+    let local_vip = lan.expose("local", "Local", json!({}));
+    // With the policy Cluster, a pod sees the address of the node that has forwarded the connection, unless that is its own.
+    let is_forwarded_by_node = |connection: &Connection| {
+        connection.pod == "first" && connection.source == address(unattended).to_string()
+    };
+    let open_cluster =
+        || Vec::from_iter(lan.open(&[cluster_vip], 90).into_iter().filter(is_forwarded_by_node));
+    let is_served_by_node = |connection: &Connection| connection.pod == "unattended";
+    let open_local = || Vec::from_iter(lan.open(&[local_vip], 30).into_iter().filter(is_served_by_node));
+    lan.wait("the node forwards connections", || !open_cluster().is_empty() && !open_local().is_empty());
     // A node records the connections of draining slots anyway.
     lan.wait("no slot drains", || {
-        !lan.kubectl("get xlb -o=jsonpath={.items[0].status.backends}").contains("draining")
+        !lan.kubectl("get xlb -o=jsonpath={.items[*].status.backends}").contains("draining")
     });
-    let mut held = open();
+    let mut held = open_cluster();
+    held.extend(open_local());
 
     lan.kubectl(&format!("label node {with_operator} {cut_off} example.com/agent=yes"));
     let template = json!({"spec": {"nodeSelector": {"example.com/agent": "yes"}}});
@@ -78,10 +88,14 @@ fn a_node_without_an_agent_keeps_its_connections_while_another_is_cut_off() {
     lan.wait("the agent has exited", || {
         lan.cluster.on_node(unattended, &["/usr/bin/pgrep", "-x", "sluice-agent"]).is_err()
     });
-    held.extend(open());
+    held.extend(open_cluster());
+    held.extend(open_local());
     // The node keeps its VIPs for 10 s, and cannot avoid a failed backend meanwhile.
     sleep(Duration::from_secs(13));
     lan.cluster.unplug(cut_off).unwrap();
-    lan.wait("new connections avoid the silent node", || lan.client.open(vip, 30).is_ok());
+    lan.wait("new connections avoid the silent node", || lan.client.open(local_vip, 30).is_ok());
     lan.check(&mut held, "another node was cut off");
+    // With the policy Cluster, kube-proxy picks the lost pod until Kubernetes has noticed the loss.
+    lan.wait("new connections avoid the lost pod", || lan.client.open(cluster_vip, 30).is_ok());
+    lan.check(&mut held, "the lost pod left the Service");
 }
