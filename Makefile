@@ -143,7 +143,7 @@ test-chaos: build-tests ## random histories of overlapping events under traffic 
 	$(if $(filter cilium,$(CNI)),,$(WITH_FORMER)) $(foreach name,SEEDS EVENTS NODES DELAY CNI ONLY SHRINK,SLUICE_CHAOS_$(name)='$($(name))') \
 	  cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
 
-test-simulation: ## random histories of the load balancer, without a kernel (SIMULATION='--count 10000')
+test-simulation: ## check the load balancer's ceilings on 10,000 histories, without a kernel (SIMULATION='--count 1000' draws others)
 	./setup.sh build
 	cargo run -q --profile simulation -p sluice-simulation -- $(SIMULATION)
 

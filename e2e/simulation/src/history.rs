@@ -146,6 +146,11 @@ impl Setup {
         matches!(self.backends, Backends::Cluster | Backends::Local)
     }
 
+    /// Whether the two rules are promised for this cluster.
+    pub fn has_contract(&self) -> bool {
+        self.is_service() && !self.has_small_tables
+    }
+
     /// External backends follow the nodes.
     pub(crate) fn hosts(&self) -> usize {
         self.nodes + if self.backends == Backends::External { 4 } else { 0 }

@@ -1,20 +1,20 @@
-//! Runs random histories of the load balancer, and prints the shortest form of those that fail.
+//! Runs the release suite or other histories of the load balancer, and prints the shortest form of those that fail.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Parser;
+use sluice_simulation::ceilings::RELEASE;
 use sluice_simulation::history::{Backends, History, Setup};
-use sluice_simulation::{Counts, Failure, Symptom, run};
+use sluice_simulation::{Failure, Symptom, Totals, run};
 
 /// The histories that the contract covers.
 const SERVICES: &str = "Services";
-/// Fewer than one in this many protected connections may break.
-const BREAK_RATIO: u64 = 1_000;
+const MAX_NODES: u8 = 20;
 
 #[derive(Parser)]
 #[command(
-    about = "Runs random histories of the load balancer",
+    about = "Runs random histories of the load balancer. Without arguments, runs the release suite and checks its ceilings",
     after_help = "Examples:\n  sluice-simulation --count 10000\n  sluice-simulation --seed 7 --only 2,9 --trace"
 )]
 struct Arguments {
@@ -23,9 +23,9 @@ struct Arguments {
     seed: Option<u32>,
     /// The number of histories [default: 1 with --seed, otherwise 1000]
     #[arg(long)]
-    count: Option<u32>,
+    count: Option<usize>,
     /// Skip the seeds that draw more nodes. Small clusters run faster, and lose their redundancy more often
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(long, default_value_t = MAX_NODES, value_parser = clap::value_parser!(u8).range(1..))]
     max_nodes: u8,
     /// Skip the seeds that draw static backends or small tables
     #[arg(long)]
@@ -38,58 +38,64 @@ struct Arguments {
     trace: bool,
     /// Shrink this many histories for each kind of failure
     #[arg(long, default_value_t = 1)]
-    shrink: usize,
-}
-
-/// The results of one group of histories.
-#[derive(Default)]
-struct Totals {
-    histories: u32,
-    failures: Vec<Symptom>,
-    judged_attempts: u64,
-    tcp: Counts,
-    udp: Counts,
-}
-
-impl Totals {
-    fn count(&self, symptom: Symptom) -> usize {
-        self.failures.iter().filter(|other| **other == symptom).count()
-    }
-
-    fn both(&self) -> Counts {
-        let mut both = self.tcp;
-        both.add(self.udp);
-        both
-    }
-
-    fn meets_contract(&self) -> bool {
-        let Counts { broken, protected, .. } = self.both();
-        self.count(Symptom::Unanswered) + self.count(Symptom::Unsettled) == 0
-            && broken * BREAK_RATIO < protected.max(1)
-    }
+    shrink: u64,
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, count, max_nodes, services, only, trace, shrink } = Arguments::parse();
-    let (first, count) =
-        (u64::from(seed.unwrap_or_else(rand::random)), count.unwrap_or(seed.map_or(1_000, |_| 1)));
-    let is_wanted =
-        |setup: &Setup| setup.nodes <= max_nodes.into() && (!services || group(setup) == SERVICES);
-    let histories = (first..).map(History::generate).filter(|history| is_wanted(&history.setup));
-    let mut groups = BTreeMap::<&str, Totals>::new();
+    let arguments = Arguments::parse();
+    let has_arguments = std::env::args_os().len() > 1;
+    let has_passed = if has_arguments { explore(&arguments) } else { run_release_suite(&arguments) };
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Returns whether all ceilings hold and every history settles.
+fn run_release_suite(arguments: &Arguments) -> bool {
+    let count = RELEASE.first_seeds.len() * RELEASE.histories_per_seed;
+    let groups = run_all(RELEASE.histories(), count, arguments);
+    let verdict = RELEASE.ceilings.judge(&groups[SERVICES]);
+    for improvement in &verdict.improvements {
+        println!("improved: {improvement}");
+    }
+    for regression in &verdict.regressions {
+        println!("failed: {regression}");
+    }
+    verdict.regressions.is_empty()
+}
+
+/// Returns whether every Service meets the first rule and settles. The ceilings apply only to their own seeds.
+fn explore(arguments: &Arguments) -> bool {
+    let first_seed = u64::from(arguments.seed.unwrap_or_else(rand::random));
+    let default_count = if arguments.seed.is_some() { 1 } else { 1_000 };
+    let count = arguments.count.unwrap_or(default_count);
+    let is_wanted = |setup: &Setup| {
+        setup.nodes <= arguments.max_nodes.into() && (!arguments.services || setup.has_contract())
+    };
+    println!("first seed: {first_seed}");
+    let histories = (first_seed..).map(History::generate).filter(|history| is_wanted(&history.setup));
+    let groups = run_all(histories, count, arguments);
+    groups.get(SERVICES).is_none_or(|totals| {
+        totals.histories_with(Symptom::Unanswered) == 0 && totals.histories_with(Symptom::Unsettled) == 0
+    })
+}
+
+/// Prints the failures, and the totals of each group of histories.
+fn run_all(
+    histories: impl Iterator<Item = History>,
+    count: usize,
+    arguments: &Arguments,
+) -> BTreeMap<&'static str, Totals> {
+    let Arguments { only, trace, shrink, .. } = arguments;
+    let mut groups = BTreeMap::<_, Totals>::new();
     for (done, mut history) in (1..=count).zip(histories) {
         history.steps.retain(|step| only.is_empty() || only.contains(&step.number));
-        let (outcome, totals) = (run(&history, trace), groups.entry(group(&history.setup)).or_default());
+        let outcome = run(&history, *trace);
         print!("{}", outcome.trace);
-        (totals.histories, totals.judged_attempts) =
-            (totals.histories + 1, totals.judged_attempts + outcome.judged_attempts);
-        totals.tcp.add(outcome.tcp);
-        totals.udp.add(outcome.udp);
-        for failure in outcome.failures {
-            totals.failures.push(failure.symptom);
-            if totals.count(failure.symptom) <= shrink && !trace {
-                report_shortest(history.clone(), &failure);
-            } else if trace || !matches!(failure.symptom, Symptom::BrokenTcp | Symptom::BrokenUdp) {
+        let totals = groups.entry(group(&history.setup)).or_default();
+        totals.add(&outcome);
+        for failure in &outcome.failures {
+            if totals.histories_with(failure.symptom) <= *shrink && !trace {
+                report_shortest(history.clone(), failure);
+            } else if *trace || !matches!(failure.symptom, Symptom::BrokenTcp | Symptom::BrokenUdp) {
                 println!("seed {}: {:?} at {}", history.seed, failure.symptom, failure.description);
             }
         }
@@ -98,20 +104,9 @@ fn main() -> ExitCode {
         }
     }
     for (name, totals) in &groups {
-        let [unanswered, agentless, unsettled] =
-            [Symptom::Unanswered, Symptom::UnansweredWithoutAgent, Symptom::Unsettled]
-                .map(|one| totals.count(one));
-        println!(
-            "{name}: {} histories from seed {first}, of which {unsettled} did not settle",
-            totals.histories
-        );
-        println!(
-            "  rule 1: {unanswered} histories failed, and {agentless} while an agent was down, among {} attempts",
-            totals.judged_attempts
-        );
-        println!("  rule 2: {}\n     TCP: {}\n     UDP: {}", totals.both(), totals.tcp, totals.udp);
+        println!("{name}: {totals}");
     }
-    u8::from(!groups.get(SERVICES).is_none_or(Totals::meets_contract)).into()
+    groups
 }
 
 fn group(setup: &Setup) -> &'static str {

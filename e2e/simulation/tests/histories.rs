@@ -1,8 +1,10 @@
-//! Runs a few seeds, and the shortest histories of faults that Sluice has had.
+//! Runs the short suite, and the shortest histories of faults that Sluice has had.
 
+use sluice_simulation::ceilings::SHORT;
 use sluice_simulation::history::Event::*;
 use sluice_simulation::history::{Backends, Event, History, NEVER, Routing, Setup, Step};
-use sluice_simulation::{Outcome, Symptom, run};
+use sluice_simulation::suite::Verdict;
+use sluice_simulation::{Outcome, Symptom, Totals, run};
 
 /// Every node has a pod.
 const SETUP: Setup = Setup {
@@ -59,8 +61,25 @@ fn assert_nothing_breaks(setup: Setup, events: &[(u64, u64, Event)]) {
 }
 
 #[test]
-fn fixed_seeds_meet_the_first_rule_and_settle() {
-    for history in (1..=40).map(History::generate).filter(|history| history.setup.is_service()) {
+fn the_short_suite_matches_its_ceilings() {
+    let mut totals = Totals::default();
+    for history in SHORT.histories() {
+        totals.add(&run(&history, false));
+    }
+    // Nobody sees the output of a test that passes, so an improvement fails too until its ceiling is lowered.
+    assert_eq!(
+        SHORT.ceilings.judge(&totals),
+        Verdict::default(),
+        "\n{totals}\n  make test-simulation SIMULATION='--services --seed {} --count {}'",
+        SHORT.first_seeds[0],
+        SHORT.histories_per_seed
+    );
+}
+
+#[test]
+fn services_with_small_tables_meet_the_first_rule_and_settle() {
+    let is_wanted = |history: &History| history.setup.is_service() && history.setup.has_small_tables;
+    for history in (1..=40).map(History::generate).filter(is_wanted) {
         let outcome = run(&history, false);
         assert_eq!(
             [Symptom::Unanswered, Symptom::Unsettled].map(|one| outcome.failure(one)),
