@@ -92,15 +92,19 @@ fn seeds() -> Vec<u64> {
     }
 }
 
-#[test]
-fn replicas_and_agents_stay_consistent_and_converge_after_faults() {
-    let seeds = Mutex::new(seeds().into_iter());
-    let next = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let one_by_one = || std::iter::from_fn(next).for_each(run);
-    // Runs are independent, because their clocks and random number generators are thread-local.
-    std::thread::scope(|threads| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            threads.spawn(one_by_one);
-        }
-    });
+mod slow {
+    use super::*;
+
+    #[test]
+    fn replicas_and_agents_stay_consistent_and_converge_after_faults() {
+        let seeds = Mutex::new(seeds().into_iter());
+        let next = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let one_by_one = || std::iter::from_fn(next).for_each(run);
+        // Runs are independent, because their clocks and random number generators are thread-local.
+        std::thread::scope(|threads| {
+            for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+                threads.spawn(one_by_one);
+            }
+        });
+    }
 }

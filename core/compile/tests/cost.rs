@@ -65,26 +65,6 @@ fn filter() -> Filter {
     }
 }
 
-/// The time limit is generous, so that a quadratic step fails the test but a busy machine does not. The test
-/// prints the median.
-#[test]
-fn maximum_size_filter_compiles_fast() {
-    let filter = filter();
-    let input = ClassInput { filters: vec![&filter], ..ClassInput::default() };
-    let mut times: Vec<Duration> = (0..5)
-        .map(|_| {
-            let start = Instant::now();
-            compile(&input).expect("within bounds");
-            start.elapsed()
-        })
-        .collect();
-    times.sort();
-    let plan = compile(&input).expect("within bounds");
-    let rows = plan.filters.tables.rows.len() / size_of::<sluice_abi::Row>();
-    println!("{RULES} rules with {PREFIXES} sources and destinations each: {:?}, {rows} rows", times[2]);
-    assert!(times[0] < Duration::from_secs(2), "took {times:?}");
-}
-
 /// Run with `--nocapture` to see the compile time and table sizes of 10,000 similar rules.
 #[test]
 fn ten_thousand_rules_compile() {
@@ -118,4 +98,28 @@ fn narrow_filter(number: u32) -> Filter {
         Rule { name: format!("rule-{index}"), matches, ..rule(index) }
     };
     Filter { rules: (0..1000).map(rule).collect(), ..filter() }
+}
+
+mod timed {
+    use super::*;
+
+    /// The time limit is generous, so that a quadratic step fails the test but a busy machine does not. The test
+    /// prints the median.
+    #[test]
+    fn maximum_size_filter_compiles_fast() {
+        let filter = filter();
+        let input = ClassInput { filters: vec![&filter], ..ClassInput::default() };
+        let mut times: Vec<Duration> = (0..5)
+            .map(|_| {
+                let start = Instant::now();
+                compile(&input).expect("within bounds");
+                start.elapsed()
+            })
+            .collect();
+        times.sort();
+        let plan = compile(&input).expect("within bounds");
+        let rows = plan.filters.tables.rows.len() / size_of::<sluice_abi::Row>();
+        println!("{RULES} rules with {PREFIXES} sources and destinations each: {:?}, {rows} rows", times[2]);
+        assert!(times[0] < Duration::from_secs(2), "took {times:?}");
+    }
 }

@@ -30,12 +30,16 @@ fn share_on_time(pacing: Pacing) -> anyhow::Result<f64> {
     Ok(on_time.count() as f64 / FRAMES as f64)
 }
 
-#[test]
-fn an_even_flood_has_no_bursts() {
-    if skips_privileged() {
-        return;
+mod alone {
+    use super::*;
+
+    #[test]
+    fn an_even_flood_has_no_bursts() {
+        if skips_privileged() {
+            return;
+        }
+        let [even, bursts] = [Pacing::Even, Pacing::Bursts].map(|pacing| share_on_time(pacing).unwrap());
+        println!("frames on time: {even} if even, {bursts} in bursts");
+        assert!(even > 0.6 && bursts < 0.2);
     }
-    let [even, bursts] = [Pacing::Even, Pacing::Bursts].map(|pacing| share_on_time(pacing).unwrap());
-    println!("frames on time: {even} if even, {bursts} in bursts");
-    assert!(even > 0.6 && bursts < 0.2);
 }

@@ -29,38 +29,43 @@ fn an_agent_enrolls_with_the_published_certificate(server: &Server, operator: &m
     Agent::at(operator).enroll(&server.token_of_pod("agent-a", &[super::AUDIENCE])).unwrap();
 }
 
-#[test]
-fn operators_agree_on_a_new_ca_and_follow_one_from_cert_manager() {
-    let server = &Server::start("slca");
-    let start = |name, arguments: &[&str]| server.spawn_operator(name, "", unused_address(), arguments);
-    let mut operators = std::thread::scope(|scope| {
-        let starting = ["a", "b", "c"]
-            .map(|name| scope.spawn(move || start(name, &["--ca-secret=sluice-ca", "--create-ca"])));
-        starting.map(|thread| thread.join().unwrap())
-    });
-    operators
-        .iter_mut()
-        .for_each(|operator| an_agent_enrolls_with_the_published_certificate(server, operator));
-    assert_eq!(operators.iter().filter(|operator| operator.log().contains("created a CA")).count(), 1);
-    drop(operators);
+mod slow {
+    use super::*;
 
-    let mut early = start("early", &["--ca-secret=issued"]);
-    assert!(!early.process.wait(PATIENCE).unwrap().success());
-    assert!(early.log().contains("the CA in the Secret sluice-system/issued"), "{}", early.log());
-    let issue = || {
-        let (_, new) = CertificateAuthority::generate(SystemTime::now()).unwrap();
-        let data =
-            json!({"tls.crt": new.certificate, "tls.key": new.key, "ca.crt": "the issuer's certificate"});
-        let metadata = json!({"name": "issued", "namespace": NAMESPACE});
-        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data});
-        server.cluster.apply(&secret.to_string()).unwrap();
-        new.certificate
-    };
-    let first = issue();
-    let mut operator = start("issued", &["--ca-secret=issued"]);
-    an_agent_enrolls_with_the_published_certificate(server, &mut operator);
-    assert_eq!(operator.ca, first);
-    let renewed = issue();
-    assert!(operator.process.wait(2 * PATIENCE).unwrap().success(), "it exits in order to restart");
-    assert_eq!(published(server), renewed);
+    #[test]
+    fn operators_agree_on_a_new_ca_and_follow_one_from_cert_manager() {
+        let server = &Server::start("slca");
+        let start = |name, arguments: &[&str]| server.spawn_operator(name, "", unused_address(), arguments);
+        let mut operators = std::thread::scope(|scope| {
+            let starting = ["a", "b", "c"]
+                .map(|name| scope.spawn(move || start(name, &["--ca-secret=sluice-ca", "--create-ca"])));
+            starting.map(|thread| thread.join().unwrap())
+        });
+        operators
+            .iter_mut()
+            .for_each(|operator| an_agent_enrolls_with_the_published_certificate(server, operator));
+        assert_eq!(operators.iter().filter(|operator| operator.log().contains("created a CA")).count(), 1);
+        drop(operators);
+
+        let mut early = start("early", &["--ca-secret=issued"]);
+        assert!(!early.process.wait(PATIENCE).unwrap().success());
+        assert!(early.log().contains("the CA in the Secret sluice-system/issued"), "{}", early.log());
+        let issue = || {
+            let (_, new) = CertificateAuthority::generate(SystemTime::now()).unwrap();
+            let data =
+                json!({"tls.crt": new.certificate, "tls.key": new.key, "ca.crt": "the issuer's certificate"});
+            let metadata = json!({"name": "issued", "namespace": NAMESPACE});
+            let secret =
+                json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data});
+            server.cluster.apply(&secret.to_string()).unwrap();
+            new.certificate
+        };
+        let first = issue();
+        let mut operator = start("issued", &["--ca-secret=issued"]);
+        an_agent_enrolls_with_the_published_certificate(server, &mut operator);
+        assert_eq!(operator.ca, first);
+        let renewed = issue();
+        assert!(operator.process.wait(2 * PATIENCE).unwrap().success(), "it exits in order to restart");
+        assert_eq!(published(server), renewed);
+    }
 }

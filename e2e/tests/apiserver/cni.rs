@@ -48,47 +48,53 @@ pub fn install(server: &Server, api_version: &str, kind: &str, spec: &Value) {
     eventually(PATIENCE, || Ok(server.cluster.apply(&default.to_string()).ok())).unwrap();
 }
 
-#[test]
-fn a_conflicting_setting_is_reported_with_a_fix_that_works() {
-    let server = Server::start("slic");
-    let results = || check(&server.cluster.kubeconfig, &[]);
-    assert_eq!([&results().1["calico-xdp"], &results().1["cilium-xdp"]], ["Passed"; 2]);
-    install(&server, "projectcalico.org/v3", "FelixConfiguration", &json!({}));
-    assert_eq!((results().0, &*results().1["calico-xdp"]), (Some(1), "Warning"));
+mod slow {
+    use super::*;
 
-    let _operator = server.start_operator();
-    server.cluster.apply(FILTER).unwrap();
-    let warning = |start: &str| {
-        let message = |filter: &Value| {
-            filter["status"]["warnings"][0]["message"].as_str().unwrap_or_default().to_owned()
+    #[test]
+    fn a_conflicting_setting_is_reported_with_a_fix_that_works() {
+        let server = Server::start("slic");
+        let results = || check(&server.cluster.kubeconfig, &[]);
+        assert_eq!([&results().1["calico-xdp"], &results().1["cilium-xdp"]], ["Passed"; 2]);
+        install(&server, "projectcalico.org/v3", "FelixConfiguration", &json!({}));
+        assert_eq!((results().0, &*results().1["calico-xdp"]), (Some(1), "Warning"));
+
+        let _operator = server.start_operator();
+        server.cluster.apply(FILTER).unwrap();
+        let warning = |start: &str| {
+            let message = |filter: &Value| {
+                filter["status"]["warnings"][0]["message"].as_str().unwrap_or_default().to_owned()
+            };
+            message(
+                &server
+                    .cluster
+                    .wait_for("xdpfilter", "edge", POLLS, |filter| message(filter).starts_with(start))
+                    .unwrap(),
+            )
         };
-        message(
-            &server
-                .cluster
-                .wait_for("xdpfilter", "edge", POLLS, |filter| message(filter).starts_with(start))
-                .unwrap(),
-        )
-    };
-    let message = warning("Calico: ");
-    let fix = message.split('`').nth(1).unwrap().replace('\'', "");
-    server.kubectl(&fix.split(' ').skip(1).collect::<Vec<_>>());
-    server.kubectl(&[
-        "create",
-        "configmap",
-        "cilium-config",
-        "-n=kube-system",
-        "--from-literal=bpf-lb-acceleration=native",
-    ]);
-    assert!(warning("Cilium: ").contains("loadBalancer.acceleration=disabled"));
-    assert_eq!([&results().1["calico-xdp"], &results().1["cilium-xdp"]], ["Passed", "Failed"]);
+        let message = warning("Calico: ");
+        let fix = message.split('`').nth(1).unwrap().replace('\'', "");
+        server.kubectl(&fix.split(' ').skip(1).collect::<Vec<_>>());
+        server.kubectl(&[
+            "create",
+            "configmap",
+            "cilium-config",
+            "-n=kube-system",
+            "--from-literal=bpf-lb-acceleration=native",
+        ]);
+        assert!(warning("Cilium: ").contains("loadBalancer.acceleration=disabled"));
+        assert_eq!([&results().1["calico-xdp"], &results().1["cilium-xdp"]], ["Passed", "Failed"]);
 
-    let stranger =
-        server.cluster.kubeconfig_of("other", &server.token("other", &[]), server.directory.path()).unwrap();
-    let (code, mut results) = check(&stranger, &[]);
-    assert_eq!(
-        check(&server.cluster.kubeconfig, &["--as=guest", "--as-group=guests"]),
-        (code, results.clone())
-    );
-    assert_eq!((code, results.remove("kubernetes").as_deref()), (Some(0), Some("Passed")));
-    assert!(results.len() > 10 && results.values().all(|result| result == "Unknown"), "{results:?}");
+        let stranger = server
+            .cluster
+            .kubeconfig_of("other", &server.token("other", &[]), server.directory.path())
+            .unwrap();
+        let (code, mut results) = check(&stranger, &[]);
+        assert_eq!(
+            check(&server.cluster.kubeconfig, &["--as=guest", "--as-group=guests"]),
+            (code, results.clone())
+        );
+        assert_eq!((code, results.remove("kubernetes").as_deref()), (Some(0), Some("Passed")));
+        assert!(results.len() > 10 && results.values().all(|result| result == "Unknown"), "{results:?}");
+    }
 }

@@ -115,125 +115,6 @@ fn split_errors(said: &str) -> Vec<String> {
     refusals
 }
 
-#[test]
-fn good_objects_are_admitted_and_show_no_diff() {
-    for path in objects("good").into_iter().chain(in_folder("docs/examples")) {
-        let path = text(&path);
-        SERVER.must(&["apply", "-f", &path]);
-        SERVER.must(&["diff", "-f", &path]);
-        SERVER.must(&["apply", "--server-side", "--force-conflicts", "-f", &path]);
-        SERVER.must(&["diff", "--server-side", "--force-conflicts", "-f", &path]);
-    }
-}
-
-/// The CEL runtime cost budget applies per object, so only an object at every size limit shows that it suffices.
-#[test]
-fn objects_at_the_bounds_are_admitted() {
-    for object in [
-        filter_of_ports(),
-        filter_of_icmp(),
-        filter_of_long_prefixes(),
-        filter_of_frames(),
-        filter_of_headers(),
-        balancer_at_the_bounds(),
-        set_at_the_bounds(),
-    ] {
-        SERVER.must_with(&["create", "--dry-run=server"], &object);
-    }
-}
-
-#[test]
-fn one_rule_more_fails_on_max_items_not_on_cel_cost() {
-    let mut filter = filter_of_ports();
-    let rules = filter["spec"]["rules"].as_array_mut().unwrap();
-    let mut last = rules[MAX_RULES - 1].clone();
-    last["name"] = "one-more".into();
-    rules.push(last);
-    let mut file = tempfile::NamedTempFile::with_suffix(".json").unwrap();
-    serde_json::to_writer(&mut file, &filter).unwrap();
-    let output = SERVER.run(&["create", "--dry-run=server", "-f", &text(file.path())]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains(&format!("must have at most {MAX_RULES} items")), "{said}");
-}
-
-#[test]
-fn columns_show_the_status() {
-    let filter = example("columns-filter", "XdpFilter", json!({"interfaces": {"defaultRoute": true}}));
-    SERVER.must_with(&["apply", "--server-side"], &filter);
-    SERVER.must_with(&["apply", "--server-side", "--subresource=status", "--field-manager=sluice"], &json!({
-        "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "columns-filter"},
-        "status": {"observedGeneration": 1, "rules": 0, "hash": "0123456789ab", "conditions": conditions(),
-            "nodes": {"desired": 3, "accepted": 3, "programmed": 3, "rejected": 0, "unreachable": 0, "summary": "3/3"}}
-    }));
-    let row = |arguments: &[&str]| -> Vec<String> {
-        let table = SERVER.must(arguments);
-        table.lines().last().unwrap().split_whitespace().map(str::to_owned).collect()
-    };
-    assert_eq!(row(&["get", "xf", "columns-filter"])[..5], ["columns-filter", "Enforce", "0", "3/3", "True"]);
-    let wide = row(&["get", "xf", "columns-filter", "-o", "wide"]);
-    assert_eq!(wide[5..7], ["Programmed", "0123456789ab"]);
-
-    let mut balancer = example("columns-balancer", "XdpLoadBalancer", balancer_spec());
-    balancer["metadata"]["namespace"] = "default".into();
-    SERVER.must_with(&["apply", "--server-side"], &balancer);
-    SERVER.must_with(&["apply", "--server-side", "--subresource=status", "--field-manager=sluice"], &json!({
-        "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpLoadBalancer",
-        "metadata": {"name": "columns-balancer", "namespace": "default"},
-        "status": {"healthy": "1/2", "conditions": conditions(),
-            "ports": [{"name": "http", "healthy": 1, "total": 2}],
-            "backends": [{"address": "192.0.2.1", "health": "Unhealthy", "message": "connection refused"}],
-            "nodes": {"desired": 3, "accepted": 3, "programmed": 2, "rejected": 1, "unreachable": 0, "summary": "2/3",
-                "failing": [{"node": "b", "reason": "VlanTagsStripped", "message": "ethtool -K eth0 rxvlan off"}]}}
-    }));
-    let columns = row(&["get", "xlb", "columns-balancer"]);
-    assert_eq!(columns[..5], ["columns-balancer", "203.0.113.1", "1/2", "2/3", "True"]);
-
-    let set = example("columns-set", "XdpAddressSet", json!({"entries": [{"cidr": "192.0.2.0/24"}]}));
-    SERVER.must_with(&["apply", "--server-side"], &set);
-    SERVER.must_with(&["apply", "--server-side", "--subresource=status", "--field-manager=sluice"], &json!({
-        "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpAddressSet", "metadata": {"name": "columns-set"},
-        "status": {"entries": 7, "prefixes": 5, "kernelBytes": 4096, "conditions": conditions(),
-            "lastFetch": "2026-01-01T00:00:00Z", "hash": "0123456789ab",
-            "feeds": [{"url": "https://feeds.example/", "entries": 7, "lastFetch": "2026-01-01T00:00:00Z"}],
-            "nodes": {"desired": 3, "accepted": 3, "programmed": 3, "rejected": 0, "unreachable": 0, "summary": "3/3"}}
-    }));
-    assert_eq!(row(&["get", "xas", "columns-set"])[..5], ["columns-set", "7", "5", "3/3", "True"]);
-    assert_eq!(row(&["get", "xas", "columns-set", "-o", "wide"])[5..7], ["Programmed", "4096"]);
-
-    let category = SERVER.must(&["get", "sluice", "-A"]);
-    assert!(category.contains("columns-filter") && category.contains("columns-balancer"), "{category}");
-    SERVER.must_with(&["diff", "--server-side"], &filter);
-}
-
-/// `kubectl wait` checks a condition's observedGeneration, so it ignores a Ready condition from before an edit.
-#[test]
-fn ready_can_be_waited_for() {
-    let mut filter = example("awaited", "XdpFilter", json!({"interfaces": {"defaultRoute": true}}));
-    SERVER.must_with(&["apply", "--server-side"], &filter);
-    SERVER.must_with(
-        &["apply", "--server-side", "--subresource=status", "--field-manager=sluice"],
-        &json!({
-            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "awaited"},
-            "status": {"observedGeneration": 1, "conditions": conditions()}
-        }),
-    );
-    SERVER.must(&["wait", "--for=condition=Ready", "--timeout=10s", "xf/awaited"]);
-    filter["spec"]["priority"] = 7.into();
-    SERVER.must_with(&["apply", "--server-side"], &filter);
-    let waited = SERVER.run(&["wait", "--for=condition=Ready", "--timeout=1s", "xf/awaited"]);
-    assert!(!waited.status.success(), "an old Ready counted for a new generation");
-}
-
-#[test]
-fn explain_knows_every_field() {
-    for &kind in Kind::ALL {
-        let page = SERVER.must(&["explain", kind.plural(), "--recursive"]);
-        assert!(!page.contains("<no value>"), "{page}");
-    }
-    let page = SERVER.must(&["explain", "xf.spec.rules.laterFragments"]);
-    assert!(page.contains("MatchL3") && page.contains("Default"), "{page}");
-}
-
 fn conditions() -> Value {
     ["Accepted", "Programmed", "Ready"]
         .map(|kind| {
@@ -416,4 +297,130 @@ fn set_at_the_bounds() -> Value {
     });
     serde_json::from_value::<XdpAddressSetSpec>(spec.clone()).expect("the operator can parse the spec");
     example("at-the-bounds", "XdpAddressSet", spec)
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn good_objects_are_admitted_and_show_no_diff() {
+        for path in objects("good").into_iter().chain(in_folder("docs/examples")) {
+            let path = text(&path);
+            SERVER.must(&["apply", "-f", &path]);
+            SERVER.must(&["diff", "-f", &path]);
+            SERVER.must(&["apply", "--server-side", "--force-conflicts", "-f", &path]);
+            SERVER.must(&["diff", "--server-side", "--force-conflicts", "-f", &path]);
+        }
+    }
+
+    /// The CEL runtime cost budget applies per object, so only an object at every size limit shows that it suffices.
+    #[test]
+    fn objects_at_the_bounds_are_admitted() {
+        for object in [
+            filter_of_ports(),
+            filter_of_icmp(),
+            filter_of_long_prefixes(),
+            filter_of_frames(),
+            filter_of_headers(),
+            balancer_at_the_bounds(),
+            set_at_the_bounds(),
+        ] {
+            SERVER.must_with(&["create", "--dry-run=server"], &object);
+        }
+    }
+
+    #[test]
+    fn one_rule_more_fails_on_max_items_not_on_cel_cost() {
+        let mut filter = filter_of_ports();
+        let rules = filter["spec"]["rules"].as_array_mut().unwrap();
+        let mut last = rules[MAX_RULES - 1].clone();
+        last["name"] = "one-more".into();
+        rules.push(last);
+        let mut file = tempfile::NamedTempFile::with_suffix(".json").unwrap();
+        serde_json::to_writer(&mut file, &filter).unwrap();
+        let output = SERVER.run(&["create", "--dry-run=server", "-f", &text(file.path())]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains(&format!("must have at most {MAX_RULES} items")), "{said}");
+    }
+
+    #[test]
+    fn columns_show_the_status() {
+        let filter = example("columns-filter", "XdpFilter", json!({"interfaces": {"defaultRoute": true}}));
+        SERVER.must_with(&["apply", "--server-side"], &filter);
+        SERVER.must_with(&["apply", "--server-side", "--subresource=status", "--field-manager=sluice"], &json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "columns-filter"},
+            "status": {"observedGeneration": 1, "rules": 0, "hash": "0123456789ab", "conditions": conditions(),
+                "nodes": {"desired": 3, "accepted": 3, "programmed": 3, "rejected": 0, "unreachable": 0, "summary": "3/3"}}
+        }));
+        let row = |arguments: &[&str]| -> Vec<String> {
+            let table = SERVER.must(arguments);
+            table.lines().last().unwrap().split_whitespace().map(str::to_owned).collect()
+        };
+        assert_eq!(
+            row(&["get", "xf", "columns-filter"])[..5],
+            ["columns-filter", "Enforce", "0", "3/3", "True"]
+        );
+        let wide = row(&["get", "xf", "columns-filter", "-o", "wide"]);
+        assert_eq!(wide[5..7], ["Programmed", "0123456789ab"]);
+
+        let mut balancer = example("columns-balancer", "XdpLoadBalancer", balancer_spec());
+        balancer["metadata"]["namespace"] = "default".into();
+        SERVER.must_with(&["apply", "--server-side"], &balancer);
+        SERVER.must_with(&["apply", "--server-side", "--subresource=status", "--field-manager=sluice"], &json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpLoadBalancer",
+            "metadata": {"name": "columns-balancer", "namespace": "default"},
+            "status": {"healthy": "1/2", "conditions": conditions(),
+                "ports": [{"name": "http", "healthy": 1, "total": 2}],
+                "backends": [{"address": "192.0.2.1", "health": "Unhealthy", "message": "connection refused"}],
+                "nodes": {"desired": 3, "accepted": 3, "programmed": 2, "rejected": 1, "unreachable": 0, "summary": "2/3",
+                    "failing": [{"node": "b", "reason": "VlanTagsStripped", "message": "ethtool -K eth0 rxvlan off"}]}}
+        }));
+        let columns = row(&["get", "xlb", "columns-balancer"]);
+        assert_eq!(columns[..5], ["columns-balancer", "203.0.113.1", "1/2", "2/3", "True"]);
+
+        let set = example("columns-set", "XdpAddressSet", json!({"entries": [{"cidr": "192.0.2.0/24"}]}));
+        SERVER.must_with(&["apply", "--server-side"], &set);
+        SERVER.must_with(&["apply", "--server-side", "--subresource=status", "--field-manager=sluice"], &json!({
+            "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpAddressSet", "metadata": {"name": "columns-set"},
+            "status": {"entries": 7, "prefixes": 5, "kernelBytes": 4096, "conditions": conditions(),
+                "lastFetch": "2026-01-01T00:00:00Z", "hash": "0123456789ab",
+                "feeds": [{"url": "https://feeds.example/", "entries": 7, "lastFetch": "2026-01-01T00:00:00Z"}],
+                "nodes": {"desired": 3, "accepted": 3, "programmed": 3, "rejected": 0, "unreachable": 0, "summary": "3/3"}}
+        }));
+        assert_eq!(row(&["get", "xas", "columns-set"])[..5], ["columns-set", "7", "5", "3/3", "True"]);
+        assert_eq!(row(&["get", "xas", "columns-set", "-o", "wide"])[5..7], ["Programmed", "4096"]);
+
+        let category = SERVER.must(&["get", "sluice", "-A"]);
+        assert!(category.contains("columns-filter") && category.contains("columns-balancer"), "{category}");
+        SERVER.must_with(&["diff", "--server-side"], &filter);
+    }
+
+    /// `kubectl wait` checks a condition's observedGeneration, so it ignores a Ready condition from before an edit.
+    #[test]
+    fn ready_can_be_waited_for() {
+        let mut filter = example("awaited", "XdpFilter", json!({"interfaces": {"defaultRoute": true}}));
+        SERVER.must_with(&["apply", "--server-side"], &filter);
+        SERVER.must_with(
+            &["apply", "--server-side", "--subresource=status", "--field-manager=sluice"],
+            &json!({
+                "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "awaited"},
+                "status": {"observedGeneration": 1, "conditions": conditions()}
+            }),
+        );
+        SERVER.must(&["wait", "--for=condition=Ready", "--timeout=10s", "xf/awaited"]);
+        filter["spec"]["priority"] = 7.into();
+        SERVER.must_with(&["apply", "--server-side"], &filter);
+        let waited = SERVER.run(&["wait", "--for=condition=Ready", "--timeout=1s", "xf/awaited"]);
+        assert!(!waited.status.success(), "an old Ready counted for a new generation");
+    }
+
+    #[test]
+    fn explain_knows_every_field() {
+        for &kind in Kind::ALL {
+            let page = SERVER.must(&["explain", kind.plural(), "--recursive"]);
+            assert!(!page.contains("<no value>"), "{page}");
+        }
+        let page = SERVER.must(&["explain", "xf.spec.rules.laterFragments"]);
+        assert!(page.contains("MatchL3") && page.contains("Default"), "{page}");
+    }
 }

@@ -19,20 +19,6 @@ use super::{AUDIENCE, PATIENCE};
 const NODE: &str = "10.80.1.2";
 const STRANGER: &str = "198.18.0.7";
 
-#[test]
-fn an_allow_list_learns_the_ports_and_pools_of_the_cluster() {
-    let (server, directory) = (Server::start_without_agents("sldi"), TempDir::new().unwrap());
-    let mut fleet = Fleet::build(Options::unique("sldi", 1, directory.path())).unwrap();
-    let _proxy = FaultProxy::start(&fleet.hub, server.cluster.state().join("api.sock"));
-    fleet.operator = Some(start_operator(&server, &fleet));
-    join(&server, &mut fleet, 1, NODE);
-    allow(&server, &[80]);
-    server.wait_for_condition("xdpfilter/allow", "Programmed");
-    the_api_port_opens_only_on_a_node(&server, &fleet);
-    join_ports_are_named(&server, &fleet);
-    the_pools_of_the_cni_pass(&server, &fleet);
-}
-
 /// Registers an edge as a Node with the pod range 10.244.NUMBER.0/24, and starts its agent.
 fn join(server: &Server, fleet: &mut Fleet, number: usize, address: &str) {
     let node = format!("edge-{number}");
@@ -116,4 +102,22 @@ fn the_pools_of_the_cni_pass(server: &Server, fleet: &Fleet) {
     assert_eventually("the pods", POLLS, || pods_pass() == [true; 3]);
     wait_for_warning(server, Some("leaves out the CNI's pool 10.80.0.0/16"));
     assert!(!reaches(fleet, "10.80.7.7", 53));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_allow_list_learns_the_ports_and_pools_of_the_cluster() {
+        let (server, directory) = (Server::start_without_agents("sldi"), TempDir::new().unwrap());
+        let mut fleet = Fleet::build(Options::unique("sldi", 1, directory.path())).unwrap();
+        let _proxy = FaultProxy::start(&fleet.hub, server.cluster.state().join("api.sock"));
+        fleet.operator = Some(start_operator(&server, &fleet));
+        join(&server, &mut fleet, 1, NODE);
+        allow(&server, &[80]);
+        server.wait_for_condition("xdpfilter/allow", "Programmed");
+        the_api_port_opens_only_on_a_node(&server, &fleet);
+        join_ports_are_named(&server, &fleet);
+        the_pools_of_the_cni_pass(&server, &fleet);
+    }
 }

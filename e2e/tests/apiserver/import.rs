@@ -11,40 +11,6 @@ use super::server::Server;
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/metallb/tests/metallb.yaml");
 
-#[test]
-fn metallb_is_imported_with_only_the_list_permission() {
-    let server = Server::start("slim");
-    let kubeconfig =
-        server.cluster.kubeconfig_of("other", &server.token("other", &[]), server.directory.path()).unwrap();
-    let import = |more: &[&str]| {
-        let mut command = Command::new(program("kubectl-sluice").unwrap());
-        command.args(["import", "metallb", "--kubeconfig"]).arg(&kubeconfig).args(more);
-        let output = command.output().unwrap();
-        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
-    };
-    let [_, error] = import(&[]);
-    assert!(error.contains("you may not list ipaddresspools"), "{error}");
-
-    server.cluster.apply(ROLE).unwrap();
-    server.kubectl(&[
-        "create",
-        "clusterrolebinding",
-        "import",
-        "--clusterrole=import",
-        "--serviceaccount=sluice-system:other",
-    ]);
-    eventually(PATIENCE, || Ok(import(&[])[1].contains("found no IPAddressPool").then_some(()))).unwrap();
-
-    install_schemaless_crds(&server);
-    server.kubectl(&["create", "namespace", "metallb-system"]);
-    server.kubectl(&["apply", "-f", SAMPLE]);
-    let printed = import(&[]);
-    assert_eq!(printed, import(&["-f", SAMPLE]));
-    server.cluster.apply(&printed[0]).unwrap();
-    let pool = server.cluster.object("xdpaddresspool", "public").unwrap();
-    assert_eq!(pool["spec"]["bgp"]["peers"], json!(["tor"]));
-}
-
 const ROLE: &str = "
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -71,4 +37,44 @@ fn install_schemaless_crds(server: &Server) {
         server.cluster.apply(&definition.to_string()).unwrap();
     }
     server.kubectl(&["wait", "--for=condition=Established", "--timeout=30s", "crd", "--all"]);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn metallb_is_imported_with_only_the_list_permission() {
+        let server = Server::start("slim");
+        let kubeconfig = server
+            .cluster
+            .kubeconfig_of("other", &server.token("other", &[]), server.directory.path())
+            .unwrap();
+        let import = |more: &[&str]| {
+            let mut command = Command::new(program("kubectl-sluice").unwrap());
+            command.args(["import", "metallb", "--kubeconfig"]).arg(&kubeconfig).args(more);
+            let output = command.output().unwrap();
+            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+        };
+        let [_, error] = import(&[]);
+        assert!(error.contains("you may not list ipaddresspools"), "{error}");
+
+        server.cluster.apply(ROLE).unwrap();
+        server.kubectl(&[
+            "create",
+            "clusterrolebinding",
+            "import",
+            "--clusterrole=import",
+            "--serviceaccount=sluice-system:other",
+        ]);
+        eventually(PATIENCE, || Ok(import(&[])[1].contains("found no IPAddressPool").then_some(()))).unwrap();
+
+        install_schemaless_crds(&server);
+        server.kubectl(&["create", "namespace", "metallb-system"]);
+        server.kubectl(&["apply", "-f", SAMPLE]);
+        let printed = import(&[]);
+        assert_eq!(printed, import(&["-f", SAMPLE]));
+        server.cluster.apply(&printed[0]).unwrap();
+        let pool = server.cluster.object("xdpaddresspool", "public").unwrap();
+        assert_eq!(pool["spec"]["bgp"]["peers"], json!(["tor"]));
+    }
 }

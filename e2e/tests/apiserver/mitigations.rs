@@ -20,18 +20,6 @@ const NODE_A: &str = "nodeSelector: {matchLabels: {role: edge}}, interfaces: {na
 /// Samples from a switch count even for a protection that selects no node.
 pub const NO_NODE: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces: {names: [eth0]}";
 
-#[test]
-fn a_flood_is_mitigated_after_approval_and_while_the_api_server_is_down() {
-    let server = Server::start("slim");
-    server.kubectl(&["label", "node", "node-a", "role=edge"]);
-    let operator = server.start_operator();
-    let node = Node::start(&server, &operator);
-    the_annotation_approves_a_mitigation(&server, &operator, &node);
-    a_mitigation_needs_no_api_server(&server, &operator, &node);
-    drop(operator);
-    kubectl_get_shows_a_pause(&server);
-}
-
 fn kubectl_get_shows_a_pause(server: &Server) {
     let shows_pause = || server.kubectl(&["get", "xdpprotection/manual", "--no-headers"]).contains("Paused");
     assert!(!shows_pause());
@@ -169,5 +157,21 @@ impl ShardStore for NoShards {
 
     fn put(&self, _shards: &[(Hash, Bytes)]) -> Result<(), String> {
         Ok(())
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_flood_is_mitigated_after_approval_and_while_the_api_server_is_down() {
+        let server = Server::start("slim");
+        server.kubectl(&["label", "node", "node-a", "role=edge"]);
+        let operator = server.start_operator();
+        let node = Node::start(&server, &operator);
+        the_annotation_approves_a_mitigation(&server, &operator, &node);
+        a_mitigation_needs_no_api_server(&server, &operator, &node);
+        drop(operator);
+        kubectl_get_shows_a_pause(&server);
     }
 }

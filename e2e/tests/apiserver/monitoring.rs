@@ -18,30 +18,6 @@ use crate::cli::fleet::Cli;
 const FIRST: &str = "10.80.1.200";
 const SECOND: &str = "10.80.1.201";
 
-#[test]
-fn each_outage_fires_an_alert_that_names_its_cause() {
-    let (server, directory) = (Server::start_without_agents("slmo"), TempDir::new().unwrap());
-    let mut fleet = Fleet::build(Options::unique("slmo", 2, directory.path())).unwrap();
-    let proxy = FaultProxy::start(&fleet.hub, server.cluster.state().join("api.sock"));
-    start(&server, &mut fleet);
-    dead_services(&server, &fleet);
-    a_restore_from_a_backup(&server, &fleet);
-    mistyped_selectors(&server, &fleet);
-    a_filtered_service(&server, &fleet);
-    a_healthy_rollout(&server, &fleet);
-    a_lost_api_server(&server, &mut fleet, &proxy);
-
-    fleet.edges[1].agent = None;
-    fleet.edges[1].netns.ip(&["link", "set", "eth0", "down"]).unwrap();
-    alerts::expect(&fleet, &["SluiceNodesNotReached edge-2"]);
-
-    server.cluster.script("control-plane.sh", &["stop", "etcd"]).unwrap();
-    let is_noticed =
-        || Ok(Cli(&fleet).run("status").succeeds().contains("ApiServer: Unreachable").then_some(()));
-    eventually(Duration::from_secs(120), is_noticed).unwrap();
-    alerts::expect(&fleet, &["SluiceApiServerLost", "SluiceNodesNotReached edge-2"]);
-}
-
 fn start(server: &Server, fleet: &mut Fleet) {
     server.kubectl(&["delete", "nodes", "--all"]);
     fleet.route_between_edges().unwrap();
@@ -198,4 +174,32 @@ fn a_lost_api_server(server: &Server, fleet: &mut Fleet, proxy: &FaultProxy) {
     alerts::expect(fleet, &["SluiceApiServerLost"]);
     proxy.open();
     alerts::expect(fleet, &[]);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_outage_fires_an_alert_that_names_its_cause() {
+        let (server, directory) = (Server::start_without_agents("slmo"), TempDir::new().unwrap());
+        let mut fleet = Fleet::build(Options::unique("slmo", 2, directory.path())).unwrap();
+        let proxy = FaultProxy::start(&fleet.hub, server.cluster.state().join("api.sock"));
+        start(&server, &mut fleet);
+        dead_services(&server, &fleet);
+        a_restore_from_a_backup(&server, &fleet);
+        mistyped_selectors(&server, &fleet);
+        a_filtered_service(&server, &fleet);
+        a_healthy_rollout(&server, &fleet);
+        a_lost_api_server(&server, &mut fleet, &proxy);
+
+        fleet.edges[1].agent = None;
+        fleet.edges[1].netns.ip(&["link", "set", "eth0", "down"]).unwrap();
+        alerts::expect(&fleet, &["SluiceNodesNotReached edge-2"]);
+
+        server.cluster.script("control-plane.sh", &["stop", "etcd"]).unwrap();
+        let is_noticed =
+            || Ok(Cli(&fleet).run("status").succeeds().contains("ApiServer: Unreachable").then_some(()));
+        eventually(Duration::from_secs(120), is_noticed).unwrap();
+        alerts::expect(&fleet, &["SluiceApiServerLost", "SluiceNodesNotReached edge-2"]);
+    }
 }

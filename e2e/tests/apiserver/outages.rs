@@ -35,19 +35,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The longest time that the operator needs to detect a dead watch, according to docs/design/replication.md.
 const DEAD_WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 
-#[test]
-fn api_server_failures_lose_no_packets_or_edits() {
-    let site = Site::start();
-    watches_are_cut_off(&site);
-    resource_version_expires(&site);
-    let mut site = api_server_is_down(site);
-    etcd_is_restored_with_older_objects(&mut site);
-    etcd_is_restored_with_stale_statuses(&mut site);
-    etcd_is_slow(&site);
-    api_server_host_is_lost(&site);
-    site.finish();
-}
-
 /// Open connections are closed, and new ones succeed.
 fn watches_are_cut_off(site: &Site) {
     site.wire.cut();
@@ -334,3 +321,20 @@ kind: Pod
 metadata: {name: agent-1, namespace: sluice-system}
 spec: {serviceAccountName: sluice-agent, nodeName: edge-1, containers: [{name: agent, image: none}]}
 ";
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn api_server_failures_lose_no_packets_or_edits() {
+        let site = Site::start();
+        watches_are_cut_off(&site);
+        resource_version_expires(&site);
+        let mut site = api_server_is_down(site);
+        etcd_is_restored_with_older_objects(&mut site);
+        etcd_is_restored_with_stale_statuses(&mut site);
+        etcd_is_slow(&site);
+        api_server_host_is_lost(&site);
+        site.finish();
+    }
+}

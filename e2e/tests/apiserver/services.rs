@@ -103,38 +103,6 @@ pub fn a_service_is_served_edited_and_released(server: &Server) {
     server.kubectl(&["delete", "service", "brief"]);
 }
 
-#[test]
-fn services_get_addresses_balancers_and_backends() {
-    let server = Server::start_without_agents("slsv");
-    give_nodes_addresses(&server);
-    let operator = server.start_operator();
-    apply(&server, "classless", json!({"loadBalancerClass": null}));
-    assert_eq!(serve(&server, "shop"), "203.0.113.2", "node-a has the first address");
-    apply(&server, "shop", json!({"externalTrafficPolicy": "Local"}));
-    set_endpoints(&server, "shop", &["node-a", "node-b"]);
-    expect_generated(&server, "shop", ".status.backends[*].address", "192.0.2.12 203.0.113.1");
-    set_endpoints(&server, "shop", &["node-b"]);
-    expect_generated(&server, "shop", ".status.backends[*].address", "192.0.2.12");
-    a_service_is_served_edited_and_released(&server);
-    an_address_is_shared_and_bad_requests_are_reported(&server);
-    a_users_balancer_is_published(&server);
-    many_services_come_and_go(&server);
-
-    std::thread::sleep(Duration::from_secs(2));
-    let before = writes(&server).len();
-    drop(operator);
-    let operator = server.start_operator();
-    eventually(PATIENCE, || Ok(operator.log().contains("plans committed").then_some(()))).unwrap();
-    std::thread::sleep(Duration::from_secs(2));
-    let plans = || operator.log().matches("plans committed").count();
-    let planned = plans();
-    set_endpoints(&server, "classless", &["node-a"]);
-    std::thread::sleep(Duration::from_secs(1));
-    assert_eq!(plans(), planned, "endpoints that no balancer uses caused a plan");
-    assert_eq!(writes(&server)[before..], [""; 0], "a restart caused writes");
-    assert_eq!(server.cluster.object("service", "classless").unwrap()["status"], json!({"loadBalancer": {}}));
-}
-
 fn an_address_is_shared_and_bad_requests_are_reported(server: &Server) {
     let on = |port: Value| json!({"loadBalancerIP": "203.0.113.2", "ports": [port]});
     apply(server, "beside", on(json!({"port": 80})));
@@ -178,35 +146,74 @@ fn many_services_come_and_go(server: &Server) {
     expect(server, "next", addresses.first().map(String::as_str), "NoNodes");
 }
 
-/// The chart's RBAC rules and CRDs may be upgraded after the operator.
-#[test]
-fn missing_permissions_and_an_old_crd_block_nothing_else() {
-    let server = Server::start_without_agents("slso");
-    let mut roles = Roles::read(&server);
-    let slices =
-        roles.lines().into_iter().find(|line| line.to_string() == "list discovery.k8s.io/endpointslices");
-    roles.without(&slices.unwrap());
-    let schema = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/backends/required";
-    let patch_crd = |patch: Value| {
-        server.kubectl(&[
-            "patch",
-            "crd",
-            "xdploadbalancers.sluice.dev",
-            "--type=json",
-            "--patch",
-            &patch.to_string(),
-        ])
-    };
-    patch_crd(json!([{"op": "add", "path": schema, "value": ["static"]}]));
-    let _operator = server.start_operator();
-    apply(&server, "early", json!({}));
-    let message = expect(&server, "early", None, "WriteFailed");
-    assert!(message.contains("spec.backends.static: Required value"), "{message}");
-    server.cluster.apply(super::BALANCER).unwrap();
-    server.wait_for_condition("xdploadbalancer/shop", "NoNodes");
-    patch_crd(json!([{"op": "remove", "path": schema}]));
-    let message = expect(&server, "early", Some("203.0.113.1"), "ServiceNotFound");
-    assert!(message.contains("apply the RBAC rules"), "{message}");
-    roles.restore();
-    expect(&server, "early", Some("203.0.113.1"), "NoNodes");
+mod slow {
+    use super::*;
+
+    #[test]
+    fn services_get_addresses_balancers_and_backends() {
+        let server = Server::start_without_agents("slsv");
+        give_nodes_addresses(&server);
+        let operator = server.start_operator();
+        apply(&server, "classless", json!({"loadBalancerClass": null}));
+        assert_eq!(serve(&server, "shop"), "203.0.113.2", "node-a has the first address");
+        apply(&server, "shop", json!({"externalTrafficPolicy": "Local"}));
+        set_endpoints(&server, "shop", &["node-a", "node-b"]);
+        expect_generated(&server, "shop", ".status.backends[*].address", "192.0.2.12 203.0.113.1");
+        set_endpoints(&server, "shop", &["node-b"]);
+        expect_generated(&server, "shop", ".status.backends[*].address", "192.0.2.12");
+        a_service_is_served_edited_and_released(&server);
+        an_address_is_shared_and_bad_requests_are_reported(&server);
+        a_users_balancer_is_published(&server);
+        many_services_come_and_go(&server);
+
+        std::thread::sleep(Duration::from_secs(2));
+        let before = writes(&server).len();
+        drop(operator);
+        let operator = server.start_operator();
+        eventually(PATIENCE, || Ok(operator.log().contains("plans committed").then_some(()))).unwrap();
+        std::thread::sleep(Duration::from_secs(2));
+        let plans = || operator.log().matches("plans committed").count();
+        let planned = plans();
+        set_endpoints(&server, "classless", &["node-a"]);
+        std::thread::sleep(Duration::from_secs(1));
+        assert_eq!(plans(), planned, "endpoints that no balancer uses caused a plan");
+        assert_eq!(writes(&server)[before..], [""; 0], "a restart caused writes");
+        assert_eq!(
+            server.cluster.object("service", "classless").unwrap()["status"],
+            json!({"loadBalancer": {}})
+        );
+    }
+
+    /// The chart's RBAC rules and CRDs may be upgraded after the operator.
+    #[test]
+    fn missing_permissions_and_an_old_crd_block_nothing_else() {
+        let server = Server::start_without_agents("slso");
+        let mut roles = Roles::read(&server);
+        let slices =
+            roles.lines().into_iter().find(|line| line.to_string() == "list discovery.k8s.io/endpointslices");
+        roles.without(&slices.unwrap());
+        let schema = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/backends/required";
+        let patch_crd = |patch: Value| {
+            server.kubectl(&[
+                "patch",
+                "crd",
+                "xdploadbalancers.sluice.dev",
+                "--type=json",
+                "--patch",
+                &patch.to_string(),
+            ])
+        };
+        patch_crd(json!([{"op": "add", "path": schema, "value": ["static"]}]));
+        let _operator = server.start_operator();
+        apply(&server, "early", json!({}));
+        let message = expect(&server, "early", None, "WriteFailed");
+        assert!(message.contains("spec.backends.static: Required value"), "{message}");
+        server.cluster.apply(crate::apiserver::BALANCER).unwrap();
+        server.wait_for_condition("xdploadbalancer/shop", "NoNodes");
+        patch_crd(json!([{"op": "remove", "path": schema}]));
+        let message = expect(&server, "early", Some("203.0.113.1"), "ServiceNotFound");
+        assert!(message.contains("apply the RBAC rules"), "{message}");
+        roles.restore();
+        expect(&server, "early", Some("203.0.113.1"), "NoNodes");
+    }
 }

@@ -23,35 +23,39 @@ metadata: {name: data-sluice-operator-0}
 spec: {storageClassName: fast, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ";
 
-#[test]
-fn install_without_a_default_storage_class_names_the_value_to_set() {
-    let cluster = Cluster::api("slsc").unwrap();
-    let install = |settings: &[&str]| {
-        let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/sluice");
-        let command = ["install", "sluice", chart, "--dry-run=server", "--set=crds.install=false"];
-        cluster.helm(&[&command, settings].concat())
-    };
-    let fails = |settings: &[&str], classes: &str| {
-        let error = format!("{:#}", install(settings).map(drop).unwrap_err());
-        let fix =
-            format!("--set operator.persistence.storageClass=NAME (classes in this cluster: {classes})");
-        assert!(error.contains("no default StorageClass") && error.contains(&fix), "{error}");
-    };
-    fails(&[], "none");
-    install(&["--set=operator.persistence.enabled=false"]).unwrap();
-    install(&["--set=operator.persistence.storageClass=-"]).unwrap();
+mod slow {
+    use super::*;
 
-    cluster.apply(CLASS).unwrap();
-    fails(&[], "fast");
-    install(&["--set=operator.persistence.storageClass=fast"]).unwrap();
+    #[test]
+    fn install_without_a_default_storage_class_names_the_value_to_set() {
+        let cluster = Cluster::api("slsc").unwrap();
+        let install = |settings: &[&str]| {
+            let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/sluice");
+            let command = ["install", "sluice", chart, "--dry-run=server", "--set=crds.install=false"];
+            cluster.helm(&[&command, settings].concat())
+        };
+        let fails = |settings: &[&str], classes: &str| {
+            let error = format!("{:#}", install(settings).map(drop).unwrap_err());
+            let fix =
+                format!("--set operator.persistence.storageClass=NAME (classes in this cluster: {classes})");
+            assert!(error.contains("no default StorageClass") && error.contains(&fix), "{error}");
+        };
+        fails(&[], "none");
+        install(&["--set=operator.persistence.enabled=false"]).unwrap();
+        install(&["--set=operator.persistence.storageClass=-"]).unwrap();
 
-    cluster.apply(CLAIM).unwrap();
-    install(&[]).expect("the claim of an earlier release is reused");
-    cluster.apply(VOLUME).unwrap();
-    install(&["--namespace=kube-public"]).expect("a free volume without a class can be bound");
-    fails(&["--set=operator.replicas=3"], "fast");
+        cluster.apply(CLASS).unwrap();
+        fails(&[], "fast");
+        install(&["--set=operator.persistence.storageClass=fast"]).unwrap();
 
-    let default = "storageclass.kubernetes.io/is-default-class=true";
-    cluster.kubectl(&["annotate", "storageclass", "fast", default]).unwrap();
-    install(&["--set=operator.replicas=3"]).unwrap();
+        cluster.apply(CLAIM).unwrap();
+        install(&[]).expect("the claim of an earlier release is reused");
+        cluster.apply(VOLUME).unwrap();
+        install(&["--namespace=kube-public"]).expect("a free volume without a class can be bound");
+        fails(&["--set=operator.replicas=3"], "fast");
+
+        let default = "storageclass.kubernetes.io/is-default-class=true";
+        cluster.kubectl(&["annotate", "storageclass", "fast", default]).unwrap();
+        install(&["--set=operator.replicas=3"]).unwrap();
+    }
 }

@@ -33,21 +33,25 @@ fn resolve(number: u32) -> std::io::Result<bool> {
     Ok(is_truncated)
 }
 
-#[test]
-fn a_crowd_of_resolvers_stays_on_udp() {
-    let stage = Stage::start(&super::DNS, "Auto").unwrap();
-    stage.ask("dig", 0).unwrap();
-    let crowd = stage.clients.netns.spawn(|| {
-        let began = Instant::now();
-        let resolvers = Vec::from_iter((0..8 * PER_SECOND).map(|number| {
-            std::thread::sleep(
-                (Duration::from_secs(number.into()) / PER_SECOND).saturating_sub(began.elapsed()),
-            );
-            std::thread::spawn(move || resolve(number))
-        }));
-        resolvers.into_iter().map(|one| u32::from(one.join().unwrap().unwrap())).sum::<u32>()
-    });
-    let truncated = crowd.join().unwrap();
-    println!("{truncated} of {} queries truncated", 8 * PER_SECOND);
-    assert!((1..50).contains(&truncated), "{}", stage.fleet.log_tails());
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_crowd_of_resolvers_stays_on_udp() {
+        let stage = Stage::start(&crate::apps::DNS, "Auto").unwrap();
+        stage.ask("dig", 0).unwrap();
+        let crowd = stage.clients.netns.spawn(|| {
+            let began = Instant::now();
+            let resolvers = Vec::from_iter((0..8 * PER_SECOND).map(|number| {
+                std::thread::sleep(
+                    (Duration::from_secs(number.into()) / PER_SECOND).saturating_sub(began.elapsed()),
+                );
+                std::thread::spawn(move || resolve(number))
+            }));
+            resolvers.into_iter().map(|one| u32::from(one.join().unwrap().unwrap())).sum::<u32>()
+        });
+        let truncated = crowd.join().unwrap();
+        println!("{truncated} of {} queries truncated", 8 * PER_SECOND);
+        assert!((1..50).contains(&truncated), "{}", stage.fleet.log_tails());
+    }
 }

@@ -105,73 +105,84 @@ fn shares(stage: &Stage) -> Vec<String> {
         .collect()
 }
 
-#[test]
-fn bots_are_held_back_and_an_office_is_not() {
-    for keeps_connections in [false, true] {
-        let ([visitors, office, bots], stage) =
-            play(AUTOMATIC, [VISITORS, OFFICE, Client { keeps_connections, ..BOTS }]);
-        assert!(visitors.1 == 0 && office.1 == 0 && bots.0 <= 0.1, "{}", stage.fleet.log_tails());
-        assert_eq!(shares(&stage), ["Enforced"]);
-    }
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn a_bot_that_changes_its_ipv6_address_is_one_source() {
-    let visitors =
-        Client { source: |number| [0x2001, 0xdb8, 0xc, 1 + number as u16, 0, 0, 0, 1].into(), ..VISITORS };
-    let bot = Client {
-        source: |number| [0x2001, 0xdb8, 0xc, 0, 0, 0, 1, number as u16].into(),
-        connections: 20,
-        ..BOTS
-    };
-    let ([visitors, bot], stage) = play(Scenario { address: SERVER6, ..AUTOMATIC }, [visitors, bot]);
-    assert!(visitors.1 == 0 && bot.0 <= 0.1, "{}", stage.fleet.log_tails());
-}
-
-#[test]
-fn a_new_busy_source_loses_nothing_until_an_approval() {
-    let proxy =
-        Client { source: |_| [100, 100, 0, 1].into(), connections: 30, keeps_connections: true, ..BOTS };
-    let ([_, proxy], stage) = play(Scenario { spec: "", ..AUTOMATIC }, [VISITORS, proxy]);
-    assert_eq!((proxy.1, shares(&stage)), (0, vec!["Doubtful".to_owned()]));
-    let cli = |line: &str| {
-        let mut command = stage.fleet.hub.command(program("kubectl-sluice").unwrap());
-        let output = command.args(line.split(' ')).arg("--data").arg(stage.fleet.data()).output().unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    };
-    assert!(cli("why 100.100.0.1").contains("heavy-sources: RateLimit (Audit"));
-    cli(&format!("mitigations approve {}", mitigations(&stage.fleet).unwrap()[0].0));
-    let is_blocked = |address| cli(&format!("why {address}")).contains("is partly blocked");
-    eventually(PATIENCE, || Ok(is_blocked("100.100.0.1").then_some(()))).unwrap();
-    assert!(!is_blocked("100.98.1.1"));
-}
-
-#[test]
-fn a_new_address_of_a_cdn_gets_no_limit() {
-    let known = Client {
-        source: |number| [100, 99, (number % 2) as u8, 1].into(),
-        connections: 20,
-        keeps_connections: true,
-        ..VISITORS
-    };
-    let new = Client { source: |_| [100, 100, 0, 1].into(), from_second: ATTACK[0], ..known };
-    let ([.., new], stage) = play(AUTOMATIC, [VISITORS, known, new]);
-    assert_eq!((new.1, shares(&stage).len()), (0, 0));
-}
-
-#[test]
-fn uploads_and_downloads_get_no_limit() {
-    let transfers = [
-        (("iperf", 5201), "transfer --bytes 1", &["transfer --time 5", "transfer --time 5 --reverse"][..]),
-        (("ngtcp2", 443), "ngtcp2", &["ngtcp2_download"]),
-    ];
-    for (server, visit, transfers) in transfers {
-        let stage = Stage::start(&Scenario { server, ..AUTOMATIC }, "Auto").unwrap();
-        for host in 0..4 {
-            stage.ask(visit, host).unwrap();
-            sleep(Duration::from_secs(2));
+    #[test]
+    fn bots_are_held_back_and_an_office_is_not() {
+        for keeps_connections in [false, true] {
+            let ([visitors, office, bots], stage) =
+                play(AUTOMATIC, [VISITORS, OFFICE, Client { keeps_connections, ..BOTS }]);
+            assert!(visitors.1 == 0 && office.1 == 0 && bots.0 <= 0.1, "{}", stage.fleet.log_tails());
+            assert_eq!(shares(&stage), ["Enforced"]);
         }
-        transfers.iter().zip(10..).for_each(|(transfer, host)| stage.ask(transfer, host).unwrap());
-        assert_eq!(shares(&stage), [""; 0], "{}", server.0);
+    }
+
+    #[test]
+    fn a_bot_that_changes_its_ipv6_address_is_one_source() {
+        let visitors = Client {
+            source: |number| [0x2001, 0xdb8, 0xc, 1 + number as u16, 0, 0, 0, 1].into(),
+            ..VISITORS
+        };
+        let bot = Client {
+            source: |number| [0x2001, 0xdb8, 0xc, 0, 0, 0, 1, number as u16].into(),
+            connections: 20,
+            ..BOTS
+        };
+        let ([visitors, bot], stage) = play(Scenario { address: SERVER6, ..AUTOMATIC }, [visitors, bot]);
+        assert!(visitors.1 == 0 && bot.0 <= 0.1, "{}", stage.fleet.log_tails());
+    }
+
+    #[test]
+    fn a_new_busy_source_loses_nothing_until_an_approval() {
+        let proxy =
+            Client { source: |_| [100, 100, 0, 1].into(), connections: 30, keeps_connections: true, ..BOTS };
+        let ([_, proxy], stage) = play(Scenario { spec: "", ..AUTOMATIC }, [VISITORS, proxy]);
+        assert_eq!((proxy.1, shares(&stage)), (0, vec!["Doubtful".to_owned()]));
+        let cli = |line: &str| {
+            let mut command = stage.fleet.hub.command(program("kubectl-sluice").unwrap());
+            let output =
+                command.args(line.split(' ')).arg("--data").arg(stage.fleet.data()).output().unwrap();
+            String::from_utf8(output.stdout).unwrap()
+        };
+        assert!(cli("why 100.100.0.1").contains("heavy-sources: RateLimit (Audit"));
+        cli(&format!("mitigations approve {}", mitigations(&stage.fleet).unwrap()[0].0));
+        let is_blocked = |address| cli(&format!("why {address}")).contains("is partly blocked");
+        eventually(PATIENCE, || Ok(is_blocked("100.100.0.1").then_some(()))).unwrap();
+        assert!(!is_blocked("100.98.1.1"));
+    }
+
+    #[test]
+    fn a_new_address_of_a_cdn_gets_no_limit() {
+        let known = Client {
+            source: |number| [100, 99, (number % 2) as u8, 1].into(),
+            connections: 20,
+            keeps_connections: true,
+            ..VISITORS
+        };
+        let new = Client { source: |_| [100, 100, 0, 1].into(), from_second: ATTACK[0], ..known };
+        let ([.., new], stage) = play(AUTOMATIC, [VISITORS, known, new]);
+        assert_eq!((new.1, shares(&stage).len()), (0, 0));
+    }
+
+    #[test]
+    fn uploads_and_downloads_get_no_limit() {
+        let transfers = [
+            (
+                ("iperf", 5201),
+                "transfer --bytes 1",
+                &["transfer --time 5", "transfer --time 5 --reverse"][..],
+            ),
+            (("ngtcp2", 443), "ngtcp2", &["ngtcp2_download"]),
+        ];
+        for (server, visit, transfers) in transfers {
+            let stage = Stage::start(&Scenario { server, ..AUTOMATIC }, "Auto").unwrap();
+            for host in 0..4 {
+                stage.ask(visit, host).unwrap();
+                sleep(Duration::from_secs(2));
+            }
+            transfers.iter().zip(10..).for_each(|(transfer, host)| stage.ask(transfer, host).unwrap());
+            assert_eq!(shares(&stage), [""; 0], "{}", server.0);
+        }
     }
 }

@@ -9,31 +9,6 @@ use sluice_testkit::process::tail;
 
 use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
 
-#[test]
-fn an_operator_reports_a_full_disk_and_restarts_once_space_is_free() {
-    let (mut fleet, _directory) = fleet("slbo", 1);
-    let disk = Disk::at(fleet.data()).unwrap();
-    fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
-    fleet.write_policy("flood.yaml", FLOOD).unwrap();
-    fleet.start().unwrap();
-    let ready = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    let traffic = flood(&fleet);
-    disk.fill().unwrap();
-    fleet.write_policy("edge.yaml", &policy("edge", "eth0", 250)).unwrap();
-    let operator = fleet.operator.as_mut().unwrap();
-    let status = operator.wait(PATIENCE).unwrap();
-    let said = tail(&operator.log(), 1);
-    assert!(!status.success() && said.contains("No space left on device"), "{status}: {said}");
-    assert_documented(&said);
-    assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
-
-    disk.make_room().unwrap();
-    fleet.start_operator().unwrap();
-    fleet.wait_ready("edge", 1, &ready.hash, PATIENCE).unwrap();
-    no_verdict_was_wrong(traffic);
-    fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
-}
-
 /// Starts traffic through the filter `flood`, which the tests never edit.
 fn flood(fleet: &Fleet) -> Traffic {
     fleet.wait_ready("flood", 1, "", PATIENCE).unwrap();
@@ -66,55 +41,8 @@ spec:
   rules: [{name: flood, action: Drop, match: {protocols: [UDP], destinationPorts: ['7002']}}]
 ";
 
-#[test]
-fn an_agent_reports_a_full_disk_and_recovers_once_space_is_free() {
-    let (mut fleet, _directory) = fleet("slba", 1);
-    let disk = Disk::at(fleet.state(0)).unwrap();
-    fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
-    fleet.write_policy("flood.yaml", FLOOD).unwrap();
-    fleet.start().unwrap();
-    let ready = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    let traffic = flood(&fleet);
-    disk.fill().unwrap();
-    fleet.write_policy("edge.yaml", &policy("edge", "eth0", 250)).unwrap();
-    let message = wait_message(&fleet, "edge", "StateNotKept");
-    assert!(message.contains("agent.redb: free some on that file system"), "{message}");
-    assert_documented(&message);
-    assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
-
-    // The agent must retry without another edit.
-    disk.make_room().unwrap();
-    fleet.wait_ready("edge", 1, &ready.hash, PATIENCE).unwrap();
-    no_verdict_was_wrong(traffic);
-    fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
-}
-
 /// A realistic list size that does not fit into the free pages of the database file.
 const ADDRESSES: u32 = 200_000;
-
-#[test]
-fn an_agent_with_a_full_disk_applies_a_set_once_space_is_free() {
-    let (mut fleet, _directory) = fleet("slbs", 1);
-    let disk = Disk::at(fleet.state(0)).unwrap();
-    let list = |addresses: u32| -> String {
-        (0..addresses).map(|address| format!("{}\n", Ipv4Addr::from(0x0a00_0000 + 5 * address))).collect()
-    };
-    fleet.write_policy("strangers.txt", &list(1)).unwrap();
-    fleet.write_policy("edge.yaml", WITH_SET).unwrap();
-    fleet.start().unwrap();
-    let ready = fleet.wait_ready("strangers", 1, "", PATIENCE).unwrap();
-    disk.fill().unwrap();
-    fleet.write_policy("strangers.txt", &list(ADDRESSES)).unwrap();
-    let message = wait_message(&fleet, "strangers", "StateNotKept");
-    assert!(message.contains("agent.redb: free some on that file system"), "{message}");
-    assert_documented(&message);
-
-    // The agent must retry without another edit.
-    disk.make_room().unwrap();
-    let ready = fleet.wait_ready("strangers", 1, &ready.hash, PATIENCE).unwrap();
-    assert_eq!(ready.set.map(|set| set.entries), Some(ADDRESSES.into()));
-    fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
-}
 
 const WITH_SET: &str = "apiVersion: sluice.dev/v1alpha1
 kind: XdpAddressSet
@@ -129,3 +57,79 @@ spec:
   rules:
   - {name: strangers, action: Drop, match: {sources: {sets: [strangers]}}}
 ";
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_operator_reports_a_full_disk_and_restarts_once_space_is_free() {
+        let (mut fleet, _directory) = fleet("slbo", 1);
+        let disk = Disk::at(fleet.data()).unwrap();
+        fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
+        fleet.write_policy("flood.yaml", FLOOD).unwrap();
+        fleet.start().unwrap();
+        let ready = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+        let traffic = flood(&fleet);
+        disk.fill().unwrap();
+        fleet.write_policy("edge.yaml", &policy("edge", "eth0", 250)).unwrap();
+        let operator = fleet.operator.as_mut().unwrap();
+        let status = operator.wait(PATIENCE).unwrap();
+        let said = tail(&operator.log(), 1);
+        assert!(!status.success() && said.contains("No space left on device"), "{status}: {said}");
+        assert_documented(&said);
+        assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
+
+        disk.make_room().unwrap();
+        fleet.start_operator().unwrap();
+        fleet.wait_ready("edge", 1, &ready.hash, PATIENCE).unwrap();
+        no_verdict_was_wrong(traffic);
+        fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
+    }
+
+    #[test]
+    fn an_agent_reports_a_full_disk_and_recovers_once_space_is_free() {
+        let (mut fleet, _directory) = fleet("slba", 1);
+        let disk = Disk::at(fleet.state(0)).unwrap();
+        fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
+        fleet.write_policy("flood.yaml", FLOOD).unwrap();
+        fleet.start().unwrap();
+        let ready = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+        let traffic = flood(&fleet);
+        disk.fill().unwrap();
+        fleet.write_policy("edge.yaml", &policy("edge", "eth0", 250)).unwrap();
+        let message = wait_message(&fleet, "edge", "StateNotKept");
+        assert!(message.contains("agent.redb: free some on that file system"), "{message}");
+        assert_documented(&message);
+        assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
+
+        // The agent must retry without another edit.
+        disk.make_room().unwrap();
+        fleet.wait_ready("edge", 1, &ready.hash, PATIENCE).unwrap();
+        no_verdict_was_wrong(traffic);
+        fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
+    }
+
+    #[test]
+    fn an_agent_with_a_full_disk_applies_a_set_once_space_is_free() {
+        let (mut fleet, _directory) = fleet("slbs", 1);
+        let disk = Disk::at(fleet.state(0)).unwrap();
+        let list = |addresses: u32| -> String {
+            (0..addresses).map(|address| format!("{}\n", Ipv4Addr::from(0x0a00_0000 + 5 * address))).collect()
+        };
+        fleet.write_policy("strangers.txt", &list(1)).unwrap();
+        fleet.write_policy("edge.yaml", WITH_SET).unwrap();
+        fleet.start().unwrap();
+        let ready = fleet.wait_ready("strangers", 1, "", PATIENCE).unwrap();
+        disk.fill().unwrap();
+        fleet.write_policy("strangers.txt", &list(ADDRESSES)).unwrap();
+        let message = wait_message(&fleet, "strangers", "StateNotKept");
+        assert!(message.contains("agent.redb: free some on that file system"), "{message}");
+        assert_documented(&message);
+
+        // The agent must retry without another edit.
+        disk.make_room().unwrap();
+        let ready = fleet.wait_ready("strangers", 1, &ready.hash, PATIENCE).unwrap();
+        assert_eq!(ready.set.map(|set| set.entries), Some(ADDRESSES.into()));
+        fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
+    }
+}

@@ -24,46 +24,6 @@ fn wait_health(lan: &Lan, address: impl ToString, expected: &str, message: &str)
     });
 }
 
-/// Node 2 has an agent. Node 3 has a server and no tunnel.
-#[test]
-fn checks_cover_the_tunnel_and_the_listener_on_the_vip() {
-    let lan = Lan::open("slhc", &["edge", "web", ""]);
-    let write = |check: Value| {
-        let ports = json!(
-            [80, 8080].map(|port| json!({"name": format!("p{port}"), "protocol": "TCP", "port": port}))
-        );
-        let ports =
-            [ports.as_array().unwrap().clone(), vec![json!({"name": "dns", "protocol": "UDP", "port": 53})]]
-                .concat();
-        let backends = backends([(v4(2), 1), (v6(2), 1), (v4(3), 1)]);
-        lan.write("web", json!({"ports": ports, "backends": backends, "healthCheck": check}));
-    };
-    let (own_address_only, _plain) = (lan.serve(2, &v4(2).to_string(), 80), lan.serve(3, "::", 80));
-    write(check("tcp", json!({"port": 80})));
-    wait_health(&lan, v4(3), "Unhealthy", "no reply through the IPIP tunnel");
-    wait_health(&lan, v4(2), "Unhealthy", "refused");
-    drop(own_address_only);
-    let _on_the_vips = VIPS.map(|vip| lan.serve(2, vip, 80));
-    [v4(2), v6(2)].into_iter().for_each(|address| wait_health(&lan, address, "Healthy", ""));
-    lan.wait_served(VIPS[0], 80, 2);
-    (0..20).for_each(|_| assert_eq!(lan.ask(VIPS[0], 80, 1001).unwrap(), 2));
-
-    serve_http_and_udp(&lan);
-    write(check("http", json!({"port": 8080, "path": "/broken"})));
-    wait_health(&lan, v4(2), "Unhealthy", "503");
-    write(check("http", json!({"port": 8080, "path": "/ready"})));
-    [v4(2), v6(2)].into_iter().for_each(|address| wait_health(&lan, address, "Healthy", ""));
-    write(check("udp", json!({"port": 53, "send": "ping", "expect": "pong"})));
-    wait_health(&lan, v4(2), "Unhealthy", "");
-    write(check("udp", json!({"port": 53, "send": "ping", "expect": "ping"})));
-    wait_health(&lan, v4(2), "Healthy", "");
-
-    let _side_ports = [2, 3].map(|number| lan.serve(number, "::", 9000));
-    write(check("tcp", json!({"port": 9000})));
-    wait_health(&lan, v6(2), "Healthy", "");
-    wait_health(&lan, v4(3), "Unhealthy", "tunnel");
-}
-
 /// The threads end with the test's process.
 fn serve_http_and_udp(lan: &Lan) {
     let listener = lan.node(2).spawn(|| TcpListener::bind("[::]:8080")).join().unwrap().unwrap();
@@ -128,4 +88,50 @@ fn the_setup_of_a_backend_is_complete_repaired_and_restored() {
     lan.wait_until("the node is as it was", || {
         sh(backend, sysctls) == original && !sh(backend, "ip addr show lo").contains("200/")
     });
+}
+
+mod slow {
+    use super::*;
+
+    /// Node 2 has an agent. Node 3 has a server and no tunnel.
+    #[test]
+    fn checks_cover_the_tunnel_and_the_listener_on_the_vip() {
+        let lan = Lan::open("slhc", &["edge", "web", ""]);
+        let write = |check: Value| {
+            let ports = json!(
+                [80, 8080].map(|port| json!({"name": format!("p{port}"), "protocol": "TCP", "port": port}))
+            );
+            let ports = [
+                ports.as_array().unwrap().clone(),
+                vec![json!({"name": "dns", "protocol": "UDP", "port": 53})],
+            ]
+            .concat();
+            let backends = backends([(v4(2), 1), (v6(2), 1), (v4(3), 1)]);
+            lan.write("web", json!({"ports": ports, "backends": backends, "healthCheck": check}));
+        };
+        let (own_address_only, _plain) = (lan.serve(2, &v4(2).to_string(), 80), lan.serve(3, "::", 80));
+        write(check("tcp", json!({"port": 80})));
+        wait_health(&lan, v4(3), "Unhealthy", "no reply through the IPIP tunnel");
+        wait_health(&lan, v4(2), "Unhealthy", "refused");
+        drop(own_address_only);
+        let _on_the_vips = VIPS.map(|vip| lan.serve(2, vip, 80));
+        [v4(2), v6(2)].into_iter().for_each(|address| wait_health(&lan, address, "Healthy", ""));
+        lan.wait_served(VIPS[0], 80, 2);
+        (0..20).for_each(|_| assert_eq!(lan.ask(VIPS[0], 80, 1001).unwrap(), 2));
+
+        serve_http_and_udp(&lan);
+        write(check("http", json!({"port": 8080, "path": "/broken"})));
+        wait_health(&lan, v4(2), "Unhealthy", "503");
+        write(check("http", json!({"port": 8080, "path": "/ready"})));
+        [v4(2), v6(2)].into_iter().for_each(|address| wait_health(&lan, address, "Healthy", ""));
+        write(check("udp", json!({"port": 53, "send": "ping", "expect": "pong"})));
+        wait_health(&lan, v4(2), "Unhealthy", "");
+        write(check("udp", json!({"port": 53, "send": "ping", "expect": "ping"})));
+        wait_health(&lan, v4(2), "Healthy", "");
+
+        let _side_ports = [2, 3].map(|number| lan.serve(number, "::", 9000));
+        write(check("tcp", json!({"port": 9000})));
+        wait_health(&lan, v6(2), "Healthy", "");
+        wait_health(&lan, v4(3), "Unhealthy", "tunnel");
+    }
 }

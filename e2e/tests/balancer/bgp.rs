@@ -29,36 +29,6 @@ protocol bgp from node { neighbor fd80:1::2 as 64513; ipv6 { import all; export 
 protocol bgp from node { neighbor fd80:2::2 as 64513; ipv6 { import all; export none; }; }
 ";
 
-#[test]
-fn the_router_uses_exactly_the_nodes_that_can_serve() {
-    let site = Site::start();
-    let server = site.start_server();
-    site.wait_for_backends("Healthy");
-    site.expect_service("at the start", &[1, 2]);
-
-    let change_route = |verb| {
-        for address in BACKEND {
-            site.fleet.edges[0].netns.ip(&["route", verb, "unreachable", address]).unwrap();
-        }
-    };
-    change_route("add");
-    site.expect_service("node 1 has no route to the backend", &[2]);
-    change_route("del");
-    site.expect_service("node 1 has its route again", &[1, 2]);
-
-    select(&site.fleet, FIRST_NODE);
-    site.expect_service("node 2 is deselected", &[1]);
-    select(&site.fleet, BOTH_NODES);
-    site.expect_service("node 2 is selected again", &[1, 2]);
-
-    drop(server);
-    site.wait_for_routes("no backend is healthy", &[]);
-    site.wait_for_backends("Unhealthy");
-    let _server = site.start_server();
-    site.wait_for_backends("Healthy");
-    site.expect_service("the backend has recovered", &[1, 2]);
-}
-
 struct Site {
     birds: Vec<Bird>,
     fleet: Fleet,
@@ -165,4 +135,38 @@ spec:
 "
     );
     fleet.write_policy("web.yaml", &balancer).unwrap();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_router_uses_exactly_the_nodes_that_can_serve() {
+        let site = Site::start();
+        let server = site.start_server();
+        site.wait_for_backends("Healthy");
+        site.expect_service("at the start", &[1, 2]);
+
+        let change_route = |verb| {
+            for address in BACKEND {
+                site.fleet.edges[0].netns.ip(&["route", verb, "unreachable", address]).unwrap();
+            }
+        };
+        change_route("add");
+        site.expect_service("node 1 has no route to the backend", &[2]);
+        change_route("del");
+        site.expect_service("node 1 has its route again", &[1, 2]);
+
+        select(&site.fleet, FIRST_NODE);
+        site.expect_service("node 2 is deselected", &[1]);
+        select(&site.fleet, BOTH_NODES);
+        site.expect_service("node 2 is selected again", &[1, 2]);
+
+        drop(server);
+        site.wait_for_routes("no backend is healthy", &[]);
+        site.wait_for_backends("Unhealthy");
+        let _server = site.start_server();
+        site.wait_for_backends("Healthy");
+        site.expect_service("the backend has recovered", &[1, 2]);
+    }
 }

@@ -144,88 +144,93 @@ fn the_router_gets_the_vips_that_the_nodes_can_serve() {
     site.wait(|| site.routes()[0].is_empty());
 }
 
-#[test]
-fn an_agent_restart_keeps_the_routes_without_the_operator() {
-    let mut site = Site::start("slbr", "");
-    site.peer(json!({"gracefulRestart": {"time": "8s"}}));
-    site.wait_until_served();
-    drop(site.lan.fleet.operator.take());
-    let serve_for = |site: &Site, seconds| {
-        let end = Instant::now() + Duration::from_secs(seconds);
-        while Instant::now() < end {
-            assert_eq!(site.routes(), [ALL; 2], "{}", site.bird.log());
-            assert_eq!(VIPS.map(|vip| site.lan.ask(vip, 80, 1).unwrap()), [BACKEND; 2]);
-        }
-    };
-    site.lan.fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
-    (0..3).for_each(|edge| site.lan.fleet.edges[edge].agent = None);
-    serve_for(&site, 1);
-    (0..3).for_each(|edge| site.lan.fleet.start_agent(edge).unwrap());
-    serve_for(&site, 9);
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn bfd_withdraws_a_silent_node_and_its_connections_survive() {
-    let site = Site::start("slbf", "bfd on;");
-    sh(&site.lan.fleet.hub, "sysctl -qw net.ipv6.fib_multipath_hash_policy=1");
-    site.peer(json!({"bfd": {}, "holdTime": "90s"}));
-    site.wait_until_served();
-    let vip = SocketAddr::new(VIPS[1].parse().unwrap(), 80);
-    let open = move || Vec::from_iter((0..60).map(|_| Connection::open(vip, PATIENCE).unwrap()));
-    let mut held = site.lan.client.spawn(open).join().unwrap();
-    site.wait(|| {
-        let nodes = site.lan.fleet.counters().unwrap().into_iter();
-        let balancing = nodes
-            .filter(|node| node.counters.iter().any(|one| one.rule.contains(VIPS[1]) && one.packets > 4));
-        balancing.count() >= 3
-    });
-    sh(&site.lan.fleet.hub, "ip link set to-edge-1 nomaster");
-    let silent_since = Instant::now();
-    site.wait(|| site.routes() == [[2, 3]; 2]);
-    println!("the router withdrew the node after {:?}", silent_since.elapsed());
-    held.iter_mut().for_each(|connection| assert_eq!(connection.exchange("x").unwrap(), BACKEND));
-}
+    #[test]
+    fn an_agent_restart_keeps_the_routes_without_the_operator() {
+        let mut site = Site::start("slbr", "");
+        site.peer(json!({"gracefulRestart": {"time": "8s"}}));
+        site.wait_until_served();
+        drop(site.lan.fleet.operator.take());
+        let serve_for = |site: &Site, seconds| {
+            let end = Instant::now() + Duration::from_secs(seconds);
+            while Instant::now() < end {
+                assert_eq!(site.routes(), [ALL; 2], "{}", site.bird.log());
+                assert_eq!(VIPS.map(|vip| site.lan.ask(vip, 80, 1).unwrap()), [BACKEND; 2]);
+            }
+        };
+        site.lan.fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
+        (0..3).for_each(|edge| site.lan.fleet.edges[edge].agent = None);
+        serve_for(&site, 1);
+        (0..3).for_each(|edge| site.lan.fleet.start_agent(edge).unwrap());
+        serve_for(&site, 9);
+    }
 
-#[test]
-fn bfd_can_be_turned_off_on_the_router_first() {
-    let site = Site::start("slbo", "bfd on;");
-    site.peer(json!({"bfd": {}}));
-    site.wait_until_served();
-    site.bird.reconfigure(|config| config.replace("bfd on;", "")).unwrap();
-    let keeps_routes_until = |state: &str| {
+    #[test]
+    fn bfd_withdraws_a_silent_node_and_its_connections_survive() {
+        let site = Site::start("slbf", "bfd on;");
+        sh(&site.lan.fleet.hub, "sysctl -qw net.ipv6.fib_multipath_hash_policy=1");
+        site.peer(json!({"bfd": {}, "holdTime": "90s"}));
+        site.wait_until_served();
+        let vip = SocketAddr::new(VIPS[1].parse().unwrap(), 80);
+        let open = move || Vec::from_iter((0..60).map(|_| Connection::open(vip, PATIENCE).unwrap()));
+        let mut held = site.lan.client.spawn(open).join().unwrap();
         site.wait(|| {
-            assert_eq!(site.routes(), [ALL; 2], "{}", site.bird.log());
-            site.readiness().contains(state)
+            let nodes = site.lan.fleet.counters().unwrap().into_iter();
+            let balancing = nodes
+                .filter(|node| node.counters.iter().any(|one| one.rule.contains(VIPS[1]) && one.packets > 4));
+            balancing.count() >= 3
         });
-    };
-    keeps_routes_until("BFD is down");
-    site.peer(json!({}));
-    keeps_routes_until("Programmed: 3 of 3");
-}
+        sh(&site.lan.fleet.hub, "ip link set to-edge-1 nomaster");
+        let silent_since = Instant::now();
+        site.wait(|| site.routes() == [[2, 3]; 2]);
+        println!("the router withdrew the node after {:?}", silent_since.elapsed());
+        held.iter_mut().for_each(|connection| assert_eq!(connection.exchange("x").unwrap(), BACKEND));
+    }
 
-#[test]
-fn the_status_names_a_wrong_as_number_and_a_missing_password() {
-    let site = Site::start("slbw", "");
-    let names = |field: &str| site.readiness().starts_with("SessionDown") && site.readiness().contains(field);
-    site.peer(json!({"asn": 64999}));
-    site.wait(|| names("spec.asn"));
-    site.wait(|| site.lan.status("web")["conditions"].to_string().contains("NotAnnounced"));
-    site.peer(json!({"localAsn": 64999}));
-    site.wait(|| names("spec.localAsn"));
-    site.peer(json!({"passwordSecret": {"key": "border"}}));
-    site.wait(|| names("spec.passwordSecret: cannot read"));
-    site.peer(json!({}));
-    site.wait_until_served();
-    site.lan.fleet.wait_ready("web", 3, "", PATIENCE).unwrap();
-}
+    #[test]
+    fn bfd_can_be_turned_off_on_the_router_first() {
+        let site = Site::start("slbo", "bfd on;");
+        site.peer(json!({"bfd": {}}));
+        site.wait_until_served();
+        site.bird.reconfigure(|config| config.replace("bfd on;", "")).unwrap();
+        let keeps_routes_until = |state: &str| {
+            site.wait(|| {
+                assert_eq!(site.routes(), [ALL; 2], "{}", site.bird.log());
+                site.readiness().contains(state)
+            });
+        };
+        keeps_routes_until("BFD is down");
+        site.peer(json!({}));
+        keeps_routes_until("Programmed: 3 of 3");
+    }
 
-#[test]
-fn the_status_names_a_wrong_password_until_the_file_is_corrected() {
-    let site = Site::start("slbm", "password \"right\";");
-    let file = site.lan.fleet.options.directory.join("border");
-    std::fs::write(&file, "wrong\n").unwrap();
-    site.peer(json!({"passwordSecret": {"key": "border"}}));
-    site.wait(|| site.readiness().contains("spec.passwordSecret"));
-    std::fs::write(&file, "right\n").unwrap();
-    site.wait_until_served();
+    #[test]
+    fn the_status_names_a_wrong_as_number_and_a_missing_password() {
+        let site = Site::start("slbw", "");
+        let names =
+            |field: &str| site.readiness().starts_with("SessionDown") && site.readiness().contains(field);
+        site.peer(json!({"asn": 64999}));
+        site.wait(|| names("spec.asn"));
+        site.wait(|| site.lan.status("web")["conditions"].to_string().contains("NotAnnounced"));
+        site.peer(json!({"localAsn": 64999}));
+        site.wait(|| names("spec.localAsn"));
+        site.peer(json!({"passwordSecret": {"key": "border"}}));
+        site.wait(|| names("spec.passwordSecret: cannot read"));
+        site.peer(json!({}));
+        site.wait_until_served();
+        site.lan.fleet.wait_ready("web", 3, "", PATIENCE).unwrap();
+    }
+
+    #[test]
+    fn the_status_names_a_wrong_password_until_the_file_is_corrected() {
+        let site = Site::start("slbm", "password \"right\";");
+        let file = site.lan.fleet.options.directory.join("border");
+        std::fs::write(&file, "wrong\n").unwrap();
+        site.peer(json!({"passwordSecret": {"key": "border"}}));
+        site.wait(|| site.readiness().contains("spec.passwordSecret"));
+        std::fs::write(&file, "right\n").unwrap();
+        site.wait_until_served();
+    }
 }

@@ -50,50 +50,55 @@ fn connect_through_nat(lan: &Lan, addresses: [String; 2]) -> Vec<Duration> {
     times
 }
 
-#[test]
-fn clients_reach_a_vip_behind_ecmp() {
-    let lan = Lan::open("slbe", &["edge"; 3]);
-    lan.write("web", json!({"backends": backends([(v4(2), 1), (v4(3), 1)])}));
-    let _servers = [2, 3].map(|number| lan.serve(number, "::", 80));
-    sh(&lan.fleet.hub, "sysctl -qw net.ipv4.fib_multipath_hash_policy=1");
-    for (vip, node) in VIPS.into_iter().zip([v4 as fn(_) -> _, v6]) {
-        let hops: String = (1..=3).map(|number| format!(" nexthop via {}", node(number))).collect();
-        sh(&lan.fleet.hub, &format!("ip route add {vip}{hops}"));
-        [2, 3].into_iter().for_each(|number| lan.wait_served(vip, 80, number));
-    }
-    challenge(&lan);
-    connect_through_nat(&lan, VIPS.map(str::to_owned));
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn clients_reach_a_pod_and_forged_syns_create_no_conntrack_entry() {
-    let lan = Lan::open("slbn", &["edge"]);
-    let (node, pod) = (lan.node(1), Netns::create(&format!("{}-pod", lan.fleet.options.prefix)).unwrap());
-    let bridge = End { netns: node, interface: "pods", addresses: &["10.244.0.1/24", "fd44::1/64"] };
-    connect(bridge, End { netns: &pod, interface: "eth0", addresses: &["10.244.0.2/24", "fd44::2/64"] })
-        .unwrap();
-    sh(&pod, "ip route add default via 10.244.0.1; ip route add default via fd44::1");
-    sh(
-        node,
-        "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+    #[test]
+    fn clients_reach_a_vip_behind_ecmp() {
+        let lan = Lan::open("slbe", &["edge"; 3]);
+        lan.write("web", json!({"backends": backends([(v4(2), 1), (v4(3), 1)])}));
+        let _servers = [2, 3].map(|number| lan.serve(number, "::", 80));
+        sh(&lan.fleet.hub, "sysctl -qw net.ipv4.fib_multipath_hash_policy=1");
+        for (vip, node) in VIPS.into_iter().zip([v4 as fn(_) -> _, v6]) {
+            let hops: String = (1..=3).map(|number| format!(" nexthop via {}", node(number))).collect();
+            sh(&lan.fleet.hub, &format!("ip route add {vip}{hops}"));
+            [2, 3].into_iter().for_each(|number| lan.wait_served(vip, 80, number));
+        }
+        challenge(&lan);
+        connect_through_nat(&lan, VIPS.map(str::to_owned));
+    }
+
+    #[test]
+    fn clients_reach_a_pod_and_forged_syns_create_no_conntrack_entry() {
+        let lan = Lan::open("slbn", &["edge"]);
+        let (node, pod) = (lan.node(1), Netns::create(&format!("{}-pod", lan.fleet.options.prefix)).unwrap());
+        let bridge = End { netns: node, interface: "pods", addresses: &["10.244.0.1/24", "fd44::1/64"] };
+        connect(bridge, End { netns: &pod, interface: "eth0", addresses: &["10.244.0.2/24", "fd44::2/64"] })
+            .unwrap();
+        sh(&pod, "ip route add default via 10.244.0.1; ip route add default via fd44::1");
+        sh(
+            node,
+            "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
          nft 'table inet proxy { chain nat { type nat hook prerouting priority dstnat;
            tcp dport 80 dnat ip to 10.244.0.2; tcp dport 80 dnat ip6 to fd44::2; }; }'",
-    );
-    let _server = Server::start(&pod, "[::]:80".parse().unwrap(), 1);
-    let addresses = [v4(1), v6(1)].map(|address| address.to_string());
-    addresses.iter().for_each(|address| lan.wait_served(address, 80, 1));
-    challenge(&lan);
-    connect_through_nat(&lan, addresses);
+        );
+        let _server = Server::start(&pod, "[::]:80".parse().unwrap(), 1);
+        let addresses = [v4(1), v6(1)].map(|address| address.to_string());
+        addresses.iter().for_each(|address| lan.wait_served(address, 80, 1));
+        challenge(&lan);
+        connect_through_nat(&lan, addresses);
 
-    let entries = || sh(node, "cat /proc/sys/net/netfilter/nf_conntrack_count").parse::<u32>().unwrap();
-    let (before, dropped, destination) = (entries(), lan.counted("syn", "drop"), mac(node, "eth0").unwrap());
-    let flood = Sender::start(&lan.fleet.hub, "to-edge-1", 10_000, 5_000, move |number, buffer| {
-        let frame = sluice_frames::clients::frame(number << 3, 1 << 20, v4(1));
-        buffer[..frame.len()].copy_from_slice(&frame);
-        buffer[..6].copy_from_slice(&destination);
-        frame.len()
-    });
-    flood.finish().unwrap();
-    lan.wait_until("the flood is counted", || lan.counted("syn", "drop") > dropped + 4_000);
-    assert!(entries() <= before, "{} entries after {before}", entries());
+        let entries = || sh(node, "cat /proc/sys/net/netfilter/nf_conntrack_count").parse::<u32>().unwrap();
+        let (before, dropped, destination) =
+            (entries(), lan.counted("syn", "drop"), mac(node, "eth0").unwrap());
+        let flood = Sender::start(&lan.fleet.hub, "to-edge-1", 10_000, 5_000, move |number, buffer| {
+            let frame = sluice_frames::clients::frame(number << 3, 1 << 20, v4(1));
+            buffer[..frame.len()].copy_from_slice(&frame);
+            buffer[..6].copy_from_slice(&destination);
+            frame.len()
+        });
+        flood.finish().unwrap();
+        lan.wait_until("the flood is counted", || lan.counted("syn", "drop") > dropped + 4_000);
+        assert!(entries() <= before, "{} entries after {before}", entries());
+    }
 }

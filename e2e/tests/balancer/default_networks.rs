@@ -49,46 +49,51 @@ fn health_checks_pass_a_default_drop_at_tc_ingress() {
     lan.wait_served(VIPS[0], 80, BACKEND);
 }
 
-#[test]
-fn a_node_avoids_a_dead_backend_without_the_operator() {
-    let mut lan = Lan::open("slav", &["edge", "web", "web"]);
-    let (dying, _server) = (lan.serve(BACKEND, "::", 80), lan.serve(3, "::", 80));
-    let both = backends([(v4(BACKEND), 1), (v4(3), 1)]);
-    lan.write("web", json!({"backends": both, "healthCheck": check("tcp", json!({"port": 80}))}));
-    [BACKEND, 3].into_iter().for_each(|number| lan.wait_served(VIPS[0], 80, number));
-    drop(lan.fleet.operator.take());
-    drop(dying);
-    std::thread::sleep(Duration::from_secs(5));
-    lan.wait_until("every connection reaches the live backend", || {
-        (0..30).all(|_| lan.ask(VIPS[0], 80, 1).ok() == Some(3))
-    });
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn the_status_names_a_veth_peer_that_discards_tunnel_frames() {
-    let lan = Lan::open("slgro", &["edge", "web"]);
-    let _server = lan.serve(BACKEND, "::", 80);
-    sh(&lan.fleet.hub, "ethtool -K to-edge-1 gro off");
-    lan.write("web", json!({"backends": backends([(v4(BACKEND), 1)])}));
-    lan.wait_until("the status names GRO", || {
-        lan.status("web")["conditions"].to_string().contains("GRO off")
-    });
-    sh(&lan.fleet.hub, "ethtool -K to-edge-1 gro on");
-    lan.fleet.wait_ready("web", 1, "", PATIENCE).unwrap();
-    lan.wait_served(VIPS[0], 80, BACKEND);
-}
+    #[test]
+    fn a_node_avoids_a_dead_backend_without_the_operator() {
+        let mut lan = Lan::open("slav", &["edge", "web", "web"]);
+        let (dying, _server) = (lan.serve(BACKEND, "::", 80), lan.serve(3, "::", 80));
+        let both = backends([(v4(BACKEND), 1), (v4(3), 1)]);
+        lan.write("web", json!({"backends": both, "healthCheck": check("tcp", json!({"port": 80}))}));
+        [BACKEND, 3].into_iter().for_each(|number| lan.wait_served(VIPS[0], 80, number));
+        drop(lan.fleet.operator.take());
+        drop(dying);
+        std::thread::sleep(Duration::from_secs(5));
+        lan.wait_until("every connection reaches the live backend", || {
+            (0..30).all(|_| lan.ask(VIPS[0], 80, 1).ok() == Some(3))
+        });
+    }
 
-#[test]
-fn the_status_names_a_bridge_port_that_merges_packets() {
-    let lan = Lan::open("slmrg", &["edge", "web"]);
-    let edge = lan.node(1);
-    sh(
-        edge,
-        "ip link add br7 up type bridge; ip link add port up master br7 type veth; ethtool -K port gro on",
-    );
-    lan.write("web", json!({"backends": backends([(v4(BACKEND), 1)]), "interfaces": {"names": ["br7"]}}));
-    let names_the_fix = || lan.status("web")["conditions"].to_string().contains("ethtool -K port gro off");
-    lan.wait_until("the status names the fix", names_the_fix);
-    sh(edge, "ethtool -K port gro off");
-    lan.wait_until("the agent notices the fix", || !names_the_fix());
+    #[test]
+    fn the_status_names_a_veth_peer_that_discards_tunnel_frames() {
+        let lan = Lan::open("slgro", &["edge", "web"]);
+        let _server = lan.serve(BACKEND, "::", 80);
+        sh(&lan.fleet.hub, "ethtool -K to-edge-1 gro off");
+        lan.write("web", json!({"backends": backends([(v4(BACKEND), 1)])}));
+        lan.wait_until("the status names GRO", || {
+            lan.status("web")["conditions"].to_string().contains("GRO off")
+        });
+        sh(&lan.fleet.hub, "ethtool -K to-edge-1 gro on");
+        lan.fleet.wait_ready("web", 1, "", PATIENCE).unwrap();
+        lan.wait_served(VIPS[0], 80, BACKEND);
+    }
+
+    #[test]
+    fn the_status_names_a_bridge_port_that_merges_packets() {
+        let lan = Lan::open("slmrg", &["edge", "web"]);
+        let edge = lan.node(1);
+        sh(
+            edge,
+            "ip link add br7 up type bridge; ip link add port up master br7 type veth; ethtool -K port gro on",
+        );
+        lan.write("web", json!({"backends": backends([(v4(BACKEND), 1)]), "interfaces": {"names": ["br7"]}}));
+        let names_the_fix =
+            || lan.status("web")["conditions"].to_string().contains("ethtool -K port gro off");
+        lan.wait_until("the status names the fix", names_the_fix);
+        sh(edge, "ethtool -K port gro off");
+        lan.wait_until("the agent notices the fix", || !names_the_fix());
+    }
 }

@@ -59,43 +59,6 @@ impl Lan {
 }
 
 #[test]
-fn an_owner_keeps_its_vips_until_its_plan_is_stale() {
-    let mut lan = Lan::open("slow", &["edge", "", "server", "server"]);
-    let _servers = [3, 4].map(|number| lan.serve(number, "::", 80));
-    for hook in ["Xdp", "TcIngress", "TcEgress"] {
-        let filter = format!(
-            "{{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {{name: {}}}, spec: {{attach: {{hook: {hook}}}, \
-             nodeSelector: {{matchLabels: {{role: edge}}}}, interfaces: {{names: [eth0]}}, {RULES}}}}}",
-            hook.to_lowercase()
-        );
-        lan.fleet.write_policy(&format!("{hook}.yaml"), &filter).unwrap();
-    }
-    lan.write_with_backend("web", &VIPS, 3);
-    lan.wait_owner(1, 3);
-
-    lan.start_as_balancer(2);
-    for name in ["xdp", "tcingress", "tcegress", "web"] {
-        lan.fleet.wait_ready(name, 2, "", PATIENCE).unwrap();
-    }
-    sleep(Duration::from_secs(2));
-    lan.fleet.edges[0].agent.take().unwrap().kill().unwrap();
-    sleep(Duration::from_secs(3));
-    lan.wait_owner(1, 3);
-    lan.fleet.start_agent(0).unwrap();
-    sleep(Duration::from_secs(2));
-    lan.wait_owner(1, 3);
-    assert!(!lan.has_announced(2), "a join or a restart moved a VIP{}", lan.fleet.log_tails());
-
-    sh(lan.node(1), "ip rule add ipproto tcp dport 9443 prohibit");
-    sh(&lan.fleet.hub, &format!("ip rule add to {} ipproto tcp sport 9443 prohibit", v4(1)));
-    lan.write_with_backend("web", &VIPS, 4);
-    for vip in VIPS {
-        lan.wait_served(vip, 80, 4);
-    }
-    assert!(lan.has_announced(2));
-}
-
-#[test]
 fn an_address_that_is_not_free_is_reported_instead_of_taken() {
     let lan = Lan::open("sltk", &["edge", "", "server", "spare"]);
     let _servers = [2, 3].map(|number| lan.serve(number, "::", 80));
@@ -154,4 +117,45 @@ fn a_node_with_many_vips_stays_below_the_arp_limit_of_switches() {
     lan.wait_until("every VIP is announced", || {
         (0..5).all(|number| lan.status(&format!("web{number}"))["announcements"].get(7).is_some())
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_owner_keeps_its_vips_until_its_plan_is_stale() {
+        let mut lan = Lan::open("slow", &["edge", "", "server", "server"]);
+        let _servers = [3, 4].map(|number| lan.serve(number, "::", 80));
+        for hook in ["Xdp", "TcIngress", "TcEgress"] {
+            let filter = format!(
+                "{{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {{name: {}}}, spec: {{attach: {{hook: {hook}}}, \
+                 nodeSelector: {{matchLabels: {{role: edge}}}}, interfaces: {{names: [eth0]}}, {RULES}}}}}",
+                hook.to_lowercase()
+            );
+            lan.fleet.write_policy(&format!("{hook}.yaml"), &filter).unwrap();
+        }
+        lan.write_with_backend("web", &VIPS, 3);
+        lan.wait_owner(1, 3);
+
+        lan.start_as_balancer(2);
+        for name in ["xdp", "tcingress", "tcegress", "web"] {
+            lan.fleet.wait_ready(name, 2, "", PATIENCE).unwrap();
+        }
+        sleep(Duration::from_secs(2));
+        lan.fleet.edges[0].agent.take().unwrap().kill().unwrap();
+        sleep(Duration::from_secs(3));
+        lan.wait_owner(1, 3);
+        lan.fleet.start_agent(0).unwrap();
+        sleep(Duration::from_secs(2));
+        lan.wait_owner(1, 3);
+        assert!(!lan.has_announced(2), "a join or a restart moved a VIP{}", lan.fleet.log_tails());
+
+        sh(lan.node(1), "ip rule add ipproto tcp dport 9443 prohibit");
+        sh(&lan.fleet.hub, &format!("ip rule add to {} ipproto tcp sport 9443 prohibit", v4(1)));
+        lan.write_with_backend("web", &VIPS, 4);
+        for vip in VIPS {
+            lan.wait_served(vip, 80, 4);
+        }
+        assert!(lan.has_announced(2));
+    }
 }

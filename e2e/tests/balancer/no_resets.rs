@@ -164,65 +164,6 @@ impl Drop for Test {
 }
 
 #[test]
-fn no_planned_change_resets_a_connection() {
-    let mut test = Test::start();
-    let mut servers: BTreeMap<usize, _> =
-        [3, 4, 5].map(|number| (number, test.lan.serve(number, "::", 80))).into();
-    test.set_backends(&[(3, 1), (4, 1)], 1);
-    test.verify("two backends", FIRST);
-    let flood = test.flood();
-    test.set_backends(&[(3, 1), (4, 1), (5, 1)], 1);
-    test.lan
-        .wait_until("the flood fills the new backend's queue", || test.tcp_counter(5, "SyncookiesSent") > 0);
-    assert!(test.verify("a backend is added during a SYN flood", 3 * ADDED).contains_key(&5));
-    flood.stop().unwrap();
-    assert_ne!(test.tcp_counter(5, "SyncookiesRecv"), 0, "the flood forced SYN cookies");
-
-    test.set_backends(&[(3, 1), (4, 5), (5, 2)], 1);
-    test.verify("the weights change", ADDED);
-    test.lan.fleet.edges[1].arguments[1] = "role=edge".to_owned();
-    test.lan.fleet.start_agent(1).unwrap();
-    test.set_backends(&[(3, 0), (4, 5), (5, 2)], 2);
-    assert!(!test.verify("a balancer is added and a backend drains", ADDED).contains_key(&3));
-    test.restart_agent(5);
-    test.restart_agent(test.owner());
-    test.lan.fleet.operator.take().unwrap().kill().unwrap();
-    test.lan.fleet.start_operator().unwrap();
-    test.set_backends(&[(4, 1), (5, 1)], 2);
-    assert!(!test.verify("the operator restarts and a backend is removed", ADDED).contains_key(&3));
-
-    let leaving = test.owner();
-    // Like kube-proxy, the node's stack resets connections that it does not know.
-    let chain = "chain input { type filter hook prerouting priority 0; tcp dport 80 reject with tcp reset; }";
-    sh(test.lan.node(leaving), &format!("nft 'table inet proxy {{ {chain}; }}'"));
-    test.relabel(leaving, "spare", 1);
-    test.verify("a balancer node is deselected", ADDED);
-    test.relabel(leaving, "edge", 2);
-    test.verify("the node is selected again", ADDED);
-    assert_ne!(test.owner(), leaving, "a returning node takes no VIP");
-
-    let (lost, begun) = (test.owner(), Instant::now());
-    sh(&test.lan.fleet.hub, &format!("ip link set to-edge-{lost} down"));
-    test.lan
-        .wait_until("the other balancer answers", || VIPS.iter().all(|vip| test.lan.ask(vip, 80, 1).is_ok()));
-    println!("the other balancer took over after {:?}", begun.elapsed());
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
-    test.verify("a balancer is lost while slots drain", ADDED);
-
-    let own = test.held.lock().unwrap().open.iter().filter(|(_, node)| *node == 5).count();
-    servers.remove(&5);
-    test.lan.wait_until("the killed backend is out", || test.lan.status("web")["healthy"] == "2/4");
-    let mut held = test.held.lock().unwrap();
-    (0..held.open.len()).for_each(|_| held.exchange_one());
-    assert!(
-        held.broken.iter().all(|(node, _)| *node == 5),
-        "{:?}",
-        held.broken.iter().find(|(node, _)| *node != 5)
-    );
-    assert_eq!(held.broken.len(), own, "a killed backend costs its own connections");
-}
-
-#[test]
 fn a_backend_that_dropped_a_syn_does_not_claim_the_connection_later() {
     slot_returns_after_a_dropped_syn(Duration::from_secs(5));
 }
@@ -254,4 +195,70 @@ fn slot_returns_after_a_dropped_syn(pause: Duration) {
     std::thread::sleep(pause);
     test.set_backends(&[(3, 0), (4, 1)], 1);
     test.verify("the slot returns", 0);
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn no_planned_change_resets_a_connection() {
+        let mut test = Test::start();
+        let mut servers: BTreeMap<usize, _> =
+            [3, 4, 5].map(|number| (number, test.lan.serve(number, "::", 80))).into();
+        test.set_backends(&[(3, 1), (4, 1)], 1);
+        test.verify("two backends", FIRST);
+        let flood = test.flood();
+        test.set_backends(&[(3, 1), (4, 1), (5, 1)], 1);
+        test.lan.wait_until("the flood fills the new backend's queue", || {
+            test.tcp_counter(5, "SyncookiesSent") > 0
+        });
+        assert!(test.verify("a backend is added during a SYN flood", 3 * ADDED).contains_key(&5));
+        flood.stop().unwrap();
+        assert_ne!(test.tcp_counter(5, "SyncookiesRecv"), 0, "the flood forced SYN cookies");
+
+        test.set_backends(&[(3, 1), (4, 5), (5, 2)], 1);
+        test.verify("the weights change", ADDED);
+        test.lan.fleet.edges[1].arguments[1] = "role=edge".to_owned();
+        test.lan.fleet.start_agent(1).unwrap();
+        test.set_backends(&[(3, 0), (4, 5), (5, 2)], 2);
+        assert!(!test.verify("a balancer is added and a backend drains", ADDED).contains_key(&3));
+        test.restart_agent(5);
+        test.restart_agent(test.owner());
+        test.lan.fleet.operator.take().unwrap().kill().unwrap();
+        test.lan.fleet.start_operator().unwrap();
+        test.set_backends(&[(4, 1), (5, 1)], 2);
+        assert!(!test.verify("the operator restarts and a backend is removed", ADDED).contains_key(&3));
+
+        let leaving = test.owner();
+        // Like kube-proxy, the node's stack resets connections that it does not know.
+        let chain =
+            "chain input { type filter hook prerouting priority 0; tcp dport 80 reject with tcp reset; }";
+        sh(test.lan.node(leaving), &format!("nft 'table inet proxy {{ {chain}; }}'"));
+        test.relabel(leaving, "spare", 1);
+        test.verify("a balancer node is deselected", ADDED);
+        test.relabel(leaving, "edge", 2);
+        test.verify("the node is selected again", ADDED);
+        assert_ne!(test.owner(), leaving, "a returning node takes no VIP");
+
+        let (lost, begun) = (test.owner(), Instant::now());
+        sh(&test.lan.fleet.hub, &format!("ip link set to-edge-{lost} down"));
+        test.lan.wait_until("the other balancer answers", || {
+            VIPS.iter().all(|vip| test.lan.ask(vip, 80, 1).is_ok())
+        });
+        println!("the other balancer took over after {:?}", begun.elapsed());
+        assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+        test.verify("a balancer is lost while slots drain", ADDED);
+
+        let own = test.held.lock().unwrap().open.iter().filter(|(_, node)| *node == 5).count();
+        servers.remove(&5);
+        test.lan.wait_until("the killed backend is out", || test.lan.status("web")["healthy"] == "2/4");
+        let mut held = test.held.lock().unwrap();
+        (0..held.open.len()).for_each(|_| held.exchange_one());
+        assert!(
+            held.broken.iter().all(|(node, _)| *node == 5),
+            "{:?}",
+            held.broken.iter().find(|(node, _)| *node != 5)
+        );
+        assert_eq!(held.broken.len(), own, "a killed backend costs its own connections");
+    }
 }

@@ -9,44 +9,6 @@ use super::lan::{Lan, VIPS, backends, check, sh, v4, v6};
 
 const BACKEND: usize = 2;
 
-#[test]
-fn every_packet_arrives_without_manual_setup() {
-    let lan = Lan::open("slpk", &["edge", "web", "web"]);
-    let _servers = [80, 8050, 443].map(|port| lan.serve(BACKEND, "::", port));
-    let ports = json!([
-        {"name": "http", "protocol": "TCP", "port": 80},
-        {"name": "range", "protocol": "TCP", "port": 8000, "endPort": 8099},
-        {"name": "data", "protocol": "UDP", "port": 5000},
-    ]);
-    let mut hash = String::new();
-    let tunnels = [
-        ("IPIP", vec![v4(BACKEND), v6(BACKEND)]),
-        ("GUE", vec![v6(BACKEND)]),
-        ("GUE", vec![v4(BACKEND)]),
-        ("IPIP", vec![v4(BACKEND)]),
-    ];
-    for (mode, addresses) in tunnels {
-        let backends = backends(addresses.into_iter().map(|address| (address, 1)));
-        let (forwarding, draining) = (json!({"mode": mode}), json!({"tcpTimeout": "0s", "udpTimeout": "0s"}));
-        lan.write(
-            "web",
-            json!({"ports": ports, "backends": backends, "forwarding": forwarding, "draining": draining}),
-        );
-        hash = lan.fleet.wait_ready("web", 1, &hash, super::fixture::PATIENCE).unwrap().hash;
-        for vip in VIPS {
-            lan.wait_served(vip, 8050, BACKEND);
-            sh(&lan.client, "ip route flush cache; ip -6 route flush cache");
-            datagrams_arrive_in_fragments(&lan, vip);
-            sh(&lan.client, "ip route flush cache; ip -6 route flush cache");
-            assert_eq!(lan.ask(vip, 80, 50_000).unwrap(), BACKEND, "an upload to {vip} through {mode}");
-        }
-    }
-    ping_is_answered_and_unlisted_ports_do_not_loop(&lan);
-    a_flushed_neighbour_entry_loses_nothing(&lan);
-    a_second_balancer_shares_the_vip(&lan);
-    a_backend_that_moves_is_followed(&lan);
-}
-
 /// The fragments fill the MTU, so they do not fit the tunnel. An IPv6 sender loses one datagram to path MTU discovery.
 fn datagrams_arrive_in_fragments(lan: &Lan, vip: &str) {
     let to = SocketAddr::new(vip.parse().unwrap(), 5000);
@@ -120,4 +82,47 @@ fn a_backend_that_moves_is_followed(lan: &Lan) {
     lan.wait_served(VIPS[0], 80, 3);
     println!("the moved backend was followed after {:?}", begun.elapsed());
     assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn every_packet_arrives_without_manual_setup() {
+        let lan = Lan::open("slpk", &["edge", "web", "web"]);
+        let _servers = [80, 8050, 443].map(|port| lan.serve(BACKEND, "::", port));
+        let ports = json!([
+            {"name": "http", "protocol": "TCP", "port": 80},
+            {"name": "range", "protocol": "TCP", "port": 8000, "endPort": 8099},
+            {"name": "data", "protocol": "UDP", "port": 5000},
+        ]);
+        let mut hash = String::new();
+        let tunnels = [
+            ("IPIP", vec![v4(BACKEND), v6(BACKEND)]),
+            ("GUE", vec![v6(BACKEND)]),
+            ("GUE", vec![v4(BACKEND)]),
+            ("IPIP", vec![v4(BACKEND)]),
+        ];
+        for (mode, addresses) in tunnels {
+            let backends = backends(addresses.into_iter().map(|address| (address, 1)));
+            let (forwarding, draining) =
+                (json!({"mode": mode}), json!({"tcpTimeout": "0s", "udpTimeout": "0s"}));
+            lan.write(
+                "web",
+                json!({"ports": ports, "backends": backends, "forwarding": forwarding, "draining": draining}),
+            );
+            hash = lan.fleet.wait_ready("web", 1, &hash, crate::balancer::fixture::PATIENCE).unwrap().hash;
+            for vip in VIPS {
+                lan.wait_served(vip, 8050, BACKEND);
+                sh(&lan.client, "ip route flush cache; ip -6 route flush cache");
+                datagrams_arrive_in_fragments(&lan, vip);
+                sh(&lan.client, "ip route flush cache; ip -6 route flush cache");
+                assert_eq!(lan.ask(vip, 80, 50_000).unwrap(), BACKEND, "an upload to {vip} through {mode}");
+            }
+        }
+        ping_is_answered_and_unlisted_ports_do_not_loop(&lan);
+        a_flushed_neighbour_entry_loses_nothing(&lan);
+        a_second_balancer_shares_the_vip(&lan);
+        a_backend_that_moves_is_followed(&lan);
+    }
 }

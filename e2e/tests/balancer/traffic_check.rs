@@ -86,50 +86,60 @@ fn a_working_network_passes_repeatedly_within_the_budget_and_undisturbed() {
     assert!(report.only_says(&["Unknown drop", "in mode Auto"]), "{report:#?}");
 }
 
-#[test]
-fn each_fault_of_the_network_is_named() {
-    let lan = Lan::open("sltf", &["edge", "backend"]);
-    let _server = protect_and_balance(&lan);
-    let faults: [(&str, &[&str]); 7] = [
-        ("udp dport 9466 drop", &["Unknown control", "open UDP port 9466"]),
-        ("meta length > 1400 drop", &["Failed", "1500 bytes", "MTU"]),
-        ("tcp sport 9466 tcp flags == ack drop", &["Failed transmit: 0 of 32"]),
-        ("tcp sport 9466 tcp flags == ack tcp dport & 2 == 2 drop", &["Failed transmit", "bond's members"]),
-        ("tcp sport 9466 tcp flags == ack @th,128,16 set 1", &["Failed transmit", "wrong TCP checksum"]),
-        ("tcp flags == rst drop", &["Failed challenge", "the reset from edge-2 does not arrive"]),
-        ("ct state invalid drop", &["Failed balance", "replies from the VIP", "security group"]),
-    ];
-    for (rule, texts) in faults {
-        lan.set_firewall(rule);
-        assert_says(&lan, texts);
-    }
-}
+mod slow {
+    use super::*;
 
-/// Azure's virtual function has the MAC address of its synthetic NIC, and normally runs that NIC's program.
-#[test]
-fn a_virtual_function_is_defended_only_with_the_program() {
-    let lan = Lan::open("sltv", &["edge", "backend"]);
-    let mac = sh(lan.node(1), "ip -brief link show eth0 | awk '{print $3}'");
-    sh(
-        lan.node(1),
-        &format!("ip link add vf0 address {mac} type veth peer name to-vf netns {}", lan.fleet.hub.name()),
-    );
-    sh(
-        lan.node(1),
-        "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.vf0.rp_filter=0; ip link set vf0 up",
-    );
-    let _server = protect_and_balance(&lan);
-    sh(
-        &lan.fleet.hub,
-        "ethtool -K to-vf tx off gro on; ip link set to-vf up; tc qdisc add dev to-edge-1 clsact
+    #[test]
+    fn each_fault_of_the_network_is_named() {
+        let lan = Lan::open("sltf", &["edge", "backend"]);
+        let _server = protect_and_balance(&lan);
+        let faults: [(&str, &[&str]); 7] = [
+            ("udp dport 9466 drop", &["Unknown control", "open UDP port 9466"]),
+            ("meta length > 1400 drop", &["Failed", "1500 bytes", "MTU"]),
+            ("tcp sport 9466 tcp flags == ack drop", &["Failed transmit: 0 of 32"]),
+            (
+                "tcp sport 9466 tcp flags == ack tcp dport & 2 == 2 drop",
+                &["Failed transmit", "bond's members"],
+            ),
+            ("tcp sport 9466 tcp flags == ack @th,128,16 set 1", &["Failed transmit", "wrong TCP checksum"]),
+            ("tcp flags == rst drop", &["Failed challenge", "the reset from edge-2 does not arrive"]),
+            ("ct state invalid drop", &["Failed balance", "replies from the VIP", "security group"]),
+        ];
+        for (rule, texts) in faults {
+            lan.set_firewall(rule);
+            assert_says(&lan, texts);
+        }
+    }
+
+    /// Azure's virtual function has the MAC address of its synthetic NIC, and normally runs that NIC's program.
+    #[test]
+    fn a_virtual_function_is_defended_only_with_the_program() {
+        let lan = Lan::open("sltv", &["edge", "backend"]);
+        let mac = sh(lan.node(1), "ip -brief link show eth0 | awk '{print $3}'");
+        sh(
+            lan.node(1),
+            &format!(
+                "ip link add vf0 address {mac} type veth peer name to-vf netns {}",
+                lan.fleet.hub.name()
+            ),
+        );
+        sh(
+            lan.node(1),
+            "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.vf0.rp_filter=0; ip link set vf0 up",
+        );
+        let _server = protect_and_balance(&lan);
+        sh(
+            &lan.fleet.hub,
+            "ethtool -K to-vf tx off gro on; ip link set to-vf up; tc qdisc add dev to-edge-1 clsact
          tc filter add dev to-edge-1 egress protocol ip u32 match ip protocol 17 0xff action mirred egress redirect dev to-vf",
-    );
-    assert_says(&lan, &["Failed drop: 64 of 64 datagrams were delivered", "virtual function"]);
-    sh(
-        lan.node(1),
-        r"bpftool net attach xdpdrv id $(ip link show eth0 | sed -n 's/.*prog.xdp id \([0-9]*\).*/\1/p') dev vf0",
-    );
-    lan.wait_until("the check passes", || {
-        lan.fleet.check_traffic(&["--node", "edge-1"]).unwrap().problems().is_empty()
-    });
+        );
+        assert_says(&lan, &["Failed drop: 64 of 64 datagrams were delivered", "virtual function"]);
+        sh(
+            lan.node(1),
+            r"bpftool net attach xdpdrv id $(ip link show eth0 | sed -n 's/.*prog.xdp id \([0-9]*\).*/\1/p') dev vf0",
+        );
+        lan.wait_until("the check passes", || {
+            lan.fleet.check_traffic(&["--node", "edge-1"]).unwrap().problems().is_empty()
+        });
+    }
 }

@@ -34,35 +34,42 @@ fn the_uninstall_has_resources_and_no_cluster_scoped_hook() {
     }
 }
 
-#[test]
-fn the_example_passes_its_check_and_a_mistake_does_not() {
-    let repository = Repository::copy().unwrap();
-    repository
-        .run("$CHECKOUT/packaging/schemas.sh schemas; ./check.sh schemas; kubectl kustomize sluice")
-        .unwrap();
-    let location = "schemas/{{.ResourceKind}}_{{.ResourceAPIVersion}}.json";
-    repository.run(&format!("kubeconform -schema-location '{location}' $CHECKOUT/crds/tests/good")).unwrap();
-    let chart = format!("helm template sluice $CHECKOUT/charts/sluice {KUBERNETES} -f sluice/values.yaml");
-    repository.run(&format!("{chart} | kubectl sluice lint -f -")).unwrap();
-    for (right, wrong, error) in
-        [("nodeSelector", "nodeSelectr", "'nodeSelectr' not allowed"), ("1900", "1901", "FAILED  SSDP")]
-    {
-        repository.edit("base/edge.yaml", right, wrong).unwrap();
-        let printed = repository.run("./check.sh schemas").unwrap_err().to_string();
-        assert!(printed.contains(error), "{printed}");
-        repository.edit("base/edge.yaml", wrong, right).unwrap();
-    }
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn the_example_overlay_renames_every_reference_and_patches_one_rule() {
-    let repository = Repository::copy().unwrap();
-    std::fs::write(repository.path("policies/base/collectors.yaml"), include_str!("references.yaml"))
-        .unwrap();
-    let rendered = repository.run("kubectl kustomize policies/staging").unwrap();
-    assert!(rendered.contains(" staging-named") && !rendered.contains(" named"), "{rendered}");
-    let objects = parse(&rendered).unwrap();
-    let rules = find(&objects, "XdpFilter", "staging-edge")["spec"]["rules"].as_array().unwrap();
-    let rules = Vec::from_iter(rules.iter().map(|rule| json!([rule["name"], rule["action"]])));
-    assert_eq!(json!(rules), json!([["memcached", "Drop"], ["ssdp", "Count"], ["chargen", "Drop"]]));
+    #[test]
+    fn the_example_passes_its_check_and_a_mistake_does_not() {
+        let repository = Repository::copy().unwrap();
+        repository
+            .run("$CHECKOUT/packaging/schemas.sh schemas; ./check.sh schemas; kubectl kustomize sluice")
+            .unwrap();
+        let location = "schemas/{{.ResourceKind}}_{{.ResourceAPIVersion}}.json";
+        repository
+            .run(&format!("kubeconform -schema-location '{location}' $CHECKOUT/crds/tests/good"))
+            .unwrap();
+        let chart =
+            format!("helm template sluice $CHECKOUT/charts/sluice {KUBERNETES} -f sluice/values.yaml");
+        repository.run(&format!("{chart} | kubectl sluice lint -f -")).unwrap();
+        for (right, wrong, error) in
+            [("nodeSelector", "nodeSelectr", "'nodeSelectr' not allowed"), ("1900", "1901", "FAILED  SSDP")]
+        {
+            repository.edit("base/edge.yaml", right, wrong).unwrap();
+            let printed = repository.run("./check.sh schemas").unwrap_err().to_string();
+            assert!(printed.contains(error), "{printed}");
+            repository.edit("base/edge.yaml", wrong, right).unwrap();
+        }
+    }
+
+    #[test]
+    fn the_example_overlay_renames_every_reference_and_patches_one_rule() {
+        let repository = Repository::copy().unwrap();
+        std::fs::write(repository.path("policies/base/collectors.yaml"), include_str!("references.yaml"))
+            .unwrap();
+        let rendered = repository.run("kubectl kustomize policies/staging").unwrap();
+        assert!(rendered.contains(" staging-named") && !rendered.contains(" named"), "{rendered}");
+        let objects = parse(&rendered).unwrap();
+        let rules = find(&objects, "XdpFilter", "staging-edge")["spec"]["rules"].as_array().unwrap();
+        let rules = Vec::from_iter(rules.iter().map(|rule| json!([rule["name"], rule["action"]])));
+        assert_eq!(json!(rules), json!([["memcached", "Drop"], ["ssdp", "Count"], ["chargen", "Drop"]]));
+    }
 }

@@ -11,29 +11,33 @@ fn variable(settings: &[&str], kind: &str, workload: &str, name: &str) -> Option
     Some(found["value"].as_str().unwrap().to_owned())
 }
 
-#[test]
-fn service_values_reach_the_operator_as_variables() {
-    let operator = |settings: &[&str], name| variable(settings, "StatefulSet", "sluice-operator", name);
-    for (field, name, value) in [
-        ("default", "SLUICE_DEFAULT_LOAD_BALANCER", json!(true)),
-        ("nodeSelector", "SLUICE_SERVICE_NODE_SELECTOR", json!({"matchLabels": {"role": "edge"}})),
-        ("interfaces", "SLUICE_SERVICE_INTERFACES", json!({"names": ["eth0"]})),
-    ] {
-        assert_eq!(operator(&[], name), None);
-        let text = operator(&[&format!("services.{field}={value}")], name).unwrap();
-        assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), value);
-    }
-    assert!(render(&[r#"services.nodeSelector={"role": "edge"}"#]).is_err(), "labels need matchLabels");
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn announcement_values_reach_the_agent_as_variables() {
-    let agent = |settings: &[&str], name| variable(settings, "DaemonSet", "sluice-agent", name);
-    assert_eq!(agent(&[], "SLUICE_NO_LAYER2"), None);
-    assert_eq!(agent(&["agent.layer2=false"], "SLUICE_NO_LAYER2").unwrap(), "true");
-    assert_eq!(agent(&[], "SLUICE_ROUTE_TABLE").unwrap(), "5353");
-    for table in ["0", "4000000000"] {
-        assert_eq!(agent(&[&format!("agent.routeTable={table}")], "SLUICE_ROUTE_TABLE").unwrap(), table);
+    #[test]
+    fn service_values_reach_the_operator_as_variables() {
+        let operator = |settings: &[&str], name| variable(settings, "StatefulSet", "sluice-operator", name);
+        for (field, name, value) in [
+            ("default", "SLUICE_DEFAULT_LOAD_BALANCER", json!(true)),
+            ("nodeSelector", "SLUICE_SERVICE_NODE_SELECTOR", json!({"matchLabels": {"role": "edge"}})),
+            ("interfaces", "SLUICE_SERVICE_INTERFACES", json!({"names": ["eth0"]})),
+        ] {
+            assert_eq!(operator(&[], name), None);
+            let text = operator(&[&format!("services.{field}={value}")], name).unwrap();
+            assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), value);
+        }
+        assert!(render(&[r#"services.nodeSelector={"role": "edge"}"#]).is_err(), "labels need matchLabels");
     }
-    assert!(render(&["agent.routeTable=254"]).is_err(), "the main table is not the agent's");
+
+    #[test]
+    fn announcement_values_reach_the_agent_as_variables() {
+        let agent = |settings: &[&str], name| variable(settings, "DaemonSet", "sluice-agent", name);
+        assert_eq!(agent(&[], "SLUICE_NO_LAYER2"), None);
+        assert_eq!(agent(&["agent.layer2=false"], "SLUICE_NO_LAYER2").unwrap(), "true");
+        assert_eq!(agent(&[], "SLUICE_ROUTE_TABLE").unwrap(), "5353");
+        for table in ["0", "4000000000"] {
+            assert_eq!(agent(&[&format!("agent.routeTable={table}")], "SLUICE_ROUTE_TABLE").unwrap(), table);
+        }
+        assert!(render(&["agent.routeTable=254"]).is_err(), "the main table is not the agent's");
+    }
 }

@@ -121,27 +121,6 @@ fn an_address_is_blocked_explained_and_unblocked() {
 }
 
 #[test]
-fn two_hundred_callers_at_once_lose_nothing() {
-    let scene = Scene::start("slbc");
-    let run_all = |lines: Vec<String>| {
-        let spawn = |line: &String| {
-            let mut command = Cli(&scene.fleet).command(&format!("{line} --timeout 3m --data"));
-            command.arg(scene.fleet.data()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
-        };
-        for child in lines.iter().map(spawn).collect::<Vec<_>>() {
-            let output = child.wait_with_output().unwrap();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        }
-    };
-    run_all((1..=200).map(|host| format!("block 198.51.100.{host}")).collect());
-    assert_eq!((scene.blocked().len(), scene.connects(WEB)), (200, false));
-    let mixed = |host| [format!("unblock 198.51.100.{host}"), format!("block 192.0.2.{host}")];
-    run_all((1..=100).flat_map(mixed).collect());
-    assert_eq!((scene.blocked().len(), scene.connects(WEB)), (200, true));
-    assert_eq!(scene.fleet.wait_ready("sluice-blocked", 1, "", PATIENCE).unwrap().desired, 1);
-}
-
-#[test]
 fn outdated_and_missing_counts_are_not_shown_as_current() {
     let mut scene = Scene::start("slbo");
     scene.run(&format!("block {CLIENT}")).succeeds();
@@ -174,5 +153,39 @@ fn a_block_longer_than_the_limit_lasts_as_long_as_the_limit() {
         assert!(said.code == 0 && said.err.contains("lasts 3650d"), "{said:?}");
         let left = scene.blocked()[0]["secondsLeft"].as_i64().unwrap();
         assert!(left.abs_diff(3650 * 24 * 3600) < 100 && !scene.connects(WEB), "{time}: {left}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn two_hundred_callers_at_once_lose_nothing() {
+            let scene = Scene::start("slbc");
+            let run_all = |lines: Vec<String>| {
+                let spawn = |line: &String| {
+                    let mut command = Cli(&scene.fleet).command(&format!("{line} --timeout 3m --data"));
+                    command
+                        .arg(scene.fleet.data())
+                        .stdout(Stdio::null())
+                        .stderr(Stdio::piped())
+                        .spawn()
+                        .unwrap()
+                };
+                for child in lines.iter().map(spawn).collect::<Vec<_>>() {
+                    let output = child.wait_with_output().unwrap();
+                    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+                }
+            };
+            run_all((1..=200).map(|host| format!("block 198.51.100.{host}")).collect());
+            assert_eq!((scene.blocked().len(), scene.connects(WEB)), (200, false));
+            let mixed = |host| [format!("unblock 198.51.100.{host}"), format!("block 192.0.2.{host}")];
+            run_all((1..=100).flat_map(mixed).collect());
+            assert_eq!((scene.blocked().len(), scene.connects(WEB)), (200, true));
+            assert_eq!(scene.fleet.wait_ready("sluice-blocked", 1, "", PATIENCE).unwrap().desired, 1);
+        }
     }
 }

@@ -152,49 +152,6 @@ fn assert_contains(text: &str, expected: &[&str]) {
 }
 
 #[test]
-fn the_live_view_shows_a_flood_and_survives_an_operator_restart() {
-    let mut scene = Scene::start("sllv");
-    let mut ui = scene.ui();
-    let view = Cli(&scene.fleet).until("top -o json", shows_the_flood);
-    assert_eq!(view["rules"][0]["rule"], "flood");
-    assert_eq!(view["sources"]["addresses"][0]["source"], SOURCE);
-    let report = Cli(&scene.fleet).run("top --interval 1s").succeeds();
-    assert_contains(
-        &report,
-        &["no active attack", "1/1 nodes connected", "flood", "eth0", "\\u{1b}[2J.yaml"],
-    );
-    assert!(!report.contains('\u{1b}'), "{report:?}");
-    Cli(&scene.fleet).run("top --interval 10ms").fails(2, &["write 2s"]);
-
-    assert!(ui.address.starts_with("127.0.0.1:") && ui.token.len() == 32, "{}", ui.url);
-    for (request, host, token, status) in [
-        ("GET /", "localhost:1", "", "200"),
-        ("GET /api/view", "localhost", "", "401"),
-        ("GET /api/view", "localhost", &ui.token[..31], "401"),
-        ("GET /api/view", "rebound.example", &ui.token[..], "403"),
-        ("GET /", "rebound.example", "", "403"),
-        ("POST /api/view", "localhost", &ui.token[..], "405"),
-    ] {
-        let response = scene.request(&ui, request, host, token);
-        assert_contains(
-            &response,
-            &[&format!("HTTP/1.1 {status} "), "content-security-policy: default-src 'none'"],
-        );
-        assert!(!response.contains("edge-1") && !response.contains(&ui.token), "{response}");
-    }
-
-    scene.wait_for_view(&ui, shows_the_flood);
-    scene.fleet.operator.take().unwrap().kill().unwrap();
-    let stale = scene.wait_for_view(&ui, |view| view["operator"]["error"].is_string());
-    assert_eq!(stale["nodes"][0]["name"], "edge-1");
-    Cli(&scene.fleet).run("top").fails(1, &["no operator at"]);
-    scene.fleet.start_operator().unwrap();
-    scene.wait_for_view(&ui, shows_the_flood);
-    ui.process.signal(Signal::SIGINT).unwrap();
-    assert!(ui.process.wait(PATIENCE).unwrap().success());
-}
-
-#[test]
 fn top_follows_keys_and_restores_the_terminal() {
     let scene = Scene::start("sllt");
     let log = scene.directory.path().join("terminal");
@@ -226,16 +183,66 @@ fn top_follows_keys_and_restores_the_terminal() {
     );
 }
 
-#[test]
-fn chromium_shows_names_and_packet_contents_as_text() {
-    let scene = Scene::start("sllb");
-    let ui = scene.ui();
-    scene.wait_for_view(&ui, |view| shows_the_flood(view) && view["problems"][0].is_string());
-    let page = scene.browse(&ui.url);
-    assert_contains(&page, &["Live ·", "class=\"line\"", ">flood<", SOURCE, ">edge-1<"]);
-    assert_contains(&page, &["&lt;b&gt;nic", "&lt;img src=x onerror=alert(1)&gt;", "\\060script\\062.uk"]);
-    assert!(!page.contains("<img src=\"x\""), "{page}");
+mod slow {
+    use super::*;
 
-    let page = scene.browse(&format!("http://{}/", ui.address));
-    assert!(page.contains("The token is missing or wrong.") && !page.contains("edge-1"), "{page}");
+    #[test]
+    fn the_live_view_shows_a_flood_and_survives_an_operator_restart() {
+        let mut scene = Scene::start("sllv");
+        let mut ui = scene.ui();
+        let view = Cli(&scene.fleet).until("top -o json", shows_the_flood);
+        assert_eq!(view["rules"][0]["rule"], "flood");
+        assert_eq!(view["sources"]["addresses"][0]["source"], SOURCE);
+        let report = Cli(&scene.fleet).run("top --interval 1s").succeeds();
+        assert_contains(
+            &report,
+            &["no active attack", "1/1 nodes connected", "flood", "eth0", "\\u{1b}[2J.yaml"],
+        );
+        assert!(!report.contains('\u{1b}'), "{report:?}");
+        Cli(&scene.fleet).run("top --interval 10ms").fails(2, &["write 2s"]);
+
+        assert!(ui.address.starts_with("127.0.0.1:") && ui.token.len() == 32, "{}", ui.url);
+        for (request, host, token, status) in [
+            ("GET /", "localhost:1", "", "200"),
+            ("GET /api/view", "localhost", "", "401"),
+            ("GET /api/view", "localhost", &ui.token[..31], "401"),
+            ("GET /api/view", "rebound.example", &ui.token[..], "403"),
+            ("GET /", "rebound.example", "", "403"),
+            ("POST /api/view", "localhost", &ui.token[..], "405"),
+        ] {
+            let response = scene.request(&ui, request, host, token);
+            assert_contains(
+                &response,
+                &[&format!("HTTP/1.1 {status} "), "content-security-policy: default-src 'none'"],
+            );
+            assert!(!response.contains("edge-1") && !response.contains(&ui.token), "{response}");
+        }
+
+        scene.wait_for_view(&ui, shows_the_flood);
+        scene.fleet.operator.take().unwrap().kill().unwrap();
+        let stale = scene.wait_for_view(&ui, |view| view["operator"]["error"].is_string());
+        assert_eq!(stale["nodes"][0]["name"], "edge-1");
+        Cli(&scene.fleet).run("top").fails(1, &["no operator at"]);
+        scene.fleet.start_operator().unwrap();
+        scene.wait_for_view(&ui, shows_the_flood);
+        ui.process.signal(Signal::SIGINT).unwrap();
+        assert!(ui.process.wait(PATIENCE).unwrap().success());
+    }
+
+    #[test]
+    fn chromium_shows_names_and_packet_contents_as_text() {
+        let scene = Scene::start("sllb");
+        let ui = scene.ui();
+        scene.wait_for_view(&ui, |view| shows_the_flood(view) && view["problems"][0].is_string());
+        let page = scene.browse(&ui.url);
+        assert_contains(&page, &["Live ·", "class=\"line\"", ">flood<", SOURCE, ">edge-1<"]);
+        assert_contains(
+            &page,
+            &["&lt;b&gt;nic", "&lt;img src=x onerror=alert(1)&gt;", "\\060script\\062.uk"],
+        );
+        assert!(!page.contains("<img src=\"x\""), "{page}");
+
+        let page = scene.browse(&format!("http://{}/", ui.address));
+        assert!(page.contains("The token is missing or wrong.") && !page.contains("edge-1"), "{page}");
+    }
 }

@@ -15,19 +15,6 @@ const PARTNER_PORTS: [u16; 3] = [514, 2055, 8125];
 const RENDER: &str = "helm template sluice $CHECKOUT/charts/sluice -n sluice-system --kube-version 1.37.0 -f sluice/values.yaml \
                       --set image.registry=localhost,image.pullPolicy=Never";
 
-#[test]
-fn every_commit_of_the_example_repository_takes_effect_or_shows() {
-    let cluster = Cluster::with_nodes("slgit", &NODES, &[Release::this().unwrap()]).unwrap();
-    let (mut git, terminal) = (Controller::new(&cluster), Terminal::open(&cluster));
-    install(&git);
-    typo_and_fix(&git);
-    pause_and_revert(&git, &terminal);
-    node_down(&mut git);
-    move_to_another_application(&git);
-    prune(&git, &terminal);
-    delete(&git);
-}
-
 fn install(git: &Controller) {
     git.run("kubectl label nodes --all role=edge; gitops sync sluice/namespace.yaml /dev/null");
     git.run(&format!(
@@ -170,4 +157,21 @@ fn delete(git: &Controller) {
     }
     git.expect_health("edge", "Degraded", "every node was detached");
     assert_eq!(git.open([1902, 514, 5001]), [3; 3]);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_commit_of_the_example_repository_takes_effect_or_shows() {
+        let cluster = Cluster::with_nodes("slgit", &NODES, &[Release::this().unwrap()]).unwrap();
+        let (mut git, terminal) = (Controller::new(&cluster), Terminal::open(&cluster));
+        install(&git);
+        typo_and_fix(&git);
+        pause_and_revert(&git, &terminal);
+        node_down(&mut git);
+        move_to_another_application(&git);
+        prune(&git, &terminal);
+        delete(&git);
+    }
 }

@@ -127,31 +127,36 @@ fn follow(cluster: &Cluster, page: &str) -> usize {
     commands
 }
 
-#[test]
-fn the_guides_show_the_real_output_of_the_demo_cluster() {
-    let cluster = Cluster::demo("sld").unwrap();
-    let loopback = Regex::new(r"^https://127\.0\.0\.1(:[0-9]+)?$").unwrap();
-    for kubectl in ["kubectl".to_owned(), repository().join("e2e/cluster/k").display().to_string()] {
-        let servers = run(&cluster, repository(), &format!("{kubectl} config view -o jsonpath={{..server}}"));
-        assert!(loopback.is_match(&servers), "{servers}");
-    }
-    let only = std::env::var("SLUICE_SCENARIO").ok();
-    for page in only.as_deref().map_or(PAGES.to_vec(), |pages| pages.split(' ').collect()) {
-        assert_ne!(follow(&cluster, page), 0, "{page} has no commands");
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_guides_show_the_real_output_of_the_demo_cluster() {
+        let cluster = Cluster::demo("sld").unwrap();
+        let loopback = Regex::new(r"^https://127\.0\.0\.1(:[0-9]+)?$").unwrap();
+        for kubectl in ["kubectl".to_owned(), repository().join("e2e/cluster/k").display().to_string()] {
+            let servers =
+                run(&cluster, repository(), &format!("{kubectl} config view -o jsonpath={{..server}}"));
+            assert!(loopback.is_match(&servers), "{servers}");
+        }
+        let only = std::env::var("SLUICE_SCENARIO").ok();
+        for page in only.as_deref().map_or(PAGES.to_vec(), |pages| pages.split(' ').collect()) {
+            assert_ne!(follow(&cluster, page), 0, "{page} has no commands");
+        }
+
+        let (state, client) = (cluster.state(), Path::new("/run/netns").join(cluster.netns("client").name()));
+        assert!(state.exists() && client.exists());
+        cluster.script("down.sh", &[]).unwrap();
+        assert!(!state.exists() && !client.exists());
     }
 
-    let (state, client) = (cluster.state(), Path::new("/run/netns").join(cluster.netns("client").name()));
-    assert!(state.exists() && client.exists());
-    cluster.script("down.sh", &[]).unwrap();
-    assert!(!state.exists() && !client.exists());
-}
-
-#[test]
-fn outputs_may_differ_only_in_their_variable_parts() {
-    let same = |one, other| comparable(one) == comparable(other);
-    assert!(same("web-dd57d945f-xftnm 172.30.0.13\n", "web-6b7f-85j8d 10.244.12.1\n"));
-    assert!(same("edge  1/1  48.6k  8s\n", "edge  1/1   912   2m10s\n"));
-    assert!(!same("shop-67db7-z9p67 198.51.100.2\n", "shop-67db7-z9p67 172.30.0.11\n"));
-    assert!(!same("3/3 True\n", "2/3 True\n") && !same("drop 3\n", "drop 0\n"));
-    assert!(!same("172.30.0.200\n", "172.30.0.201\n"));
+    #[test]
+    fn outputs_may_differ_only_in_their_variable_parts() {
+        let same = |one, other| comparable(one) == comparable(other);
+        assert!(same("web-dd57d945f-xftnm 172.30.0.13\n", "web-6b7f-85j8d 10.244.12.1\n"));
+        assert!(same("edge  1/1  48.6k  8s\n", "edge  1/1   912   2m10s\n"));
+        assert!(!same("shop-67db7-z9p67 198.51.100.2\n", "shop-67db7-z9p67 172.30.0.11\n"));
+        assert!(!same("3/3 True\n", "2/3 True\n") && !same("drop 3\n", "drop 0\n"));
+        assert!(!same("172.30.0.200\n", "172.30.0.201\n"));
+    }
 }

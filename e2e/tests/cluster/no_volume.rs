@@ -30,101 +30,6 @@ struct Site<'c> {
     port: Cell<u16>,
 }
 
-#[test]
-fn two_nodes_are_drained_and_switched_off_in_turn() {
-    let cluster = Cluster::with_nodes("slv", &NODES, &[Release::this().unwrap()]).unwrap();
-    let site = Site::install(&cluster, "charts/sluice --set operator.persistence.enabled=false");
-    site.start_workload();
-    for _ in NODES {
-        let (from, to) = site.operator_and_other_node();
-        let begun = Instant::now();
-        site.run(&format!("kubectl drain {from} --ignore-daemonsets --delete-emptydir-data --timeout=90s"));
-        site.edit_within(&NODES, "a drain", begun, 20);
-        site.serves_and_protects(to);
-        site.run(&format!("kubectl uncordon {from}"));
-    }
-    for _ in NODES {
-        let (from, to) = site.operator_and_other_node();
-        cluster.script("node.sh", &["stop", from]).unwrap();
-        site.edit_within(&[to], "a node was marked unreachable", site.wait_until_unreachable(from), 60);
-        site.serves_and_protects(to);
-        cluster.script("node.sh", &["start", from]).unwrap();
-        site.run(&format!("kubectl wait node/{from} xdpnode/{from} --for=condition=Ready --timeout=90s"));
-        Client::enable_tunnels(&cluster, &NODES);
-        site.edit(&NODES);
-    }
-
-    // The old pod keeps running, and both agents can still reach it.
-    let (from, _) = site.operator_and_other_node();
-    cluster.netns(from).ip(&["route", "add", "blackhole", API_SERVER]).unwrap();
-    site.edit_within(&NODES, "a node lost only the API server", site.wait_until_unreachable(from), 60);
-    cluster.netns(from).ip(&["route", "del", "blackhole", API_SERVER]).unwrap();
-    site.run(&format!("kubectl wait node/{from} --for=condition=Ready --timeout=90s"));
-    site.run(&format!("helm uninstall sluice {HELM}"));
-    assert_eq!(site.run(&format!("kubectl get deployments,secrets -n {NAMESPACE} -o name")), "");
-}
-
-#[test]
-fn upgrades_keep_the_state_and_the_ca_with_and_without_a_volume() {
-    let releases = [upgrades::previous_release().unwrap(), Release::this().unwrap()];
-    let cluster = Cluster::with_nodes("slu", &NODES, &releases).unwrap();
-    install::prepare_nodes(&cluster, &NODES[..1]);
-    let site = Site::install(
-        &cluster,
-        &format!("{} --set operator.persistence.storageClass=-", upgrades::previous_chart()),
-    );
-    cluster.apply(PROTECTION).unwrap();
-    site.run("kubectl sluice mitigations pause");
-    let ca = || {
-        site.run(&format!("kubectl get secret,configmap sluice-ca -n {NAMESPACE} -o 'jsonpath={{..data}}'"))
-    };
-    let first_ca = ca();
-    let change = |command: &str, is_paused: bool| {
-        println!("{command}");
-        site.run(command);
-        site.run(&format!(
-            "kubectl rollout status statefulsets,deployments,daemonsets -n {NAMESPACE} --timeout=120s"
-        ));
-        site.edit(&NODES);
-        assert_eq!(ca(), first_ca);
-        assert_eq!(site.run("kubectl sluice status").contains("paused"), is_paused);
-    };
-    let upgrade = format!("helm upgrade sluice charts/sluice {HELM} --reset-then-reuse-values");
-    let with_volume = |has_volume: bool| format!("{upgrade} --set operator.persistence.enabled={has_volume}");
-    // The quota keeps the operator from saving a new checkpoint.
-    site.run(&format!("kubectl create quota no-secrets -n {NAMESPACE} --hard=secrets=0"));
-    site.run(&format!(
-        "kubectl wait quota/no-secrets -n {NAMESPACE} '--for=jsonpath={{.status.used.secrets}}'"
-    ));
-    site.run(&format!("kubectl delete secrets -n {NAMESPACE} -l sluice.dev/checkpoint"));
-    let refused = format!("{:#}", site.terminal.run(&with_volume(false)).unwrap_err());
-    assert!(refused.contains("has saved no checkpoint"), "{refused}");
-    site.run(&format!("kubectl delete quota no-secrets -n {NAMESPACE}"));
-    change(&upgrade, true);
-    change(&format!("helm rollback sluice {HELM}"), true);
-    // Like Argo CD: the fields' owner applies a render that was made without a cluster.
-    site.run(&format!("helm get values sluice -n {NAMESPACE} -o yaml >values.yaml"));
-    let render = format!(
-        "helm template sluice charts/sluice -n {NAMESPACE} --kube-version=1.37.0 --no-hooks -f values.yaml"
-    );
-    change(
-        &format!("{render} | kubectl apply --server-side --force-conflicts --field-manager=helm -f -"),
-        true,
-    );
-    change(&format!("{} --take-ownership", with_volume(false)), true);
-    // Without a volume, each release continues from the other's checkpoint.
-    if former_release_is_at_least("0.7.0") {
-        let previous = upgrades::previous_chart();
-        change(&format!("helm upgrade sluice {previous} {HELM} --reset-then-reuse-values"), true);
-        change(&upgrade, true);
-    }
-    // The volume still has the pause.
-    site.run("kubectl sluice mitigations resume");
-    change(&with_volume(true), false);
-    let manifest = site.run(&format!("helm get manifest sluice -n {NAMESPACE}"));
-    assert!(!manifest.contains("-----BEGIN"), "a rollback would restore this CA after it was replaced");
-}
-
 impl Site<'_> {
     fn install<'c>(cluster: &'c Cluster, chart: &str) -> Site<'c> {
         let site = Site {
@@ -251,5 +156,118 @@ impl Site<'_> {
         sender.join().unwrap();
         println!("{} of {FLOOD_PACKETS} flood packets reached {node}", arrived() - before);
         arrived() - before
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn two_nodes_are_drained_and_switched_off_in_turn() {
+        let cluster = Cluster::with_nodes("slv", &NODES, &[Release::this().unwrap()]).unwrap();
+        let site = Site::install(&cluster, "charts/sluice --set operator.persistence.enabled=false");
+        site.start_workload();
+        for _ in NODES {
+            let (from, to) = site.operator_and_other_node();
+            let begun = Instant::now();
+            site.run(&format!(
+                "kubectl drain {from} --ignore-daemonsets --delete-emptydir-data --timeout=90s"
+            ));
+            site.edit_within(&NODES, "a drain", begun, 20);
+            site.serves_and_protects(to);
+            site.run(&format!("kubectl uncordon {from}"));
+        }
+        for _ in NODES {
+            let (from, to) = site.operator_and_other_node();
+            cluster.script("node.sh", &["stop", from]).unwrap();
+            site.edit_within(&[to], "a node was marked unreachable", site.wait_until_unreachable(from), 60);
+            site.serves_and_protects(to);
+            cluster.script("node.sh", &["start", from]).unwrap();
+            site.run(&format!("kubectl wait node/{from} xdpnode/{from} --for=condition=Ready --timeout=90s"));
+            Client::enable_tunnels(&cluster, &NODES);
+            site.edit(&NODES);
+        }
+
+        // The old pod keeps running, and both agents can still reach it.
+        let (from, _) = site.operator_and_other_node();
+        cluster.netns(from).ip(&["route", "add", "blackhole", API_SERVER]).unwrap();
+        site.edit_within(&NODES, "a node lost only the API server", site.wait_until_unreachable(from), 60);
+        cluster.netns(from).ip(&["route", "del", "blackhole", API_SERVER]).unwrap();
+        site.run(&format!("kubectl wait node/{from} --for=condition=Ready --timeout=90s"));
+        site.run(&format!("helm uninstall sluice {HELM}"));
+        assert_eq!(site.run(&format!("kubectl get deployments,secrets -n {NAMESPACE} -o name")), "");
+    }
+
+    mod upgrade {
+        use super::*;
+
+        #[test]
+        fn upgrades_keep_the_state_and_the_ca_with_and_without_a_volume() {
+            let releases = [upgrades::previous_release().unwrap(), Release::this().unwrap()];
+            let cluster = Cluster::with_nodes("slu", &NODES, &releases).unwrap();
+            install::prepare_nodes(&cluster, &NODES[..1]);
+            let site = Site::install(
+                &cluster,
+                &format!("{} --set operator.persistence.storageClass=-", upgrades::previous_chart()),
+            );
+            cluster.apply(PROTECTION).unwrap();
+            site.run("kubectl sluice mitigations pause");
+            let ca = || {
+                site.run(&format!(
+                    "kubectl get secret,configmap sluice-ca -n {NAMESPACE} -o 'jsonpath={{..data}}'"
+                ))
+            };
+            let first_ca = ca();
+            let change = |command: &str, is_paused: bool| {
+                println!("{command}");
+                site.run(command);
+                site.run(&format!(
+                    "kubectl rollout status statefulsets,deployments,daemonsets -n {NAMESPACE} --timeout=120s"
+                ));
+                site.edit(&NODES);
+                assert_eq!(ca(), first_ca);
+                assert_eq!(site.run("kubectl sluice status").contains("paused"), is_paused);
+            };
+            let upgrade = format!("helm upgrade sluice charts/sluice {HELM} --reset-then-reuse-values");
+            let with_volume =
+                |has_volume: bool| format!("{upgrade} --set operator.persistence.enabled={has_volume}");
+            // The quota keeps the operator from saving a new checkpoint.
+            site.run(&format!("kubectl create quota no-secrets -n {NAMESPACE} --hard=secrets=0"));
+            site.run(&format!(
+                "kubectl wait quota/no-secrets -n {NAMESPACE} '--for=jsonpath={{.status.used.secrets}}'"
+            ));
+            site.run(&format!("kubectl delete secrets -n {NAMESPACE} -l sluice.dev/checkpoint"));
+            let refused = format!("{:#}", site.terminal.run(&with_volume(false)).unwrap_err());
+            assert!(refused.contains("has saved no checkpoint"), "{refused}");
+            site.run(&format!("kubectl delete quota no-secrets -n {NAMESPACE}"));
+            change(&upgrade, true);
+            change(&format!("helm rollback sluice {HELM}"), true);
+            // Like Argo CD: the fields' owner applies a render that was made without a cluster.
+            site.run(&format!("helm get values sluice -n {NAMESPACE} -o yaml >values.yaml"));
+            let render = format!(
+                "helm template sluice charts/sluice -n {NAMESPACE} --kube-version=1.37.0 --no-hooks -f values.yaml"
+            );
+            change(
+                &format!(
+                    "{render} | kubectl apply --server-side --force-conflicts --field-manager=helm -f -"
+                ),
+                true,
+            );
+            change(&format!("{} --take-ownership", with_volume(false)), true);
+            // Without a volume, each release continues from the other's checkpoint.
+            if former_release_is_at_least("0.7.0") {
+                let previous = upgrades::previous_chart();
+                change(&format!("helm upgrade sluice {previous} {HELM} --reset-then-reuse-values"), true);
+                change(&upgrade, true);
+            }
+            // The volume still has the pause.
+            site.run("kubectl sluice mitigations resume");
+            change(&with_volume(true), false);
+            let manifest = site.run(&format!("helm get manifest sluice -n {NAMESPACE}"));
+            assert!(
+                !manifest.contains("-----BEGIN"),
+                "a rollback would restore this CA after it was replaced"
+            );
+        }
     }
 }

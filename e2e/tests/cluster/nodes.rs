@@ -104,20 +104,24 @@ pub fn lost_and_replaced(cluster: &Cluster, node: &str, floods: &mut Floods) {
     cluster.kubectl(&["delete", "pod", "guest", "--timeout=20s"]).unwrap();
 }
 
-/// In a new cluster whose nodes all carry the readiness taint, the DNS pods cannot start until Sluice has removed it.
-#[test]
-fn tainted_cluster_without_dns_is_installed_used_and_uninstalled() {
-    let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::with_nodes("sld", &NODES, &[Release::this().unwrap()]).unwrap();
-    cluster.script("control-plane.sh", &["stop", "dns"]).unwrap();
-    cluster.kubectl(&["taint", "nodes", "--all", "sluice.dev/agent-not-ready=:NoSchedule"]).unwrap();
-    install::prepare_nodes(&cluster, &NODES);
-    let chart = install::chart();
-    let command = ["install", "sluice", &chart, "--create-namespace"];
-    let values = ["--set=agent.readinessTaint=true", "--set=ca.existingSecret="];
-    cluster.helm(&[&command[..], &install::values(), &values].concat()).unwrap();
-    eventually(PATIENCE, || Ok(NODES.iter().all(|node| !tainted(&cluster, node)).then_some(())))
-        .unwrap_or_else(|_| panic!("nodes stay tainted\n{}", cluster.log_tails()));
-    users::certificate_kubeconfigs_work(&cluster, directory.path());
-    install::uninstall_reports_every_node_as_detached(&cluster);
+mod slow {
+    use super::*;
+
+    /// In a new cluster whose nodes all carry the readiness taint, the DNS pods cannot start until Sluice has removed it.
+    #[test]
+    fn tainted_cluster_without_dns_is_installed_used_and_uninstalled() {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster = Cluster::with_nodes("sld", &NODES, &[Release::this().unwrap()]).unwrap();
+        cluster.script("control-plane.sh", &["stop", "dns"]).unwrap();
+        cluster.kubectl(&["taint", "nodes", "--all", "sluice.dev/agent-not-ready=:NoSchedule"]).unwrap();
+        install::prepare_nodes(&cluster, &NODES);
+        let chart = install::chart();
+        let command = ["install", "sluice", &chart, "--create-namespace"];
+        let values = ["--set=agent.readinessTaint=true", "--set=ca.existingSecret="];
+        cluster.helm(&[&command[..], &install::values(), &values].concat()).unwrap();
+        eventually(PATIENCE, || Ok(NODES.iter().all(|node| !tainted(&cluster, node)).then_some(())))
+            .unwrap_or_else(|_| panic!("nodes stay tainted\n{}", cluster.log_tails()));
+        users::certificate_kubeconfigs_work(&cluster, directory.path());
+        install::uninstall_reports_every_node_as_detached(&cluster);
+    }
 }

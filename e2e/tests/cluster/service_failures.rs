@@ -219,73 +219,6 @@ impl Lan {
     }
 }
 
-#[test]
-fn services_work_on_veth_pairs_with_default_settings() {
-    let lan = Lan::start("slw", false);
-    lan.add_pod("first", NODES[0]);
-    let without_tunnel = json!({"sluice.dev/forwarding": "None"});
-    let local = lan.expose("local", "Local", json!({}));
-    let mut early = lan.open(&[local], 20);
-    lan.add_pod("brief", NODES[1]);
-    for _ in 0..8 {
-        sleep(Duration::from_secs(1));
-        lan.check(&mut early, "a node became a backend for the first time");
-    }
-    lan.kubectl("delete pod brief");
-    let vips =
-        [lan.expose("cluster", "Cluster", json!({})), local, lan.expose("direct", "Local", without_tunnel)];
-    let mut held = lan.open(&vips, 60);
-    let conditions =
-        || lan.kubectl("get xlb -l sluice.dev/service=cluster -o=jsonpath={.items[0].status.conditions}");
-    lan.wait("the status explains", || conditions().contains("nodes hand packets to their own kube-proxy"));
-    lan.an_unready_pod_keeps_its_connections("first", &vips);
-    lan.add_pod("second", NODES[1]);
-    lan.add_pod("third", NODES[2]);
-    sleep(Duration::from_secs(8));
-    held.extend(lan.open(&vips, 60));
-    lan.check(&mut held, "scaling up");
-    lan.client.requests_during(vips[0], "the agents restart", || {
-        let rollout = |verb| {
-            lan.cluster.kubectl(&["-n", NAMESPACE, "rollout", verb, "daemonset/sluice-agent"]).unwrap()
-        };
-        _ = ["restart", "status"].map(rollout);
-        sleep(Duration::from_secs(7));
-    });
-    lan.check(&mut held, "the agents restarted");
-    lan.kubectl("delete pods first third");
-    sleep(Duration::from_secs(3));
-    lan.open(&vips, 60);
-    lan.kubectl("delete pod second");
-    lan.assert_refused(&vips);
-    // The kernel sends a client one ICMP error per second, and redirects must not use them up.
-    for attempt in 0..12 {
-        let error = lan.client.open(vips[0], 1).err().map(|error| error.kind());
-        assert_eq!(error, Some(ErrorKind::ConnectionRefused), "attempt {attempt}");
-    }
-}
-
-#[test]
-fn services_on_a_lan_with_tunnels() {
-    Lan::start("slt", true).run(&[
-        ("rollouts", |lan| {
-            services::connections_survive_rollouts_and_scaling_under_both_traffic_policies(
-                &lan.cluster,
-                &lan.client,
-            )
-        }),
-        (
-            "bare-interface",
-            bare_interface::a_service_works_on_an_interface_without_an_address_with_any_reverse_path_filter,
-        ),
-        (
-            "outdated-endpoints",
-            outdated_endpoints::a_node_whose_endpoints_are_outdated_gets_no_new_connections,
-        ),
-        ("security-group", security_group::a_service_works_without_its_tunnel_behind_a_stateful_firewall),
-        ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),
-    ]);
-}
-
 fn a_thousand_connections_live_as_long_as_their_pods(lan: &Lan) {
     let with_operator = lan.operator_node();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
@@ -328,40 +261,116 @@ fn a_thousand_connections_live_as_long_as_their_pods(lan: &Lan) {
     lan.connections_from_reused_ports_survive_a_scale_up("first", vips[1]);
 }
 
-#[test]
-fn nodes_avoid_failed_backends_by_themselves() {
-    let lan = Lan::start("slf", true);
-    let with_operator = lan.operator_node();
-    let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
-    lan.add_pod("first", others[0]);
-    lan.packets_without_a_rule_do_not_loop();
-    let cluster = [lan.expose("cluster", "Cluster", json!({}))];
-    let mut held = lan.open(&cluster, 60);
+mod slow {
+    use super::*;
 
-    let stop = "touch /run/hold-kube-proxy; kill $(cat /run/kube-proxy.pid)";
-    lan.cluster.on_node(others[1], &["/usr/bin/sh", "-c", stop]).unwrap();
-    let backends =
-        || lan.kubectl("get xlb -l sluice.dev/service=cluster -o=jsonpath={.items[0].status.backends}");
-    lan.wait("the status names kube-proxy", || backends().contains("kube-proxy is not healthy"));
-    lan.open(&[lan.expose("late", "Cluster", json!({}))], 60);
-    lan.check(&mut held, "kube-proxy stopped");
-    lan.cluster.on_node(others[1], &["/usr/bin/rm", "/run/hold-kube-proxy"]).unwrap();
-    lan.wait("kube-proxy is back", || !backends().contains("kube-proxy"));
-
-    let vips = [cluster[0], lan.expose("local", "Local", json!({}))];
-    lan.run_operator(false);
-    lan.add_pod("moved", &with_operator);
-    lan.kubectl("delete pod first");
-    lan.wait("the moved pod answers without the operator", || lan.client.open(vips[1], 30).is_ok());
-    // A namespace keeps forwarding for a moment after its processes have ended.
-    lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{}", others[0]), "down"]).unwrap();
-    lan.cluster.script("node.sh", &["stop", others[0]]).unwrap();
-    for vip in vips {
-        lan.wait("the dead node is avoided without the operator", || lan.client.open(vip, 60).is_ok());
+    #[test]
+    fn services_work_on_veth_pairs_with_default_settings() {
+        let lan = Lan::start("slw", false);
+        lan.add_pod("first", NODES[0]);
+        let without_tunnel = json!({"sluice.dev/forwarding": "None"});
+        let local = lan.expose("local", "Local", json!({}));
+        let mut early = lan.open(&[local], 20);
+        lan.add_pod("brief", NODES[1]);
+        for _ in 0..8 {
+            sleep(Duration::from_secs(1));
+            lan.check(&mut early, "a node became a backend for the first time");
+        }
+        lan.kubectl("delete pod brief");
+        let vips = [
+            lan.expose("cluster", "Cluster", json!({})),
+            local,
+            lan.expose("direct", "Local", without_tunnel),
+        ];
+        let mut held = lan.open(&vips, 60);
+        let conditions =
+            || lan.kubectl("get xlb -l sluice.dev/service=cluster -o=jsonpath={.items[0].status.conditions}");
+        lan.wait("the status explains", || {
+            conditions().contains("nodes hand packets to their own kube-proxy")
+        });
+        lan.an_unready_pod_keeps_its_connections("first", &vips);
+        lan.add_pod("second", NODES[1]);
+        lan.add_pod("third", NODES[2]);
+        sleep(Duration::from_secs(8));
+        held.extend(lan.open(&vips, 60));
+        lan.check(&mut held, "scaling up");
+        lan.client.requests_during(vips[0], "the agents restart", || {
+            let rollout = |verb| {
+                lan.cluster.kubectl(&["-n", NAMESPACE, "rollout", verb, "daemonset/sluice-agent"]).unwrap()
+            };
+            _ = ["restart", "status"].map(rollout);
+            sleep(Duration::from_secs(7));
+        });
+        lan.check(&mut held, "the agents restarted");
+        lan.kubectl("delete pods first third");
+        sleep(Duration::from_secs(3));
+        lan.open(&vips, 60);
+        lan.kubectl("delete pod second");
+        lan.assert_refused(&vips);
+        // The kernel sends a client one ICMP error per second, and redirects must not use them up.
+        for attempt in 0..12 {
+            let error = lan.client.open(vips[0], 1).err().map(|error| error.kind());
+            assert_eq!(error, Some(ErrorKind::ConnectionRefused), "attempt {attempt}");
+        }
     }
-    let mut held = lan.open(&vips, 60);
-    lan.run_operator(true);
-    lan.wait("the operator knows the dead node", || backends().contains("Unhealthy"));
-    sleep(Duration::from_secs(3));
-    lan.check(&mut held, "the operator returned");
+
+    #[test]
+    fn services_on_a_lan_with_tunnels() {
+        Lan::start("slt", true).run(&[
+            ("rollouts", |lan| {
+                services::connections_survive_rollouts_and_scaling_under_both_traffic_policies(
+                    &lan.cluster,
+                    &lan.client,
+                )
+            }),
+            (
+                "bare-interface",
+                bare_interface::a_service_works_on_an_interface_without_an_address_with_any_reverse_path_filter,
+            ),
+            (
+                "outdated-endpoints",
+                outdated_endpoints::a_node_whose_endpoints_are_outdated_gets_no_new_connections,
+            ),
+            ("security-group", security_group::a_service_works_without_its_tunnel_behind_a_stateful_firewall),
+            ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),
+        ]);
+    }
+
+    #[test]
+    fn nodes_avoid_failed_backends_by_themselves() {
+        let lan = Lan::start("slf", true);
+        let with_operator = lan.operator_node();
+        let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
+        lan.add_pod("first", others[0]);
+        lan.packets_without_a_rule_do_not_loop();
+        let cluster = [lan.expose("cluster", "Cluster", json!({}))];
+        let mut held = lan.open(&cluster, 60);
+
+        let stop = "touch /run/hold-kube-proxy; kill $(cat /run/kube-proxy.pid)";
+        lan.cluster.on_node(others[1], &["/usr/bin/sh", "-c", stop]).unwrap();
+        let backends =
+            || lan.kubectl("get xlb -l sluice.dev/service=cluster -o=jsonpath={.items[0].status.backends}");
+        lan.wait("the status names kube-proxy", || backends().contains("kube-proxy is not healthy"));
+        lan.open(&[lan.expose("late", "Cluster", json!({}))], 60);
+        lan.check(&mut held, "kube-proxy stopped");
+        lan.cluster.on_node(others[1], &["/usr/bin/rm", "/run/hold-kube-proxy"]).unwrap();
+        lan.wait("kube-proxy is back", || !backends().contains("kube-proxy"));
+
+        let vips = [cluster[0], lan.expose("local", "Local", json!({}))];
+        lan.run_operator(false);
+        lan.add_pod("moved", &with_operator);
+        lan.kubectl("delete pod first");
+        lan.wait("the moved pod answers without the operator", || lan.client.open(vips[1], 30).is_ok());
+        // A namespace keeps forwarding for a moment after its processes have ended.
+        lan.cluster.netns("cp").ip(&["link", "set", &format!("v-{}", others[0]), "down"]).unwrap();
+        lan.cluster.script("node.sh", &["stop", others[0]]).unwrap();
+        for vip in vips {
+            lan.wait("the dead node is avoided without the operator", || lan.client.open(vip, 60).is_ok());
+        }
+        let mut held = lan.open(&vips, 60);
+        lan.run_operator(true);
+        lan.wait("the operator knows the dead node", || backends().contains("Unhealthy"));
+        sleep(Duration::from_secs(3));
+        lan.check(&mut held, "the operator returned");
+    }
 }

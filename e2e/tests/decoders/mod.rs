@@ -33,20 +33,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Marks the child process that runs the decoders.
 const IS_CHILD: &str = "SLUICE_DECODERS_CHILD";
 
-/// The memory limit applies to a whole process, which `cargo test` shares between tests. The test therefore runs itself as a child.
-#[test]
-fn corrupt_input_is_handled_within_time_and_memory_limits() {
-    if std::env::var_os(IS_CHILD).is_some() {
-        return decode_mutations();
-    }
-    let name = "decoders::corrupt_input_is_handled_within_time_and_memory_limits";
-    let mut child = Command::new(std::env::current_exe().unwrap());
-    let output = child.args([name, "--exact", "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
-    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-    print!("{stdout}");
-    assert!(stdout.contains("ok. 1 passed"), "{}: {stderr}", output.status);
-}
-
 fn decode_mutations() {
     let targets = targets();
     assert_eq!(
@@ -102,4 +88,23 @@ fn bound_memory() {
     setrlimit(Resource::RLIMIT_AS, bound, bound).unwrap();
     let beyond = Vec::<u8>::new().try_reserve_exact(MEMORY as usize);
     assert!(beyond.is_err(), "the memory limit is enforced");
+}
+
+mod slow {
+    use super::*;
+
+    /// The memory limit applies to a whole process, which `cargo test` shares between tests. The test therefore runs itself as a child.
+    #[test]
+    fn corrupt_input_is_handled_within_time_and_memory_limits() {
+        if std::env::var_os(IS_CHILD).is_some() {
+            return decode_mutations();
+        }
+        let thread = std::thread::current();
+        let name = thread.name().unwrap();
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        let output = child.args([name, "--exact", "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        print!("{stdout}");
+        assert!(stdout.contains("ok. 1 passed"), "{}: {stderr}", output.status);
+    }
 }

@@ -19,35 +19,6 @@ const RANDOM_FRAMES: usize = 1_500;
 const INTERFACE: &str = "eth0";
 
 #[test]
-fn a_rule_reported_as_unreachable_matches_no_packet() {
-    let frames = frames();
-    let mut tally = Tally::default();
-    for (filter, sets) in filters() {
-        let silent = silent(&filter, &warnings(&filter));
-        let world = alone(filter.clone(), &sets);
-        for frame in &frames {
-            let outcome = evaluate(&world, INTERFACE, frame);
-            if let Some(met) = outcome.matched.iter().find(|met| silent.contains(met.entry.name)) {
-                panic!("{} matches {}: {filter:#?}", met.entry.name, frame_text(frame));
-            }
-        }
-        tally.rules += filter.rules.len();
-        tally.silent += silent.len();
-        // Count the reported rules that match on their own. They show that these frames could expose a false warning.
-        tally.would_match += filter
-            .rules
-            .iter()
-            .filter(|rule| silent.contains(&rule.name))
-            .filter(|rule| matches_one(rule, &filter, &sets, &frames))
-            .count();
-    }
-    println!("{tally:?}");
-    assert!(tally.silent >= 200, "{tally:?}");
-    assert!(tally.would_match >= 100, "{tally:?}");
-    assert!(tally.silent < tally.rules, "{tally:?}");
-}
-
-#[test]
 fn traffic_reported_as_missing_from_an_allow_list_is_dropped() {
     let mut warned = 0;
     for (mut filter, sets) in filters() {
@@ -202,4 +173,37 @@ fn a_thousand_rules_are_linted_within_two_seconds() {
     let took = cpu_time() - begun;
     println!("{} warnings in {took:?}", warnings.len());
     assert!(took < Duration::from_secs(2));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_rule_reported_as_unreachable_matches_no_packet() {
+        let frames = frames();
+        let mut tally = Tally::default();
+        for (filter, sets) in filters() {
+            let silent = silent(&filter, &warnings(&filter));
+            let world = alone(filter.clone(), &sets);
+            for frame in &frames {
+                let outcome = evaluate(&world, INTERFACE, frame);
+                if let Some(met) = outcome.matched.iter().find(|met| silent.contains(met.entry.name)) {
+                    panic!("{} matches {}: {filter:#?}", met.entry.name, frame_text(frame));
+                }
+            }
+            tally.rules += filter.rules.len();
+            tally.silent += silent.len();
+            // Count the reported rules that match on their own. They show that these frames could expose a false warning.
+            tally.would_match += filter
+                .rules
+                .iter()
+                .filter(|rule| silent.contains(&rule.name))
+                .filter(|rule| matches_one(rule, &filter, &sets, &frames))
+                .count();
+        }
+        println!("{tally:?}");
+        assert!(tally.silent >= 200, "{tally:?}");
+        assert!(tally.would_match >= 100, "{tally:?}");
+        assert!(tally.silent < tally.rules, "{tally:?}");
+    }
 }

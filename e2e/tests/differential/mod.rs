@@ -41,46 +41,6 @@ fn kernel_and_interpreter_agree_on_hand_made_cases() {
     assert_covers_every_stage(&tally);
 }
 
-/// Some drivers put few or none of the headers in the first buffer, as mlx5 does at a jumbo MTU.
-#[test]
-fn verdicts_do_not_depend_on_how_a_frame_is_split() {
-    if sluice_testkit::skips_privileged() {
-        return;
-    }
-    let packets = corpus();
-    // Within the Ethernet tags, the IP header, and the transport header of IPv4.
-    let first_buffer_sizes = [14, 17, 30, 41];
-    let mut tally = Tally::default();
-    for (name, node) in hand_made().expect("the policies compile") {
-        // Repeating a packet multiplies its rate, and then sources that share a kernel bucket limit each other.
-        let limits_rates = node.plan.filters.tables.features & sluice_abi::Feature::Limits.bits() != 0;
-        for sizes in first_buffer_sizes.chunks(if limits_rates { 1 } else { first_buffer_sizes.len() }) {
-            match compare_split(&node, sizes, &packets) {
-                Ok(agreed) => tally.add(&agreed),
-                Err(error) => panic!("policies {name:?}, first buffers of {sizes:?} bytes: {error:#}"),
-            }
-        }
-    }
-    assert_covers_every_stage(&tally);
-}
-
-#[test]
-fn hand_made_policies_decide_the_same_among_a_thousand_rules() {
-    if sluice_testkit::skips_privileged() {
-        return;
-    }
-    let packets = corpus();
-    let mut tally = Tally::default();
-    for (name, node) in hand_made_among_many().expect("the policies compile") {
-        match compare(&node, &node.plan, &packets) {
-            Ok(agreed) => tally.add(&agreed),
-            Err(error) => panic!("policies {name:?}: {error:#}"),
-        }
-    }
-    println!("{} packets: {tally:?}", packets.len());
-    assert!(tally.by_rule >= 1000 && tally.audited >= 40, "{tally:?}");
-}
-
 /// A node with the hand-made filter at `hook`.
 fn node_at(hook: Hook) -> anyhow::Result<Node> {
     let filters = one_of_each()?.world.filters;
@@ -118,25 +78,6 @@ fn disabled_failsafe_exceptions_agree() {
     for exception in Exception::ALL {
         assert!(passed(&[exception]) < with_all, "no packet of the corpus needs {exception:?}");
     }
-}
-
-/// An agent validates a plan, self-tests its program and reads it back. None of these steps may reject a valid plan.
-#[test]
-fn every_plan_can_replace_another() {
-    if sluice_testkit::skips_privileged() {
-        return;
-    }
-    let made = hand_made().expect("the policies compile").into_iter();
-    let among_many = hand_made_among_many().expect("the policies compile");
-    let random = |seed| random_node(&mut StdRng::seed_from_u64(seed)).expect("the policies compile");
-    let random = (0..RANDOM_PLANS).map(|seed| ("random", random(seed)));
-    let (mut agent, mut refused) = (AppliedPlans::open().expect("the datapath opens"), Vec::new());
-    for (number, (name, node)) in made.chain(among_many).chain(random).enumerate() {
-        if let Err(error) = agent.put(&node) {
-            refused.push(format!("{number}, {name}: {error:#}"));
-        }
-    }
-    assert!(refused.is_empty(), "{}", refused.join("\n"));
 }
 
 const RANDOM_PLANS: u64 = 40;
@@ -199,5 +140,68 @@ fn a_mismatch_report_has_the_data_to_reproduce_it() {
     let text = error.downcast::<Mismatch>().expect("a mismatch").to_string();
     for part in ["frame: ", "kernel: ", "interpreter: ", "filter: {\"object\":"] {
         assert!(text.contains(part), "{part:?} is missing in {text}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// Some drivers put few or none of the headers in the first buffer, as mlx5 does at a jumbo MTU.
+    #[test]
+    fn verdicts_do_not_depend_on_how_a_frame_is_split() {
+        if sluice_testkit::skips_privileged() {
+            return;
+        }
+        let packets = corpus();
+        // Within the Ethernet tags, the IP header, and the transport header of IPv4.
+        let first_buffer_sizes = [14, 17, 30, 41];
+        let mut tally = Tally::default();
+        for (name, node) in hand_made().expect("the policies compile") {
+            // Repeating a packet multiplies its rate, and then sources that share a kernel bucket limit each other.
+            let limits_rates = node.plan.filters.tables.features & sluice_abi::Feature::Limits.bits() != 0;
+            for sizes in first_buffer_sizes.chunks(if limits_rates { 1 } else { first_buffer_sizes.len() }) {
+                match compare_split(&node, sizes, &packets) {
+                    Ok(agreed) => tally.add(&agreed),
+                    Err(error) => panic!("policies {name:?}, first buffers of {sizes:?} bytes: {error:#}"),
+                }
+            }
+        }
+        assert_covers_every_stage(&tally);
+    }
+
+    #[test]
+    fn hand_made_policies_decide_the_same_among_a_thousand_rules() {
+        if sluice_testkit::skips_privileged() {
+            return;
+        }
+        let packets = corpus();
+        let mut tally = Tally::default();
+        for (name, node) in hand_made_among_many().expect("the policies compile") {
+            match compare(&node, &node.plan, &packets) {
+                Ok(agreed) => tally.add(&agreed),
+                Err(error) => panic!("policies {name:?}: {error:#}"),
+            }
+        }
+        println!("{} packets: {tally:?}", packets.len());
+        assert!(tally.by_rule >= 1000 && tally.audited >= 40, "{tally:?}");
+    }
+
+    /// An agent validates a plan, self-tests its program and reads it back. None of these steps may reject a valid plan.
+    #[test]
+    fn every_plan_can_replace_another() {
+        if sluice_testkit::skips_privileged() {
+            return;
+        }
+        let made = hand_made().expect("the policies compile").into_iter();
+        let among_many = hand_made_among_many().expect("the policies compile");
+        let random = |seed| random_node(&mut StdRng::seed_from_u64(seed)).expect("the policies compile");
+        let random = (0..RANDOM_PLANS).map(|seed| ("random", random(seed)));
+        let (mut agent, mut refused) = (AppliedPlans::open().expect("the datapath opens"), Vec::new());
+        for (number, (name, node)) in made.chain(among_many).chain(random).enumerate() {
+            if let Err(error) = agent.put(&node) {
+                refused.push(format!("{number}, {name}: {error:#}"));
+            }
+        }
+        assert!(refused.is_empty(), "{}", refused.join("\n"));
     }
 }

@@ -42,71 +42,6 @@ impl Replaced {
     }
 }
 
-#[test]
-fn a_hundred_edits_per_second_converge_on_the_last_one() {
-    let (fleet, _directory, first, probes, traffic) = enforcing("slfe");
-    let file = fleet.data().join("status/xdpfilter-edge.yaml");
-    let mut status = Replaced { file, at: Vec::new() };
-    let begun = Instant::now();
-    let mut newest = 0;
-    for edit in 1..=EDITS {
-        // This modulus makes the last version differ from the first.
-        newest = u8::try_from(edit % u32::from(SOURCES - 1)).unwrap();
-        fleet.write_policy("edge.yaml", &probes::policy(newest)).unwrap();
-        status.poll();
-        sleep((EDIT_INTERVAL * edit).saturating_sub(begun.elapsed()));
-    }
-    let took = begun.elapsed();
-    eventually(PATIENCE, || Ok(probes.is_newest(newest).then_some(())))
-        .unwrap_or_else(|error| panic!("{error:#}: {:?}{}", fleet.statuses(), fleet.log_tails()));
-    fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
-    println!("{EDITS} edits in {took:?}, status written {} times", status.at.len() - 1);
-    assert!(status.at.len() > 2, "the status was written");
-    let gaps = status.at.windows(2).map(|pair| pair[1].duration_since(pair[0]).unwrap());
-    let shortest = gaps.min().unwrap();
-    assert!(shortest > Duration::from_millis(900), "{shortest:?}");
-    flow(&traffic);
-    finish(traffic);
-}
-
-#[test]
-fn a_thousand_policies_are_added_at_once_and_deleted_after_confirmation() {
-    let (fleet, _directory, _, probes, traffic) = enforcing("slfo");
-
-    let begun = Instant::now();
-    fleet.write_policy("many.yaml", &many()).unwrap();
-    until(&fleet, "the node reaches its filter limit", |counts| {
-        counts.ready == MAX_FILTERS + SETS
-            && counts.invalid == counts.all - counts.ready
-            && counts.all > OBJECTS
-    });
-    println!("{OBJECTS} policies: active or rejected after {:?}", begun.elapsed());
-    let ready = fleet.statuses().unwrap().into_iter().filter(|status| status.ready == "True");
-    let number = |status: PolicyStatus| status.name.strip_prefix("many-")?.parse().ok();
-    let mut ready: Vec<usize> = ready.filter_map(number).collect();
-    ready.sort_unstable();
-    assert_eq!(dropped(&fleet), ready, "exactly the Ready filters are enforced");
-    flow(&traffic);
-
-    // Deleting more than half of all objects at once needs confirmation.
-    std::fs::remove_file(fleet.policies().join("many.yaml")).unwrap();
-    // One active filter, `edge`, was not deleted.
-    until(&fleet, "the deletion awaits confirmation", |counts| {
-        counts.held == MAX_FILTERS - 1 && counts.ready == 1 + SETS && counts.all > OBJECTS
-    });
-    fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
-    eventually(LONG_TIMEOUT, || Ok(probes.is_newest(1).then_some(()))).expect("edits are still applied");
-    let confirmed =
-        fleet.ask(async |mut operator| Ok(operator.confirm_deletion(ListRequest::default()).await?));
-    confirmed.unwrap();
-    let begun = Instant::now();
-    until(&fleet, "the filters are deleted", |counts| counts.ready == counts.all && counts.all == 1 + SETS);
-    println!("gone after {:?}", begun.elapsed());
-    probes.assert_newest(1);
-    flow(&traffic);
-    finish(traffic);
-}
-
 /// The number of objects in each state.
 struct Counts {
     all: usize,
@@ -166,4 +101,75 @@ fn many() -> String {
         .unwrap();
     }
     text
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_hundred_edits_per_second_converge_on_the_last_one() {
+        let (fleet, _directory, first, probes, traffic) = enforcing("slfe");
+        let file = fleet.data().join("status/xdpfilter-edge.yaml");
+        let mut status = Replaced { file, at: Vec::new() };
+        let begun = Instant::now();
+        let mut newest = 0;
+        for edit in 1..=EDITS {
+            // This modulus makes the last version differ from the first.
+            newest = u8::try_from(edit % u32::from(SOURCES - 1)).unwrap();
+            fleet.write_policy("edge.yaml", &probes::policy(newest)).unwrap();
+            status.poll();
+            sleep((EDIT_INTERVAL * edit).saturating_sub(begun.elapsed()));
+        }
+        let took = begun.elapsed();
+        eventually(PATIENCE, || Ok(probes.is_newest(newest).then_some(())))
+            .unwrap_or_else(|error| panic!("{error:#}: {:?}{}", fleet.statuses(), fleet.log_tails()));
+        fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
+        println!("{EDITS} edits in {took:?}, status written {} times", status.at.len() - 1);
+        assert!(status.at.len() > 2, "the status was written");
+        let gaps = status.at.windows(2).map(|pair| pair[1].duration_since(pair[0]).unwrap());
+        let shortest = gaps.min().unwrap();
+        assert!(shortest > Duration::from_millis(900), "{shortest:?}");
+        flow(&traffic);
+        finish(traffic);
+    }
+
+    #[test]
+    fn a_thousand_policies_are_added_at_once_and_deleted_after_confirmation() {
+        let (fleet, _directory, _, probes, traffic) = enforcing("slfo");
+
+        let begun = Instant::now();
+        fleet.write_policy("many.yaml", &many()).unwrap();
+        until(&fleet, "the node reaches its filter limit", |counts| {
+            counts.ready == MAX_FILTERS + SETS
+                && counts.invalid == counts.all - counts.ready
+                && counts.all > OBJECTS
+        });
+        println!("{OBJECTS} policies: active or rejected after {:?}", begun.elapsed());
+        let ready = fleet.statuses().unwrap().into_iter().filter(|status| status.ready == "True");
+        let number = |status: PolicyStatus| status.name.strip_prefix("many-")?.parse().ok();
+        let mut ready: Vec<usize> = ready.filter_map(number).collect();
+        ready.sort_unstable();
+        assert_eq!(dropped(&fleet), ready, "exactly the Ready filters are enforced");
+        flow(&traffic);
+
+        // Deleting more than half of all objects at once needs confirmation.
+        std::fs::remove_file(fleet.policies().join("many.yaml")).unwrap();
+        // One active filter, `edge`, was not deleted.
+        until(&fleet, "the deletion awaits confirmation", |counts| {
+            counts.held == MAX_FILTERS - 1 && counts.ready == 1 + SETS && counts.all > OBJECTS
+        });
+        fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
+        eventually(LONG_TIMEOUT, || Ok(probes.is_newest(1).then_some(()))).expect("edits are still applied");
+        let confirmed =
+            fleet.ask(async |mut operator| Ok(operator.confirm_deletion(ListRequest::default()).await?));
+        confirmed.unwrap();
+        let begun = Instant::now();
+        until(&fleet, "the filters are deleted", |counts| {
+            counts.ready == counts.all && counts.all == 1 + SETS
+        });
+        println!("gone after {:?}", begun.elapsed());
+        probes.assert_newest(1);
+        flow(&traffic);
+        finish(traffic);
+    }
 }

@@ -53,24 +53,6 @@ spec:
   - {name: second, action: Drop, match: {sources: {cidrs: [198.18.0.2/32]}, destinationPorts: [\"5001-5003\"]}}
 ";
 
-#[test]
-fn packets_are_counted_and_rates_hold() {
-    let directory = tempfile::tempdir().unwrap();
-    let options = Options { prefix: "slac".to_owned(), edges: 1, directory: directory.path().to_owned() };
-    let mut fleet = Fleet::build(options).unwrap();
-    // Two interfaces, so that two CPUs run the program at the same time.
-    let hub = End { netns: &fleet.hub, interface: "to-eth1", addresses: &[] };
-    connect(hub, End { netns: &fleet.edges[0].netns, interface: "eth1", addresses: &[] }).unwrap();
-    fleet.write_policy("actions.yaml", POLICY).unwrap();
-    fleet.start().unwrap();
-    fleet.wait_ready("actions", 1, "", PATIENCE).unwrap();
-
-    all_cpus_share_one_rate(&fleet);
-    each_source_has_its_own_rate(&fleet);
-    audit_drops_nothing(&fleet);
-    nftables_sees_the_mark(&fleet);
-}
-
 fn counted(fleet: &Fleet, rule: &str, verdict: &str) -> u64 {
     let nodes = fleet.counters().unwrap_or_default();
     let counters = nodes.iter().flat_map(|node| &node.counters);
@@ -190,4 +172,26 @@ fn nftables_sees_the_mark(fleet: &Fleet) {
     fleet.write_policy("actions.yaml", &without).unwrap();
     fleet.wait_ready("actions", 1, &before.hash, PATIENCE).unwrap();
     assert_eq!(std::fs::read_dir(&marks).unwrap().count(), 0);
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn packets_are_counted_and_rates_hold() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = Options { prefix: "slac".to_owned(), edges: 1, directory: directory.path().to_owned() };
+        let mut fleet = Fleet::build(options).unwrap();
+        // Two interfaces, so that two CPUs run the program at the same time.
+        let hub = End { netns: &fleet.hub, interface: "to-eth1", addresses: &[] };
+        connect(hub, End { netns: &fleet.edges[0].netns, interface: "eth1", addresses: &[] }).unwrap();
+        fleet.write_policy("actions.yaml", POLICY).unwrap();
+        fleet.start().unwrap();
+        fleet.wait_ready("actions", 1, "", PATIENCE).unwrap();
+
+        all_cpus_share_one_rate(&fleet);
+        each_source_has_its_own_rate(&fleet);
+        audit_drops_nothing(&fleet);
+        nftables_sees_the_mark(&fleet);
+    }
 }

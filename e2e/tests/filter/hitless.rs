@@ -92,108 +92,113 @@ fn drain(process: &mut Process) {
     assert!(begun.elapsed() < DRAIN, "{:?}", begun.elapsed());
 }
 
-#[test]
-fn no_verdict_is_wrong_while_agent_and_operator_restart() {
-    let (mut fleet, _directory) = fleet("slkw");
-    let traffic = start(&fleet);
-    passed(&traffic, "nothing happens");
-
-    drain(fleet.edges[0].agent.as_mut().unwrap());
-    passed(&traffic, "agent SIGTERM");
-    fleet.start_agent(0).unwrap();
-    fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    passed(&traffic, "agent started again");
-    fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
-    passed(&traffic, "agent SIGKILL");
-    fleet.start_agent(0).unwrap();
-    fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    passed(&traffic, "agent started again");
-    fleet.operator.as_mut().unwrap().kill().unwrap();
-    passed(&traffic, "operator SIGKILL");
-    fleet.start_operator().unwrap();
-    fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    passed(&traffic, "operator started again");
-    let before = fleet.epoch().unwrap();
-    drain(fleet.operator.as_mut().unwrap());
-    passed(&traffic, "operator SIGTERM");
-    let log = fleet.edges[0].agent.as_ref().unwrap().log();
-    assert!(log.contains("the operator is restarting"), "the agent was notified");
-    fleet.start_operator().unwrap();
-    fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    assert_eq!(fleet.epoch().unwrap(), before, "the committed epoch is persisted");
-    passed(&traffic, "operator started again");
-
-    let tally = finish(traffic);
-    assert_eq!(tally.wrong(), 0, "{tally:?}");
-    assert!(tally.sent >= 9 * PACKETS_PER_STEP, "{tally:?}");
-}
-
-#[test]
-fn no_verdict_is_wrong_while_policies_are_replaced_and_broken() {
-    let (fleet, _directory) = fleet("slkp");
-    let traffic = start(&fleet);
-    let mut hash = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap().hash;
-    let (mut longest, mut pause, begun) = (Duration::ZERO, Duration::ZERO, Instant::now());
-    for version in 1..=100 {
-        if version % 10 == 0 {
-            fleet.write_policy("edge.yaml", "kind: [broken").unwrap();
-            eventually(PATIENCE, || Ok(problems(&fleet).contains("edge.yaml").then_some(()))).unwrap();
-        }
-        fleet.write_policy("edge.yaml", &policy(version)).unwrap();
-        hash = fleet.wait_ready("edge", 1, &hash, PATIENCE).unwrap().hash;
-        longest = longest.max(traffic.longest_gap());
-        pause = pause.max(traffic.longest_pause());
-    }
-    println!("100 replacements, 10 of them after a broken one: {:?} each", begun.elapsed() / 100);
-    print_gap("over all of them", longest, pause);
-    let tally = finish(traffic);
-    assert_eq!(tally.wrong(), 0, "{tally:?}");
-}
-
-#[test]
-fn a_recreated_interface_is_filtered_within_a_second() {
-    let (fleet, _directory) = fleet("slki");
-    let edge = &fleet.edges[0].netns;
-    let mut traffic = start(&fleet);
-    assert_eq!(traffic.leaked(), 0);
-    traffic.judge_nothing();
-    edge.ip(&["link", "del", "eth0"]).unwrap();
-    let hub_end = End { netns: &fleet.hub, interface: "to-edge-1", addresses: &["10.80.1.1/24"] };
-    connect(hub_end, End { netns: edge, interface: "eth0", addresses: &["10.80.1.2/24"] }).unwrap();
-    let up = Instant::now();
-    eventually(PATIENCE, || {
-        Ok(edge.ip(&["-d", "link", "show", "dev", "eth0"])?.contains("sluice_xdp").then_some(()))
-    })
-    .unwrap();
-    let attached = up.elapsed();
-    // The hub discards packets until it has resolved the new interface's MAC address.
-    eventually(PATIENCE, || {
-        Ok(fleet.hub.ip(&["neigh", "show", "10.80.1.2"])?.contains("lladdr").then_some(()))
-    })
-    .unwrap();
-    traffic.judge_from_now().unwrap();
-    println!("link up → filtered: {attached:?}; {} datagrams came before", traffic.leaked());
-    assert!(attached < Duration::from_secs(1), "{attached:?}{}", fleet.log_tails());
-    traffic.flow(10 * PACKETS_PER_STEP, PATIENCE).unwrap();
-    let tally = finish(traffic);
-    assert_eq!(tally.wrong(), 0, "{tally:?}");
-}
-
-/// A control test, which shows that the leak counter can detect a gap.
-#[test]
-fn a_deliberate_detach_is_counted() {
-    let (mut fleet, _directory) = fleet("slkd");
-    let traffic = start(&fleet);
-    drain(fleet.edges[0].agent.as_mut().unwrap());
-    let mut detach = fleet.edges[0].netns.command(sluice_testkit::process::program("sluice-agent").unwrap());
-    detach.arg("detach").arg("--bpffs").arg(fleet.bpffs(0));
-    detach.arg("--state").arg(fleet.options.directory.join("state-edge-1"));
-    assert!(detach.status().unwrap().success());
-    traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
-    let tally = traffic.stop().unwrap();
-    assert!(tally.leaked > 0, "{tally:?}");
-}
-
 fn problems(fleet: &Fleet) -> String {
     std::fs::read_to_string(fleet.data().join("status/problems.txt")).unwrap_or_default()
+}
+
+mod alone {
+    use super::*;
+
+    #[test]
+    fn no_verdict_is_wrong_while_agent_and_operator_restart() {
+        let (mut fleet, _directory) = fleet("slkw");
+        let traffic = start(&fleet);
+        passed(&traffic, "nothing happens");
+
+        drain(fleet.edges[0].agent.as_mut().unwrap());
+        passed(&traffic, "agent SIGTERM");
+        fleet.start_agent(0).unwrap();
+        fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+        passed(&traffic, "agent started again");
+        fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
+        passed(&traffic, "agent SIGKILL");
+        fleet.start_agent(0).unwrap();
+        fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+        passed(&traffic, "agent started again");
+        fleet.operator.as_mut().unwrap().kill().unwrap();
+        passed(&traffic, "operator SIGKILL");
+        fleet.start_operator().unwrap();
+        fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+        passed(&traffic, "operator started again");
+        let before = fleet.epoch().unwrap();
+        drain(fleet.operator.as_mut().unwrap());
+        passed(&traffic, "operator SIGTERM");
+        let log = fleet.edges[0].agent.as_ref().unwrap().log();
+        assert!(log.contains("the operator is restarting"), "the agent was notified");
+        fleet.start_operator().unwrap();
+        fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+        assert_eq!(fleet.epoch().unwrap(), before, "the committed epoch is persisted");
+        passed(&traffic, "operator started again");
+
+        let tally = finish(traffic);
+        assert_eq!(tally.wrong(), 0, "{tally:?}");
+        assert!(tally.sent >= 9 * PACKETS_PER_STEP, "{tally:?}");
+    }
+
+    #[test]
+    fn no_verdict_is_wrong_while_policies_are_replaced_and_broken() {
+        let (fleet, _directory) = fleet("slkp");
+        let traffic = start(&fleet);
+        let mut hash = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap().hash;
+        let (mut longest, mut pause, begun) = (Duration::ZERO, Duration::ZERO, Instant::now());
+        for version in 1..=100 {
+            if version % 10 == 0 {
+                fleet.write_policy("edge.yaml", "kind: [broken").unwrap();
+                eventually(PATIENCE, || Ok(problems(&fleet).contains("edge.yaml").then_some(()))).unwrap();
+            }
+            fleet.write_policy("edge.yaml", &policy(version)).unwrap();
+            hash = fleet.wait_ready("edge", 1, &hash, PATIENCE).unwrap().hash;
+            longest = longest.max(traffic.longest_gap());
+            pause = pause.max(traffic.longest_pause());
+        }
+        println!("100 replacements, 10 of them after a broken one: {:?} each", begun.elapsed() / 100);
+        print_gap("over all of them", longest, pause);
+        let tally = finish(traffic);
+        assert_eq!(tally.wrong(), 0, "{tally:?}");
+    }
+
+    #[test]
+    fn a_recreated_interface_is_filtered_within_a_second() {
+        let (fleet, _directory) = fleet("slki");
+        let edge = &fleet.edges[0].netns;
+        let mut traffic = start(&fleet);
+        assert_eq!(traffic.leaked(), 0);
+        traffic.judge_nothing();
+        edge.ip(&["link", "del", "eth0"]).unwrap();
+        let hub_end = End { netns: &fleet.hub, interface: "to-edge-1", addresses: &["10.80.1.1/24"] };
+        connect(hub_end, End { netns: edge, interface: "eth0", addresses: &["10.80.1.2/24"] }).unwrap();
+        let up = Instant::now();
+        eventually(PATIENCE, || {
+            Ok(edge.ip(&["-d", "link", "show", "dev", "eth0"])?.contains("sluice_xdp").then_some(()))
+        })
+        .unwrap();
+        let attached = up.elapsed();
+        // The hub discards packets until it has resolved the new interface's MAC address.
+        eventually(PATIENCE, || {
+            Ok(fleet.hub.ip(&["neigh", "show", "10.80.1.2"])?.contains("lladdr").then_some(()))
+        })
+        .unwrap();
+        traffic.judge_from_now().unwrap();
+        println!("link up → filtered: {attached:?}; {} datagrams came before", traffic.leaked());
+        assert!(attached < Duration::from_secs(1), "{attached:?}{}", fleet.log_tails());
+        traffic.flow(10 * PACKETS_PER_STEP, PATIENCE).unwrap();
+        let tally = finish(traffic);
+        assert_eq!(tally.wrong(), 0, "{tally:?}");
+    }
+
+    /// A control test, which shows that the leak counter can detect a gap.
+    #[test]
+    fn a_deliberate_detach_is_counted() {
+        let (mut fleet, _directory) = fleet("slkd");
+        let traffic = start(&fleet);
+        drain(fleet.edges[0].agent.as_mut().unwrap());
+        let mut detach =
+            fleet.edges[0].netns.command(sluice_testkit::process::program("sluice-agent").unwrap());
+        detach.arg("detach").arg("--bpffs").arg(fleet.bpffs(0));
+        detach.arg("--state").arg(fleet.options.directory.join("state-edge-1"));
+        assert!(detach.status().unwrap().success());
+        traffic.flow(PACKETS_PER_STEP, PATIENCE).unwrap();
+        let tally = traffic.stop().unwrap();
+        assert!(tally.leaked > 0, "{tally:?}");
+    }
 }

@@ -146,12 +146,16 @@ fn multicast_survives(igmp_version: u8, mld_version: u8) {
     assert_eq!(allowed.each_ref().map(|member| delivered(hub, member)), [0; 2]);
 }
 
-#[test]
-fn an_allowed_group_survives_default_drop_with_igmpv3_and_mldv2() {
-    multicast_survives(3, 2);
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn an_allowed_group_survives_default_drop_with_igmpv2_and_mldv1() {
-    multicast_survives(2, 1);
+    #[test]
+    fn an_allowed_group_survives_default_drop_with_igmpv3_and_mldv2() {
+        multicast_survives(3, 2);
+    }
+
+    #[test]
+    fn an_allowed_group_survives_default_drop_with_igmpv2_and_mldv1() {
+        multicast_survives(2, 1);
+    }
 }

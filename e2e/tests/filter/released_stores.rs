@@ -132,57 +132,6 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_4_0() {
     });
 }
 
-/// No mitigation or timed block has reached its deadline. Nothing serves the feed of `geo-feed` any more.
-#[test]
-fn agents_and_operator_resume_from_the_stores_of_release_0_5_0() {
-    at_date("2027-01-01T02:57:00Z", || {
-        let (mut fleet, _directory, traffic) = agents_without_operator("slr5", "0.5.0");
-        fleet.start_operator().unwrap();
-        for policy in ["edge", "egress", "geo", "review", "sluice-blocked"] {
-            fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
-        }
-        assert_rollout_is_paused(&fleet);
-        let is_paused = |edge: usize| {
-            fleet.edges[edge].agent.as_ref().unwrap().log().contains("automatic dropping is paused")
-        };
-        assert_eq!([0, 1].map(is_paused), [false, true]);
-        let statuses = mitigations(&fleet).into_iter().map(|mitigation| mitigation.status.unwrap());
-        let limits: Vec<_> =
-            statuses.filter(|status| status.limit.is_some()).map(|status| status.phase).collect();
-        assert!(
-            limits.contains(&MitigationPhase::Doubtful) && limits.contains(&MitigationPhase::Enforced),
-            "{limits:?}"
-        );
-        for (address, text) in [("100.64.16.1", "NL"), ("100.64.18.1", "geo-feed")] {
-            let why = cli(&fleet, &["why", address]);
-            assert!(why.contains(text), "{why}");
-        }
-
-        // A repeated block would be listed twice if its address now belonged to another part.
-        cli(&fleet, &["block", "192.0.2.64", "192.0.2.65", "192.0.2.66", "--reason", "scans ports"]);
-        let blocked = cli(&fleet, &["blocked"]);
-        let reasons = ["guesses passwords", "scans ports", "sends spam"];
-        assert_eq!(reasons.map(|reason| blocked.matches(reason).count()), [1, 64, 2], "{blocked}");
-        let unblocked = cli(&fleet, &["unblock", "192.0.2.8"]);
-        assert!(unblocked.contains("is unblocked on 2 of 2 nodes"), "{unblocked}");
-        assert_no_wrong_verdict(traffic);
-    });
-}
-
-#[test]
-fn agents_and_operator_resume_from_the_stores_of_release_0_6_0() {
-    at_date("2027-01-02T20:30:00Z", || {
-        resume_with_attacks_and_pins("slr6", "0.6.0", "ddos-unrequested-udp-4dc767")
-    });
-}
-
-#[test]
-fn agents_and_operator_resume_from_the_stores_of_release_0_7_0() {
-    at_date("2027-01-04T17:25:00Z", || {
-        resume_with_attacks_and_pins("slr7", "0.7.0", "ddos-unrequested-udp-52fd83")
-    });
-}
-
 /// No mitigation has reached its deadline. The operator cannot reach a name server, and the set `unloaded` still has no contents.
 fn resume_with_attacks_and_pins(prefix: &str, release: &str, ntp_attack: &str) {
     let (mut fleet, _directory, traffic) = agents_without_operator(prefix, release);
@@ -211,4 +160,59 @@ fn resume_with_attacks_and_pins(prefix: &str, release: &str, ntp_attack: &str) {
         assert!(pins.lines().any(|line| line == pin), "{pin} is not among:\n{pins}");
     }
     assert_no_wrong_verdict(traffic);
+}
+
+mod timed {
+    use super::*;
+
+    /// No mitigation or timed block has reached its deadline. Nothing serves the feed of `geo-feed` any more.
+    #[test]
+    fn agents_and_operator_resume_from_the_stores_of_release_0_5_0() {
+        at_date("2027-01-01T02:57:00Z", || {
+            let (mut fleet, _directory, traffic) = agents_without_operator("slr5", "0.5.0");
+            fleet.start_operator().unwrap();
+            for policy in ["edge", "egress", "geo", "review", "sluice-blocked"] {
+                fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
+            }
+            assert_rollout_is_paused(&fleet);
+            let is_paused = |edge: usize| {
+                fleet.edges[edge].agent.as_ref().unwrap().log().contains("automatic dropping is paused")
+            };
+            assert_eq!([0, 1].map(is_paused), [false, true]);
+            let statuses = mitigations(&fleet).into_iter().map(|mitigation| mitigation.status.unwrap());
+            let limits: Vec<_> =
+                statuses.filter(|status| status.limit.is_some()).map(|status| status.phase).collect();
+            assert!(
+                limits.contains(&MitigationPhase::Doubtful) && limits.contains(&MitigationPhase::Enforced),
+                "{limits:?}"
+            );
+            for (address, text) in [("100.64.16.1", "NL"), ("100.64.18.1", "geo-feed")] {
+                let why = cli(&fleet, &["why", address]);
+                assert!(why.contains(text), "{why}");
+            }
+
+            // A repeated block would be listed twice if its address now belonged to another part.
+            cli(&fleet, &["block", "192.0.2.64", "192.0.2.65", "192.0.2.66", "--reason", "scans ports"]);
+            let blocked = cli(&fleet, &["blocked"]);
+            let reasons = ["guesses passwords", "scans ports", "sends spam"];
+            assert_eq!(reasons.map(|reason| blocked.matches(reason).count()), [1, 64, 2], "{blocked}");
+            let unblocked = cli(&fleet, &["unblock", "192.0.2.8"]);
+            assert!(unblocked.contains("is unblocked on 2 of 2 nodes"), "{unblocked}");
+            assert_no_wrong_verdict(traffic);
+        });
+    }
+
+    #[test]
+    fn agents_and_operator_resume_from_the_stores_of_release_0_6_0() {
+        at_date("2027-01-02T20:30:00Z", || {
+            resume_with_attacks_and_pins("slr6", "0.6.0", "ddos-unrequested-udp-4dc767")
+        });
+    }
+
+    #[test]
+    fn agents_and_operator_resume_from_the_stores_of_release_0_7_0() {
+        at_date("2027-01-04T17:25:00Z", || {
+            resume_with_attacks_and_pins("slr7", "0.7.0", "ddos-unrequested-udp-52fd83")
+        });
+    }
 }

@@ -103,44 +103,52 @@ fn wait_for_qdisc(fleet: &Fleet, wanted: &str) {
     assert!(found.is_ok(), "no {wanted} in {}{}", shown(), fleet.log_tails());
 }
 
-#[test]
-fn iperf3_reaches_the_rate_by_prefix_and_by_mac_while_another_host_is_unaffected() {
-    let (mut fleet, _directory) = fleet("shr");
-    let _hosts = [BY_PREFIX, BY_MAC, UNSHAPED].map(|number| add_host(&fleet, number));
-    fleet.write_policy("shaped.yaml", &policy("20Mbit", "100Mbit")).unwrap();
-    fleet.start().unwrap();
-    let first = fleet.wait_ready("shaped", 1, "", TIMEOUT).unwrap();
-    assert_rates(&fleet.edges[0].netns, 20.0, 100.0);
+mod slow {
+    use super::*;
 
-    fleet.write_policy("shaped.yaml", &policy("1Gbit", "1Mbit")).unwrap();
-    fleet.wait_ready("shaped", 1, &first.hash, TIMEOUT).unwrap();
-    assert_rates(&fleet.edges[0].netns, 1000.0, 1.0);
-}
+    #[test]
+    fn shaping_waits_for_another_owners_qdisc_and_deletion_restores_the_default() {
+        let (mut fleet, _directory) = fleet("shq");
+        tc(&fleet, "qdisc add dev eth0 root handle 7: tbf rate 1Gbit burst 1m limit 1m");
+        let foreign = tc(&fleet, "qdisc show dev eth0");
+        fleet.write_policy("shaped.yaml", &policy("20Mbit", "100Mbit")).unwrap();
+        fleet.start().unwrap();
 
-#[test]
-fn shaping_waits_for_another_owners_qdisc_and_deletion_restores_the_default() {
-    let (mut fleet, _directory) = fleet("shq");
-    tc(&fleet, "qdisc add dev eth0 root handle 7: tbf rate 1Gbit burst 1m limit 1m");
-    let foreign = tc(&fleet, "qdisc show dev eth0");
-    fleet.write_policy("shaped.yaml", &policy("20Mbit", "100Mbit")).unwrap();
-    fleet.start().unwrap();
+        let rejected = || Ok(fleet.statuses()?.into_iter().find(|status| status.rejected == 1));
+        let status =
+            eventually(TIMEOUT, rejected).unwrap_or_else(|_| panic!("not rejected{}", fleet.log_tails()));
+        let failing = &status.failing[0];
+        assert_eq!(failing.reason, "ShapingRefused");
+        assert!(failing.message.contains("tbf 7: belongs to another owner"), "{}", failing.message);
+        assert_eq!(tc(&fleet, "qdisc show dev eth0"), foreign);
 
-    let rejected = || Ok(fleet.statuses()?.into_iter().find(|status| status.rejected == 1));
-    let status =
-        eventually(TIMEOUT, rejected).unwrap_or_else(|_| panic!("not rejected{}", fleet.log_tails()));
-    let failing = &status.failing[0];
-    assert_eq!(failing.reason, "ShapingRefused");
-    assert!(failing.message.contains("tbf 7: belongs to another owner"), "{}", failing.message);
-    assert_eq!(tc(&fleet, "qdisc show dev eth0"), foreign);
+        tc(&fleet, "qdisc del dev eth0 root");
+        fleet.wait_ready("shaped", 1, "", TIMEOUT).unwrap();
+        wait_for_qdisc(&fleet, "htb 51ce: root");
 
-    tc(&fleet, "qdisc del dev eth0 root");
-    fleet.wait_ready("shaped", 1, "", TIMEOUT).unwrap();
-    wait_for_qdisc(&fleet, "htb 51ce: root");
+        // The qdisc outlives the agent, and the next agent removes it.
+        fleet.edges[0].agent.take().unwrap().stop(TIMEOUT).unwrap();
+        wait_for_qdisc(&fleet, "htb 51ce: root");
+        std::fs::remove_file(fleet.policies().join("shaped.yaml")).unwrap();
+        fleet.start_agent(0).unwrap();
+        wait_for_qdisc(&fleet, "noqueue 0: root");
+    }
 
-    // The qdisc outlives the agent, and the next agent removes it.
-    fleet.edges[0].agent.take().unwrap().stop(TIMEOUT).unwrap();
-    wait_for_qdisc(&fleet, "htb 51ce: root");
-    std::fs::remove_file(fleet.policies().join("shaped.yaml")).unwrap();
-    fleet.start_agent(0).unwrap();
-    wait_for_qdisc(&fleet, "noqueue 0: root");
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn iperf3_reaches_the_rate_by_prefix_and_by_mac_while_another_host_is_unaffected() {
+            let (mut fleet, _directory) = fleet("shr");
+            let _hosts = [BY_PREFIX, BY_MAC, UNSHAPED].map(|number| add_host(&fleet, number));
+            fleet.write_policy("shaped.yaml", &policy("20Mbit", "100Mbit")).unwrap();
+            fleet.start().unwrap();
+            let first = fleet.wait_ready("shaped", 1, "", TIMEOUT).unwrap();
+            assert_rates(&fleet.edges[0].netns, 20.0, 100.0);
+
+            fleet.write_policy("shaped.yaml", &policy("1Gbit", "1Mbit")).unwrap();
+            fleet.wait_ready("shaped", 1, &first.hash, TIMEOUT).unwrap();
+            assert_rates(&fleet.edges[0].netns, 1000.0, 1.0);
+        }
+    }
 }

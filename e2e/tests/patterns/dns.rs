@@ -183,19 +183,6 @@ fn compare_with_hickory(all: &[Value], messages: usize, rng: &mut StdRng) -> (us
 }
 
 #[test]
-fn a_hundred_thousand_messages_agree_with_hickory() {
-    for round in 0..ROUNDS {
-        let mut rng = StdRng::seed_from_u64(round);
-        let all: Vec<Value> = (0..4 + 2 * round).map(|_| random_match(&mut rng)).collect();
-        let (matches, malformed) = compare_with_hickory(&all, MESSAGES, &mut rng);
-        assert!(
-            matches > MESSAGES / 10 && malformed > MESSAGES / 20,
-            "round {round}: {matches}, {malformed}"
-        );
-    }
-}
-
-#[test]
 fn a_thousand_names_of_every_form_fit_a_node() {
     let mut rng = StdRng::seed_from_u64(1);
     let name = |number: usize| {
@@ -208,4 +195,21 @@ fn a_thousand_names_of_every_form_fit_a_node() {
     let dns = |names: &[String]| json!({"names": names, "types": [], "ignoreCase": true});
     let (matches, _) = compare_with_hickory(&Vec::from_iter(names.chunks(100).map(dns)), 1_000, &mut rng);
     assert!(matches > 400, "{matches}");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_hundred_thousand_messages_agree_with_hickory() {
+        for round in 0..ROUNDS {
+            let mut rng = StdRng::seed_from_u64(round);
+            let all: Vec<Value> = (0..4 + 2 * round).map(|_| random_match(&mut rng)).collect();
+            let (matches, malformed) = compare_with_hickory(&all, MESSAGES, &mut rng);
+            assert!(
+                matches > MESSAGES / 10 && malformed > MESSAGES / 20,
+                "round {round}: {matches}, {malformed}"
+            );
+        }
+    }
 }

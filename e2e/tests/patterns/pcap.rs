@@ -24,45 +24,6 @@ struct Case {
     expected: Vec<bool>,
 }
 
-#[test]
-fn expressions_select_the_same_frames_as_in_tcpdump() {
-    let captures = std::env::var_os("SLUICE_CAPTURES");
-    let frames = captures.as_ref().map_or_else(frames::generated, |folder| frames::captured(folder.as_ref()));
-    let cases = cases(&frames);
-    let selective =
-        cases.iter().filter(|case| case.expected.contains(&true) && case.expected.contains(&false)).count();
-    println!(
-        "{} expressions on {} frames; {selective} select some frames but not all",
-        cases.len(),
-        frames.len()
-    );
-    assert!(cases.len() >= 500);
-    assert!(captures.is_some() || selective >= 400, "the generated frames do not exercise the expressions");
-
-    for Case { expression, program, expected } in &cases {
-        for (frame, expected) in frames.iter().zip(expected) {
-            let result = program.run(frame, Layers::default());
-            assert_eq!(
-                result,
-                u64::from(*expected),
-                "translation of `{expression}` on {}",
-                hex::encode(frame)
-            );
-        }
-    }
-    let mut rest = &cases[..];
-    while !rest.is_empty() {
-        let mut size = 0;
-        let fits = |case: &&Case| {
-            size += case.program.size();
-            size <= MAX_SIZE
-        };
-        let (batch, later) = rest.split_at(rest.iter().take(RULES_PER_LOAD).take_while(fits).count());
-        compare_in_kernel(batch, &frames);
-        rest = later;
-    }
-}
-
 /// Also checks that Sluice and tcpdump reject the same generated expressions.
 fn cases(frames: &[Vec<u8>]) -> Vec<Case> {
     let capture = tcpdump::Capture::new(frames);
@@ -95,4 +56,53 @@ fn compare_in_kernel(cases: &[Case], frames: &[Vec<u8>]) {
     }
     println!("{} expressions in the kernel on {compared} frames", cases.len());
     assert!(compared > frames.len() / 2, "only {compared} frames reached the rules");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn expressions_select_the_same_frames_as_in_tcpdump() {
+        let captures = std::env::var_os("SLUICE_CAPTURES");
+        let frames =
+            captures.as_ref().map_or_else(frames::generated, |folder| frames::captured(folder.as_ref()));
+        let cases = cases(&frames);
+        let selective = cases
+            .iter()
+            .filter(|case| case.expected.contains(&true) && case.expected.contains(&false))
+            .count();
+        println!(
+            "{} expressions on {} frames; {selective} select some frames but not all",
+            cases.len(),
+            frames.len()
+        );
+        assert!(cases.len() >= 500);
+        assert!(
+            captures.is_some() || selective >= 400,
+            "the generated frames do not exercise the expressions"
+        );
+
+        for Case { expression, program, expected } in &cases {
+            for (frame, expected) in frames.iter().zip(expected) {
+                let result = program.run(frame, Layers::default());
+                assert_eq!(
+                    result,
+                    u64::from(*expected),
+                    "translation of `{expression}` on {}",
+                    hex::encode(frame)
+                );
+            }
+        }
+        let mut rest = &cases[..];
+        while !rest.is_empty() {
+            let mut size = 0;
+            let fits = |case: &&Case| {
+                size += case.program.size();
+                size <= MAX_SIZE
+            };
+            let (batch, later) = rest.split_at(rest.iter().take(RULES_PER_LOAD).take_while(fits).count());
+            compare_in_kernel(batch, &frames);
+            rest = later;
+        }
+    }
 }

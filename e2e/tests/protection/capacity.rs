@@ -63,41 +63,6 @@ fn assert_clients_are_served(site: &Site, established: &UdpSocket) {
     }
 }
 
-#[test]
-fn a_doubtful_flood_passes_until_a_user_approves_its_limit() {
-    let Some((site, _directory)) = site("pd", 1, &[("protection.yaml", &protection(&[]))]) else { return };
-    let established = established_client(&site);
-    let mut flooding = forge_requests(&site, SERVER);
-    let (name, doubt) = site.wait_for(|status| status.limit.is_some()).unwrap();
-    assert_eq!(doubt.phase, MitigationPhase::Doubtful);
-    assert_eq!(flooding.share_dropped_during(2 * SECOND), 0.0);
-    let approve = format!("mitigations approve {name}");
-    assert!(cli(&site, &format!("mitigations describe {name}")).unwrap().contains(&approve));
-    cli(&site, &approve).unwrap();
-    wait_until(&mut flooding, |dropped| dropped >= 0.9);
-    assert_clients_are_served(&site, &established);
-    cli(&site, &format!("mitigations reject {name}")).unwrap();
-    wait_until(&mut flooding, |dropped| dropped == 0.0);
-}
-
-#[test]
-fn a_udp_capacity_holds_in_both_families_without_the_operator() {
-    let services =
-        format!("services: [{{protocol: UDP, port: {ECHO_PORT}, capacity: {{newFlowsPerSecond: 500}}}}]");
-    let Some((mut site, _directory)) = site("pu", 1, &[("protection.yaml", &protection(&[&services]))])
-    else {
-        return;
-    };
-    site.fleet.operator = None;
-    let established = established_client(&site);
-    for target in [SERVER, SERVER6] {
-        let mut flooding = forge_requests(&site, target);
-        wait_until(&mut flooding, |dropped| dropped >= 0.9);
-        assert_clients_are_served(&site, &established);
-        assert!(flooding.share_dropped_during(SECOND) < 0.99, "the service does not get its capacity");
-    }
-}
-
 /// Tries to connect from one address at this pace. Returns the connections of the last 3 s of 6.
 fn connect_from(site: &Site, host: u8, per_second: u32) -> JoinHandle<usize> {
     site.fleet.hub.spawn(move || {
@@ -112,22 +77,76 @@ fn connect_from(site: &Site, host: u8, per_second: u32) -> JoinHandle<usize> {
     })
 }
 
-#[test]
-fn a_tcp_capacity_is_shared_fairly_and_limits_each_source() {
-    let Some((site, _directory)) = site("pt", 1, &[("protection.yaml", &protection(&[]))]) else { return };
-    let listener =
-        site.fleet.edges[0].netns.spawn(|| TcpListener::bind((SERVER, TCP_PORT))).join().unwrap().unwrap();
-    std::thread::spawn(move || listener.incoming().for_each(drop));
-    for (per_source, expected) in [
-        ("", [220..=340, 110..=120, 15..=15]),
-        (", newFlowsPerSecondPerSource: 20", [50..=70, 50..=70, 15..=15]),
-    ] {
-        let services = format!(
-            "services: [{{protocol: TCP, port: {TCP_PORT}, capacity: {{newFlowsPerSecond: 140{per_source}}}}}]"
-        );
-        site.fleet.write_policy("protection.yaml", &protection(&[&services])).unwrap();
-        let sources = [(1, 400), (2, 40), (3, 5)].map(|(host, rate)| connect_from(&site, host, rate));
-        let connected = sources.map(|source| source.join().unwrap());
-        assert!(expected.iter().zip(&connected).all(|(range, count)| range.contains(count)), "{connected:?}");
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_doubtful_flood_passes_until_a_user_approves_its_limit() {
+        let Some((site, _directory)) = site("pd", 1, &[("protection.yaml", &protection(&[]))]) else {
+            return;
+        };
+        let established = established_client(&site);
+        let mut flooding = forge_requests(&site, SERVER);
+        let (name, doubt) = site.wait_for(|status| status.limit.is_some()).unwrap();
+        assert_eq!(doubt.phase, MitigationPhase::Doubtful);
+        assert_eq!(flooding.share_dropped_during(2 * SECOND), 0.0);
+        let approve = format!("mitigations approve {name}");
+        assert!(cli(&site, &format!("mitigations describe {name}")).unwrap().contains(&approve));
+        cli(&site, &approve).unwrap();
+        wait_until(&mut flooding, |dropped| dropped >= 0.9);
+        assert_clients_are_served(&site, &established);
+        cli(&site, &format!("mitigations reject {name}")).unwrap();
+        wait_until(&mut flooding, |dropped| dropped == 0.0);
+    }
+
+    #[test]
+    fn a_udp_capacity_holds_in_both_families_without_the_operator() {
+        let services =
+            format!("services: [{{protocol: UDP, port: {ECHO_PORT}, capacity: {{newFlowsPerSecond: 500}}}}]");
+        let Some((mut site, _directory)) = site("pu", 1, &[("protection.yaml", &protection(&[&services]))])
+        else {
+            return;
+        };
+        site.fleet.operator = None;
+        let established = established_client(&site);
+        for target in [SERVER, SERVER6] {
+            let mut flooding = forge_requests(&site, target);
+            wait_until(&mut flooding, |dropped| dropped >= 0.9);
+            assert_clients_are_served(&site, &established);
+            assert!(flooding.share_dropped_during(SECOND) < 0.99, "the service does not get its capacity");
+        }
+    }
+
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn a_tcp_capacity_is_shared_fairly_and_limits_each_source() {
+            let Some((site, _directory)) = site("pt", 1, &[("protection.yaml", &protection(&[]))]) else {
+                return;
+            };
+            let listener = site.fleet.edges[0]
+                .netns
+                .spawn(|| TcpListener::bind((SERVER, TCP_PORT)))
+                .join()
+                .unwrap()
+                .unwrap();
+            std::thread::spawn(move || listener.incoming().for_each(drop));
+            for (per_source, expected) in [
+                ("", [220..=340, 110..=120, 15..=15]),
+                (", newFlowsPerSecondPerSource: 20", [50..=70, 50..=70, 15..=15]),
+            ] {
+                let services = format!(
+                    "services: [{{protocol: TCP, port: {TCP_PORT}, capacity: {{newFlowsPerSecond: 140{per_source}}}}}]"
+                );
+                site.fleet.write_policy("protection.yaml", &protection(&[&services])).unwrap();
+                let sources = [(1, 400), (2, 40), (3, 5)].map(|(host, rate)| connect_from(&site, host, rate));
+                let connected = sources.map(|source| source.join().unwrap());
+                assert!(
+                    expected.iter().zip(&connected).all(|(range, count)| range.contains(count)),
+                    "{connected:?}"
+                );
+            }
+        }
     }
 }

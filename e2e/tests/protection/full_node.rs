@@ -40,39 +40,47 @@ fn is_answered(fleet: &Fleet, host: u8) -> bool {
     fleet.hub.inside(ask).unwrap()
 }
 
-#[test]
-fn a_flood_and_a_blocked_address_are_dropped_beside_32_lists() {
-    let files = [("lists.yaml", &*lists()), ("protection.yaml", &*protection(&[]))];
-    let Some((mut site, _directory)) = site("pfn", 1, &files) else { return };
-    // The site's own clients must not be in a list.
-    site.fleet.hub.ip(&["route", "replace", "local", "198.19.202.0/24", "dev", "lo"]).unwrap();
-    cli(&site, "block 198.19.202.100").unwrap();
-    assert_eq!([1, 31, 100, 101].map(|host| is_answered(&site.fleet, host)), [false, false, false, true]);
-    site.fleet.write_policy("lists.yaml", &lists().replace("202.1}", "202.101}")).unwrap();
-    assert_eventually("the edit of an inlined set", PATIENCE, || {
-        is_answered(&site.fleet, 1) && !is_answered(&site.fleet, 101)
-    });
-    let status = cli(&site, "status").unwrap();
-    assert!(!status.contains("False"), "{status}");
-    site.fleet.operator = None;
-    assert_mitigated(&site, &mut Flooding::of(&site.fleet, Flood::Ntp, SERVER).unwrap(), "unrequested-udp");
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn a_protection_without_room_for_its_defences_is_not_ready() {
-    if sluice_testkit::skips_privileged() {
-        return;
+    #[test]
+    fn a_flood_and_a_blocked_address_are_dropped_beside_32_lists() {
+        let files = [("lists.yaml", &*lists()), ("protection.yaml", &*protection(&[]))];
+        let Some((mut site, _directory)) = site("pfn", 1, &files) else { return };
+        // The site's own clients must not be in a list.
+        site.fleet.hub.ip(&["route", "replace", "local", "198.19.202.0/24", "dev", "lo"]).unwrap();
+        cli(&site, "block 198.19.202.100").unwrap();
+        assert_eq!([1, 31, 100, 101].map(|host| is_answered(&site.fleet, host)), [false, false, false, true]);
+        site.fleet.write_policy("lists.yaml", &lists().replace("202.1}", "202.101}")).unwrap();
+        assert_eventually("the edit of an inlined set", PATIENCE, || {
+            is_answered(&site.fleet, 1) && !is_answered(&site.fleet, 101)
+        });
+        let status = cli(&site, "status").unwrap();
+        assert!(!status.contains("False"), "{status}");
+        site.fleet.operator = None;
+        assert_mitigated(
+            &site,
+            &mut Flooding::of(&site.fleet, Flood::Ntp, SERVER).unwrap(),
+            "unrequested-udp",
+        );
     }
-    let directory = tempfile::tempdir().unwrap();
-    let mut fleet = Fleet::build(Options::unique("pfr", 1, directory.path())).unwrap();
-    fleet.edges[0].arguments.push("--set-prefixes=1".to_owned());
-    fleet.write_policy("protection.yaml", &protection(&[])).unwrap();
-    fleet.start().unwrap();
-    assert_eventually("the reason in the status", PATIENCE, || {
-        let is_told = |status: &sluice_proto::v1::PolicyStatus| {
-            status.ready == "False" && status.message.contains("defences are off")
-        };
-        fleet.is_attached(0).unwrap() && fleet.statuses().unwrap().iter().any(is_told)
-    });
-    crate::alerts::expect(&fleet, &["SluiceObjectNotInForce edge TooManyPrefixes"]);
+
+    #[test]
+    fn a_protection_without_room_for_its_defences_is_not_ready() {
+        if sluice_testkit::skips_privileged() {
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let mut fleet = Fleet::build(Options::unique("pfr", 1, directory.path())).unwrap();
+        fleet.edges[0].arguments.push("--set-prefixes=1".to_owned());
+        fleet.write_policy("protection.yaml", &protection(&[])).unwrap();
+        fleet.start().unwrap();
+        assert_eventually("the reason in the status", PATIENCE, || {
+            let is_told = |status: &sluice_proto::v1::PolicyStatus| {
+                status.ready == "False" && status.message.contains("defences are off")
+            };
+            fleet.is_attached(0).unwrap() && fleet.statuses().unwrap().iter().any(is_told)
+        });
+        crate::alerts::expect(&fleet, &["SluiceObjectNotInForce edge TooManyPrefixes"]);
+    }
 }

@@ -119,47 +119,57 @@ fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
     assert!(log.contains("webhooks[2] was not notified") && !log.contains("secret"), "{log}");
 }
 
-#[test]
-fn a_mitigation_survives_a_restart_and_lasts_as_long_as_its_flood_without_an_operator() {
-    let Some((mut site, _directory)) = site(
-        "pr",
-        1,
-        &[("protection.yaml", &protection(&["holdDown: 5s", "defences: {synChallenge: false}"]))],
-    ) else {
-        return;
-    };
-    let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
-    let dropped_since = assert_mitigated(&site, &mut flooding, "SYN").dropped_since;
-    let (name, _) = site.wait_for(|status| status.nodes.is_some()).unwrap();
+mod slow {
+    use super::*;
 
-    site.fleet.operator = None;
-    site.fleet.start_operator().unwrap();
-    // Longer than the deadline that the first operator set.
-    std::thread::sleep(22 * SECOND);
-    assert!(flooding.share_dropped(dropped_since) >= 0.95);
-    let mitigations = site.mitigations().unwrap();
-    assert!(
-        matches!(&mitigations[..], [(same, status)] if *same == name && status.phase == MitigationPhase::Enforced),
-        "{mitigations:#?}"
-    );
+    #[test]
+    fn a_mitigation_survives_a_restart_and_lasts_as_long_as_its_flood_without_an_operator() {
+        let Some((mut site, _directory)) = site(
+            "pr",
+            1,
+            &[("protection.yaml", &protection(&["holdDown: 5s", "defences: {synChallenge: false}"]))],
+        ) else {
+            return;
+        };
+        let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
+        let dropped_since = assert_mitigated(&site, &mut flooding, "SYN").dropped_since;
+        let (name, _) = site.wait_for(|status| status.nodes.is_some()).unwrap();
 
-    site.fleet.operator = None;
-    assert!(flooding.share_dropped_during(23 * SECOND) >= 0.95, "the rule has lapsed at its deadline");
-    drop(flooding);
-    std::thread::sleep(9 * SECOND);
-    let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
-    assert_eq!(flooding.share_dropped_during(SECOND), 0.0);
-}
+        site.fleet.operator = None;
+        site.fleet.start_operator().unwrap();
+        // Longer than the deadline that the first operator set.
+        std::thread::sleep(22 * SECOND);
+        assert!(flooding.share_dropped(dropped_since) >= 0.95);
+        let mitigations = site.mitigations().unwrap();
+        assert!(
+            matches!(&mitigations[..], [(same, status)] if *same == name && status.phase == MitigationPhase::Enforced),
+            "{mitigations:#?}"
+        );
 
-#[test]
-fn a_rejected_mitigation_leaves_the_nodes_until_the_rejection_is_undone() {
-    let Some((site, _directory)) = site("pj", 1, &[("protection.yaml", &protection(&[]))]) else { return };
-    let mut flooding = Flooding::of(&site.fleet, Flood::Ssdp, SERVER).unwrap();
-    assert_mitigated(&site, &mut flooding, "SSDP");
-    let (name, _) = site.wait_for(|status| status.nodes.is_some()).unwrap();
-    cli(&site, &format!("mitigations reject {name}")).unwrap();
-    eventually(PATIENCE, || Ok((flooding.share_dropped_during(3 * SECOND) == 0.0).then_some(()))).unwrap();
-    assert_eq!(site.mitigations().unwrap().iter().filter(|(_, status)| status.ended_at.is_none()).count(), 1);
-    cli(&site, &format!("mitigations approve {name}")).unwrap();
-    eventually(PATIENCE, || Ok((flooding.share_dropped_during(SECOND) >= 0.95).then_some(()))).unwrap();
+        site.fleet.operator = None;
+        assert!(flooding.share_dropped_during(23 * SECOND) >= 0.95, "the rule has lapsed at its deadline");
+        drop(flooding);
+        std::thread::sleep(9 * SECOND);
+        let mut flooding = Flooding::of(&site.fleet, Flood::Syn, SERVER).unwrap();
+        assert_eq!(flooding.share_dropped_during(SECOND), 0.0);
+    }
+
+    #[test]
+    fn a_rejected_mitigation_leaves_the_nodes_until_the_rejection_is_undone() {
+        let Some((site, _directory)) = site("pj", 1, &[("protection.yaml", &protection(&[]))]) else {
+            return;
+        };
+        let mut flooding = Flooding::of(&site.fleet, Flood::Ssdp, SERVER).unwrap();
+        assert_mitigated(&site, &mut flooding, "SSDP");
+        let (name, _) = site.wait_for(|status| status.nodes.is_some()).unwrap();
+        cli(&site, &format!("mitigations reject {name}")).unwrap();
+        eventually(PATIENCE, || Ok((flooding.share_dropped_during(3 * SECOND) == 0.0).then_some(())))
+            .unwrap();
+        assert_eq!(
+            site.mitigations().unwrap().iter().filter(|(_, status)| status.ended_at.is_none()).count(),
+            1
+        );
+        cli(&site, &format!("mitigations approve {name}")).unwrap();
+        eventually(PATIENCE, || Ok((flooding.share_dropped_during(SECOND) >= 0.95).then_some(()))).unwrap();
+    }
 }

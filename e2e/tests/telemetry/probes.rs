@@ -108,21 +108,25 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("the path is UTF-8")
 }
 
-#[test]
-fn an_operator_whose_disk_hangs_fails_its_liveness_probe() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut fleet = fleet("slph", directory.path());
-    let mut disk = Disk::at(fleet.data());
-    fleet.start().unwrap();
-    let first = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
-    disk.hang();
-    fleet.write_policy("edge.yaml", &filter(5354)).unwrap();
-    let late = STALL_TIMEOUT + PATIENCE;
-    answers_within(late, &fleet.hub, OPERATOR, "/healthz", 503, "the reconciler has been stalled for 6");
-    answers(&fleet.edges[0].netns, AGENT, "/healthz", 200, "ok");
-    answers(&fleet.edges[0].netns, AGENT, "/readyz", 200, "");
-    disk.thaw();
-    answers(&fleet.hub, OPERATOR, "/healthz", 200, "ok");
-    fleet.wait_ready("edge", 1, &first.hash, PATIENCE).unwrap();
-    fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_operator_whose_disk_hangs_fails_its_liveness_probe() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut fleet = fleet("slph", directory.path());
+        let mut disk = Disk::at(fleet.data());
+        fleet.start().unwrap();
+        let first = fleet.wait_ready("edge", 1, "", PATIENCE).unwrap();
+        disk.hang();
+        fleet.write_policy("edge.yaml", &filter(5354)).unwrap();
+        let late = STALL_TIMEOUT + PATIENCE;
+        answers_within(late, &fleet.hub, OPERATOR, "/healthz", 503, "the reconciler has been stalled for 6");
+        answers(&fleet.edges[0].netns, AGENT, "/healthz", 200, "ok");
+        answers(&fleet.edges[0].netns, AGENT, "/readyz", 200, "");
+        disk.thaw();
+        answers(&fleet.hub, OPERATOR, "/healthz", 200, "ok");
+        fleet.wait_ready("edge", 1, &first.hash, PATIENCE).unwrap();
+        fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
+    }
 }

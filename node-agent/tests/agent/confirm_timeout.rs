@@ -81,27 +81,6 @@ fn plan_that_disconnects_the_operator_is_rolled_back_and_not_retried() {
 }
 
 #[test]
-fn timeout_survives_restart_and_plan_is_reapplied_if_rollback_does_not_help() {
-    let Some(network) = Network::new("again") else { return };
-    let node = Node::new(&network);
-    network.in_hub(async {
-        let mut operator = Operator::start(node.dir.path()).await;
-        let agent = node.start();
-        operator.plan(1, &drops_ping(1, "nothere0"));
-        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        operator.plan(2, &plan_with_confirm_timeout(5_000));
-        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        assert!(agent.end(Signal::SIGKILL).code().is_none());
-        operator.stop().await;
-    });
-    let _agent = node.start();
-    assert!(!network.answers_ping(WAN), "the plan is enforced while it awaits confirmation");
-    wait_for_wan_ping(&network, true);
-    wait_for_wan_ping(&network, false);
-    assert!(node.log().contains("applying the plan again"), "{}", node.log());
-}
-
-#[test]
 fn plan_is_confirmed_if_the_operator_stays_reachable() {
     let Some(network) = Network::new("stays") else { return };
     let node = Node::new(&network);
@@ -173,28 +152,6 @@ fn plan_is_confirmed_while_its_address_set_keeps_changing() {
 }
 
 #[test]
-fn timeout_survives_restart_after_the_first_plan_was_rolled_back() {
-    let Some(network) = Network::new("first") else { return };
-    let node = Node::new(&network);
-    network.in_hub(async {
-        let mut operator = Operator::start(node.dir.path()).await;
-        let agent = node.start();
-        let first = operator.plan(1, &plan_with_confirm_timeout(8_000));
-        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        network.unplug("eth0");
-        wait_for_wan_ping(&network, true);
-        network.plug("eth0", CONTROL);
-        wait_for_rollback(&mut operator, NodePlan::default().hash(), first).await;
-        operator.plan(2, &NodePlan { confirm_ms: 5_000, ..drops_ping(2, "wan") });
-        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        assert!(agent.end(Signal::SIGKILL).code().is_none());
-        operator.stop().await;
-    });
-    let _agent = node.start();
-    wait_for_wan_ping(&network, true);
-}
-
-#[test]
 fn plan_is_confirmed_while_its_balancer_nodes_keep_changing() {
     let Some(network) = Network::new("churn") else { return };
     let node = Node::new(&network);
@@ -212,4 +169,51 @@ fn plan_is_confirmed_while_its_balancer_nodes_keep_changing() {
         }
         panic!("the plan is still unconfirmed after 20 updates");
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn timeout_survives_restart_and_plan_is_reapplied_if_rollback_does_not_help() {
+        let Some(network) = Network::new("again") else { return };
+        let node = Node::new(&network);
+        network.in_hub(async {
+            let mut operator = Operator::start(node.dir.path()).await;
+            let agent = node.start();
+            operator.plan(1, &drops_ping(1, "nothere0"));
+            assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+            operator.plan(2, &plan_with_confirm_timeout(5_000));
+            assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+            assert!(agent.end(Signal::SIGKILL).code().is_none());
+            operator.stop().await;
+        });
+        let _agent = node.start();
+        assert!(!network.answers_ping(WAN), "the plan is enforced while it awaits confirmation");
+        wait_for_wan_ping(&network, true);
+        wait_for_wan_ping(&network, false);
+        assert!(node.log().contains("applying the plan again"), "{}", node.log());
+    }
+
+    #[test]
+    fn timeout_survives_restart_after_the_first_plan_was_rolled_back() {
+        let Some(network) = Network::new("first") else { return };
+        let node = Node::new(&network);
+        network.in_hub(async {
+            let mut operator = Operator::start(node.dir.path()).await;
+            let agent = node.start();
+            let first = operator.plan(1, &plan_with_confirm_timeout(8_000));
+            assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+            network.unplug("eth0");
+            wait_for_wan_ping(&network, true);
+            network.plug("eth0", CONTROL);
+            wait_for_rollback(&mut operator, NodePlan::default().hash(), first).await;
+            operator.plan(2, &NodePlan { confirm_ms: 5_000, ..drops_ping(2, "wan") });
+            assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+            assert!(agent.end(Signal::SIGKILL).code().is_none());
+            operator.stop().await;
+        });
+        let _agent = node.start();
+        wait_for_wan_ping(&network, true);
+    }
 }

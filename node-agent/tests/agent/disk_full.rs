@@ -71,39 +71,43 @@ fn node_that_lost_its_state_stays_filtered_while_the_disk_is_full() {
     });
 }
 
-#[test]
-fn unconfirmed_plan_is_rolled_back_on_a_full_disk() {
-    let Some(network) = Network::new("noroom") else { return };
-    let node = Node::new(&network);
-    let state = node.dir.path().join("state");
-    std::fs::create_dir_all(&state).expect("create the directory");
-    let disk = Disk::mount_at(state);
-    network.in_hub(async {
-        let mut operator = Operator::start(node.dir.path()).await;
-        let agent = node.start();
-        let previous = operator.plan(1, &drops_ping(1, "nothere0"));
-        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        let mut large = plan_with_confirm_timeout(10_000);
-        large.balancers.balancer_nodes =
-            (0..100_000).map(|node| IpAddr::V4(Ipv4Addr::from_bits(node))).collect();
-        let newest = operator.plan(2, &large);
-        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        network.unplug("eth0");
-        disk.fill();
-        wait_for_wan_ping(&network, true);
-        network.plug("eth0", CONTROL);
-        wait_for_rollback(&mut operator, previous, newest).await;
-        assert!(network.answers_ping(WAN));
+mod slow {
+    use super::*;
 
-        // The agent does not report when a heartbeat makes the rollback final, so sleep instead.
-        disk.free_space();
-        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-        assert!(agent.end(Signal::SIGKILL).code().is_none());
-        operator.stop().await;
-    });
-    let _agent = node.start();
-    eventually("the restarted agent to roll back the stored plan", || {
-        node.log().matches("rolling back to the previous plan").count() == 2
-    });
-    wait_for_wan_ping(&network, true);
+    #[test]
+    fn unconfirmed_plan_is_rolled_back_on_a_full_disk() {
+        let Some(network) = Network::new("noroom") else { return };
+        let node = Node::new(&network);
+        let state = node.dir.path().join("state");
+        std::fs::create_dir_all(&state).expect("create the directory");
+        let disk = Disk::mount_at(state);
+        network.in_hub(async {
+            let mut operator = Operator::start(node.dir.path()).await;
+            let agent = node.start();
+            let previous = operator.plan(1, &drops_ping(1, "nothere0"));
+            assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+            let mut large = plan_with_confirm_timeout(10_000);
+            large.balancers.balancer_nodes =
+                (0..100_000).map(|node| IpAddr::V4(Ipv4Addr::from_bits(node))).collect();
+            let newest = operator.plan(2, &large);
+            assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+            network.unplug("eth0");
+            disk.fill();
+            wait_for_wan_ping(&network, true);
+            network.plug("eth0", CONTROL);
+            wait_for_rollback(&mut operator, previous, newest).await;
+            assert!(network.answers_ping(WAN));
+
+            // The agent does not report when a heartbeat makes the rollback final, so sleep instead.
+            disk.free_space();
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+            assert!(agent.end(Signal::SIGKILL).code().is_none());
+            operator.stop().await;
+        });
+        let _agent = node.start();
+        eventually("the restarted agent to roll back the stored plan", || {
+            node.log().matches("rolling back to the previous plan").count() == 2
+        });
+        wait_for_wan_ping(&network, true);
+    }
 }

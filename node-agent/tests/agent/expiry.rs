@@ -164,48 +164,52 @@ fn operator_can_activate_a_successor_before_its_local_expiry_time() {
     });
 }
 
-#[test]
-fn rollback_does_not_restore_an_expired_filter() {
-    let Some(network) = Network::new("former") else { return };
-    let node = Node::new(&network);
-    network.in_hub(async {
-        let mut operator = Operator::start(node.dir.path()).await;
-        let agent = node.start();
-        let expiry = in_seconds(5);
-        operator.plan_with_successors(1, &drop_plan(), &[(expiry, empty_plan())]);
-        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        let newer = |generation| NodePlan { confirm_ms: 7_000, ..drops_ping(generation, "wan") };
-        operator.plan_with_successors(
-            2,
-            &newer(2),
-            &[(expiry, NodePlan { confirm_ms: 0, ..drops_ping(3, "wan") })],
-        );
-        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
-        network.unplug("eth0");
-        assert!(agent.end(Signal::SIGKILL).code().is_none());
-        let _agent = node.start();
-        eventually("the expiry in the unconfirmed plan", || {
-            count_in_log(&node, "switching to the next plan") == 1
+mod slow {
+    use super::*;
+
+    #[test]
+    fn rollback_does_not_restore_an_expired_filter() {
+        let Some(network) = Network::new("former") else { return };
+        let node = Node::new(&network);
+        network.in_hub(async {
+            let mut operator = Operator::start(node.dir.path()).await;
+            let agent = node.start();
+            let expiry = in_seconds(5);
+            operator.plan_with_successors(1, &drop_plan(), &[(expiry, empty_plan())]);
+            assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+            let newer = |generation| NodePlan { confirm_ms: 7_000, ..drops_ping(generation, "wan") };
+            operator.plan_with_successors(
+                2,
+                &newer(2),
+                &[(expiry, NodePlan { confirm_ms: 0, ..drops_ping(3, "wan") })],
+            );
+            assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+            network.unplug("eth0");
+            assert!(agent.end(Signal::SIGKILL).code().is_none());
+            let _agent = node.start();
+            eventually("the expiry in the unconfirmed plan", || {
+                count_in_log(&node, "switching to the next plan") == 1
+            });
+            assert!(
+                !network.answers_ping(WAN) && has_passed(expiry),
+                "the unconfirmed plan's successor is enforced"
+            );
+            eventually("the rollback to the previous plan without its expired filter", || {
+                network.answers_ping(WAN)
+            });
+            assert_eq!(count_in_log(&node, "rolling back to the previous plan"), 1, "{}", node.log());
+            network.plug("eth0", CONTROL);
+            let report = operator.wait_for(|kind| match kind {
+                sluice_distribute::AgentEventKind::Verdicts(verdicts) if verdicts.resources.len() > 2 => {
+                    Some(verdicts.resources)
+                }
+                _ => None,
+            });
+            let results: Vec<_> =
+                report.await.iter().map(|verdict| (verdict.stage(), verdict.hash.clone())).collect();
+            assert_eq!(results[0], (VerdictStage::Programmed, empty_plan().hash().0.to_vec()));
+            assert_eq!(results[1], (VerdictStage::RolledBack, newer(2).hash().0.to_vec()));
+            operator.stop().await;
         });
-        assert!(
-            !network.answers_ping(WAN) && has_passed(expiry),
-            "the unconfirmed plan's successor is enforced"
-        );
-        eventually("the rollback to the previous plan without its expired filter", || {
-            network.answers_ping(WAN)
-        });
-        assert_eq!(count_in_log(&node, "rolling back to the previous plan"), 1, "{}", node.log());
-        network.plug("eth0", CONTROL);
-        let report = operator.wait_for(|kind| match kind {
-            sluice_distribute::AgentEventKind::Verdicts(verdicts) if verdicts.resources.len() > 2 => {
-                Some(verdicts.resources)
-            }
-            _ => None,
-        });
-        let results: Vec<_> =
-            report.await.iter().map(|verdict| (verdict.stage(), verdict.hash.clone())).collect();
-        assert_eq!(results[0], (VerdictStage::Programmed, empty_plan().hash().0.to_vec()));
-        assert_eq!(results[1], (VerdictStage::RolledBack, newer(2).hash().0.to_vec()));
-        operator.stop().await;
-    });
+    }
 }

@@ -195,33 +195,6 @@ fn invalid_plan_is_rejected_and_the_previous_plan_stays_active() {
 }
 
 #[test]
-fn agent_reconnects_quickly_when_its_link_returns() {
-    let Some(network) = Network::new("away") else { return };
-    let node = Node::new(&network);
-    network.in_hub(async {
-        let mut operator = Operator::start(node.dir.path()).await;
-        let _agent = node.start();
-        operator.plan(1, &drops_ping(1, "eth0"));
-        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-        network.unplug("eth0");
-        operator.wait_for(|kind| matches!(kind, AgentEventKind::Disconnected).then_some(())).await;
-        eventually("a retry delay that exceeds the reconnect limit below", || {
-            let log = node.log();
-            let last =
-                log.lines().rev().find_map(|line| line.split_once("\"retry_ms\":")).map(|(_, rest)| rest);
-            let digits = last.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
-            digits.and_then(|digits| digits.parse::<u64>().ok()).is_some_and(|wait| wait >= 5000)
-        });
-        network.plug("eth0", CONTROL);
-        let start_time = Instant::now();
-        operator.wait_for(hello).await;
-        let elapsed = start_time.elapsed();
-        assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
-        operator.stop().await;
-    });
-}
-
-#[test]
 fn backend_health_is_reported_and_controls_the_route() {
     let Some(network) = Network::new("health") else { return };
     let node = Node::new(&network);
@@ -335,4 +308,35 @@ fn rejected_policy(kind: AgentEventKind) -> Option<PolicyVerdict> {
 
 fn attached(network: &Network) -> bool {
     network.xdp_on("eth0").is_some()
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn agent_reconnects_quickly_when_its_link_returns() {
+        let Some(network) = Network::new("away") else { return };
+        let node = Node::new(&network);
+        network.in_hub(async {
+            let mut operator = Operator::start(node.dir.path()).await;
+            let _agent = node.start();
+            operator.plan(1, &drops_ping(1, "eth0"));
+            assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+            network.unplug("eth0");
+            operator.wait_for(|kind| matches!(kind, AgentEventKind::Disconnected).then_some(())).await;
+            eventually("a retry delay that exceeds the reconnect limit below", || {
+                let log = node.log();
+                let last =
+                    log.lines().rev().find_map(|line| line.split_once("\"retry_ms\":")).map(|(_, rest)| rest);
+                let digits = last.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
+                digits.and_then(|digits| digits.parse::<u64>().ok()).is_some_and(|wait| wait >= 5000)
+            });
+            network.plug("eth0", CONTROL);
+            let start_time = Instant::now();
+            operator.wait_for(hello).await;
+            let elapsed = start_time.elapsed();
+            assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
+            operator.stop().await;
+        });
+    }
 }

@@ -55,20 +55,6 @@ proptest! {
 }
 
 #[test]
-fn a_flipped_bit_is_found() {
-    let filters = policies::sample();
-    let sound = plan(&filters);
-    assert_eq!(disagreement(&filters, &sound), None);
-    let mut tried = 0;
-    for flip in tables::flips(&sound) {
-        let broken = flip.apply(&sound);
-        assert!(disagreement(&filters, &broken).is_some(), "no probe detects {flip:?}");
-        tried += 1;
-    }
-    assert!(tried > 20, "only {tried} flips");
-}
-
-#[test]
 fn a_dimension_that_no_rule_uses_costs_nothing() {
     let filters = policies::everything_dropped();
     let tables = plan(&filters).filters.tables;
@@ -102,5 +88,23 @@ fn established_lookup_is_compiled_only_with_allow_established() {
             assert_eq!(decided.as_deref(), Some(expected));
             assert_eq!(dropped, !expected.ends_with("_established"));
         }
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_flipped_bit_is_found() {
+        let filters = policies::sample();
+        let sound = plan(&filters);
+        assert_eq!(disagreement(&filters, &sound), None);
+        let mut tried = 0;
+        for flip in tables::flips(&sound) {
+            let broken = flip.apply(&sound);
+            assert!(disagreement(&filters, &broken).is_some(), "no probe detects {flip:?}");
+            tried += 1;
+        }
+        assert!(tried > 20, "only {tried} flips");
     }
 }

@@ -62,20 +62,6 @@ fn is_dropped(world: &World, traffic: impl Fn(u64, IpAddr) -> Sampled) -> bool {
 }
 
 #[test]
-fn a_flood_without_a_rule_does_not_become_usual() {
-    let mut world = World::with_baseline(
-        SERVER,
-        Settings { disabled_defences: vec![Defence::SynChallenge], ..Settings::default() },
-    );
-    let thin = |number, server| {
-        let sampled = imitation(0, Reaction::Answered)(number, server);
-        Sampled { sample: Sample { rate: 5_000, ..sampled.sample }, ..sampled }
-    };
-    world.run_with(400_000, 1, thin);
-    assert!(world.findings.last().is_some_and(|(at, _)| world.now - at < 1_000));
-}
-
-#[test]
 fn probes_do_not_prevent_a_pattern_and_their_senders_are_spared() {
     let gre = |number, server| Sampled::of(Flood::Gre.frame(number, server), Reaction::Unanswered);
     let probe = |number, server| from([192, 0, 2, 1], gre(number, server));
@@ -120,4 +106,22 @@ fn the_retry_test_is_lifted_by_a_crowd_and_not_by_the_clients_between_two_pulses
     }
     world.run_with(5_000, 500, client);
     assert!(is_lifted(&world));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_flood_without_a_rule_does_not_become_usual() {
+        let mut world = World::with_baseline(
+            SERVER,
+            Settings { disabled_defences: vec![Defence::SynChallenge], ..Settings::default() },
+        );
+        let thin = |number, server| {
+            let sampled = imitation(0, Reaction::Answered)(number, server);
+            Sampled { sample: Sample { rate: 5_000, ..sampled.sample }, ..sampled }
+        };
+        world.run_with(400_000, 1, thin);
+        assert!(world.findings.last().is_some_and(|(at, _)| world.now - at < 1_000));
+    }
 }

@@ -66,14 +66,6 @@ fn assert_none(failures: Vec<String>) {
 }
 
 #[test]
-fn every_flood_is_mitigated_with_a_full_baseline() {
-    let cases = [(FEW, (180, 20, 1000)), (FEW, (1000, 1000, 4000)), (MANY, (400, 200, 4000))];
-    let of_flood =
-        |flood| cases.into_iter().flat_map(move |(clients, sizes)| unmitigated(&[flood], clients, sizes));
-    assert_none(FLOODS.iter().flat_map(of_flood).collect());
-}
-
-#[test]
 fn known_floods_are_mitigated_with_a_thin_or_empty_baseline() {
     let known = FLOODS.iter().filter(|flood| !flood.needs_baseline);
     let of_flood = |flood| [0, 200].map(|baseline| unmitigated(&[flood], FEW, (270, 30, baseline))).concat();
@@ -152,4 +144,16 @@ fn mining_a_live_sample_takes_less_than_100_ms() {
     }
     println!("slowest: {slowest:?}");
     assert!(slowest.as_millis() < 100);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_flood_is_mitigated_with_a_full_baseline() {
+        let cases = [(FEW, (180, 20, 1000)), (FEW, (1000, 1000, 4000)), (MANY, (400, 200, 4000))];
+        let of_flood =
+            |flood| cases.into_iter().flat_map(move |(clients, sizes)| unmitigated(&[flood], clients, sizes));
+        assert_none(FLOODS.iter().flat_map(of_flood).collect());
+    }
 }

@@ -9,65 +9,6 @@ use super::{PATIENCE, add_feed, port_filter};
 
 const LIST: &str = "get secrets --selector=sluice.dev/checkpoint -o=name";
 
-#[test]
-fn a_damaged_checkpoint_is_reported_and_the_nodes_keep_their_rules() {
-    let mut site = Site::start("slcd", 1);
-    add_feed(&site);
-    site.kubectl("delete secrets --selector=sluice.dev/checkpoint");
-    site.wait("a running operator writes it again", || site.kubectl(LIST).lines().count() == 2);
-
-    // An interrupted write leaves a part that the head does not name.
-    site.kubectl("create secret generic sluice-checkpoint-unfinished --from-literal=base=half");
-    site.kubectl("label secret sluice-checkpoint-unfinished sluice.dev/checkpoint=true");
-    site.replace();
-    let secrets = site.kubectl(LIST);
-    let [head, part] = Vec::from_iter(secrets.lines())[..] else { panic!("{secrets}") };
-
-    site.kill();
-    let before = site.nodes[0].now();
-    for (damage, message) in [
-        (format!(r#"patch {head} --patch={{"stringData":{{"hash":"x"}}}}"#), "do not match their hash"),
-        (format!(r#"patch {head} --patch={{"stringData":{{"delta":"x"}}}}"#), "it is damaged"),
-        (format!(r#"patch {part} --patch={{"stringData":{{"base":"x"}}}}"#), "a part is damaged"),
-        (format!(r#"patch {head} --patch={{"stringData":{{"format":"2"}}}}"#), "its format is \"2\""),
-        (format!("delete {part}"), "is missing"),
-    ] {
-        site.kubectl(&damage);
-        site.start_successor();
-        assert!(!site.operator.process.wait(PATIENCE).unwrap().success());
-        let log = site.operator.log();
-        assert!(log.contains(message) && log.contains("kubectl sluice recover"), "{log}");
-    }
-
-    // No number of new pods may overtake the nodes, because the policies could be lost too.
-    site.kubectl(&format!("delete {head}"));
-    site.apply("XdpFilter", "new", &port_filter(1));
-    for is_last in [false, false, false, true] {
-        site.start_successor();
-        site.wait_for_status("EpochAhead");
-        if !is_last {
-            site.kill();
-        }
-    }
-    assert_eq!(site.nodes[0].now().epoch, before.epoch);
-    site.sluice("recover --yes").unwrap();
-    site.wait("the node follows again", || site.generations("new") == [1]);
-}
-
-#[test]
-fn the_status_advises_a_volume_while_a_large_checkpoint_still_works() {
-    let mut site = Site::start("slcl", 1);
-    add_17_mebibytes(&mut site, 1);
-    site.wait_for_status("NearLimit");
-    site.replace();
-    site.wait_for_status("set the Helm value operator.persistence.enabled=true");
-    add_17_mebibytes(&mut site, 2);
-    site.wait_for_status("TooLarge");
-    assert_eq!(site.kubectl(LIST), "", "an outdated checkpoint would undo changes");
-    site.apply("XdpFilter", "new", &port_filter(1));
-    site.wait("edits still work", || site.generations("new") == [1]);
-}
-
 fn add_17_mebibytes(site: &mut Site, seed: u64) {
     site.kill();
     let mut bytes = vec![0; 17 << 20];
@@ -79,4 +20,67 @@ fn add_17_mebibytes(site: &mut Site, seed: u64) {
         raft.shutdown().await;
     });
     site.restart_container();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_damaged_checkpoint_is_reported_and_the_nodes_keep_their_rules() {
+        let mut site = Site::start("slcd", 1);
+        add_feed(&site);
+        site.kubectl("delete secrets --selector=sluice.dev/checkpoint");
+        site.wait("a running operator writes it again", || site.kubectl(LIST).lines().count() == 2);
+
+        // An interrupted write leaves a part that the head does not name.
+        site.kubectl("create secret generic sluice-checkpoint-unfinished --from-literal=base=half");
+        site.kubectl("label secret sluice-checkpoint-unfinished sluice.dev/checkpoint=true");
+        site.replace();
+        let secrets = site.kubectl(LIST);
+        let [head, part] = Vec::from_iter(secrets.lines())[..] else { panic!("{secrets}") };
+
+        site.kill();
+        let before = site.nodes[0].now();
+        for (damage, message) in [
+            (format!(r#"patch {head} --patch={{"stringData":{{"hash":"x"}}}}"#), "do not match their hash"),
+            (format!(r#"patch {head} --patch={{"stringData":{{"delta":"x"}}}}"#), "it is damaged"),
+            (format!(r#"patch {part} --patch={{"stringData":{{"base":"x"}}}}"#), "a part is damaged"),
+            (format!(r#"patch {head} --patch={{"stringData":{{"format":"2"}}}}"#), "its format is \"2\""),
+            (format!("delete {part}"), "is missing"),
+        ] {
+            site.kubectl(&damage);
+            site.start_successor();
+            assert!(!site.operator.process.wait(PATIENCE).unwrap().success());
+            let log = site.operator.log();
+            assert!(log.contains(message) && log.contains("kubectl sluice recover"), "{log}");
+        }
+
+        // No number of new pods may overtake the nodes, because the policies could be lost too.
+        site.kubectl(&format!("delete {head}"));
+        site.apply("XdpFilter", "new", &port_filter(1));
+        for is_last in [false, false, false, true] {
+            site.start_successor();
+            site.wait_for_status("EpochAhead");
+            if !is_last {
+                site.kill();
+            }
+        }
+        assert_eq!(site.nodes[0].now().epoch, before.epoch);
+        site.sluice("recover --yes").unwrap();
+        site.wait("the node follows again", || site.generations("new") == [1]);
+    }
+
+    #[test]
+    fn the_status_advises_a_volume_while_a_large_checkpoint_still_works() {
+        let mut site = Site::start("slcl", 1);
+        add_17_mebibytes(&mut site, 1);
+        site.wait_for_status("NearLimit");
+        site.replace();
+        site.wait_for_status("set the Helm value operator.persistence.enabled=true");
+        add_17_mebibytes(&mut site, 2);
+        site.wait_for_status("TooLarge");
+        assert_eq!(site.kubectl(LIST), "", "an outdated checkpoint would undo changes");
+        site.apply("XdpFilter", "new", &port_filter(1));
+        site.wait("edits still work", || site.generations("new") == [1]);
+    }
 }

@@ -81,131 +81,149 @@ impl Site {
     }
 }
 
-#[test]
-fn a_flood_enters_the_flowspec_table_and_leaves_it_without_the_operator() {
-    let mut site = Site::protected("sluf", &format!("flowSpec: {{{ABOVE}}}"));
-    let (flood, begun) = (site.flood(VIPS[0]), Instant::now());
-    site.wait(|| site.rules().contains("dst 203.0.113.10/32; proto 17; sport 123;"));
-    println!("the router had {} after {:?}", site.rules(), begun.elapsed());
-    let holds_while_hidden = |site: &Site, seconds| {
-        sh(
-            &site.lan.fleet.hub,
-            "nft 'table inet flows { chain rules { type filter hook forward priority 0; udp sport 123 drop; }; }'",
-        );
-        let end = Instant::now() + Duration::from_secs(seconds);
-        while Instant::now() < end {
-            assert_ne!(site.rules(), "", "{}", site.lan.fleet.log_tails());
-            site.lan.wait_served(VIPS[0], 80, BACKEND);
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_filter_is_announced_unless_it_could_lock_administrators_out() {
+        let site = Site::start("slux", FLOW_SPEC);
+        site.peer(json!({"announce": ["VIPs", "FlowSpec"]}));
+        let write = |peer: &str, mode: &str, destination: &str| {
+            let matches = json!({"sources": {"cidrs": ["198.18.0.0/15", "192.0.2.12"]}, "destinations": {"cidrs": [VIPS[0], destination]}});
+            let spec = json!({
+                "interfaces": {"names": ["eth0"]}, "mode": mode, "upstream": {"peers": [peer]},
+                "rules": [{"name": "ban", "action": "Drop", "match": matches}],
+            });
+            let filter = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "ban"}, "spec": spec});
+            site.lan.fleet.write_policy("ban.yaml", &filter.to_string()).unwrap();
+        };
+        for (peer, mode, destination, state, is_announced) in [
+            ("typo", "Enforce", VIPS[1], "no valid XdpBgpPeer typo", false),
+            ("border", "Enforce", VIPS[1], "announced to border", true),
+            ("border", "Enforce", "0.0.0.0/0", "spec.rules[0]", true),
+            ("border", "Audit", VIPS[1], "Programmed", false),
+            ("border", "Enforce", "192.0.2.0/24", "failsafe traffic to 192.0.2.11 ", false),
+            ("border", "Enforce", "192.0.2.1", "failsafe traffic to 192.0.2.1 ", false),
+            ("border", "Enforce", VIPS[1], "announced to border", true),
+        ] {
+            write(peer, mode, destination);
+            site.wait(|| site.readiness_of("ban").contains(state));
+            site.wait(|| site.rules().contains("dst 203.0.113.10/32; src 198.18.0.0/15;") == is_announced);
         }
-        site.wait(|| site.rules().is_empty());
-    };
-    holds_while_hidden(&site, 4);
-    sh(&site.lan.fleet.hub, "nft delete table inet flows");
-    site.mitigation(|status| status.phase == MitigationPhase::Expired);
-    site.mitigation(|status| {
-        status.upstream.as_ref().is_some_and(|upstream| upstream.announced_to == ["border"])
-    });
-    site.wait(|| !site.rules().is_empty());
-    drop((flood, site.lan.fleet.operator.take()));
-    holds_while_hidden(&site, 8);
-    assert_eq!(site.routes(), [ALL; 2]);
-}
-
-#[test]
-fn a_flood_on_a_node_that_wants_similar_replies_is_not_announced() {
-    let blackhole = format!("blackhole: {{{ABOVE}, cidrs: [192.0.2.0/24], mode: Auto}}");
-    let site = Site::protected("sluw", &format!("flowSpec: {{{ABOVE}}}, {blackhole}"));
-    let [server, node] = [(&site.lan.client, "198.51.100.2:123"), (site.lan.node(1), "192.0.2.11:40000")]
-        .map(|(host, address)| host.spawn(move || UdpSocket::bind(address)).join().unwrap().unwrap());
-    node.set_read_timeout(Some(PATIENCE)).unwrap();
-    // The replies have the ports and the length of the flood, and another payload.
-    let exchange = || {
-        node.send_to(b"query", server.local_addr().unwrap()).unwrap();
-        server.send_to(&[0x24; 440], server.recv_from(&mut [0; 8]).unwrap().1).unwrap();
-        assert_eq!(node.recv(&mut [0; 512]).unwrap(), 440);
-        sleep(Duration::from_millis(5));
-    };
-    (0..200).for_each(|_| exchange());
-    let _flood = site.flood("192.0.2.11");
-    let (_, status) = site.mitigation(|status| {
-        exchange();
-        status
-            .not_announced
-            .as_ref()
-            .is_some_and(|why| why.contains("blackhole: the address belongs to the cluster"))
-    });
-    assert!(status.not_announced.as_ref().unwrap().contains("would also drop ordinary"), "{status:?}");
-    assert!(mitigations(&site.lan.fleet).unwrap().iter().all(|(_, status)| status.upstream.is_none()));
-}
-
-#[test]
-fn a_blackhole_needs_approval_and_gives_the_vip_back() {
-    let site = Site::protected("slub", &format!("blackhole: {{{ABOVE}, cidrs: [203.0.113.0/24]}}"));
-    let _flood = site.flood(VIPS[0]);
-    let (name, status) = site.mitigation(|status| status.vector == "blackhole");
-    assert_eq!(status.phase, MitigationPhase::AwaitingApproval);
-    site.lan.wait_served(VIPS[0], 80, BACKEND);
-    site.decide(&name, true);
-    site.wait(|| sh(&site.lan.fleet.hub, "ip route show 203.0.113.10").starts_with("blackhole"));
-    assert!(site.lan.ask(VIPS[0], 80, 1).is_err());
-    site.lan.wait_served(VIPS[1], 80, BACKEND);
-    site.wait(|| {
-        site.readiness_of("web").starts_with("Blackholed")
-            && site.readiness_of(&name).contains("announced to border")
-    });
-    site.decide(&name, false);
-    site.wait_until_served();
-}
-
-#[test]
-fn a_filter_is_announced_unless_it_could_lock_administrators_out() {
-    let site = Site::start("slux", FLOW_SPEC);
-    site.peer(json!({"announce": ["VIPs", "FlowSpec"]}));
-    let write = |peer: &str, mode: &str, destination: &str| {
-        let matches = json!({"sources": {"cidrs": ["198.18.0.0/15", "192.0.2.12"]}, "destinations": {"cidrs": [VIPS[0], destination]}});
-        let spec = json!({
-            "interfaces": {"names": ["eth0"]}, "mode": mode, "upstream": {"peers": [peer]},
-            "rules": [{"name": "ban", "action": "Drop", "match": matches}],
-        });
-        let filter = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": "XdpFilter", "metadata": {"name": "ban"}, "spec": spec});
-        site.lan.fleet.write_policy("ban.yaml", &filter.to_string()).unwrap();
-    };
-    for (peer, mode, destination, state, is_announced) in [
-        ("typo", "Enforce", VIPS[1], "no valid XdpBgpPeer typo", false),
-        ("border", "Enforce", VIPS[1], "announced to border", true),
-        ("border", "Enforce", "0.0.0.0/0", "spec.rules[0]", true),
-        ("border", "Audit", VIPS[1], "Programmed", false),
-        ("border", "Enforce", "192.0.2.0/24", "failsafe traffic to 192.0.2.11 ", false),
-        ("border", "Enforce", "192.0.2.1", "failsafe traffic to 192.0.2.1 ", false),
-        ("border", "Enforce", VIPS[1], "announced to border", true),
-    ] {
-        write(peer, mode, destination);
-        site.wait(|| site.readiness_of("ban").contains(state));
-        site.wait(|| site.rules().contains("dst 203.0.113.10/32; src 198.18.0.0/15;") == is_announced);
+        let text = std::fs::read_to_string(site.lan.fleet.policies().join("ban.yaml")).unwrap();
+        let unselected =
+            text.replace(r#""mode""#, r#""nodeSelector": {"matchLabels": {"role": "none"}}, "mode""#);
+        site.lan.fleet.write_policy("ban.yaml", &unselected).unwrap();
+        site.wait(|| site.readiness_of("ban").starts_with("NoNodes") && site.rules().is_empty());
     }
-    let text = std::fs::read_to_string(site.lan.fleet.policies().join("ban.yaml")).unwrap();
-    let unselected =
-        text.replace(r#""mode""#, r#""nodeSelector": {"matchLabels": {"role": "none"}}, "mode""#);
-    site.lan.fleet.write_policy("ban.yaml", &unselected).unwrap();
-    site.wait(|| site.readiness_of("ban").starts_with("NoNodes") && site.rules().is_empty());
-}
 
-#[test]
-fn rules_beyond_the_routers_limit_are_withheld_and_the_vips_stay() {
-    let site = Site::start("slul", &FLOW_SPEC.replace("import all;", "import all; import limit 10;"));
-    site.peer(json!({"announce": ["VIPs", "FlowSpec"], "flowSpec": {"maxRoutes": 10}}));
-    site.wait_until_served();
-    site.ban("first", 0..6);
-    site.wait(|| site.rules().matches("flow4").count() == 6);
-    site.ban("second", 6..11);
-    site.wait(|| site.readiness_of("second").contains("above 10 FlowSpec routes"));
-    assert!(site.readiness_of("second").starts_with("NotAnnounced"));
-    site.ban("second", 6..10);
-    site.wait(|| {
-        site.rules().matches("flow4").count() == 10 && site.readiness_of("second").contains("announced to")
-    });
-    site.ban("first", 20..26);
-    site.wait(|| site.rules().contains("src 198.18.50.0/24") && site.rules().matches("flow4").count() == 10);
-    site.wait_until_served();
-    assert!(!site.bird.log().contains("limit"), "{}", site.bird.log());
+    #[test]
+    fn rules_beyond_the_routers_limit_are_withheld_and_the_vips_stay() {
+        let site = Site::start("slul", &FLOW_SPEC.replace("import all;", "import all; import limit 10;"));
+        site.peer(json!({"announce": ["VIPs", "FlowSpec"], "flowSpec": {"maxRoutes": 10}}));
+        site.wait_until_served();
+        site.ban("first", 0..6);
+        site.wait(|| site.rules().matches("flow4").count() == 6);
+        site.ban("second", 6..11);
+        site.wait(|| site.readiness_of("second").contains("above 10 FlowSpec routes"));
+        assert!(site.readiness_of("second").starts_with("NotAnnounced"));
+        site.ban("second", 6..10);
+        site.wait(|| {
+            site.rules().matches("flow4").count() == 10
+                && site.readiness_of("second").contains("announced to")
+        });
+        site.ban("first", 20..26);
+        site.wait(|| {
+            site.rules().contains("src 198.18.50.0/24") && site.rules().matches("flow4").count() == 10
+        });
+        site.wait_until_served();
+        assert!(!site.bird.log().contains("limit"), "{}", site.bird.log());
+    }
+
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn a_flood_enters_the_flowspec_table_and_leaves_it_without_the_operator() {
+            let mut site = Site::protected("sluf", &format!("flowSpec: {{{ABOVE}}}"));
+            let (flood, begun) = (site.flood(VIPS[0]), Instant::now());
+            site.wait(|| site.rules().contains("dst 203.0.113.10/32; proto 17; sport 123;"));
+            println!("the router had {} after {:?}", site.rules(), begun.elapsed());
+            let holds_while_hidden = |site: &Site, seconds| {
+                sh(
+                    &site.lan.fleet.hub,
+                    "nft 'table inet flows { chain rules { type filter hook forward priority 0; udp sport 123 drop; }; }'",
+                );
+                let end = Instant::now() + Duration::from_secs(seconds);
+                while Instant::now() < end {
+                    assert_ne!(site.rules(), "", "{}", site.lan.fleet.log_tails());
+                    site.lan.wait_served(VIPS[0], 80, BACKEND);
+                }
+                site.wait(|| site.rules().is_empty());
+            };
+            holds_while_hidden(&site, 4);
+            sh(&site.lan.fleet.hub, "nft delete table inet flows");
+            site.mitigation(|status| status.phase == MitigationPhase::Expired);
+            site.mitigation(|status| {
+                status.upstream.as_ref().is_some_and(|upstream| upstream.announced_to == ["border"])
+            });
+            site.wait(|| !site.rules().is_empty());
+            drop((flood, site.lan.fleet.operator.take()));
+            holds_while_hidden(&site, 8);
+            assert_eq!(site.routes(), [ALL; 2]);
+        }
+
+        #[test]
+        fn a_flood_on_a_node_that_wants_similar_replies_is_not_announced() {
+            let blackhole = format!("blackhole: {{{ABOVE}, cidrs: [192.0.2.0/24], mode: Auto}}");
+            let site = Site::protected("sluw", &format!("flowSpec: {{{ABOVE}}}, {blackhole}"));
+            let [server, node] =
+                [(&site.lan.client, "198.51.100.2:123"), (site.lan.node(1), "192.0.2.11:40000")].map(
+                    |(host, address)| host.spawn(move || UdpSocket::bind(address)).join().unwrap().unwrap(),
+                );
+            node.set_read_timeout(Some(PATIENCE)).unwrap();
+            // The replies have the ports and the length of the flood, and another payload.
+            let exchange = || {
+                node.send_to(b"query", server.local_addr().unwrap()).unwrap();
+                server.send_to(&[0x24; 440], server.recv_from(&mut [0; 8]).unwrap().1).unwrap();
+                assert_eq!(node.recv(&mut [0; 512]).unwrap(), 440);
+                sleep(Duration::from_millis(5));
+            };
+            (0..200).for_each(|_| exchange());
+            let _flood = site.flood("192.0.2.11");
+            let (_, status) = site.mitigation(|status| {
+                exchange();
+                status
+                    .not_announced
+                    .as_ref()
+                    .is_some_and(|why| why.contains("blackhole: the address belongs to the cluster"))
+            });
+            assert!(
+                status.not_announced.as_ref().unwrap().contains("would also drop ordinary"),
+                "{status:?}"
+            );
+            assert!(
+                mitigations(&site.lan.fleet).unwrap().iter().all(|(_, status)| status.upstream.is_none())
+            );
+        }
+
+        #[test]
+        fn a_blackhole_needs_approval_and_gives_the_vip_back() {
+            let site = Site::protected("slub", &format!("blackhole: {{{ABOVE}, cidrs: [203.0.113.0/24]}}"));
+            let _flood = site.flood(VIPS[0]);
+            let (name, status) = site.mitigation(|status| status.vector == "blackhole");
+            assert_eq!(status.phase, MitigationPhase::AwaitingApproval);
+            site.lan.wait_served(VIPS[0], 80, BACKEND);
+            site.decide(&name, true);
+            site.wait(|| sh(&site.lan.fleet.hub, "ip route show 203.0.113.10").starts_with("blackhole"));
+            assert!(site.lan.ask(VIPS[0], 80, 1).is_err());
+            site.lan.wait_served(VIPS[1], 80, BACKEND);
+            site.wait(|| {
+                site.readiness_of("web").starts_with("Blackholed")
+                    && site.readiness_of(&name).contains("announced to border")
+            });
+            site.decide(&name, false);
+            site.wait_until_served();
+        }
+    }
 }

@@ -14,29 +14,33 @@ fn with_bfd(prefix: &str, has_graceful_restart: bool) -> Site {
     site
 }
 
-#[test]
-fn a_link_that_fails_in_either_direction_is_withdrawn_despite_graceful_restart() {
-    let site = with_bfd("slro", true);
-    for (netns, interface, remaining) in
-        [(&site.lan.fleet.hub, "to-edge-2", [1, 3]), (site.lan.node(3), "eth0", [1, 2])]
-    {
-        sh(netns, &format!("tc qdisc add dev {interface} root pfifo limit 0"));
-        let failed = Instant::now();
-        site.wait(|| site.is_routed_to(&remaining));
-        println!("the router withdrew the node after {:?}", failed.elapsed());
-        sh(netns, &format!("tc qdisc del dev {interface} root"));
-        site.wait(|| site.is_routed_to(&[1, 2, 3]) && site.router.bfd_sessions() == 3);
-    }
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn a_router_that_turns_bfd_off_keeps_the_routes_even_without_graceful_restart() {
-    let site = with_bfd("slrb", false);
-    site.router.configure(&["no neighbor nodes bfd"]);
-    // This covers the detection time and the probe of the connection.
-    let end = Instant::now() + Duration::from_secs(3);
-    site.wait(|| {
-        assert!(site.is_routed_to(&[1, 2, 3]), "{}", site.router.log());
-        Instant::now() > end && site.readiness("border").contains("BFD is down")
-    });
+    #[test]
+    fn a_link_that_fails_in_either_direction_is_withdrawn_despite_graceful_restart() {
+        let site = with_bfd("slro", true);
+        for (netns, interface, remaining) in
+            [(&site.lan.fleet.hub, "to-edge-2", [1, 3]), (site.lan.node(3), "eth0", [1, 2])]
+        {
+            sh(netns, &format!("tc qdisc add dev {interface} root pfifo limit 0"));
+            let failed = Instant::now();
+            site.wait(|| site.is_routed_to(&remaining));
+            println!("the router withdrew the node after {:?}", failed.elapsed());
+            sh(netns, &format!("tc qdisc del dev {interface} root"));
+            site.wait(|| site.is_routed_to(&[1, 2, 3]) && site.router.bfd_sessions() == 3);
+        }
+    }
+
+    #[test]
+    fn a_router_that_turns_bfd_off_keeps_the_routes_even_without_graceful_restart() {
+        let site = with_bfd("slrb", false);
+        site.router.configure(&["no neighbor nodes bfd"]);
+        // This covers the detection time and the probe of the connection.
+        let end = Instant::now() + Duration::from_secs(3);
+        site.wait(|| {
+            assert!(site.is_routed_to(&[1, 2, 3]), "{}", site.router.log());
+            Instant::now() > end && site.readiness("border").contains("BFD is down")
+        });
+    }
 }

@@ -39,47 +39,53 @@ fn configure(folder: &Path, data: &Path) {
     }
 }
 
-#[test]
-fn fail2ban_bans_and_unbans_through_the_action() {
-    let scene = Scene::start("slfb");
-    let folder = scene.directory.path().join("fail2ban");
-    configure(&folder, &scene.fleet.data());
-    let client = |words: &str| {
-        let mut command = without_cli_env(scene.fleet.hub.command("fail2ban-client"));
-        command.arg("-c").arg(&folder).args(words.split(' '));
-        command
-    };
-    let server = Process::start("fail2ban", scene.directory.path(), client("-f start")).unwrap();
-    let wait_for_entries = |count: usize| {
-        let entries =
-            eventually(PATIENCE, || Ok(Some(scene.blocked()).filter(|entries| entries.len() == count)));
-        entries.unwrap_or_else(|error| panic!("{count} entries: {error}: {}", server.log()))
-    };
-    let started = eventually(PATIENCE, || Ok(server.log().contains("Jail 'forever' started").then_some(())));
-    started.unwrap_or_else(|error| panic!("{error}: {}", server.log()));
+mod slow {
+    use super::*;
 
-    let mut log = fs::File::options().append(true).open(folder.join("web.log")).unwrap();
-    // At its first read, fail2ban skips the lines that have no recent date.
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
-    log.write_all(format!("{now} denied {CLIENT}\n").repeat(2).as_bytes()).unwrap();
-    let ban = wait_for_entries(1).remove(0);
-    assert!(
-        ban["reason"] == "fail2ban web" && (3_500..=3_601).contains(&ban["secondsLeft"].as_i64().unwrap()),
-        "{ban}"
-    );
-    scene.wait_until(WEB, false);
+    #[test]
+    fn fail2ban_bans_and_unbans_through_the_action() {
+        let scene = Scene::start("slfb");
+        let folder = scene.directory.path().join("fail2ban");
+        configure(&folder, &scene.fleet.data());
+        let client = |words: &str| {
+            let mut command = without_cli_env(scene.fleet.hub.command("fail2ban-client"));
+            command.arg("-c").arg(&folder).args(words.split(' '));
+            command
+        };
+        let server = Process::start("fail2ban", scene.directory.path(), client("-f start")).unwrap();
+        let wait_for_entries = |count: usize| {
+            let entries =
+                eventually(PATIENCE, || Ok(Some(scene.blocked()).filter(|entries| entries.len() == count)));
+            entries.unwrap_or_else(|error| panic!("{count} entries: {error}: {}", server.log()))
+        };
+        let started =
+            eventually(PATIENCE, || Ok(server.log().contains("Jail 'forever' started").then_some(())));
+        started.unwrap_or_else(|error| panic!("{error}: {}", server.log()));
 
-    CliOutput::of(&mut client(&format!("set forever banip {CLIENT}"))).succeeds();
-    wait_for_entries(2);
-    CliOutput::of(&mut client(&format!("set web unbanip {CLIENT}"))).succeeds();
-    let ban = wait_for_entries(1).remove(0);
-    assert!(ban["reason"] == "fail2ban forever" && ban["expiresAt"].is_null(), "{ban}");
+        let mut log = fs::File::options().append(true).open(folder.join("web.log")).unwrap();
+        // At its first read, fail2ban skips the lines that have no recent date.
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        log.write_all(format!("{now} denied {CLIENT}\n").repeat(2).as_bytes()).unwrap();
+        let ban = wait_for_entries(1).remove(0);
+        assert!(
+            ban["reason"] == "fail2ban web"
+                && (3_500..=3_601).contains(&ban["secondsLeft"].as_i64().unwrap()),
+            "{ban}"
+        );
+        scene.wait_until(WEB, false);
 
-    // Only the flush removes a block that fail2ban does not know.
-    let mut block = Cli(&scene.fleet).command("block 192.0.2.7 --reason");
-    CliOutput::of(block.arg("fail2ban forever").arg("--data").arg(scene.fleet.data())).succeeds();
-    CliOutput::of(&mut client("stop")).succeeds();
-    wait_for_entries(0);
-    scene.wait_until(WEB, true);
-    assert!(!server.log().contains("ERROR"), "{}", server.log());
+        CliOutput::of(&mut client(&format!("set forever banip {CLIENT}"))).succeeds();
+        wait_for_entries(2);
+        CliOutput::of(&mut client(&format!("set web unbanip {CLIENT}"))).succeeds();
+        let ban = wait_for_entries(1).remove(0);
+        assert!(ban["reason"] == "fail2ban forever" && ban["expiresAt"].is_null(), "{ban}");
+
+        // Only the flush removes a block that fail2ban does not know.
+        let mut block = Cli(&scene.fleet).command("block 192.0.2.7 --reason");
+        CliOutput::of(block.arg("fail2ban forever").arg("--data").arg(scene.fleet.data())).succeeds();
+        CliOutput::of(&mut client("stop")).succeeds();
+        wait_for_entries(0);
+        scene.wait_until(WEB, true);
+        assert!(!server.log().contains("ERROR"), "{}", server.log());
+    }
 }

@@ -3,25 +3,6 @@
 use super::{CLIENT, Scene, WEB};
 
 #[test]
-fn a_timed_block_ends_without_the_operator_and_a_lasting_one_does_not() {
-    let mut scene = Scene::start("slbt");
-    scene.run(&format!("block {CLIENT} --for 10s")).succeeds();
-    scene.fleet.operator.take().unwrap().kill().unwrap();
-    assert!(!scene.connects(WEB));
-    scene.wait_until(WEB, true);
-    assert!(scene.blocked().is_empty());
-    assert!(scene.run("blocked").err.contains(&format!("expired blocks, such as that of {CLIENT}")));
-
-    scene.fleet.start_operator().unwrap();
-    scene.run("block 198.51.100.0/24 --force --timeout 0s").succeeds();
-    scene.wait_until(WEB, false);
-    scene.run(&format!("block {CLIENT} --for 2s")).succeeds();
-    scene.fleet.operator.take().unwrap().kill().unwrap();
-    std::thread::sleep(std::time::Duration::from_secs(5));
-    assert!(!scene.connects(WEB));
-}
-
-#[test]
 fn a_ban_that_arrives_while_the_operator_is_down_takes_effect_afterwards() {
     let mut scene = Scene::start("slbd");
     scene.fleet.write_policy("fleet.yaml", "adminNetworks: [203.0.113.0/24]").unwrap();
@@ -43,4 +24,27 @@ fn a_ban_that_arrives_while_the_operator_is_down_takes_effect_afterwards() {
     assert!(said.succeeds().contains("saved; not confirmed"));
     scene.fleet.start_operator().unwrap();
     scene.wait_until(WEB, false);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_timed_block_ends_without_the_operator_and_a_lasting_one_does_not() {
+        let mut scene = Scene::start("slbt");
+        scene.run(&format!("block {CLIENT} --for 10s")).succeeds();
+        scene.fleet.operator.take().unwrap().kill().unwrap();
+        assert!(!scene.connects(WEB));
+        scene.wait_until(WEB, true);
+        assert!(scene.blocked().is_empty());
+        assert!(scene.run("blocked").err.contains(&format!("expired blocks, such as that of {CLIENT}")));
+
+        scene.fleet.start_operator().unwrap();
+        scene.run("block 198.51.100.0/24 --force --timeout 0s").succeeds();
+        scene.wait_until(WEB, false);
+        scene.run(&format!("block {CLIENT} --for 2s")).succeeds();
+        scene.fleet.operator.take().unwrap().kill().unwrap();
+        std::thread::sleep(std::time::Duration::from_secs(5));
+        assert!(!scene.connects(WEB));
+    }
 }

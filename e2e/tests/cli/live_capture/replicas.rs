@@ -52,75 +52,6 @@ fn start_fleet(prefix: &str, nodes: usize, directory: &TempDir) -> (Fleet, [Proc
     (fleet, replicas, followers[1].clone())
 }
 
-#[test]
-fn followers_relay_a_capture() {
-    let directory = tempfile::tempdir().unwrap();
-    let (fleet, _replicas, follower) = start_fleet("slcr", 1, &directory);
-    let arguments = format!("--operator {follower} -c 50 udp");
-    let capture = start(&fleet, "relayed", &arguments, &["edge-1: capturing on eth0"]);
-    send(&fleet, 0, 5353, 50);
-    assert_eq!(finish(capture).matches("-- Drop: rule flood of edge\n").count(), 50);
-    let agent = fleet.edges[0].agent.as_ref().unwrap();
-    eventually(PATIENCE, || Ok(agent.log().contains("the capture has ended").then_some(()))).unwrap();
-    assert!(!agent.log().contains("did not renew"), "the follower passes the end on");
-}
-
-#[test]
-fn followers_relay_a_traffic_check() {
-    let directory = tempfile::tempdir().unwrap();
-    let (fleet, _replicas, follower) = start_fleet("slct", 2, &directory);
-    fleet.route_between_edges().unwrap();
-    let report = fleet.check_traffic(&["--operator", &follower]).unwrap();
-    assert!(report.passes()[0] == 4 && report.only_says(&["XdpProtection"]), "{report:#?}");
-}
-
-/// Three unread streams exceed the HTTP/2 window of one connection.
-#[test]
-fn paused_readers_block_neither_other_commands_nor_signals() {
-    let directory = tempfile::tempdir().unwrap();
-    let (fleet, _replicas, follower) = start_fleet("slcw", 3, &directory);
-    let [(resumed, mut pipe), (mut interrupted, _second), _third] = [1, 2, 3].map(|node| {
-        let path = directory.path().join(format!("pipe-{node}")).display().to_string();
-        run("mkfifo", &[&path]).unwrap();
-        let arguments =
-            format!("--operator {follower} --node edge-{node} --rate 100000 --for 5m -w {path} udp");
-        let capture = start(&fleet, &format!("paused-{node}"), &arguments, &[]);
-        let pipe = File::open(path).unwrap();
-        wait_for(&fleet, &capture, "capturing on eth0");
-        (capture, pipe)
-    });
-    let floods = [0, 1, 2].map(|edge| send_8_megabytes(&fleet, edge));
-    floods.into_iter().for_each(|flood| assert_eq!(flood.finish().unwrap(), 6000));
-    std::thread::sleep(PAUSE);
-    let mut nodes = Cli(&fleet).command(&format!("nodes --operator {follower} --data"));
-    nodes.arg(fleet.data());
-    assert!(finish(Process::start("nodes", directory.path(), nodes).unwrap()).contains("edge-3"));
-
-    let file = directory.path().join("resumed.pcapng").display().to_string();
-    let mut output = File::create(&file).unwrap();
-    let reader = std::thread::spawn(move || std::io::copy(&mut pipe, &mut output));
-    let packets =
-        |expression: &str| run("tcpdump", &["-nqr", &file, expression]).map(|text| text.lines().count());
-    let continues = eventually(PATIENCE, || {
-        send(&fleet, 0, 5354, 1);
-        Ok(packets("port 5354").ok().filter(|count| *count > 0))
-    });
-    continues.unwrap_or_else(|error| panic!("{error}: {}", resumed.log()));
-    resumed.signal(Signal::SIGTERM).unwrap();
-    let log = finish(resumed);
-    reader.join().unwrap().unwrap();
-    assert!(log.contains(&format!("\n{} packets captured", packets("udp").unwrap())), "{log}");
-
-    // The first signal ends the capture, and the second gives up on the reader.
-    let ended = eventually(PATIENCE, || Ok(interrupted.stop(Duration::from_millis(200)).ok()));
-    assert_eq!(ended.unwrap().code(), Some(1));
-    assert!(
-        interrupted.log().contains("interrupted before all packets were written"),
-        "{}",
-        interrupted.log()
-    );
-}
-
 fn send_8_megabytes(fleet: &Fleet, edge: u8) -> Sender {
     let (to, net) = (mac(&fleet.edges[usize::from(edge)].netns, "eth0").unwrap(), edge + 1);
     let mut frame = simple::udp([2, 0, 0, 0, 0, 9], to, [10, 80, net, 1], [10, 80, net, 2], 4000, 5353);
@@ -129,4 +60,77 @@ fn send_8_megabytes(fleet: &Fleet, edge: u8) -> Sender {
         buffer[..frame.len()].copy_from_slice(&frame);
         frame.len()
     })
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn followers_relay_a_capture() {
+        let directory = tempfile::tempdir().unwrap();
+        let (fleet, _replicas, follower) = start_fleet("slcr", 1, &directory);
+        let arguments = format!("--operator {follower} -c 50 udp");
+        let capture = start(&fleet, "relayed", &arguments, &["edge-1: capturing on eth0"]);
+        send(&fleet, 0, 5353, 50);
+        assert_eq!(finish(capture).matches("-- Drop: rule flood of edge\n").count(), 50);
+        let agent = fleet.edges[0].agent.as_ref().unwrap();
+        eventually(PATIENCE, || Ok(agent.log().contains("the capture has ended").then_some(()))).unwrap();
+        assert!(!agent.log().contains("did not renew"), "the follower passes the end on");
+    }
+
+    #[test]
+    fn followers_relay_a_traffic_check() {
+        let directory = tempfile::tempdir().unwrap();
+        let (fleet, _replicas, follower) = start_fleet("slct", 2, &directory);
+        fleet.route_between_edges().unwrap();
+        let report = fleet.check_traffic(&["--operator", &follower]).unwrap();
+        assert!(report.passes()[0] == 4 && report.only_says(&["XdpProtection"]), "{report:#?}");
+    }
+
+    /// Three unread streams exceed the HTTP/2 window of one connection.
+    #[test]
+    fn paused_readers_block_neither_other_commands_nor_signals() {
+        let directory = tempfile::tempdir().unwrap();
+        let (fleet, _replicas, follower) = start_fleet("slcw", 3, &directory);
+        let [(resumed, mut pipe), (mut interrupted, _second), _third] = [1, 2, 3].map(|node| {
+            let path = directory.path().join(format!("pipe-{node}")).display().to_string();
+            run("mkfifo", &[&path]).unwrap();
+            let arguments =
+                format!("--operator {follower} --node edge-{node} --rate 100000 --for 5m -w {path} udp");
+            let capture = start(&fleet, &format!("paused-{node}"), &arguments, &[]);
+            let pipe = File::open(path).unwrap();
+            wait_for(&fleet, &capture, "capturing on eth0");
+            (capture, pipe)
+        });
+        let floods = [0, 1, 2].map(|edge| send_8_megabytes(&fleet, edge));
+        floods.into_iter().for_each(|flood| assert_eq!(flood.finish().unwrap(), 6000));
+        std::thread::sleep(PAUSE);
+        let mut nodes = Cli(&fleet).command(&format!("nodes --operator {follower} --data"));
+        nodes.arg(fleet.data());
+        assert!(finish(Process::start("nodes", directory.path(), nodes).unwrap()).contains("edge-3"));
+
+        let file = directory.path().join("resumed.pcapng").display().to_string();
+        let mut output = File::create(&file).unwrap();
+        let reader = std::thread::spawn(move || std::io::copy(&mut pipe, &mut output));
+        let packets =
+            |expression: &str| run("tcpdump", &["-nqr", &file, expression]).map(|text| text.lines().count());
+        let continues = eventually(PATIENCE, || {
+            send(&fleet, 0, 5354, 1);
+            Ok(packets("port 5354").ok().filter(|count| *count > 0))
+        });
+        continues.unwrap_or_else(|error| panic!("{error}: {}", resumed.log()));
+        resumed.signal(Signal::SIGTERM).unwrap();
+        let log = finish(resumed);
+        reader.join().unwrap().unwrap();
+        assert!(log.contains(&format!("\n{} packets captured", packets("udp").unwrap())), "{log}");
+
+        // The first signal ends the capture, and the second gives up on the reader.
+        let ended = eventually(PATIENCE, || Ok(interrupted.stop(Duration::from_millis(200)).ok()));
+        assert_eq!(ended.unwrap().code(), Some(1));
+        assert!(
+            interrupted.log().contains("interrupted before all packets were written"),
+            "{}",
+            interrupted.log()
+        );
+    }
 }

@@ -19,36 +19,40 @@ fn object(kind: &str, name: &str, spec: &str) -> String {
     )
 }
 
-#[test]
-fn a_flood_that_no_node_drops_is_not_shown_as_dropped() {
-    let scene = Scene::start("slld");
-    let filler = |number| {
-        let spec = format!("mode: Observe, targets: {{cidrs: [198.19.{number}.0/24]}}");
-        object("XdpProtection", &format!("f{number}"), &spec)
-    };
-    let protection = object(
-        "XdpProtection",
-        "guard",
-        "threshold: {packetsPerSecond: 1000}, defences: {unrequestedUdp: false}",
-    );
-    let objects: String = (0..FILLERS).map(filler).chain([protection]).collect();
-    scene.fleet.write_policy("full.yaml", &objects).unwrap();
-    scene.fleet.wait_ready("f0", 1, "", PATIENCE).unwrap();
+mod slow {
+    use super::*;
 
-    let node = mac(&scene.fleet.edges[0].netns, "eth0").unwrap();
-    let reply = [&b"\x97\0\x03\x2a"[..], &[0; 436]].concat();
-    let _flood = Sender::start(&scene.fleet.hub, "to-edge-1", 3_000, 360_000, move |index, buffer| {
-        let (source, destination) = (Ipv4Addr::new(198, 18, 0, index as u8), Ipv4Addr::new(10, 80, 1, 2));
-        let datagram = udp_carrying(123, 2_000 + index as u16 % 500, &reply);
-        let frame = Ipv4 { source, destination, ..Ipv4::default() }.frame(17, &datagram);
-        buffer[..frame.len()].copy_from_slice(&frame);
-        buffer[..6].copy_from_slice(&node);
-        frame.len()
-    });
-    let ui = scene.ui();
-    let view = scene.wait_for_view(&ui, |view| view["attacks"][0]["phase"] == "Enforced");
-    assert_eq!(view["attacks"][0]["dropping"], "nowhere");
-    let page = scene.browse(&ui.url);
-    assert_contains(&page, &["No node drops it", "1 not fully dropped"]);
-    assert!(!page.contains(">Dropping") && !page.contains("rules are enforced"), "{page}");
+    #[test]
+    fn a_flood_that_no_node_drops_is_not_shown_as_dropped() {
+        let scene = Scene::start("slld");
+        let filler = |number| {
+            let spec = format!("mode: Observe, targets: {{cidrs: [198.19.{number}.0/24]}}");
+            object("XdpProtection", &format!("f{number}"), &spec)
+        };
+        let protection = object(
+            "XdpProtection",
+            "guard",
+            "threshold: {packetsPerSecond: 1000}, defences: {unrequestedUdp: false}",
+        );
+        let objects: String = (0..FILLERS).map(filler).chain([protection]).collect();
+        scene.fleet.write_policy("full.yaml", &objects).unwrap();
+        scene.fleet.wait_ready("f0", 1, "", PATIENCE).unwrap();
+
+        let node = mac(&scene.fleet.edges[0].netns, "eth0").unwrap();
+        let reply = [&b"\x97\0\x03\x2a"[..], &[0; 436]].concat();
+        let _flood = Sender::start(&scene.fleet.hub, "to-edge-1", 3_000, 360_000, move |index, buffer| {
+            let (source, destination) = (Ipv4Addr::new(198, 18, 0, index as u8), Ipv4Addr::new(10, 80, 1, 2));
+            let datagram = udp_carrying(123, 2_000 + index as u16 % 500, &reply);
+            let frame = Ipv4 { source, destination, ..Ipv4::default() }.frame(17, &datagram);
+            buffer[..frame.len()].copy_from_slice(&frame);
+            buffer[..6].copy_from_slice(&node);
+            frame.len()
+        });
+        let ui = scene.ui();
+        let view = scene.wait_for_view(&ui, |view| view["attacks"][0]["phase"] == "Enforced");
+        assert_eq!(view["attacks"][0]["dropping"], "nowhere");
+        let page = scene.browse(&ui.url);
+        assert_contains(&page, &["No node drops it", "1 not fully dropped"]);
+        assert!(!page.contains(">Dropping") && !page.contains("rules are enforced"), "{page}");
+    }
 }

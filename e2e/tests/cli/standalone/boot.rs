@@ -40,52 +40,6 @@ fn follows_an_edit(machine: &Machine, port: u16) {
 }
 
 #[test]
-fn damaged_files_are_set_aside() {
-    let (mut machine, systemd) = machine();
-    let faults = [
-        ("truncate -s 30000 agent/agent.redb", "agent/agent.redb.damaged-1"),
-        ("truncate -s 30000 operator/raft/raft.redb", "operator/raft.damaged-1/raft.redb"),
-        ("truncate -s 0 operator/raft/identity.json", "operator/raft.damaged-2/identity.json"),
-        ("rm operator/raft/raft.redb", "operator/raft.damaged-3/identity.json"),
-        ("truncate -s 0 operator/raft/raft.redb", "operator/raft/raft.redb"),
-        ("truncate -s 0 operator/pki/token.key operator/pki/admin.key", "operator/pki/token.key.damaged-1"),
-        ("truncate -s 99 operator/pki/ca.crt", "operator/pki/ca.crt.damaged-1"),
-        ("printf '\\377' > operator/pki/ca.key", "operator/pki/ca.key.damaged-1"),
-        ("rm -r operator/pki", "agent/agent.redb.damaged-3"),
-    ];
-    for (port, (fault, kept)) in (6000..).zip(faults) {
-        shut_down(&mut machine, fault);
-        boot(&mut machine, &systemd, fault);
-        follows_an_edit(&machine, port);
-        machine.shell(&format!("ls /var/lib/sluice/{kept}"));
-    }
-}
-
-#[test]
-fn a_read_only_or_full_disk_is_left_alone() {
-    let (mut machine, systemd) = machine();
-    let faults = [
-        "mount -o remount,ro /var/lib",
-        "mount -o remount,rw,size=16m /var/lib; cat /dev/zero > fill || true",
-    ];
-    for (port, fault) in (6000..).zip(faults) {
-        shut_down(&mut machine, fault);
-        boot(&mut machine, &systemd, fault);
-        assert!(
-            machine.log().contains("cannot use the state directory /var/lib/sluice"),
-            "{}",
-            machine.log()
-        );
-        follows_an_edit(&machine, port);
-        machine.run("standalone --detach").fails(1, &["the agent must be stopped first"]);
-    }
-    shut_down(&mut machine, "rm fill");
-    boot(&mut machine, &systemd, "the repaired disk");
-    assert!(!machine.log().contains("cannot use the state directory"), "{}", machine.log());
-    follows_an_edit(&machine, 6100);
-}
-
-#[test]
 fn busy_ports_do_not_stop_the_start() {
     let (mut machine, systemd) = machine();
     shut_down(&mut machine, "true");
@@ -105,5 +59,58 @@ fn detach_needs_no_intact_state() {
         assert!(machine.run("standalone --detach").succeeds().contains("detached from eth0"), "{fault}");
         assert!(!machine.is_attached(), "{fault}");
         boot(&mut machine, &systemd, fault);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn damaged_files_are_set_aside() {
+        let (mut machine, systemd) = machine();
+        let faults = [
+            ("truncate -s 30000 agent/agent.redb", "agent/agent.redb.damaged-1"),
+            ("truncate -s 30000 operator/raft/raft.redb", "operator/raft.damaged-1/raft.redb"),
+            ("truncate -s 0 operator/raft/identity.json", "operator/raft.damaged-2/identity.json"),
+            ("rm operator/raft/raft.redb", "operator/raft.damaged-3/identity.json"),
+            ("truncate -s 0 operator/raft/raft.redb", "operator/raft/raft.redb"),
+            (
+                "truncate -s 0 operator/pki/token.key operator/pki/admin.key",
+                "operator/pki/token.key.damaged-1",
+            ),
+            ("truncate -s 99 operator/pki/ca.crt", "operator/pki/ca.crt.damaged-1"),
+            ("printf '\\377' > operator/pki/ca.key", "operator/pki/ca.key.damaged-1"),
+            ("rm -r operator/pki", "agent/agent.redb.damaged-3"),
+        ];
+        for (port, (fault, kept)) in (6000..).zip(faults) {
+            shut_down(&mut machine, fault);
+            boot(&mut machine, &systemd, fault);
+            follows_an_edit(&machine, port);
+            machine.shell(&format!("ls /var/lib/sluice/{kept}"));
+        }
+    }
+
+    #[test]
+    fn a_read_only_or_full_disk_is_left_alone() {
+        let (mut machine, systemd) = machine();
+        let faults = [
+            "mount -o remount,ro /var/lib",
+            "mount -o remount,rw,size=16m /var/lib; cat /dev/zero > fill || true",
+        ];
+        for (port, fault) in (6000..).zip(faults) {
+            shut_down(&mut machine, fault);
+            boot(&mut machine, &systemd, fault);
+            assert!(
+                machine.log().contains("cannot use the state directory /var/lib/sluice"),
+                "{}",
+                machine.log()
+            );
+            follows_an_edit(&machine, port);
+            machine.run("standalone --detach").fails(1, &["the agent must be stopped first"]);
+        }
+        shut_down(&mut machine, "rm fill");
+        boot(&mut machine, &systemd, "the repaired disk");
+        assert!(!machine.log().contains("cannot use the state directory"), "{}", machine.log());
+        follows_an_edit(&machine, 6100);
     }
 }

@@ -12,17 +12,6 @@ const OBJECTS: &str = "
 {apiVersion: sluice.dev/v1alpha1, kind: XdpBgpPeer, metadata: {name: router},
  spec: {address: 172.30.0.100, asn: 64512, localAsn: 64513, bfd: {multiplier: 10}, gracefulRestart: {time: 2m}}}";
 
-#[test]
-fn services_behind_a_router() {
-    let lan = Lan::start("slr", true);
-    let _bird = router::start(&lan.client.0, &NODES);
-    OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
-    lan.run(&[
-        ("joining", a_new_or_restarted_node_attracts_nothing_until_the_plans_agree),
-        ("loss", a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one),
-    ]);
-}
-
 fn a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one(lan: &Lan) {
     let router = lan.cluster.netns("client");
 
@@ -143,4 +132,19 @@ fn a_new_or_restarted_node_attracts_nothing_until_the_plans_agree(lan: &Lan) {
     firewall("-D");
     lan.wait("the node has caught up", || route().matches("via ").count() == 3);
     lan.check(&mut held, "the node caught up");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn services_behind_a_router() {
+        let lan = Lan::start("slr", true);
+        let _bird = router::start(&lan.client.0, &NODES);
+        OBJECTS.split("---").for_each(|object| _ = lan.cluster.apply(&format!("---{object}")).unwrap());
+        lan.run(&[
+            ("joining", a_new_or_restarted_node_attracts_nothing_until_the_plans_agree),
+            ("loss", a_router_spreads_a_service_over_three_nodes_and_survives_the_loss_of_one),
+        ]);
+    }
 }

@@ -20,34 +20,6 @@ const NODE_PORT: u16 = 30_080;
 /// Longer than the default drain timeout of UDP, and than the first scans of conntrack.
 const DRAIN_SECONDS: u32 = 45;
 
-#[test]
-fn cilium_without_kube_proxy_in_tunnel_mode_with_its_host_firewall() {
-    let cilium = ["enable-host-firewall=true", "kube-proxy-replacement-healthz-bind-address=0.0.0.0:10256"];
-    everything_works(
-        "slct",
-        &["--cni", "cilium", "--proxy-mode", "none", "--cilium", cilium[0], "--cilium", cilium[1]],
-    );
-}
-
-#[test]
-fn cilium_without_kube_proxy_in_native_routing_mode() {
-    let cilium = ["routing-mode=native", "enable-bpf-masquerade=true"];
-    everything_works(
-        "slcn",
-        &["--cni", "cilium", "--proxy-mode", "none", "--cilium", cilium[0], "--cilium", cilium[1]],
-    );
-}
-
-#[test]
-fn cilium_beside_kube_proxy() {
-    everything_works("slck", &["--cni", "cilium"]);
-}
-
-#[test]
-fn a_bridge_with_vxlan_and_masquerading() {
-    everything_works("slcf", &["--cni", "overlay"]);
-}
-
 fn everything_works(name: &str, options: &[&str]) {
     let lan = Lan::start_with(name, true, options);
     lan.the_installation_passes_the_check();
@@ -114,5 +86,38 @@ impl Lan {
         output(self.client.0.command("iptables").args(["-A", "INPUT", "-p", "icmp", "-j", "DROP"])).unwrap();
         let uploads = self.open(&[vip], 20).into_iter().map(|mut connection| connection.upload(5_000));
         assert_eq!(uploads.filter(Result::is_err).count(), 0);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn cilium_without_kube_proxy_in_tunnel_mode_with_its_host_firewall() {
+        let cilium =
+            ["enable-host-firewall=true", "kube-proxy-replacement-healthz-bind-address=0.0.0.0:10256"];
+        everything_works(
+            "slct",
+            &["--cni", "cilium", "--proxy-mode", "none", "--cilium", cilium[0], "--cilium", cilium[1]],
+        );
+    }
+
+    #[test]
+    fn cilium_without_kube_proxy_in_native_routing_mode() {
+        let cilium = ["routing-mode=native", "enable-bpf-masquerade=true"];
+        everything_works(
+            "slcn",
+            &["--cni", "cilium", "--proxy-mode", "none", "--cilium", cilium[0], "--cilium", cilium[1]],
+        );
+    }
+
+    #[test]
+    fn cilium_beside_kube_proxy() {
+        everything_works("slck", &["--cni", "cilium"]);
+    }
+
+    #[test]
+    fn a_bridge_with_vxlan_and_masquerading() {
+        everything_works("slcf", &["--cni", "overlay"]);
     }
 }

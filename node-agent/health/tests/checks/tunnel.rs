@@ -117,11 +117,15 @@ async fn a_tunnel_probe_needs_a_pong() {
     assert_fails(run(impatient(ping()), unreachable()).await.0, "no reply through");
 }
 
-#[tokio::test]
-async fn the_most_backends_share_the_ports_of_one_vip() {
-    let ping = check(Probe::Tunnel, Route::Ping(tunnel(false, OPEN_PORT)));
-    let (_backend, sessions) = Backend::start(Behaviour { has_agent: true, ..Behaviour::default() });
-    let mut checker = Checker::start(Some(sessions));
-    checker.want(vec![ping; 4096]);
-    assert!(checker.until(|found| found.len() == 4096).await.iter().all(|health| health.healthy));
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_most_backends_share_the_ports_of_one_vip() {
+        let ping = check(Probe::Tunnel, Route::Ping(tunnel(false, OPEN_PORT)));
+        let (_backend, sessions) = Backend::start(Behaviour { has_agent: true, ..Behaviour::default() });
+        let mut checker = Checker::start(Some(sessions));
+        checker.want(vec![ping; 4096]);
+        assert!(checker.until(|found| found.len() == 4096).await.iter().all(|health| health.healthy));
+    }
 }

@@ -38,40 +38,52 @@ impl Site {
     }
 }
 
-#[test]
-fn a_blackhole_with_the_communities_of_the_guide_reaches_the_provider() {
-    let example: Value = serde_saphyr::from_str(fence("kind: XdpProtection")).unwrap();
-    let communities = &example["spec"]["upstream"]["blackhole"]["communities"];
-    let (site, provider, _flood) = Site::blackholed("slup", &format!("communities: {communities}"));
-    site.wait(|| has_route(&provider, "203.0.113.10/32") && has_route(&provider, "(65535,666)"));
-    assert!(!site.readiness_of(PROTECTION).contains("no-export"));
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn a_blackhole_with_the_default_communities_stays_at_the_border_and_the_status_says_so() {
-    let (site, provider, _flood) = Site::blackholed("slud", "");
-    sleep(PROPAGATION);
-    assert!(!has_route(&provider, "203.0.113.10/32"));
-    site.wait(|| site.readiness_of(PROTECTION).contains("blackhole routes have no-export"));
-}
+    #[test]
+    fn rules_pass_the_border_only_with_their_own_communities() {
+        let site = Site::start("sluc", FLOW_SPEC);
+        let provider = site.connect_provider();
+        let mut peer = json!({"announce": ["VIPs", "FlowSpec"], "communities": ["no-export"]});
+        site.peer(peer.clone());
+        site.ban("ban", 0..1);
+        site.wait(|| {
+            !site.rules().is_empty() && site.readiness_of("ban").contains("FlowSpec rules have no-export")
+        });
+        sleep(PROPAGATION);
+        assert!(!has_route(&provider, "src 198.18.0.0/24"));
 
-#[test]
-fn rules_pass_the_border_only_with_their_own_communities() {
-    let site = Site::start("sluc", FLOW_SPEC);
-    let provider = site.connect_provider();
-    let mut peer = json!({"announce": ["VIPs", "FlowSpec"], "communities": ["no-export"]});
-    site.peer(peer.clone());
-    site.ban("ban", 0..1);
-    site.wait(|| {
-        !site.rules().is_empty() && site.readiness_of("ban").contains("FlowSpec rules have no-export")
-    });
-    sleep(PROPAGATION);
-    assert!(!has_route(&provider, "src 198.18.0.0/24"));
+        peer["flowSpec"] = json!({"communities": []});
+        site.peer(peer);
+        site.wait(|| {
+            has_route(&provider, "src 198.18.0.0/24")
+                && site.readiness_of("ban").ends_with("announced to border")
+        });
+        assert!(
+            site.birdc("show route all table master4").contains("(65535,65281)"),
+            "the VIP keeps no-export"
+        );
+    }
 
-    peer["flowSpec"] = json!({"communities": []});
-    site.peer(peer);
-    site.wait(|| {
-        has_route(&provider, "src 198.18.0.0/24") && site.readiness_of("ban").ends_with("announced to border")
-    });
-    assert!(site.birdc("show route all table master4").contains("(65535,65281)"), "the VIP keeps no-export");
+    mod alone {
+        use super::*;
+
+        #[test]
+        fn a_blackhole_with_the_communities_of_the_guide_reaches_the_provider() {
+            let example: Value = serde_saphyr::from_str(fence("kind: XdpProtection")).unwrap();
+            let communities = &example["spec"]["upstream"]["blackhole"]["communities"];
+            let (site, provider, _flood) = Site::blackholed("slup", &format!("communities: {communities}"));
+            site.wait(|| has_route(&provider, "203.0.113.10/32") && has_route(&provider, "(65535,666)"));
+            assert!(!site.readiness_of(PROTECTION).contains("no-export"));
+        }
+
+        #[test]
+        fn a_blackhole_with_the_default_communities_stays_at_the_border_and_the_status_says_so() {
+            let (site, provider, _flood) = Site::blackholed("slud", "");
+            sleep(PROPAGATION);
+            assert!(!has_route(&provider, "203.0.113.10/32"));
+            site.wait(|| site.readiness_of(PROTECTION).contains("blackhole routes have no-export"));
+        }
+    }
 }

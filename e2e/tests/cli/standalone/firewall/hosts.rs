@@ -36,50 +36,54 @@ fn name_server(server: &Server, home: &[&str]) -> Process {
     process
 }
 
-#[test]
-fn host_names_follow_their_records_and_survive_an_outage_and_a_restart() {
-    let mut server = Server::new();
-    let unbound = name_server(&server, &HOME);
-    server.machine.start();
-    server.machine.shell(
-        "echo nameserver 10.81.0.1 >/var/lib/resolv.conf; mount --bind /var/lib/resolv.conf /etc/resolv.conf",
-    );
-    server.write("fleet.yaml", "adminNetworks: [typo.example]");
-    server.apply("XdpAddressSet", "home", "hosts: [home.example, pool.example, typo.example]");
-    server.allow("{name: home, action: Pass, match: {sources: {sets: [home]}, destinationPorts: [993]}}");
-    server.wait_for_ports(IN_POOL, &[443, 993]);
-    server.wait_for_output("status", "typo.example of adminNetworks: the failsafe does not pass its SSH");
-    server.wait_for_output("status", "host typo.example: adds nothing");
+mod slow {
+    use super::*;
 
-    server.write("fleet.yaml", "adminNetworks: [admin.example]");
-    HOME.iter().for_each(|home| server.wait_for_ports(home, &[22, 443, 993]));
-    server.wait_for_ports(STRANGER, &[443]);
-    server.wait_for_output("status", &HOME.join(","));
-    server.wait_for_output(&format!("why {}", HOME[0]), "in host home.example");
-    server.machine.run(&format!("block {}", HOME[0])).fails(1, &["of adminNetworks"]);
-    let lint = format!("lint --no-kubernetes -o wide -f {}", server.machine.policies().display());
-    assert!(server.machine.run(&lint).err.contains("host home.example counts as empty: pass --fetch"));
-    assert_eq!(server.machine.run(&format!("{lint} --fetch")).out.matches("adds nothing").count(), 1);
+    #[test]
+    fn host_names_follow_their_records_and_survive_an_outage_and_a_restart() {
+        let mut server = Server::new();
+        let unbound = name_server(&server, &HOME);
+        server.machine.start();
+        server.machine.shell(
+            "echo nameserver 10.81.0.1 >/var/lib/resolv.conf; mount --bind /var/lib/resolv.conf /etc/resolv.conf",
+        );
+        server.write("fleet.yaml", "adminNetworks: [typo.example]");
+        server.apply("XdpAddressSet", "home", "hosts: [home.example, pool.example, typo.example]");
+        server.allow("{name: home, action: Pass, match: {sources: {sets: [home]}, destinationPorts: [993]}}");
+        server.wait_for_ports(IN_POOL, &[443, 993]);
+        server.wait_for_output("status", "typo.example of adminNetworks: the failsafe does not pass its SSH");
+        server.wait_for_output("status", "host typo.example: adds nothing");
 
-    drop(unbound);
-    let unbound = name_server(&server, &[MOVED]);
-    server.wait_for_ports(MOVED, &[22, 443, 993]);
-    HOME.iter().for_each(|home| server.wait_for_ports(home, &[443]));
+        server.write("fleet.yaml", "adminNetworks: [admin.example]");
+        HOME.iter().for_each(|home| server.wait_for_ports(home, &[22, 443, 993]));
+        server.wait_for_ports(STRANGER, &[443]);
+        server.wait_for_output("status", &HOME.join(","));
+        server.wait_for_output(&format!("why {}", HOME[0]), "in host home.example");
+        server.machine.run(&format!("block {}", HOME[0])).fails(1, &["of adminNetworks"]);
+        let lint = format!("lint --no-kubernetes -o wide -f {}", server.machine.policies().display());
+        assert!(server.machine.run(&lint).err.contains("host home.example counts as empty: pass --fetch"));
+        assert_eq!(server.machine.run(&format!("{lint} --fetch")).out.matches("adds nothing").count(), 1);
 
-    drop(unbound);
-    let status = server.wait_for_output("status", "host home.example: the name server 10.81.0.1");
-    assert!(!status.contains("host pool.example: the name server"), "its TTL has not ended: {status}");
-    server.machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
-    server.machine.start();
-    println!("{}", server.wait_for_output("status", "host pool.example: the name server"));
-    // An edit shows that the operator has the addresses too, and not only the kernel.
-    server.apply("XdpAddressSet", "home", "hosts: [home.example]");
-    server.wait_for_ports(IN_POOL, &[443]);
-    server.wait_for_ports(MOVED, &[22, 443, 993]);
-    let file = server.machine.shell("find /var/lib -name xdpaddressset-home.yaml -exec cat {} +");
-    let object: serde_json::Value = serde_saphyr::from_str(&file).unwrap();
-    for status in [&object["status"], &server.machine.run("status -o json").json()] {
-        let host = &status["hosts"][0];
-        assert!(host["addresses"] == json!([MOVED]) && host["resolvedAt"].is_string(), "{status}");
+        drop(unbound);
+        let unbound = name_server(&server, &[MOVED]);
+        server.wait_for_ports(MOVED, &[22, 443, 993]);
+        HOME.iter().for_each(|home| server.wait_for_ports(home, &[443]));
+
+        drop(unbound);
+        let status = server.wait_for_output("status", "host home.example: the name server 10.81.0.1");
+        assert!(!status.contains("host pool.example: the name server"), "its TTL has not ended: {status}");
+        server.machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        server.machine.start();
+        println!("{}", server.wait_for_output("status", "host pool.example: the name server"));
+        // An edit shows that the operator has the addresses too, and not only the kernel.
+        server.apply("XdpAddressSet", "home", "hosts: [home.example]");
+        server.wait_for_ports(IN_POOL, &[443]);
+        server.wait_for_ports(MOVED, &[22, 443, 993]);
+        let file = server.machine.shell("find /var/lib -name xdpaddressset-home.yaml -exec cat {} +");
+        let object: serde_json::Value = serde_saphyr::from_str(&file).unwrap();
+        for status in [&object["status"], &server.machine.run("status -o json").json()] {
+            let host = &status["hosts"][0];
+            assert!(host["addresses"] == json!([MOVED]) && host["resolvedAt"].is_string(), "{status}");
+        }
     }
 }

@@ -116,18 +116,6 @@ fn plans_of_every_size_are_verified() {
 }
 
 #[test]
-fn plans_with_any_dimensions_are_verified() {
-    for continues in [false, true] {
-        // Test each dimension alone, all but that dimension, and no dimension.
-        for index in (0..COUNT).filter(|index| ![SOURCE_V6, DESTINATION_V6].contains(index)) {
-            verified(&plan(130, continues, 5, |other| other == index));
-            verified(&plan(130, continues, 5, |other| other != index));
-        }
-        verified(&plan(130, continues, 5, |_| false));
-    }
-}
-
-#[test]
 fn inlined_rules_are_verified() {
     let every = tests::APPLIES | tests::SOURCE | tests::DESTINATION | tests::PROTOCOL | tests::SOURCE_PORT;
     let every = every | tests::DESTINATION_PORT | tests::LATER | tests::MALFORMED | tests::ESTABLISHED;
@@ -186,4 +174,20 @@ fn bytes_read_by(work: impl FnOnce()) -> u64 {
     let before = total();
     work();
     total() - before
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn plans_with_any_dimensions_are_verified() {
+        for continues in [false, true] {
+            // Test each dimension alone, all but that dimension, and no dimension.
+            for index in (0..COUNT).filter(|index| ![SOURCE_V6, DESTINATION_V6].contains(index)) {
+                verified(&plan(130, continues, 5, |other| other == index));
+                verified(&plan(130, continues, 5, |other| other != index));
+            }
+            verified(&plan(130, continues, 5, |_| false));
+        }
+    }
 }

@@ -118,59 +118,6 @@ fn new_udp_clients_get_in_at_a_million_packets_per_second() {
 }
 
 #[test]
-fn new_udp_clients_get_in_at_eight_million_packets_per_second() {
-    assert_at_least(90, &served(packet(Kind::Datagram, 53), RANDOM, 8_000_000, udp_clients(53)));
-}
-
-#[test]
-fn new_udp_clients_get_in_among_eight_million_packets_whose_flows_repeat_by_chance() {
-    let flows = Flows::Random { seed: 1, keeps_port: true };
-    assert_at_least(90, &served(packet(Kind::Datagram, 53), flows, 8_000_000, udp_clients(53)));
-}
-
-#[test]
-fn eight_million_syns_per_second_delay_neither_challenged_clients_nor_another_service() {
-    let challenged = Clients { answers_challenge: true, ..clients(Kind::Syn(1), 80, &[0, 100]) };
-    let (stub_resolver, behind_firewall) =
-        (clients(Kind::Datagram, 53, &[0, 5_000]), clients(Kind::Syn(1), 80, &[0, 1_000, 3_000]));
-    let served =
-        served(packet(Kind::Syn(0), 80), RANDOM, 8_000_000, [challenged, stub_resolver, behind_firewall]);
-    assert_at_least(100, &served[..2]);
-    assert_at_least(90, &served[2..]);
-}
-
-/// A little above this rate, a CPU queues its attempts, and the client needs a third.
-#[test]
-fn a_client_behind_a_firewall_gets_in_with_one_retry_at_a_million_syns_per_second() {
-    assert_at_least(
-        99,
-        &served(packet(Kind::Syn(0), 80), RANDOM, 1_000_000, [clients(Kind::Syn(1), 80, &[0, 1_000])]),
-    );
-}
-
-#[test]
-fn a_flood_that_retries_leaves_another_service_its_budgets() {
-    let [source_port, destination_port] = [40_000u16, 5060].map(u16::to_be_bytes);
-    let flow = |number: u32| Flow {
-        source: (0x4000_0000 + 257 * number).to_be_bytes(),
-        source_port,
-        destination_port,
-    };
-    let (flows, first_retry) =
-        (Flows::Some((0..1_000_000).map(flow).collect()), clients(Kind::Datagram, 53, &[0, 1_000]));
-    let other_address = Clients {
-        packet: Packet {
-            local: IpAddr::V4(Ipv4Addr::new(198, 18, 200, 2)),
-            port: 5060,
-            ..first_retry.packet
-        },
-        ..first_retry
-    };
-    let groups = [first_retry, Clients { changes_port: true, ..first_retry }, other_address];
-    assert_at_least(100, &served(packet(Kind::Datagram, 5060), flows, 3_000_000, groups));
-}
-
-#[test]
 fn a_retransmitted_segment_gets_in_among_half_a_million_per_second() {
     let groups = [clients(Kind::Segment, 8080, &[0, 300, 900])];
     assert_at_least(95, &served(packet(Kind::Segment, 8080), RANDOM, 500_000, groups));
@@ -194,4 +141,61 @@ fn a_limit_per_source_spares_light_sources_and_finds_heavy_ones_among_forged_one
         }
         assert!((10..=16).contains(&passed), "{passed}");
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn new_udp_clients_get_in_at_eight_million_packets_per_second() {
+        assert_at_least(90, &served(packet(Kind::Datagram, 53), RANDOM, 8_000_000, udp_clients(53)));
+    }
+
+    #[test]
+    fn new_udp_clients_get_in_among_eight_million_packets_whose_flows_repeat_by_chance() {
+        let flows = Flows::Random { seed: 1, keeps_port: true };
+        assert_at_least(90, &served(packet(Kind::Datagram, 53), flows, 8_000_000, udp_clients(53)));
+    }
+
+    #[test]
+    fn eight_million_syns_per_second_delay_neither_challenged_clients_nor_another_service() {
+        let challenged = Clients { answers_challenge: true, ..clients(Kind::Syn(1), 80, &[0, 100]) };
+        let (stub_resolver, behind_firewall) =
+            (clients(Kind::Datagram, 53, &[0, 5_000]), clients(Kind::Syn(1), 80, &[0, 1_000, 3_000]));
+        let served =
+            served(packet(Kind::Syn(0), 80), RANDOM, 8_000_000, [challenged, stub_resolver, behind_firewall]);
+        assert_at_least(100, &served[..2]);
+        assert_at_least(90, &served[2..]);
+    }
+
+    /// A little above this rate, a CPU queues its attempts, and the client needs a third.
+    #[test]
+    fn a_client_behind_a_firewall_gets_in_with_one_retry_at_a_million_syns_per_second() {
+        assert_at_least(
+            99,
+            &served(packet(Kind::Syn(0), 80), RANDOM, 1_000_000, [clients(Kind::Syn(1), 80, &[0, 1_000])]),
+        );
+    }
+
+    #[test]
+    fn a_flood_that_retries_leaves_another_service_its_budgets() {
+        let [source_port, destination_port] = [40_000u16, 5060].map(u16::to_be_bytes);
+        let flow = |number: u32| Flow {
+            source: (0x4000_0000 + 257 * number).to_be_bytes(),
+            source_port,
+            destination_port,
+        };
+        let (flows, first_retry) =
+            (Flows::Some((0..1_000_000).map(flow).collect()), clients(Kind::Datagram, 53, &[0, 1_000]));
+        let other_address = Clients {
+            packet: Packet {
+                local: IpAddr::V4(Ipv4Addr::new(198, 18, 200, 2)),
+                port: 5060,
+                ..first_retry.packet
+            },
+            ..first_retry
+        };
+        let groups = [first_retry, Clients { changes_port: true, ..first_retry }, other_address];
+        assert_at_least(100, &served(packet(Kind::Datagram, 5060), flows, 3_000_000, groups));
+    }
 }
