@@ -22,7 +22,7 @@ jobs:
       fail-fast: false
       matrix:
         # test-chaos picks a new seed each week, and prints it.
-        target: [test-full, test-upgrade, test-kernels, test-cni, test-chaos, test-dist]
+        target: [test-full, test-upgrade, test-apps, test-kernels, test-cni, test-chaos, test-simulation, test-dist]
     steps:
     # The upgrade and chaos tests build the previous release from the history.
     - uses: actions/checkout@v7
