@@ -51,6 +51,11 @@ impl Site {
         self.write("XdpBgpPeer", "border", &merged(spec, fields));
     }
 
+    /// Removes the line that the guide's configuration keeps only for a peer with BFD. With it, FRR 10 can refuse the session.
+    fn turn_off_bfd(&self) {
+        self.router.configure(&["no neighbor nodes bfd"]);
+    }
+
     fn write(&self, kind: &str, name: &str, spec: &Value) {
         let object = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         self.lan.fleet.write_policy(&format!("{name}.yaml"), &object.to_string()).unwrap();

@@ -35,7 +35,7 @@ mod slow {
     #[test]
     fn a_router_that_turns_bfd_off_keeps_the_routes_even_without_graceful_restart() {
         let site = with_bfd("slrb", false);
-        site.router.configure(&["no neighbor nodes bfd"]);
+        site.turn_off_bfd();
         // This covers the detection time and the probe of the connection.
         let end = Instant::now() + Duration::from_secs(3);
         site.wait(|| {

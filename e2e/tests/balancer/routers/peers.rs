@@ -20,6 +20,7 @@ mod slow {
     fn a_router_with_ttl_security_gets_the_vips() {
         let site = Site::start("slrt", 1);
         site.router.configure(&["neighbor nodes ttl-security hops 1"]);
+        site.turn_off_bfd();
         site.peer(json!({}));
         site.wait_until_served(&VIPS);
     }
@@ -28,6 +29,7 @@ mod slow {
     fn a_deprecated_address_is_not_the_next_hop() {
         let site = Site::start("slrd", 1);
         sh(site.lan.node(1), "ip addr add 2001:db8:0:9::11/64 dev eth0 nodad preferred_lft 0 valid_lft 7200");
+        site.turn_off_bfd();
         site.peer(json!({}));
         site.wait_until_served(&VIPS);
         assert!(site.is_routed_to(&[1]));
@@ -48,6 +50,7 @@ mod slow {
     #[test]
     fn a_vip_is_not_ready_while_only_nodes_without_a_session_serve_it() {
         let site = Site::start("slrv", 1);
+        site.turn_off_bfd();
         site.peer(json!({}));
         site.wait_until_served(&VIPS);
         let on =
