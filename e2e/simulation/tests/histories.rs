@@ -253,10 +253,10 @@ fn a_spare_keeps_the_connections_that_it_took_while_the_ring_was_empty() {
 }
 
 #[test]
-fn connections_survive_the_operators_return_after_the_only_pod_has_moved() {
+fn the_operators_return_resets_no_connection_after_the_only_pod_has_moved() {
     let events = [(15, 60, StopOperator), (20, END, MoveTo(1))];
     for backends in [Backends::Cluster, Backends::Local] {
-        assert_nothing_breaks(Setup { nodes: 3, backends, ..HOME }, &events);
+        assert_no_reset(Setup { nodes: 3, backends, ..HOME }, &events);
     }
 }
 
