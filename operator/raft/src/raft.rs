@@ -355,7 +355,8 @@ fn identify(dir: &Path) -> Result<Option<Identity>, OpenError> {
 
 /// Initializes a single-voter cluster. Does nothing if the store is already initialized.
 async fn initialize(raft: &OpenRaft, node_id: u64, peers: Option<&Peers>) -> Result<(), OpenError> {
-    let own = peers.map(|peers| BasicNode::new(&peers.own)).unwrap_or_default();
+    // A replica without peers has no address.
+    let own = BasicNode::new(peers.map_or("", |peers| &peers.own));
     match raft.initialize(BTreeMap::from([(node_id, own)])).await {
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         Err(error) => Err(OpenError::Start(error.to_string())),

@@ -28,6 +28,16 @@ async fn a_restart_serves_the_same_epoch_before_there_is_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_without_peers_has_no_address() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(dir.path()).await;
+    raft.lead().await.unwrap();
+    assert_eq!(raft.leader_address(), None);
+    assert_eq!(raft.members()[0].address, "");
+    raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_is_readable_only_by_its_owner() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("raft.redb");
