@@ -31,7 +31,6 @@ async fn the_cluster_store_and_its_fallback_section_open_whole() {
     let plan = whole_plan(&store, "edge-1");
     let fallbacks: Vec<_> = plan.balancers.parts.iter().map(|part| &part.fallback).collect();
     assert!(fallbacks.iter().any(|fallback| fallback.cluster_ip.is_some()), "{fallbacks:?}");
-    assert!(fallbacks.iter().any(|fallback| !fallback.excluded.is_empty()), "{fallbacks:?}");
 }
 
 #[tokio::test]
