@@ -74,6 +74,7 @@ fn the_copy_stays_locked_while_the_command_of_a_killed_script_runs() {
 }
 
 const MAKEFILE: &str = "
+.PHONY: docs
 check-release: ;
 docs test-chaos test-apps test-kernels test-cni test-dist test-simulation: ; echo $@$(KERNELS) >>../ran; test ! -e ../$@-fails
 test-upgrade: ; $(NEXTEST) a_upgrade
