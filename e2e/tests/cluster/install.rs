@@ -11,6 +11,7 @@ use sluice_testkit::process::eventually;
 
 use super::upgrades::{is_real, previous_chart};
 use super::{NAMESPACE, NODES, PATIENCE};
+use crate::releases::former_release_is_at_least;
 
 /// Returns a local PersistentVolume for a node, because this cluster has no provisioner.
 pub fn volume(node: &str) -> String {
@@ -72,9 +73,12 @@ pub fn install(cluster: &Cluster, directory: &Path) {
     let (chart, values) = (previous_chart(), values());
     let install = [&["install", "sluice", &chart][..], &values].concat();
     cluster.kubectl(&["create", "namespace", NAMESPACE]).unwrap();
-    let early = format!("{:#}", cluster.helm(&install).unwrap_err());
-    // The charts of the earlier releases word this error differently.
-    assert!(early.contains("ca.crt") && early.contains("Secret sluice-system/own"), "{early}");
+    // Later charts accept a missing Secret, and their pods wait for it.
+    if !former_release_is_at_least("0.7.0") {
+        let early = format!("{:#}", cluster.helm(&install).unwrap_err());
+        // The charts of the earlier releases word this error differently.
+        assert!(early.contains("ca.crt") && early.contains("Secret sluice-system/own"), "{early}");
+    }
     create_ca(cluster, directory);
     cluster.helm(&install).unwrap();
     cluster.helm(&[&["upgrade", "sluice", &chart][..], &values].concat()).unwrap();
