@@ -239,3 +239,17 @@ fn text_is_decoded_and_endless_input_is_rejected() {
         read_limited(std::io::repeat(b'#')).expect_err("endless").contains("more than the 4 MiB allowed")
     );
 }
+
+/// Earlier releases accepted these spellings, and the parsers' later versions reject them by default.
+#[test]
+fn a_fleet_may_quote_numbers_and_pad_prefixes_with_zeros() {
+    let text = "
+sampling: {maxSamplesPerSecond: '4000'}
+restrictFailsafePorts: 'true'
+adminNetworks: [010.0.0.0/08]
+";
+    let fleet = parse_fleet(Path::new("fleet.yaml"), text).unwrap();
+    assert_eq!(fleet.sampling.max_samples_per_second, 4000);
+    assert!(fleet.restrict_failsafe_ports);
+    assert_eq!(fleet.admin_prefixes().next().unwrap().to_string(), "10.0.0.0/8");
+}
