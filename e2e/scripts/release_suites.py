@@ -69,19 +69,22 @@ KERNELS = all_except(*ONLY_FOR_FULL, *MANUAL, PACKAGE_TESTS, APP_TESTS, CLUSTER_
 SIMULATION = all_except(*UNTESTED, *CRATE_TESTS, *MANUAL, *WITHOUT_QEMU, BENCHMARKS, "e2e/tests/**", "charts/**")
 UPGRADE_PAGES = ("docs/operations/high-availability.md", "docs/operations/security.md")
 
-# The groups run in this order. The suites of a group run side by side, because none of them can keep two cores busy or asserts a rate.
-GROUPS = (
-    (Suite("manual", "check-release docs", all_except()),),
-    (Suite("chaos", "test-chaos SEEDS={seed} SHRINK=0", CHAOS),),
-    (Suite("upgrade", "test-upgrade", CHAOS, UPGRADE_PAGES),),
-    (Suite("apps", "test-apps", APPS),),
-    (Suite("dist", "test-dist", DIST), Suite("simulation", "test-simulation", SIMULATION)),
-    (
-        Suite("kernel-6.1", "test-kernels KERNELS=6.1", KERNELS),
-        Suite("kernel-6.12", "test-kernels KERNELS=6.12", KERNELS),
-    ),
-    (Suite("cni", "test-cni", CNI, ("docs/guides/writing-filters.md",)),),
+# These suites mostly wait, and some of their tests assert a rate. They run one after another.
+FOREGROUND = (
+    Suite("manual", "check-release docs", all_except()),
+    Suite("chaos", "test-chaos SEEDS={seed} SHRINK=0", CHAOS),
+    Suite("upgrade", "test-upgrade", CHAOS, UPGRADE_PAGES),
+    Suite("apps", "test-apps", APPS),
+    Suite("cni", "test-cni", CNI, ("docs/guides/writing-filters.md",)),
     # `dist` tests the Dockerfile.
-    (Suite("full", "test-full TEST_DOCKERFILE=", FULL),),
+    Suite("full", "test-full TEST_DOCKERFILE=", FULL),
 )
-SUITES = {suite.name: suite for group in GROUPS for suite in group}
+# These suites mostly compute. They run one after another too, with the CPU time that the foreground leaves idle.
+BACKGROUND = (
+    Suite("kernel-6.1", "test-kernels KERNELS=6.1", KERNELS),
+    Suite("kernel-6.12", "test-kernels KERNELS=6.12", KERNELS),
+    Suite("simulation", "test-simulation", SIMULATION),
+)
+# `cargo install` removes a program that the other suites run, so this one waits for them.
+LAST = (Suite("dist", "test-dist", DIST),)
+SUITES = {suite.name: suite for suite in (*FOREGROUND, *BACKGROUND, *LAST)}

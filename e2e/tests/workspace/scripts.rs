@@ -112,10 +112,14 @@ impl Project {
 fn a_release_run_resumes_and_repeats_nothing_that_has_passed() {
     let project = Project::with_suites();
     let interrupt = "echo 'kill -s INT -- -$(cat ../group); sleep 60' >../last";
+    // The background suites come first, because the interruption could otherwise meet any of them.
+    let background = project.test_release("true", "kernel-6.1 kernel-6.12 simulation");
+    assert_eq!(background, (true, "test-kernels6.1 test-kernels6.12 test-simulation".into()));
     let preparation = format!("{interrupt}; touch ../test-apps-fails");
-    assert_eq!(project.test_release(&preparation, ""), (false, ALL_SUITES.into()));
+    let until_interrupted = "a b c docs test-apps test-chaos test-cni";
+    assert_eq!(project.test_release(&preparation, ""), (false, until_interrupted.into()));
     let narrowed = "rm ../test-apps-fails; echo false >../last; export TESTS=b_other";
-    assert_eq!(project.test_release(narrowed, ""), (false, "c test-apps".into()));
+    assert_eq!(project.test_release(narrowed, ""), (false, "c test-apps test-dist".into()));
     assert_eq!(project.test_release("echo true >../last", ""), (true, "c".into()));
     assert_eq!(project.test_release("true", ""), (true, "".into()));
 
