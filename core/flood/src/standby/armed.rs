@@ -23,7 +23,7 @@ pub(crate) const MAX_LISTED: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The flood is over, a filter drops it, or the plan no longer allows the rule.
+    /// The flood is over, or the plan no longer allows the rule.
     Expired,
     /// The node wants the packets.
     Lifted,
@@ -101,7 +101,8 @@ pub struct Armed {
     /// The node's reactions before the rule.
     reactions: ReactionCounts,
     pub(super) dropped: Meter,
-    dropped_by_filters: Meter,
+    /// Its own drops, and the matching packets that a mined rule has dropped first.
+    pub(super) flood: Meter,
     pub(super) admitted: Meter,
     /// The last reading of the flood.
     rate: Rate,
@@ -155,7 +156,7 @@ impl Armed {
             evidence: samples.iter().take(MAX_EVIDENCE / 2).map(|sample| sample.captured.clone()).collect(),
             reactions,
             dropped: Meter::default(),
-            dropped_by_filters: Meter::default(),
+            flood: Meter::default(),
             admitted: Meter::default(),
             rate,
             peak: Peak::estimated(rate),
@@ -213,13 +214,13 @@ impl Armed {
             Treatment::OverCapacity if !self.rule.is_capacity() => {}
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
                 self.dropped.add(packets, length);
+                self.flood.add(packets, length);
                 self.regulars.add(&sample.packet, packets, false, &self.pattern);
                 self.total += u64::from(sample.rate);
                 self.tested.push(sample.clone());
             }
-            Treatment::DroppedByMitigation | Treatment::Dropped => {
-                self.dropped_by_filters.add(packets, length)
-            }
+            Treatment::DroppedByMitigation => self.flood.add(packets, length),
+            Treatment::Dropped => {}
             Treatment::Trickled => self.trickled.push(sample.clone()),
             Treatment::Passed | Treatment::Balanced | Treatment::Wanted => self.admitted.add(packets, length),
         }
@@ -244,7 +245,9 @@ impl Armed {
     /// Ends an interval. Returns the reason to end the rule, if there is one.
     pub(super) fn tick(&mut self, node: &dyn Node, hold_down: i64, elapsed: i64, now: i64) -> Option<Ending> {
         let interval = Interval::of(elapsed);
-        for meter in [&mut self.dropped, &mut self.dropped_by_filters, &mut self.admitted, &mut self.leaked] {
+        let least = self.threshold.scaled(TUNING.release_share);
+        let has_flood = self.flood.latest(interval).exceeds(least);
+        for meter in [&mut self.dropped, &mut self.flood, &mut self.admitted, &mut self.leaked] {
             meter.tick(interval);
         }
         self.regulars.tick(interval.seconds);
@@ -261,11 +264,9 @@ impl Armed {
         if self.leaked.rate.packets_per_second > tolerated.packets_per_second {
             (self.passed_lengths, self.passes_stubs) = (0..0, false);
         }
-        let least = self.threshold.scaled(TUNING.release_share);
-        if self.is_trial() || (is_flooded && self.dropped.rate.exceeds(least)) {
+        if self.is_trial() || (has_flood && self.flood.rate.exceeds(least)) {
             self.flooded_at = now;
         }
-        let is_taken_over = self.dropped_by_filters.rate.exceeds(least.max(self.dropped.rate.scaled(4.0)));
         let (tested, mut check) =
             (Tested { dropped, trickled, is_flooded, node, now }, self.end_check.take());
         let ending = match &mut check {
@@ -274,7 +275,7 @@ impl Armed {
         };
         self.end_check = check;
         let hold_down = if self.is_doubt() { TUNING.doubt_timeout_ms } else { hold_down };
-        ending.or((is_taken_over || now - self.flooded_at > hold_down).then_some(Ending::Expired))
+        ending.or((now - self.flooded_at > hold_down).then_some(Ending::Expired))
     }
 
     /// Follows the flows of these samples, and lifts the rule if the node accepts most of them.

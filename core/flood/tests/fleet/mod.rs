@@ -152,13 +152,26 @@ fn a_flood_at_the_failsafe_gets_the_nodes_defence() {
 }
 
 #[test]
-fn a_mined_signature_narrows_the_challenge_and_drops_no_client() {
+fn a_mined_signature_adds_to_the_challenge_and_drops_no_client() {
     let mut fleet = one_node();
     fleet.run(3_000, FLOOD, |number, server| Sampled::of(Flood::SynFromTool.frame(number, server), Answered));
     let [armed, mined] = fleet.ledger.records() else { panic!("{:#?}", fleet.ledger.records()) };
-    assert!(armed.is_standby() && !armed.is_active() && mined.is_on_nodes());
+    assert!(armed.is_standby() && armed.is_active() && mined.is_on_nodes());
     assert!(mined.rules(&fleet.protection).iter().all(|rule| rule.action == Action::Challenge));
-    assert_eq!(fleet.tested(imitation(0, Accepted)), 0.0);
+}
+
+#[test]
+fn a_flood_from_two_tools_has_one_record_for_each_vector() {
+    let mut fleet = one_node();
+    let careful = imitation(0, Answered);
+    fleet.run(6_000, 3 * FLOOD, |number, server| match number % 7 {
+        0 => careful(number, server),
+        _ => Sampled::of(Flood::SynFromTool.frame(number, server), Answered),
+    });
+    assert_eq!(fleet.tested(&careful), 1.0);
+    let records = fleet.ledger.records();
+    assert_eq!(records.len(), 2, "{records:#?}");
+    assert!(records.iter().all(|record| record.phase == Enforced));
 }
 
 #[test]

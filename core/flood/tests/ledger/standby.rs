@@ -50,13 +50,16 @@ fn a_flood_during_an_outage_is_recorded_once_even_by_the_next_leader() {
 }
 
 #[test]
-fn a_flood_that_a_mitigation_describes_gets_no_second_record() {
+fn beside_a_mined_rule_only_a_defence_that_is_still_armed_gets_a_record() {
     let protection = protection(json!({}));
     let (mut ledger, _) = started(&protection);
     let replies = report(NTP_REPLIES, 4_000, Some(3_000));
     let evidence = ledger.records()[0].evidence.clone();
-    ledger.adopt(&protection, "a", &Report { evidence, ..replies }, 3_500);
+    let ended = Report { evidence, ..replies };
+    ledger.adopt(&protection, "a", &ended, 3_500);
     assert_eq!(phases(&ledger), [Enforced]);
+    ledger.adopt(&protection, "b", &Report { ended_ms_ago: None, ..ended }, 3_500);
+    assert_eq!(phases(&ledger), [Enforced, Enforced]);
 }
 
 #[test]

@@ -203,13 +203,25 @@ fn a_rule_for_a_closed_port_ends_when_the_port_gets_a_receiver() {
 }
 
 #[test]
-fn a_rule_ends_when_a_mitigation_takes_its_flood_over() {
+fn a_mined_rule_never_ends_a_defence() {
+    let crude = Stream { per_second: 9 * THRESHOLD, ..SYNS };
+    let mined = Stream { treatment: Treatment::DroppedByMitigation, ..crude };
+    let careful = Stream { per_second: 3 * THRESHOLD / 2, ..SYNS };
+    for streams in [&[mined, careful][..], &[mined]] {
+        let mut world = World::new();
+        world.run(&[crude], 1_000).unwrap();
+        assert_eq!(world.run(streams, 12_000), Some((50, 12_000)));
+        let [report] = &world.guard.take_reports(4, world.now)[..] else { panic!("not one report") };
+        assert!(report.armed_ms_ago > 12_000, "{report:?}");
+    }
+}
+
+#[test]
+fn a_rule_ends_after_the_hold_down_once_a_users_filter_drops_its_flood() {
     let mut world = World::new();
     world.run(&[NTP_REPLIES], 1_000).unwrap();
-    let (_, last) =
-        world.run(&[Stream { treatment: Treatment::DroppedByMitigation, ..NTP_REPLIES }], 3_000).unwrap();
-    assert!(last < 1_000, "{last}");
-    assert!(world.run(&[NTP_REPLIES], 300).is_some(), "the mitigation has lapsed");
+    let (_, last) = world.run(&[Stream { treatment: Treatment::Dropped, ..NTP_REPLIES }], 12_000).unwrap();
+    assert!((10_000..11_000).contains(&last), "{last}");
 }
 
 #[test]

@@ -205,8 +205,10 @@ impl Ledger {
         let fits_mode = report.is_doubtful()
             || is_approved
             || report.is_proposed != (protection.mode == ProtectionMode::Auto);
-        let is_described =
-            self.records.iter().any(|record| is_concurrent(record) && describes(record, evidence));
+        // A rule that is still armed drops the part of the flood that the mined rules miss, so it needs a record of its own.
+        let is_armed = !report.is_proposed && ended.is_none();
+        let is_described = !is_armed
+            && self.records.iter().any(|record| is_concurrent(record) && describes(record, evidence));
         (has_room && fits_mode && is_capacity == report.limit.is_some() && !is_described).then_some(())?;
         let patterns = vec![pattern];
         let finding = Finding {

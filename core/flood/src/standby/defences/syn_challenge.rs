@@ -52,7 +52,7 @@ pub fn propose(case: &Case) -> Option<Armed> {
     (!had_server || rejected.len() * 2 < case.proposal.samples.len() || !has_recurring_senders(&rejected))
         .then_some(())?;
     Some(out_of_state_tcp::propose(case)?.ended_by(|armed, tested| {
-        let [admitted, dropped] = [armed.admitted, armed.dropped].map(|meter| meter.rate.packets_per_second);
+        let [admitted, dropped] = [armed.admitted, armed.flood].map(|meter| meter.rate.packets_per_second);
         let admits_most = armed.flooded_at == tested.now && admitted > TUNING.false_positive_share * dropped;
         let ending = armed.follow(&tested.trickled, tested);
         ending.or((armed.trickle.is_empty() && admits_most).then_some(Ending::Lifted))
