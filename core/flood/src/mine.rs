@@ -39,9 +39,7 @@ pub(crate) use analysis::DEFAULT_MAX_PATTERNS;
 pub use analysis::{Analysis, Options, mine};
 pub use baseline::MIN_BASELINE_SAMPLES;
 pub use clients::may_be_clients;
-pub(crate) use clients::{
-    has_recurring_flows, has_recurring_senders, is_stream, repeats_contents, speaks_protocol,
-};
+pub(crate) use clients::{has_recurring_flows, has_recurring_senders, is_stream, speaks_protocol};
 pub(crate) use condition::{Condition, Conditions};
 pub(crate) use counts::ranked;
 pub use evidence::{Evidence, FieldEvidence};

@@ -8,6 +8,7 @@
 //!
 //! `docs/design/standby.md` explains the method.
 
+mod answers;
 mod armed;
 mod case;
 mod defences;

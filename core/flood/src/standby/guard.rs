@@ -10,10 +10,10 @@ use sluice_plan::Standby;
 
 use super::armed::{Armed, Ending};
 use super::defences::capacity::Crowds;
+use super::defences::dns_truncation;
 use super::defences::fair_share::Shares;
 use super::defences::no_receiver::Receivers;
 use super::defences::syn_challenge::SharedSources;
-use super::defences::{dns_truncation, heavy_sources};
 use super::excess::Excess;
 use super::knowledge::Knowledge;
 use super::node::{Node, NodeSample};
@@ -179,10 +179,7 @@ impl Guard {
         for share in self.shares.tick(&self.known, elapsed, now) {
             self.arm(share, now);
         }
-        for (limit, proposal) in self.crowds.tick(&self.known.settings, elapsed, now) {
-            let ban = heavy_sources::ban(&proposal, &self.known)
-                .filter(|ban| ban.repeats_a_new_request(&self.known));
-            ban.into_iter().for_each(|ban| _ = self.arm(ban.rule(now), now));
+        for limit in self.crowds.tick(&self.known.settings, elapsed, now) {
             let describes = |other: &Armed| {
                 other.rule.new_flows() == limit.rule
                     && (other.share.is_some() || other.truncated.is_some())
@@ -228,6 +225,7 @@ impl Guard {
         self.tidied_at = now;
         self.known.signs.expire(now);
         self.known.senders.expire(now);
+        self.known.answers.decay();
         self.shared.expire(&mut self.known.signs, now);
         self.receivers.find_listeners(&mut self.known.signs, node, now);
         self.excesses.retain(|_, excess| now - excess.used_at < IDLE);

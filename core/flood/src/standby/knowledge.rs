@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use sluice_plan::Standby;
 use sluice_plan::protocol::{TCP, UDP};
 
+use super::answers::Answers;
 use super::node::Node;
 use super::requests::Requests;
 use super::rule::{Rule, Traffic};
@@ -22,6 +23,7 @@ pub(super) struct Knowledge {
     pub targets: Settings,
     pub signs: Signs,
     pub senders: Senders,
+    pub answers: Answers,
     pub requests: Requests,
     /// When each rule was last lifted.
     pub mistakes: BTreeMap<Rule, i64>,

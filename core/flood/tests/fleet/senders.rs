@@ -11,7 +11,7 @@ use crate::detection::world::Sampled;
 const PROXY: [u8; 4] = [192, 0, 2, 1];
 
 #[test]
-fn few_sources_are_banned_unless_they_are_clients_or_may_be_new_resolvers() {
+fn few_sources_are_banned_unless_they_are_clients_or_get_answers() {
     let few = |reaction, is_fixed: bool| {
         move |number: u64, server| {
             let request = imitation(7, reaction)(if is_fixed { 0 } else { number }, server);
@@ -22,7 +22,7 @@ fn few_sources_are_banned_unless_they_are_clients_or_may_be_new_resolvers() {
     };
     for (reaction, is_fixed, are_clients, is_banned) in [
         (Unanswered, false, false, true),
-        (Answered, true, false, true),
+        (Answered, true, false, false),
         (Answered, false, false, false),
         (Unanswered, false, true, false),
     ] {

@@ -239,6 +239,27 @@ fn senders_that_were_answered_once_are_banned_unless_they_stream_or_the_server_h
 }
 
 #[test]
+fn the_offices_behind_an_overloaded_server_are_not_banned() {
+    // Many phones share each address, and their requests begin with the same bytes.
+    let header = |number: u32| udp_carrying(2_000 + (number % 3_000) as u16, 7777, &[b'S'; 100]);
+    let kept = Stream { header, sources: 10, treatment: Treatment::Wanted, ..DATAGRAMS };
+    let answered = Stream { per_second: kept.per_second / 2, reaction: (Answered, 0), ..kept };
+    for (streams, banned) in [(&[answered, kept][..], 0), (&[kept], 10)] {
+        let mut world = game_server();
+        world.run(streams, 8_000);
+        assert_eq!(world.guard.rules().map(|armed| armed.banned.len()).sum::<usize>(), banned);
+    }
+}
+
+#[test]
+fn sources_that_repeat_an_answered_request_are_not_banned() {
+    let mut world = game_server();
+    let header = |number: u32| udp_carrying(number as u16 | 0x8000, 7777, b"the same request");
+    let repeating = Stream { header, sources: 10, per_second: 5 * THRESHOLD, ..PLAYERS };
+    assert_eq!(world.run(&[repeating], 4_000), None);
+}
+
+#[test]
 fn the_last_few_bots_join_a_ban() {
     let header = |number: u32| {
         udp_carrying(50_000, 7777, &u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes())

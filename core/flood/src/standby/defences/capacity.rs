@@ -77,22 +77,21 @@ impl Crowds {
         }
     }
 
-    /// Ends an interval. Returns the rules of the services that exceed their capacity or are doubtful, each with its evidence.
-    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<(Armed, Proposal)> {
+    /// Ends an interval. Returns the rules of the services that exceed their capacity or are doubtful.
+    pub fn tick(&mut self, settings: &Standby, elapsed: i64, now: i64) -> Vec<Armed> {
         self.age += elapsed;
         let mut exceeded = Vec::new();
         self.crowds.retain(|rule, crowd| {
             let is_doubtful = crowd.tripped_at.is_some_and(|at| now - at <= TUNING.doubt_timeout_ms);
             crowd.rate.tick(is_doubtful, self.age, elapsed);
             if let Some(proposal) = crowd.take_excess(*rule, elapsed) {
-                let mut armed =
-                    Armed::new(&Proposal { rate: crowd.rate.meter.rate, ..proposal.clone() }, now);
+                let mut armed = Armed::new(&Proposal { rate: crowd.rate.meter.rate, ..proposal }, now);
                 let per_second =
                     rounded_up(crowd.rate.limit(TUNING.min_limit_share * settings.packets_per_second as f64));
                 (armed.usual, armed.limit) =
                     (Some(crowd.rate.usual), Some(FlowLimit { per_second, per_source: None }));
                 crowd.tripped_at = Some(now);
-                exceeded.push((armed, proposal));
+                exceeded.push(armed);
             }
             now - crowd.total.used_at < TUNING.baseline_ms
         });

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use sluice_plan::protocol::TCP;
 
-use crate::mine::{is_stream, ranked, repeats_contents};
+use crate::mine::{is_stream, ranked};
 use crate::standby::armed::Armed;
 use crate::standby::case::Case;
 use crate::standby::knowledge::Knowledge;
@@ -33,21 +33,23 @@ pub fn propose(case: &Case) -> Option<Armed> {
     let packets = case.proposal.packets();
     let is_junk =
         |source| !is_stream(&Vec::from_iter(packets.iter().copied().filter(|one| one.source() == source)));
-    let ban =
-        Ban::of(&case.proposal, is_junk).filter(|ban| !ban.1.is_empty() && !is_stream(&ban.0.packets()));
+    let ban = Ban::of(&case.proposal, case.known, is_junk)
+        .filter(|ban| !ban.1.is_empty() && !is_stream(&ban.0.packets()));
     ban.filter(|_| case.is_server_running()).map(|ban| ban.rule(case.now))
 }
 
 /// Bans the sources that send most of a flood of new flows. A client is never banned, because its address may be forged.
 pub fn ban(proposal: &Proposal, known: &Knowledge) -> Option<Ban> {
-    let ban = Ban::of(proposal, |source| !known.senders.is_client(source, &proposal.rule, proposal.began))?;
+    let ban =
+        Ban::of(proposal, known, |source| !known.senders.is_client(source, &proposal.rule, proposal.began))?;
     (ban.0.samples.len() as f64 >= TUNING.dominant_share * proposal.samples.len() as f64).then_some(ban)
 }
 
 impl Ban {
-    fn of(proposal: &Proposal, may_ban: impl Fn(IpAddr) -> bool) -> Option<Ban> {
-        let (sources, mut ban) =
-            (ranked(proposal.samples.iter().map(|one| one.packet.source())), proposal.clone());
+    fn of(proposal: &Proposal, known: &Knowledge, may_ban: impl Fn(IpAddr) -> bool) -> Option<Ban> {
+        let mut ban = proposal.clone();
+        ban.samples.retain(|sample| !known.answers.keeps_answering(&sample.packet));
+        let sources = ranked(ban.samples.iter().map(|sample| sample.packet.source()));
         let banned = BTreeSet::from_iter(
             sources.iter().filter(|(one, count)| *count > 1 && may_ban(*one)).map(|one| one.0),
         );
@@ -60,14 +62,5 @@ impl Ban {
         let mut armed = Armed::new(&self.0, now);
         armed.banned = self.1;
         armed
-    }
-
-    /// A new resolver or NAT also sends much from one address. Its requests differ from each other, or clients send them too.
-    pub fn repeats_a_new_request(&self, known: &Knowledge) -> bool {
-        let (packets, usual) = (self.0.packets(), known.requests.before(&self.0));
-        let is_usual =
-            |one: &&NodeSample| packets.iter().any(|own| own.payload.bytes() == one.packet.payload.bytes());
-        let is_udp = packets.iter().all(|packet| packet.protocol() != TCP);
-        is_udp && repeats_contents(&packets) && !usual.is_empty() && !usual.iter().any(is_usual)
     }
 }

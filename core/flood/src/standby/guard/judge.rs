@@ -27,6 +27,7 @@ impl Guard {
         self.count_arrival(sample, node, now);
         if sample.treatment == Treatment::Wanted {
             self.count_query(sample, node, now);
+            self.count_answer(sample, node);
             self.count_ignored(sample, node, now);
             self.count_request(sample, false, node, now);
             return self.known.learn(packet, Reaction::Wanted, now);
@@ -128,6 +129,14 @@ impl Guard {
         }
     }
 
+    fn count_answer(&mut self, sample: &NodeSample, node: &dyn Node) {
+        match sample.flow.filter(|_| sample.packet.protocol() == UDP) {
+            Some(flow) if node.is_ignored(flow) => self.known.answers.add_ignored(sample),
+            Some(_) => self.known.answers.add_answered(sample),
+            None => {}
+        }
+    }
+
     fn count_ignored(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let (packet, load) =
             (&sample.packet, sample.load(self.known.threshold(sample.packet.destination().into())));
@@ -219,7 +228,11 @@ impl Guard {
         if is_udp || matches!(traffic, Some(SYNS | Traffic::EchoRequests)) {
             self.known.senders.add(&sample, reaction, arrived);
         }
+        if matches!(traffic, Some(Traffic::Junk { .. })) && reaction.is_reply() {
+            self.known.answers.add_answered(&sample);
+        }
         if let Some(Traffic::Junk { port }) = traffic.filter(|_| reaction == Reaction::Unanswered) {
+            self.known.answers.add_ignored(&sample);
             // The bots that no answer has reached yet join the ban of the others.
             let ban =
                 Rule { target: sample.packet.destination().into(), traffic: Traffic::HeavySources { port } };
