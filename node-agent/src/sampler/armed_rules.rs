@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use sluice_abi::armed_flags::*;
 use sluice_abi::{MAX_ARMED, MAX_EXEMPTIONS, armed_action, packet_class};
 use sluice_datapath::StandbyRule;
-use sluice_flood::standby::{Armed, Guard, Rule, Traffic, Truncated, echo_limit, network_of};
+use sluice_flood::standby::{Armed, Guard, Rule, Traffic, Truncated, echo_limit};
 use sluice_plan::{FlowLimit, protocol};
 use sluice_policy::pattern::Connection;
 
@@ -17,13 +17,11 @@ const READ_DELAY_MS: i64 = 150;
 /// `origin` is the guard's time 0.
 pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
     let (mut rules, mut capacities) = (Vec::new(), Vec::new());
-    let (mut shares, mut room) = (Vec::new(), MAX_EXEMPTIONS as usize / 2);
+    let mut room = MAX_EXEMPTIONS as usize / 2;
     for armed in guard.rules() {
         let mut rule = translate(armed, guard, origin);
-        let is_doubled = armed.share.is_some() && rule.protocol == protocol::TCP;
-        let copies = 1 + usize::from(is_doubled);
-        rule.listed.truncate(room / copies);
-        room -= rule.listed.len() * copies;
+        rule.listed.truncate(room);
+        room -= rule.listed.len();
         if armed.needs_challenge {
             let (class, action) = (packet_class::SYN, armed_action::CHALLENGE);
             rules.push(StandbyRule {
@@ -36,16 +34,11 @@ pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
         }
         if armed.rule.is_capacity() {
             capacities.push(rule);
-        } else if armed.share.is_some() {
-            shares.extend(is_doubled.then(|| StandbyRule { class: packet_class::SYN, ..rule.clone() }));
-            shares.push(rule);
         } else if armed.truncated != Some(Truncated::None) {
             rules.push(rule);
         }
     }
     rules.extend(if capacities.len() > MAX_ARMED / 4 { merged(capacities) } else { capacities });
-    // The data plane leaves out the rules for which it has no room.
-    rules.extend(shares);
     rules
 }
 
@@ -64,8 +57,7 @@ fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
 
 fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
     let (rule @ Rule { target, traffic }, settings) = (armed.rule, guard.settings());
-    let share = armed.share.map(|share| FlowLimit { per_second: share, per_source: Some(share) });
-    let capacity = share.or(rule.limit(settings));
+    let capacity = rule.limit(settings);
     let (action, limit) = match (capacity, traffic.connection()) {
         (Some(limit), _) => (armed_action::CAPACITY, limit.per_second.into()),
         (_, Some(Connection::Unknown)) => (armed_action::DROP_UNKNOWN, armed.regulars_per_second),
@@ -92,11 +84,7 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         source_share: capacity.map_or(0, FlowLimit::share_of_source).into(),
         source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),
         spared: armed.spared.iter().copied().chain(shared).collect(),
-        listed: armed
-            .banned
-            .iter()
-            .map(|source| (share.map_or((*source).into(), |_| network_of(*source)), 0))
-            .collect(),
+        listed: armed.banned.iter().map(|source| ((*source).into(), 0)).collect(),
         began: origin + Duration::from_millis((armed.began - READ_DELAY_MS).max(0).unsigned_abs()),
         passed_lengths: armed.passed_lengths.clone(),
     }
@@ -106,9 +94,7 @@ fn class(traffic: Traffic) -> u8 {
     match traffic {
         Traffic::Syns { .. } | Traffic::NewFlows { protocol: protocol::TCP, .. } => packet_class::SYN,
         Traffic::SynAcks => packet_class::SYN_ACK,
-        Traffic::Segments { .. } | Traffic::FairShare { protocol: protocol::TCP, .. } => {
-            packet_class::SEGMENT
-        }
+        Traffic::Segments { .. } => packet_class::SEGMENT,
         Traffic::Fragments => packet_class::LATER_FRAGMENT,
         Traffic::EchoRequests => packet_class::ECHO_REQUEST,
         _ => packet_class::OTHER,
@@ -122,7 +108,6 @@ fn flags(armed: &Armed) -> u32 {
         (_, Some(_)) => SPARES_REGULARS | TRUNCATES,
         (Traffic::Junk { .. }, _) => SPARES_REGULARS | SLOW_TRICKLE,
         (Traffic::HeavySources { .. }, _) => SPARES_REGULARS | LISTED_SOURCES | SLOW_TRICKLE,
-        (Traffic::FairShare { .. }, _) => LISTED_SOURCES,
         (Traffic::Replies { .. }, _) => DIFFERENT_PORTS,
         (Traffic::ClosedPorts { port: None }, _) => CLOSED_PORTS,
         _ => 0,

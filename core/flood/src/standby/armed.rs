@@ -10,7 +10,7 @@ use sluice_plan::{FlowLimit, Standby};
 use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
 use super::report::Report;
-use super::rule::{Rule, network_of};
+use super::rule::Rule;
 use super::signs::Warning;
 use super::trickle::Trickle;
 use super::waiting::SECOND;
@@ -61,8 +61,6 @@ pub struct Armed {
     pub spared: BTreeSet<IpAddr>,
     /// If there are any, the rule applies only to these sources.
     pub banned: BTreeSet<IpAddr>,
-    /// The requests per second that each of those sources may send.
-    pub share: Option<u32>,
     /// When the flood began. The sources that the node has served earlier are regulars.
     pub began: i64,
     pub regulars_per_second: u64,
@@ -131,7 +129,6 @@ impl Armed {
             busy: BTreeSet::new(),
             forged: BTreeMap::new(),
             banned: BTreeSet::new(),
-            share: None,
             began,
             regulars_per_second: 0,
             passed_lengths: 0..0,
@@ -189,11 +186,10 @@ impl Armed {
 
     /// Whether the data plane tests the packet, if its flow is unknown.
     pub fn matches(&self, packet: &Packet) -> bool {
-        let own = if self.share.is_some() { network_of(packet.source()) } else { packet.source().into() };
         !self.is_proposed
             && !self.is_trial()
             && self.rule.matches(packet)
-            && (self.banned.is_empty() || self.banned.range(own.network()..=own.broadcast()).next().is_some())
+            && (self.banned.is_empty() || self.banned.contains(&packet.source()))
     }
 
     pub(super) fn is_doubt(&self) -> bool {
@@ -334,7 +330,7 @@ impl Armed {
             dropped: self.total,
             reactions: self.reactions,
             limit: self.rule.limit(settings).or(self.limit),
-            share: self.share,
+            share: None,
             usual: self.usual.filter(|_| self.is_proposed),
             evidence: self.evidence.clone(),
             is_proposed: self.is_proposed,

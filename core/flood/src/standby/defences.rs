@@ -6,7 +6,6 @@
 
 pub(super) mod capacity;
 pub(super) mod dns_truncation;
-pub(super) mod fair_share;
 pub(super) mod heavy_sources;
 pub(super) mod no_receiver;
 mod out_of_state_tcp;

@@ -11,7 +11,6 @@ use sluice_plan::Standby;
 use super::armed::{Armed, Ending};
 use super::defences::capacity::Crowds;
 use super::defences::dns_truncation;
-use super::defences::fair_share::Shares;
 use super::defences::no_receiver::Receivers;
 use super::defences::syn_challenge::SharedSources;
 use super::excess::Excess;
@@ -40,7 +39,6 @@ pub struct Guard {
     armed: Vec<Armed>,
     ended: Vec<Armed>,
     crowds: Crowds,
-    shares: Shares,
     shared: SharedSources,
     receivers: Receivers,
     tidied_at: i64,
@@ -176,14 +174,9 @@ impl Guard {
     }
 
     fn arm_limits(&mut self, elapsed: i64, now: i64) {
-        for share in self.shares.tick(&self.known, elapsed, now) {
-            self.arm(share, now);
-        }
         for limit in self.crowds.tick(&self.known.settings, elapsed, now) {
             let describes = |other: &Armed| {
-                other.rule.new_flows() == limit.rule
-                    && (other.share.is_some() || other.truncated.is_some())
-                    && !other.is_trial()
+                other.rule.new_flows() == limit.rule && other.truncated.is_some() && !other.is_trial()
             };
             // A stated capacity always applies.
             if limit.rule.limit(&self.known.settings).is_some() || !self.armed.iter().any(describes) {

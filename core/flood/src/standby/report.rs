@@ -33,7 +33,7 @@ pub struct Report {
     pub reactions: ReactionCounts,
     /// Set in a rule for new flows.
     pub limit: Option<FlowLimit>,
-    /// Set in a fair share: the requests per second of each source in `banned`.
+    /// Only release 0.7.0 sets it, in a fair share: the requests per second of each source in `banned`.
     pub share: Option<u32>,
     /// Set if the node has armed nothing, and only proposes the limit. It is the usual rate.
     pub usual: Option<Rate>,

@@ -67,7 +67,7 @@ pub enum Traffic {
         protocol: u8,
         port: u16,
     },
-    /// The new flows and requests of heavy sources, beyond a usual client's rate.
+    /// Only the agents of release 0.7.0 report it: the requests of listed sources, beyond a usual client's rate.
     FairShare {
         protocol: u8,
         port: u16,
@@ -193,7 +193,6 @@ impl Rule {
             Traffic::NewFlows { protocol, port } => settings.enforces_limit(target.addr(), protocol, port),
             // A limit alone would lock out the resolvers that do not retry.
             Traffic::Queries if settings.enforces_limit(target.addr(), UDP, DNS_PORT) => true,
-            Traffic::FairShare { .. } => settings.guard.approvals.iter().any(is_approved),
             _ => settings.is_automatic() || settings.guard.approvals.iter().any(is_approved),
         }
     }
@@ -223,9 +222,6 @@ impl Rule {
     /// tests none.
     pub(super) fn matches(&self, packet: &Packet) -> bool {
         let kind = match self.traffic {
-            Traffic::FairShare { protocol, .. } if protocol == packet.protocol() => {
-                Traffic::of(packet).unwrap_or(self.traffic)
-            }
             Traffic::Syns { .. } => Traffic::Syns { port: None },
             Traffic::Segments { .. } => Traffic::Segments { port: None },
             Traffic::Replies { .. }

@@ -4,12 +4,11 @@ use serde_json::json;
 use sluice_flood::detect::Finding;
 use sluice_flood::mitigation::Ledger;
 use sluice_flood::mitigation::MitigationPhase::*;
-use sluice_flood::standby::Report;
+use sluice_flood::standby::{Report, Rule, Traffic};
 use sluice_frames::floods::Flood;
 
 use super::{finding, phases, protection, started};
-use crate::standby::shares::{BOTS, visited};
-use crate::standby::world::{NTP_REPLIES, PLAYERS, SYNS, Stream, World, settings};
+use crate::standby::world::{NTP_REPLIES, PLAYERS, SYNS, Stream, World};
 
 fn report(flood: Stream, armed_ms_ago: u32, ended_ms_ago: Option<u32>) -> Report {
     let mut world = World::new();
@@ -160,20 +159,19 @@ fn a_record_is_observed_while_all_of_its_nodes_are_paused() {
 }
 
 #[test]
-fn nodes_with_different_heavy_sources_share_one_record_that_one_approval_enforces() {
-    let mut world = visited(&settings());
-    world.run(&[BOTS], 2_000);
-    let proposal = world.guard.take_reports(1, world.now).remove(0);
+fn the_fair_share_of_agents_of_release_0_7_0_has_one_record_that_an_approval_enforces() {
+    let syns = report(SYNS, 0, None);
+    let rule = Rule { traffic: Traffic::FairShare { protocol: 6, port: 443 }, ..syns.rule };
+    let proposal = Report { rule, share: Some(1), usual: Some(syns.rate), is_proposed: true, ..syns };
     let (protection, mut ledger) = (protection(json!({})), Ledger::default());
-    for (node, banned) in [("a", &proposal.banned[..4]), ("b", &proposal.banned[4..])] {
-        ledger.adopt(&protection, node, &Report { banned: banned.into(), ..proposal.clone() }, 0);
+    for (node, host) in [("a", 1), ("b", 2)] {
+        let banned = vec![[192, 0, 2, host].into()];
+        ledger.adopt(&protection, node, &Report { banned, ..proposal.clone() }, 0);
     }
-    assert_eq!((phases(&ledger), ledger.records()[0].listed.len()), (vec![Doubtful], 10));
+    assert_eq!((phases(&ledger), ledger.records()[0].listed.len()), (vec![Doubtful], 2));
     assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), true), Ok(Enforced));
-    let approvals = Vec::from_iter(ledger.records()[0].approval());
-    let standby = protection.standby(1, sluice_policy::StandbyDecisions { approvals, ..Default::default() });
-    world.guard.configure(&standby, world.now);
-    assert_eq!(world.armed(), [proposal.rule.traffic]);
+    let approval = ledger.records()[0].approval().unwrap();
+    assert_eq!((approval.vector.as_str(), approval.destination_port), ("heavy-sources", Some(443)));
 }
 
 #[test]

@@ -3,7 +3,6 @@
 
 mod capacity;
 mod proofs;
-pub mod shares;
 pub mod world;
 
 use sluice_flood::mine::Reaction::{Accepted, Answered, Rejected, Unanswered, Unknown};

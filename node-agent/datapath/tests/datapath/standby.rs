@@ -258,31 +258,3 @@ fn each_service_of_a_shared_rule_has_its_own_capacity() {
         }
     });
 }
-
-#[test]
-fn a_share_limits_only_the_requests_of_listed_sources_even_beside_a_capacity() {
-    world::run(|world| {
-        let (datapath, rule) = node(world, &[]);
-        let capacity =
-            StandbyRule { protocol: 6, class: packet_class::SYN, action: armed_action::CAPACITY, ..rule };
-        let share =
-            StandbyRule { flags: armed_flags::LISTED_SOURCES, listed: listing(STRANGER), ..capacity.clone() };
-        let capacity = StandbyRule { limit: 1_000, source_share: 1_000, source_ceiling: 1_000, ..capacity };
-        let rules = [StandbyRule { class: packet_class::SEGMENT, ..share.clone() }, share, capacity];
-        datapath.defences().arm(&rules, &BTreeSet::new()).unwrap();
-        let arrives = |source: [u8; 4], flags| {
-            let header =
-                sluice_frames::Ipv4 { source: source.into(), destination: NODE.into(), ..Default::default() };
-            passes("eth0", &header.frame(6, &sluice_frames::tcp(40_000, 9, flags)))
-        };
-        let [syn, request, ack] = [0x02, 0x18, 0x10];
-        for (flags, expected) in [(syn, false), (request, false), (ack, true)] {
-            assert_eq!(
-                [(); 3].map(|()| arrives(STRANGER, flags)).iter().all(|has| *has),
-                expected,
-                "{flags:#x}"
-            );
-            assert_eq!([(); 3].map(|()| arrives([192, 0, 2, 3], flags)), [true; 3], "{flags:#x}");
-        }
-    });
-}

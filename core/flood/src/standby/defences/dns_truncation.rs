@@ -64,7 +64,7 @@ pub fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: 
 pub fn propose(case: &mut Case) -> Option<Armed> {
     let (node, now, rule) = (case.node, case.now, case.proposal.rule);
     let (samples, packets) = (&case.proposal.samples, case.proposal.packets());
-    // A few sources that keep their sockets may be forwarders or a load test. The fair share sees to them.
+    // A few sources that keep their sockets may be forwarders or a load test. A limit for requests applies to them.
     let kept = samples.iter().filter(|sample| sample.treatment == Treatment::Wanted).count();
     (kept * 2 < samples.len() || ranked(packets.iter().map(|one| one.source())).len() > 2 * TRIAL_QUERIES)
         .then_some(())?;

@@ -29,16 +29,12 @@ impl Guard {
             self.count_query(sample, node, now);
             self.count_answer(sample, node);
             self.count_ignored(sample, node, now);
-            self.count_request(sample, false, node, now);
             return self.known.learn(packet, Reaction::Wanted, now);
         }
         let mut is_armed = false;
         if let Some(armed) = self.rule_of(packet) {
             armed.add(sample);
             is_armed = true;
-            if armed.share.is_some() && sample.treatment == Treatment::DroppedByStandby {
-                self.count_request(sample, false, node, now);
-            }
         } else {
             self.count_query(sample, node, now);
         }
@@ -103,13 +99,6 @@ impl Guard {
             && !self.known.is_never_dropped(packet, node)
         {
             self.crowds.add(rule, sample, &self.known.settings, now);
-        }
-    }
-
-    fn count_request(&mut self, sample: &NodeSample, is_new_flow: bool, node: &dyn Node, now: i64) {
-        let is_junk = !is_new_flow && heavy_sources::is_ignored(sample, &self.known, node);
-        if !is_junk && !self.known.is_never_dropped(&sample.packet, node) {
-            self.shares.add(sample, is_new_flow, now);
         }
     }
 
@@ -214,7 +203,6 @@ impl Guard {
             service
                 .into_iter()
                 .for_each(|rule| self.crowds.add(rule, &sample, &self.known.settings, arrived));
-            self.count_request(&sample, true, node, now);
             let port = sample.packet.destination_port().filter(|_| is_udp);
             port.into_iter().for_each(|port| self.known.requests.add(&sample, port, arrived));
         }
