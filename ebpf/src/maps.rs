@@ -149,6 +149,8 @@ pub static ARMED: Array<ArmedRules, 1> = Array::new();
 pub static ARMED_INDEX: Array<sluice_abi::armed_index::ArmedIndex, 1> = Array::new();
 #[btf_map]
 pub static ARMED_TOKENS: Array<FullAt, { ARMED_BUCKETS as usize }> = Array::new();
+#[btf_map]
+pub static USAGE: Array<u64, { sluice_abi::limiter::WORDS as usize }> = Array::new();
 /// Its keys are `sluice_abi::Exemption`.
 #[btf_map]
 pub static EXEMPTIONS: LpmTrie<[u8; 20], u8, { MAX_EXEMPTIONS as usize }> = LpmTrie::new();

@@ -40,7 +40,7 @@ use crate::{
     },
     redirect::redirect,
     retry::queue,
-    standby::{capacity::limit_new_flows, is_armed, standby},
+    standby::{capacity::limit_service, is_armed, standby},
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
@@ -224,7 +224,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if is_armed()
         && let Some(dropped) =
-            dropped_by(standby(context, packet)).or_else(|| dropped_by(limit_new_flows(packet)))
+            dropped_by(standby(context, packet)).or_else(|| dropped_by(limit_service(packet)))
     {
         return dropped;
     }

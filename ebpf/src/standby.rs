@@ -4,6 +4,7 @@ pub mod capacity;
 mod check;
 mod datagrams;
 pub mod fast;
+mod usage;
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
@@ -54,7 +55,7 @@ pub extern "C" fn standby(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if packet.connection & TRICKLED != 0 {
         return NO_SLOT;
     }
-    let best = find_armed(packet, u64::MAX);
+    let best = find_armed(packet, u64::MAX, 0);
     let number = opaque(best as u64) as u32 % MAX_ARMED as u32;
     let Some(rule) = rule(number).filter(|_| best != 0) else { return NO_SLOT };
     if !is_doubtful(packet, rule) || is_exempt(packet, number) != 0 {
@@ -100,9 +101,10 @@ fn rule(number: u32) -> Option<&'static ArmedRule> {
 }
 
 /// Returns the highest [`rank_armed`] of the capacities if `others` is 0, and of all other rules if it has every bit.
+/// `class` is 0 for the packet's own class, or else [`packet_class::REQUEST`].
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn find_armed(packet: *const Packet, others: u64) -> u32 {
+pub extern "C" fn find_armed(packet: *const Packet, others: u64, class: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     let Some(table) = ARMED.get_ptr_mut(0) else { return 0 };
@@ -113,7 +115,9 @@ pub extern "C" fn find_armed(packet: *const Packet, others: u64) -> u32 {
         }
         (&raw const (*table).armed).read_volatile() & ((*table).capacities ^ others)
     };
-    let (signature, mut left, mut best) = (computed(signature(packet)), armed, 0);
+    let signature = computed(signature(packet) | packet_signature(0, class as u8, 0, 0, 0));
+    let mut left = armed;
+    let mut best = 0;
     for _ in 0..MAX_ARMED {
         if left == 0 {
             break;
@@ -148,9 +152,7 @@ pub extern "C" fn rank_armed(packet: *const Packet, signature: u64, left: u64, b
     if rule.flags & excluded != 0 || !is_listed(packet, rule, number) {
         return best;
     }
-    // A source's share has precedence over its service's capacity.
-    let is_share = (rule.action == armed_action::CAPACITY) & (rule.flags & armed_flags::LISTED_SOURCES != 0);
-    best.max((rule.action + is_share as u32) * MAX_ARMED as u32 + number)
+    best.max(rule.action * MAX_ARMED as u32 + number)
 }
 
 /// Returns true for a rule without a list.

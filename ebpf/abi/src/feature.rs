@@ -84,7 +84,7 @@ features! {
     /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
     Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
-    Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
+    Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Usage, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
     /// Some rate limit bans the sources that exceed it.

@@ -24,6 +24,7 @@ pub mod handshake;
 mod headers;
 mod large;
 mod limit;
+pub mod limiter;
 mod mark;
 mod payload;
 mod plan_rings;

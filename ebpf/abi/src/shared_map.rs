@@ -19,7 +19,7 @@ use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
 use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
 use crate::tunnel::{Claim, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, ProbeKey};
-use crate::{ban, proof, reply};
+use crate::{ban, limiter, proof, reply};
 
 macro_rules! shared_maps {
     ($($(#[$doc:meta])* $map:ident: $name:literal, $pin:literal, $pinning:ident, $shape:expr, $private:expr;)*) => {
@@ -102,6 +102,7 @@ shared_maps! {
     ArmedIndex: "ARMED_INDEX", "armed_index", OnDemand, array::<ArmedIndex>(1), Full;
     ArmedTokens: "ARMED_TOKENS", "armed_tokens", OnDemand, array::<FullAt>(ARMED_BUCKETS), Full;
     Exemptions: "EXEMPTIONS", "exemptions", OnDemand, prefixes::<Exemption, u8>(MAX_EXEMPTIONS), Full;
+    Usage: "USAGE", "usage", OnDemand, array::<u64>(limiter::WORDS), Full;
     Bans: "BANS", "bans", OnDemand, array::<ban::BanGroup>(ban::GROUPS), Full;
 }
 

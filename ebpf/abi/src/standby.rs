@@ -41,7 +41,7 @@ pub struct ArmedRule {
     pub exempt_sets: u64,
     /// For [`armed_action::LIMIT`] and [`armed_action::CAPACITY`], the nanoseconds between two packets.
     pub interval: u32,
-    /// For [`armed_action::CAPACITY`], the same for a source at its share, and at the most that it can get. For
+    /// For [`armed_action::CAPACITY`], both are the same for a single source, or 0 if it has no limit of its own. For
     /// [`armed_action::DROP_UNKNOWN`], the rule passes the IP packets whose length is at least the first and below the second.
     pub share_interval: u32,
     pub ceiling_interval: u32,
@@ -59,7 +59,7 @@ pub mod armed_action {
     pub const DROP_UNKNOWN: u32 = 3;
     /// Drop as with `connection: Unrequested`.
     pub const DROP_UNREQUESTED: u32 = 4;
-    /// Limit the new flows. With [`LISTED_SOURCES`](super::armed_flags::LISTED_SOURCES), limit the requests of each source instead.
+    /// Limit the new flows, or the packets of the class [`REQUEST`](super::packet_class::REQUEST).
     pub const CAPACITY: u32 = 5;
     /// For a traffic check: drop every packet. A SYN always gets a challenge, and any other packet ends its source's trust.
     ///
@@ -84,6 +84,7 @@ pub mod armed_flags {
     /// The trickle is slow enough for the agent to stop it before it fills a server's slots.
     pub const SLOW_TRICKLE: u32 = 1 << 6;
     /// The rule passes the sources that the node has served before the flood, at its [`interval`](super::ArmedRule::interval).
+    /// A capacity prefers those sources, and the new flows that retry.
     pub const SPARES_REGULARS: u32 = 1 << 7;
     /// A DNS query gets a truncated answer instead of the retry test.
     pub const TRUNCATES: u32 = 1 << 8;
@@ -108,6 +109,8 @@ pub mod packet_class {
     pub const LATER_FRAGMENT: u8 = 4;
     pub const ECHO_REQUEST: u8 = 5;
     pub const OTHER: u8 = 6;
+    /// A segment or a datagram that a capacity counts as a request. It has the bits of all other classes.
+    pub const REQUEST: u8 = 7;
 
     #[inline(always)]
     pub const fn of_tcp(flags: u32) -> u8 {

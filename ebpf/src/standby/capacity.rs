@@ -1,35 +1,41 @@
-//! Limits the new flows of a service, and the requests of its heavy sources. `docs/design/standby.md` explains the ranks.
+//! Limits the new flows and the requests of a service. `docs/design/limits.md` explains the method.
 
+use sluice_abi::flow_request::{SYN, TWO_SIDED};
+use sluice_abi::limiter::{FULL_DATAGRAM_BYTES, FULL_SEGMENT_BYTES, RANK_NS, Usage};
 use sluice_abi::{
-    ARMED_BUCKETS, Counted, Feature, MAX_ARMED, NO_SLOT, UNITS_PER_NS, armed_flags, flow_rank, kind, proof,
+    ARMED_BUCKETS, ArmedRule, Counted, Feature, FullAt, MAX_ARMED, NO_SLOT, UNITS_PER_NS, armed_flags,
+    flow_rank, kind, packet_class, proof,
 };
 
+use super::usage::{charge_usage, usage_level};
 use super::{find_armed, is_exempt, rule};
 use crate::balance::forwarded::note_forwarding;
-use crate::barrier::opaque;
-use crate::clock::jiffies_ns;
+use crate::barrier::{computed, opaque};
+use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::count::count_live;
 use crate::flow_table::newcomer::{is_new_flow, rank_new_flow};
 use crate::flow_table::served::is_regular;
+use crate::flow_table::wanted::is_wanted;
 use crate::hash::{mix, sum_of_words};
 use crate::maps::{ARMED_TOKENS, PROOFS};
 use crate::packet::connection::TRICKLED;
-use crate::packet::{Packet, protocol};
+use crate::packet::{Packet, SPECIAL, protocol};
 use crate::source_bucket::{SECOND, SourceBucket};
-use crate::token_bucket::take;
+use crate::token_bucket::{debt, take};
 
-/// Each rank may empty the service's bucket by the flows of this many more nanoseconds than the rank below it.
-const STEP: u64 = 125_000_000;
 /// Retries outrank known sources for one in this many flows.
 const RESERVED_FOR_RETRIES: u64 = 4;
-/// The flags of a new connection, and of the end of a request.
-const SYN_OR_PSH: u32 = 0x0a;
+const RESERVED_RETRY: u32 = flow_rank::KNOWN + 1;
+/// No packet may leave a bucket with more debt than this. The dearest packet costs a second.
+const MAX_DEBT_NS: u64 = Usage::NONE.depth() + advantage_of(RESERVED_RETRY) + SECOND;
+const TCP_PSH: u32 = 0x08;
+const TCP_SYN_OR_RST: u32 = 0x06;
 
 /// Returns the counter slot of the capacity that drops the packet, or `NO_SLOT`.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn limit_new_flows(packet: *mut Packet) -> u32 {
+pub extern "C" fn limit_service(packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Standby)) else {
         return NO_SLOT;
@@ -37,92 +43,155 @@ pub extern "C" fn limit_new_flows(packet: *mut Packet) -> u32 {
     if packet.staged != 0 || packet.family == kind::FAMILY_NONE || packet.connection & TRICKLED != 0 {
         return NO_SLOT;
     }
-    let best = find_armed(packet, 0);
-    let number = opaque(best as u64) as u32 % MAX_ARMED as u32;
-    let Some(rule) = rule(number).filter(|_| best != 0) else { return NO_SLOT };
-    if enabled(Feature::Balancer) {
-        note_forwarding(packet);
-    }
-    let is_share = rule.flags & armed_flags::LISTED_SOURCES != 0;
-    if !(is_share || is_new_flow(packet)) || is_exempt(packet, number) != 0 {
+    let Some(number) = find_for_new_flow(packet).or_else(|| find_for_request(packet)) else {
+        return NO_SLOT;
+    };
+    let Some(rule) = rule(number) else { return NO_SLOT };
+    if is_exempt(packet, number) != 0 {
         return NO_SLOT;
     }
-    let is_admitted = if is_share {
-        is_within_share(packet, rule.interval)
-    } else {
-        let rank = if is_regular(packet, rule.flags) { flow_rank::KNOWN } else { rank_new_flow(packet) };
-        admits_new_flow(packet, number, rank)
-    };
-    if is_admitted != 0 {
+    let rank = rank(packet, rule);
+    if admits(packet, number, rank) != 0 {
         return NO_SLOT;
     }
     count_live(rule.slot, Counted::Drop, packet.length);
     rule.slot
 }
 
-/// Returns 1 if the packet is no request, or its source has room. Acknowledgments pass, so that answers are not sent again.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn is_within_share(packet: *const Packet, cost: u32) -> u32 {
-    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    if packet.protocol == protocol::TCP && packet.tcp_flags & SYN_OR_PSH == 0 {
-        return 1;
+/// Returns the number of the rule that limits the packet as a new flow.
+#[inline(always)]
+fn find_for_new_flow(packet: &mut Packet) -> Option<u32> {
+    let number = find_capacity(packet, 0)?;
+    if enabled(Feature::Balancer) {
+        note_forwarding(packet);
     }
-    let source = source_bucket(packet).filter(|source| source.debt() + cost as u64 <= SECOND);
-    source.map(|source| source.charge(cost as u64)).is_some() as u32
+    is_new_flow(packet).then_some(number)
 }
 
-/// Returns 1 if the source and the service have room. Only an admitted flow is charged, so forged sources fill no bucket.
+/// Returns the number of the rule that limits the packet as a request.
+///
+/// Forged packets must not use up the capacity. For TCP, the lookup of a SYN therefore asks for a completed handshake.
+#[inline(always)]
+fn find_for_request(packet: &Packet) -> Option<u32> {
+    let length = packet.end - packet.network;
+    let is_tcp = packet.protocol == protocol::TCP;
+    let looks_like_request = if is_tcp {
+        packet.tcp_flags & (SPECIAL | TCP_SYN_OR_RST | TCP_PSH) == TCP_PSH && length < FULL_SEGMENT_BYTES
+    } else {
+        !packet.is_later() && length < FULL_DATAGRAM_BYTES
+    };
+    if !looks_like_request {
+        return None;
+    }
+    let number = find_capacity(packet, packet_class::REQUEST)?;
+    is_wanted(packet, if is_tcp { SYN } else { TWO_SIDED }).then_some(number)
+}
+
+#[inline(always)]
+fn find_capacity(packet: &Packet, class: u8) -> Option<u32> {
+    let best = find_armed(packet, 0, class.into());
+    let number = opaque(best as u64) as u32 % MAX_ARMED as u32;
+    (best != 0).then_some(number)
+}
+
+/// Returns the packet's [`flow_rank`]. Ranks apply only where the sources are too many to tell apart by their usage.
+#[inline(always)]
+fn rank(packet: &Packet, rule: &ArmedRule) -> u32 {
+    if rule.flags & armed_flags::SPARES_REGULARS == 0 {
+        flow_rank::FIRST
+    } else if is_regular(packet, rule.flags) {
+        flow_rank::KNOWN
+    } else if (rule.signature >> 40) as u8 == packet_class::REQUEST {
+        flow_rank::FIRST
+    } else {
+        rank_new_flow(packet)
+    }
+}
+
+/// Returns 1 if the source and the service have room. Only an admitted packet is charged, so forged sources fill no table.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn admits_new_flow(packet: *const Packet, number: u32, rank: u32) -> u32 {
+pub extern "C" fn admits(packet: *const Packet, number: u32, rank: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     let Some(rule) = rule(number) else { return 0 };
-    let Some(source) = source_bucket(packet) else { return 0 };
-    // A flow costs its source less as its debt grows, so the debt settles at a level that grows with the source's rate.
-    let (debt, least) = (source.debt(), rule.ceiling_interval as u64);
-    let source_cost = least + (rule.share_interval as u64 - least) * (SECOND - debt) / SECOND;
-    if debt + source_cost > SECOND {
-        return 0;
-    }
-    let cost = rule.interval as u64;
+    let service = service_hash(packet, rule);
+    let network = computed(network_hash(packet, service));
+    let source = computed(source_hash(packet, service));
     let buckets = match rule.flags & armed_flags::LISTED_SERVICES {
         0 => 2 * number,
-        _ => proof::SERVICES + 2 * (service(packet) as u32 % proof::SERVICE_SLOTS),
+        _ => proof::SERVICES + 2 * (service as u32 % proof::SERVICE_SLOTS),
     };
-    let is_reserved =
-        rank == flow_rank::RETRY && debt == 0 && take_flow(buckets, STEP, RESERVED_FOR_RETRIES * cost);
-    let steps = if is_reserved { flow_rank::KNOWN + 1 } else { rank };
-    // Of the busy sources, the one with the lowest rate gets in first.
-    if !take_flow(buckets + 1, steps as u64 * STEP * (SECOND - debt) / SECOND, cost) {
+    let Some(own_bucket) = SourceBucket::of_client(source) else { return 0 };
+    if rule.ceiling_interval != 0 && own_bucket.debt() + rule.ceiling_interval as u64 > SECOND {
         return 0;
     }
-    source.charge(source_cost);
-    1
+    if take_service_token(buckets, rule.interval, rank, usage_level(network, source)) == 0 {
+        return 0;
+    }
+    if rule.ceiling_interval != 0 {
+        own_bucket.charge(rule.ceiling_interval as u64);
+    }
+    charge_usage(network, source, rule.interval)
 }
 
-#[inline(always)]
-fn source_bucket(packet: &Packet) -> Option<SourceBucket> {
-    let [high, low] = packet.source;
-    let source = sum_of_words([high, if packet.is_v6() { 0 } else { low }]);
-    SourceBucket::of_client(mix(mix(source >> 32, source), service(packet)))
+/// Returns 1 if the service has a token for a packet of this rank and [`Usage`]. The first of its two buckets is for retries.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn take_service_token(buckets: u32, cost: u32, rank: u32, level: u64) -> u32 {
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+    let now = coarse_ns() * UNITS_PER_NS;
+    let cost = cost as u64 * UNITS_PER_NS;
+    let (Some(retries), Some(service)) = (bucket(buckets), bucket(buckets + 1)) else { return 0 };
+    let retry_cost = RESERVED_FOR_RETRIES * cost;
+    let is_reserved =
+        rank == flow_rank::RETRY && take::<2>(retries, RANK_NS * UNITS_PER_NS + retry_cost, retry_cost, now);
+    let depth = Usage { level }.depth() + advantage_of(if is_reserved { RESERVED_RETRY } else { rank });
+    let max_debt = MAX_DEBT_NS * UNITS_PER_NS;
+    // SAFETY: an aligned word of the map.
+    if debt(unsafe { service.read_volatile() }, max_debt, now) > depth * UNITS_PER_NS {
+        return 0;
+    }
+    take::<2>(service, max_debt, cost, now) as u32
 }
 
-/// Returns a hash in which the ports of one address are neighbours, so that they share no bucket.
+/// Returns the nanoseconds by which a packet of this rank may overdraw the bucket further than a first attempt.
 #[inline(always)]
-fn service(packet: &Packet) -> u64 {
+const fn advantage_of(rank: u32) -> u64 {
+    rank.saturating_sub(flow_rank::FIRST) as u64 * RANK_NS
+}
+
+/// `index` names a rule's own bucket, or else a word of `PROOFS`.
+#[inline(always)]
+fn bucket(index: u32) -> Option<*mut FullAt> {
+    if index < ARMED_BUCKETS { ARMED_TOKENS.get_ptr_mut(index) } else { PROOFS.get_ptr_mut(index) }
+}
+
+/// Returns a hash in which the ports of one address are neighbours, so that they share no bucket. New flows and requests differ.
+#[inline(always)]
+fn service_hash(packet: &Packet, rule: &ArmedRule) -> u64 {
     let [high, low] = packet.destination;
-    mix(mix(high, packet.protocol.into()), low).wrapping_add(packet.destination_port.into())
+    mix(mix(high, rule.signature >> 32), low).wrapping_add(packet.destination_port.into())
 }
 
-/// `bucket` is a rule's own, or else a word of `PROOFS`.
+/// A source is an IPv4 address or an IPv6 /64.
 #[inline(always)]
-fn take_flow(bucket: u32, depth: u64, cost: u64) -> bool {
-    let word =
-        if bucket < ARMED_BUCKETS { ARMED_TOKENS.get_ptr_mut(bucket) } else { PROOFS.get_ptr_mut(bucket) };
-    word.is_some_and(|bucket| {
-        take::<2>(bucket, (depth + cost) * UNITS_PER_NS, cost * UNITS_PER_NS, jiffies_ns() * UNITS_PER_NS)
-    })
+fn source_hash(packet: &Packet, service: u64) -> u64 {
+    let [high, low] = packet.source;
+    prefix_hash(if packet.is_v6() { [high, 0] } else { [0, low] }, service)
+}
+
+/// A network is a /24 or a /48.
+#[inline(always)]
+fn network_hash(packet: &Packet, service: u64) -> u64 {
+    let [high, low] = packet.source;
+    prefix_hash(if packet.is_v6() { [high & !0xffff, 0] } else { [0, low & !0xff] }, service)
+}
+
+#[inline(always)]
+fn prefix_hash(prefix: [u64; 2], service: u64) -> u64 {
+    let sum = sum_of_words(prefix);
+    mix(mix(sum >> 32, sum), service)
 }

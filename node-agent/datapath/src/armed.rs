@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use sluice_abi::{ArmedRule, ArmedRules, Exemption, MAX_ARMED, SharedMap, armed_action, armed_flags};
+use sluice_abi::{ArmedRule, ArmedRules, Exemption, FullAt, MAX_ARMED, SharedMap, armed_action, armed_flags};
 
 use crate::bpf;
 use crate::exempt_networks::ExemptNetworks;
@@ -20,12 +20,15 @@ pub struct KernelRule {
     pub exemptions: Vec<IpNet>,
     /// See [`Exemption::listed`].
     pub listed: Vec<(IpNet, u16)>,
+    /// The state in which the bucket of a new capacity starts.
+    pub full_at: FullAt,
 }
 
 pub struct ArmedMaps {
     rules: OwnedFd,
     index: OwnedFd,
     exemptions: OwnedFd,
+    tokens: OwnedFd,
 }
 
 impl ArmedMaps {
@@ -34,6 +37,7 @@ impl ArmedMaps {
             rules: map(SharedMap::Armed)?,
             index: map(SharedMap::ArmedIndex)?,
             exemptions: map(SharedMap::Exemptions)?,
+            tokens: map(SharedMap::ArmedTokens)?,
         })
     }
 
@@ -63,7 +67,14 @@ impl ArmedMaps {
         (table.capacities, table.open_ports) = (0, [0; 1024]);
         open_ports.iter().for_each(|port| table.open_ports[usize::from(port / 64)] |= 1 << (port % 64));
         let mut exemptions = BTreeSet::new();
-        for (&position, KernelRule { rule, exemptions: prefixes, listed }) in positions.iter().zip(rules) {
+        for (&position, KernelRule { rule, exemptions: prefixes, listed, full_at }) in
+            positions.iter().zip(rules)
+        {
+            let is_new = kept >> position & 1 == 0;
+            if is_new && rule.action == armed_action::CAPACITY {
+                let bucket = 2 * position as u32 + 1;
+                bpf::update(self.tokens.as_fd(), &bucket.to_ne_bytes(), &full_at.to_ne_bytes())?;
+            }
             let flags = rule.flags | (u32::from(!prefixes.is_empty()) * armed_flags::HAS_EXEMPTIONS);
             table.rules[position] = ArmedRule { flags, ..*rule };
             table.capacities |= u64::from(rule.action == armed_action::CAPACITY) << position;

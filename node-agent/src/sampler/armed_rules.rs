@@ -8,7 +8,7 @@ use sluice_abi::armed_flags::*;
 use sluice_abi::{MAX_ARMED, MAX_EXEMPTIONS, armed_action, packet_class};
 use sluice_datapath::StandbyRule;
 use sluice_flood::standby::{Armed, Guard, Rule, Traffic, Truncated, echo_limit};
-use sluice_plan::{FlowLimit, protocol};
+use sluice_plan::protocol;
 use sluice_policy::pattern::Connection;
 
 /// The first packets of a flood arrive up to this long before the guard reads their samples.
@@ -48,7 +48,7 @@ fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
     for rule in capacities {
         let service = (rule.target, rule.destination_port.unwrap_or_default());
         let target = IpNet::new_assert(rule.target.addr(), 0).trunc();
-        let key = (target, rule.protocol, rule.limit, rule.source_share, rule.source_ceiling);
+        let key = (target, rule.protocol, rule.limit, rule.source_limit);
         let shared = StandbyRule { target, destination_port: None, flags: LISTED_SERVICES, ..rule };
         groups.entry(key).or_insert(shared).listed.push(service);
     }
@@ -81,8 +81,8 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
             | (u32::from(armed.passes_stubs) * PASSES_STUBS)
             | if armed.has_trickle { 0 } else { NO_TRICKLE },
         limit,
-        source_share: capacity.map_or(0, FlowLimit::share_of_source).into(),
-        source_ceiling: capacity.map_or(0, |limit| limit.per_source.unwrap_or(limit.per_second)).into(),
+        source_limit: capacity.and_then(|limit| limit.per_source).map(u64::from),
+        starts_exhausted: false,
         spared: armed.spared.iter().copied().chain(shared).collect(),
         listed: armed.banned.iter().map(|source| ((*source).into(), 0)).collect(),
         began: origin + Duration::from_millis((armed.began - READ_DELAY_MS).max(0).unsigned_abs()),
@@ -108,6 +108,7 @@ fn flags(armed: &Armed) -> u32 {
         (_, Some(_)) => SPARES_REGULARS | TRUNCATES,
         (Traffic::Junk { .. }, _) => SPARES_REGULARS | SLOW_TRICKLE,
         (Traffic::HeavySources { .. }, _) => SPARES_REGULARS | LISTED_SOURCES | SLOW_TRICKLE,
+        (Traffic::NewFlows { .. }, _) => SPARES_REGULARS,
         (Traffic::Replies { .. }, _) => DIFFERENT_PORTS,
         (Traffic::ClosedPorts { port: None }, _) => CLOSED_PORTS,
         _ => 0,

@@ -9,7 +9,7 @@ use sluice_abi::armed_action::*;
 use sluice_abi::armed_flags::*;
 use sluice_abi::armed_index::{ArmedIndex, Excluded, IndexedRule, position, step};
 use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED};
-use sluice_abi::packet_class::{LATER_FRAGMENT, OTHER, SYN, of_tcp};
+use sluice_abi::packet_class::{LATER_FRAGMENT, OTHER, REQUEST, SEGMENT, SYN, of_tcp};
 use sluice_abi::{ArmedRule, ArmedRules, MAX_ARMED, kind};
 use sluice_plan::protocol::{TCP, UDP};
 
@@ -17,6 +17,7 @@ use crate::bpf;
 use crate::exempt_networks::ExemptNetworks;
 
 const KEY: [u8; 4] = [0; 4];
+const TCP_PSH: u8 = 0x08;
 
 /// Returns the index of a table, without its lease.
 pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
@@ -45,7 +46,9 @@ pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
         by(&|rule, protocol| traffic(rule) == (kind::FAMILY_V4 as u8, LATER_FRAGMENT, protocol));
     index.by_address = by(&|rule, byte| admits(rule.destination[1], rule.destination_mask[1], byte));
     index.by_source_port = by(&|rule, port| admits(rule.signature >> 16, rule.signature_mask >> 16, port));
-    index.by_tcp_flags = by(&|rule, flags| traffic(rule).1 == of_tcp(flags.into()));
+    index.by_tcp_flags = by(&|rule, flags| {
+        traffic(rule).1 == of_tcp(flags.into()) && (!counts_requests(rule) || flags & TCP_PSH != 0)
+    });
     index.ignores_resets =
         rules.iter().all(|rule| rule.action != CHALLENGE && rule.action < CHECK_DROP).into();
     (index.open_ports, index.exempt_networks) = (table.open_ports, *exempt.0);
@@ -56,16 +59,25 @@ pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
     index
 }
 
-/// Returns the family, the class and the protocol. Every rule compares all three.
+/// Returns the family, the class and the protocol of the packets that the rule may match. Every rule compares all three.
 fn traffic(rule: &ArmedRule) -> (u8, u8, u8) {
     let [_, family, class, protocol, ..] = rule.signature.to_be_bytes();
-    (family, class, protocol)
+    match (class, protocol) {
+        (REQUEST, TCP) => (family, SEGMENT, protocol),
+        (REQUEST, _) => (family, OTHER, protocol),
+        _ => (family, class, protocol),
+    }
+}
+
+fn counts_requests(rule: &ArmedRule) -> bool {
+    let [_, _, class, ..] = rule.signature.to_be_bytes();
+    class == REQUEST
 }
 
 fn indexed(rule: &ArmedRule, all: &[&ArmedRule]) -> IndexedRule {
     let has_capacity = all.iter().any(|other| {
-        other.action == CAPACITY
-            && (other.signature ^ rule.signature) & other.signature_mask & rule.signature_mask == 0
+        let different_ports = (other.signature ^ rule.signature) & other.signature_mask & rule.signature_mask;
+        other.action == CAPACITY && traffic(other) == traffic(rule) && different_ports as u32 == 0
     });
     let (unwanted, request) = handling(rule)
         .map_or((step::DEFER, 0), |(next, request)| (rule.slot << step::SLOT_SHIFT | next, request));

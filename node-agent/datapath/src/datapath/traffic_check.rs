@@ -77,7 +77,7 @@ impl Datapath {
                 ..ArmedRule::default()
             },
             exemptions: all_except(peer),
-            listed: Vec::new(),
+            ..KernelRule::default()
         };
         let for_syns = if admits { CHECK_CHALLENGE } else { CHECK_DROP };
         Some([rule(packet_class::OTHER, UDP, CHECK_DROP), rule(packet_class::SYN, TCP, for_syns)])

@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use sluice_abi::limiter::INITIAL_DEBT_NS;
 use sluice_abi::proof::Served;
-use sluice_abi::{ArmedRule, armed_action, armed_flags, kind, packet_signature};
+use sluice_abi::{ArmedRule, UNITS_PER_NS, armed_action, armed_flags, kind, packet_signature};
 use sluice_plan::{Standby, StandbyDefence};
 
 use crate::armed::{KernelRule, halves, interface_bits, widened};
@@ -30,9 +31,10 @@ pub struct StandbyRule {
     pub flags: u32,
     /// The packets per second that a limit or a capacity passes, or that regulars may send.
     pub limit: u64,
-    /// For a capacity, the rate above which one source yields to the others, and the most that it can get.
-    pub source_share: u64,
-    pub source_ceiling: u64,
+    /// The packets per second that a capacity passes from one source, if that has a limit of its own.
+    pub source_limit: Option<u64>,
+    /// The service has already had more than a capacity's burst, so the rule starts without one.
+    pub starts_exhausted: bool,
     /// Further sources that it leaves alone.
     pub spared: Vec<IpAddr>,
     /// The prefixes and ports of a rule with one of the flags `LISTED_*`.
@@ -67,12 +69,14 @@ impl Protection {
             self.settings.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
         let (share_interval, ceiling_interval) = match rule.action {
             armed_action::CAPACITY => {
-                (interval(rule.source_share), interval(rule.source_ceiling.max(rule.source_share)))
+                let of_source = rule.source_limit.map_or(0, interval);
+                (of_source, of_source)
             }
             _ => (rule.passed_lengths.start.into(), rule.passed_lengths.end.into()),
         };
         let age = rule.began.elapsed().min(Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT));
-        let began = (since_boot().ok()?.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
+        let now = since_boot().ok()?;
+        let began = (now.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
         let generic = if self.has_generic_link { armed_flags::GENERIC } else { 0 };
         Some(KernelRule {
             rule: ArmedRule {
@@ -91,6 +95,11 @@ impl Protection {
             },
             exemptions: exemptions.filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).collect(),
             listed: rule.listed.clone(),
+            full_at: if rule.starts_exhausted {
+                (now.as_nanos() as u64 + INITIAL_DEBT_NS) * UNITS_PER_NS
+            } else {
+                0
+            },
         })
     }
 }

@@ -47,8 +47,8 @@ pub fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
         action: armed_action::DROP_UNREQUESTED,
         flags: 0,
         limit: 1,
-        source_share: 1,
-        source_ceiling: 1,
+        source_limit: None,
+        starts_exhausted: false,
         spared: vec![Ipv4Addr::new(192, 0, 2, 2).into()],
         listed: Vec::new(),
         began: Instant::now(),
@@ -135,23 +135,16 @@ fn the_strictest_of_several_rules_decides() {
 }
 
 #[test]
-fn a_capacity_limits_each_source_and_keeps_room_for_retries() {
+fn a_capacity_limits_each_source_and_spares_the_exempt_ones() {
     world::run(|world| {
         let (datapath, rule) = node(world, &[]);
         let (defence, action) = (StandbyDefence::Capacity, armed_action::CAPACITY);
-        // One flow costs a second. That fills the room of a first packet, and that of a source.
-        datapath
-            .defences()
-            .arm(&[StandbyRule { defence, action, limit: 1, ..rule }], &BTreeSet::new())
-            .unwrap();
-        let (started, other) = (Instant::now(), [192, 0, 2, 3]);
-        assert_eq!([STRANGER, STRANGER, other].map(|source| arrives(source, NODE, 9)), [true, false, false]);
-        assert!(arrives(other, NODE, 10) && arrives([192, 0, 2, 17], NODE, 9));
-        std::thread::sleep(Duration::from_millis(400).saturating_sub(started.elapsed()));
-        assert_eq!(
-            [[192, 0, 2, 4], STRANGER, other].map(|source| arrives(source, NODE, 9)),
-            [false, false, true]
-        );
+        let capacity = StandbyRule { defence, action, limit: 100, source_limit: Some(1), ..rule };
+        datapath.defences().arm(&[capacity], &BTreeSet::new()).unwrap();
+        let (other, exempt) = ([192, 0, 2, 3], [192, 0, 2, 17]);
+        let arrived = [STRANGER, STRANGER, other, exempt, exempt].map(|source| arrives(source, NODE, 9));
+        assert_eq!(arrived, [true, false, true, true, true]);
+        assert!(arrives(STRANGER, NODE, 10));
     });
 }
 
@@ -179,8 +172,9 @@ fn a_capacity_limits_a_syn_that_reuses_the_ports_of_an_earlier_connection() {
             Wire::on("eth0").send(&segment(service, client, last_sent));
             let (defence, action) = (StandbyDefence::Capacity, armed_action::CAPACITY);
             let capacity = StandbyRule { defence, action, class: packet_class::SYN, protocol: 6, ..rule };
+            let capacity = StandbyRule { source_limit: Some(1), ..capacity };
             datapath.defences().arm(&[capacity], &BTreeSet::new()).unwrap();
-            // The first SYN uses up the capacity of one flow per second.
+            // The first SYN uses up the source's one flow per second.
             let passed = [SYN, SYN, ACK].map(|flags| passes("eth0", &segment(client, service, flags)));
             assert_eq!(passed, [true, false, true], "after flags {last_sent:#x}");
         });
@@ -254,7 +248,11 @@ fn each_service_of_a_shared_rule_has_its_own_capacity() {
             .arm(&[StandbyRule { action, flags, listed, destination_port: None, ..rule }], &BTreeSet::new())
             .unwrap();
         for port in [100, 101, 299, 300] {
-            assert_eq!([3, 4].map(|host| arrives([192, 0, 2, host], NODE, port)), [true, port == 300]);
+            // A burst of two flows uses up a capacity of one per second.
+            assert_eq!(
+                [3, 4, 5].map(|host| arrives([192, 0, 2, host], NODE, port)),
+                [true, true, port == 300]
+            );
         }
     });
 }

@@ -3,6 +3,7 @@
 pub mod armed;
 mod bans;
 mod floods;
+mod limits;
 mod model;
 mod node;
 mod sequence;

@@ -28,7 +28,7 @@ use crate::plans::{compile, filter, protection, rule};
 use crate::world;
 
 /// The protocol, the class, the action and the flags of the rules that a guard arms.
-const RULES: [(u8, u8, u32, u32); 13] = [
+const RULES: [(u8, u8, u32, u32); 15] = [
     (6, SYN, CHALLENGE, 0),
     (6, SEGMENT, DROP_UNKNOWN, 0),
     (6, SYN_ACK, DROP_UNREQUESTED, 0),
@@ -40,8 +40,10 @@ const RULES: [(u8, u8, u32, u32); 13] = [
     (17, OTHER, DROP_UNKNOWN, SPARES_REGULARS),
     (17, OTHER, DROP_UNREQUESTED, SPARES_REGULARS | LISTED_SOURCES),
     (17, OTHER, DROP_UNKNOWN, SPARES_REGULARS | TRUNCATES | PASSES_STUBS),
-    (17, OTHER, CAPACITY, 0),
+    (17, OTHER, CAPACITY, SPARES_REGULARS),
     (6, SYN, CAPACITY, 0),
+    (17, REQUEST, CAPACITY, 0),
+    (6, REQUEST, CAPACITY, 0),
 ];
 
 fn plan() -> sluice_plan::NodePlan {
@@ -75,7 +77,7 @@ fn random_rule(random: &mut StdRng, packet: &Packet) -> StandbyRule {
         defence: *StandbyDefence::LISTED.choose(random).unwrap(),
         flags,
         // The limit for regulars follows the real clock, so it must not be reached.
-        limit: if action == CAPACITY { 20 } else { 1_000_000 },
+        limit: if action == CAPACITY { 2 } else { 1_000_000 },
         spared: Vec::from_iter(random.random_bool(0.03).then_some(packet.remote)),
         listed: vec![(packet.remote.into(), 0)],
         passed_lengths: if random.random_bool(0.3) { 70..90 } else { 0..0 },
