@@ -1,23 +1,33 @@
-//! The rates of new flows that a service can take.
+//! The rates of new flows and of requests that a service can take.
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Cidr, MAX_FEW_ENTRIES, ServiceProtocol};
 
+/// The highest capacity, for requests too.
 pub const MAX_NEW_FLOWS: u32 = 10_000_000;
 
-/// New flows are TCP connections, and the datagrams of UDP flows that the node does not answer yet.
-#[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+/// The rates that each address and port can take. Above one of them, the heaviest sources lose first.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[x_kube(validation = Rule::new("has(self.newFlowsPerSecond) || has(self.requestsPerSecond)")
+    .message("states no rate: write newFlowsPerSecond, requestsPerSecond or both"))]
+#[x_kube(validation = Rule::new("!has(self.newFlowsPerSecondPerSource) || has(self.newFlowsPerSecond)")
+    .message("newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond"))]
 #[serde(rename_all = "camelCase")]
 pub struct Capacity {
-    /// The new flows per second of all sources, for each address and port.
+    /// The new flows per second of all sources: TCP connections, and the datagrams of UDP flows that the node does not answer yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
-    pub new_flows_per_second: u32,
+    pub new_flows_per_second: Option<u32>,
     /// The same for one IPv4 address or IPv6 /64, on each node. By default, the busiest sources get what the others leave of the total.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
     pub new_flows_per_second_per_source: Option<u32>,
+    /// The requests per second of all sources: the small packets with data on open connections and answered UDP flows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
+    pub requests_per_second: Option<u32>,
 }
 
 /// A service on the nodes or their pods.

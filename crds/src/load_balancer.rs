@@ -83,8 +83,8 @@ pub struct XdpLoadBalancerSpec {
     /// tunnel probe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
-    /// The load that all backends together can take. Backends that have an XdpProtection in the mode Auto limit the new flows above
-    /// their share of it.
+    /// The load that all backends together can take. Backends that have an XdpProtection in the mode Auto limit the new flows and
+    /// requests above their share of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Capacity>,
 }

@@ -76,7 +76,8 @@ pub struct XdpProtectionSpec {
     /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defences: Option<Defences>,
-    /// The capacities of services. In the mode Auto, each node limits the new flows above them, also without the operator.
+    /// The capacities of services. In the mode Auto, each node limits the new flows and requests above them, also without the
+    /// operator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]

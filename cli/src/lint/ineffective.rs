@@ -18,9 +18,9 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
     }
     let failsafe = policies.fleet.unrestricted_failsafe();
     for protection in &policies.protections {
-        let open = protection.capacities.iter().filter_map(|one| at_failsafe_port(one, &failsafe.ports));
-        let outside =
-            protection.capacities.iter().filter_map(|one| outside_targets(one, &protection.targets));
+        let capacities = || protection.capacities.iter().chain(&protection.request_capacities);
+        let open = capacities().filter_map(|one| at_failsafe_port(one, &failsafe.ports));
+        let outside = capacities().filter_map(|one| outside_targets(one, &protection.targets));
         found.extend(open.chain(outside).map(|warning| (protection.object.name.clone(), warning)));
     }
     // A service has one capacity for each of its prefixes.

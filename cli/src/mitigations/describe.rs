@@ -87,7 +87,11 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
 fn limit(limit: Capacity) -> String {
     let per_source =
         limit.new_flows_per_second_per_source.map(|rate| format!(", and {rate} from one source"));
-    format!("{} new flows/s on each node{}", limit.new_flows_per_second, per_source.unwrap_or_default())
+    format!(
+        "{} new flows/s on each node{}",
+        limit.new_flows_per_second.unwrap_or_default(),
+        per_source.unwrap_or_default()
+    )
 }
 
 fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {

@@ -8,17 +8,29 @@ use crate::input::{BalancerInput, ClassInput};
 pub(crate) fn settings(input: &ClassInput) -> Vec<Standby> {
     let mut balancers: Vec<&BalancerInput> = input.balancers.iter().collect();
     balancers.sort_by_key(|one| &one.balancer.object.uid);
-    let capacities: Vec<Capacity> = balancers.into_iter().flat_map(capacities).collect();
+    let mut of_new_flows = Vec::new();
+    let mut of_requests = Vec::new();
+    for input in balancers {
+        let options = &input.balancer.options;
+        if let Some(total) = options.capacity {
+            of_new_flows.extend(capacities(input, total));
+        }
+        if let Some(per_second) = options.request_capacity {
+            of_requests.extend(capacities(input, FlowLimit { per_second, per_source: None }));
+        }
+    }
     let filters = ordered(&input.filters);
     let mut settings: Vec<Standby> =
         filters.iter().filter_map(|filter| filter.standby.as_deref().cloned()).collect();
-    settings.iter_mut().for_each(|standby| standby.capacities.extend_from_slice(&capacities));
+    for standby in &mut settings {
+        standby.capacities.extend_from_slice(&of_new_flows);
+        standby.limits.requests.extend_from_slice(&of_requests);
+    }
     settings
 }
 
 /// Shares a load balancer's capacity among its healthy backends, by their weights.
-fn capacities(input: &BalancerInput) -> Vec<Capacity> {
-    let Some(total) = input.balancer.options.capacity else { return Vec::new() };
+fn capacities(input: &BalancerInput, total: FlowLimit) -> Vec<Capacity> {
     let backends = input.balancer.backends.iter();
     let serving =
         backends.filter(|backend| backend.weight > 0 && !input.unhealthy.contains(&backend.address));

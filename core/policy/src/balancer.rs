@@ -38,6 +38,9 @@ pub struct BalancerOptions {
     /// Its total is for all backends together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capacity: Option<sluice_plan::FlowLimit>,
+    /// The requests per second of all backends together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_capacity: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

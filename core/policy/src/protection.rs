@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Approval, Capacity, GuardSettings, Rejection, Standby, StandbyDefence};
+use sluice_plan::{
+    Approval, Capacity, GuardSettings, LimitSettings, Load, Rejection, Standby, StandbyDefence,
+};
 
 use crate::cluster::CLUSTER;
 use crate::filter::{Action, Filter, Malformed, Mode};
@@ -27,21 +29,24 @@ pub struct Protection {
     pub max_mitigations: u32,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_defences: Vec<Defence>,
-    /// A fair share needs no approval of its own.
+    /// A limit that a node proposes needs no approval.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_automatic_share: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub capacities: Vec<Capacity>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub request_capacities: Vec<Capacity>,
 }
 
 /// The effects of the users' and the leader's decisions on the standby defences of one protection.
 #[derive(Clone, Debug, Default)]
 pub struct StandbyDecisions {
     pub rejections: Vec<Rejection>,
-    /// The limits of approved records.
-    pub capacities: Vec<Capacity>,
+    pub approved_limits: Vec<(Load, Capacity)>,
+    pub automatic_limits: Vec<(Load, Capacity)>,
+    pub rejected_limits: Vec<Rejection>,
     pub approvals: Vec<Approval>,
     /// See [`GuardSettings::lowered`].
     pub lowered: Vec<(IpNet, u32)>,
@@ -134,10 +139,23 @@ impl Protection {
             self.disabled_defences.contains(&Defence::from(*defence))
                 && !(is_automatic && StandbyDefence::LISTED.contains(defence))
         });
-        let (mut approvals, defence) = (decisions.approvals, StandbyDefence::HeavySources);
-        // Only a fair share needs an approval in the mode Auto.
+        let approved = |wanted: Load| {
+            let own = decisions.approved_limits.iter().filter(|(load, _)| *load == wanted);
+            Vec::from_iter(own.map(|(_, capacity)| capacity.clone()))
+        };
+        let mut limits = LimitSettings {
+            requests: self.request_capacities.clone(),
+            approved_requests: approved(Load::Requests),
+            ..LimitSettings::default()
+        };
+        let mut approvals = decisions.approvals;
+        let defence = StandbyDefence::HeavySources;
+        // In the mode Auto, only the fair share of release 0.7.0 needs an approval.
         approvals.retain(|approval| !is_automatic || approval.defence == defence);
         if is_automatic && self.has_automatic_share {
+            limits.automatic = decisions.automatic_limits;
+            limits.rejected = decisions.rejected_limits;
+            // Agents of release 0.7.0 understand this approval without a port too.
             let vector = || defence.counter().to_owned();
             let everywhere = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
             approvals.extend(everywhere.map(|target| Approval {
@@ -160,7 +178,8 @@ impl Protection {
             samples_per_second,
             capacities: self.capacities.clone(),
             needs_approval: self.mode != ProtectionMode::Auto,
-            approved: decisions.capacities,
+            approved: approved(Load::NewFlows),
+            limits,
             guard: GuardSettings { disabled: disabled.collect(), lowered: decisions.lowered, approvals },
         }
     }

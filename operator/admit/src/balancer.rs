@@ -58,6 +58,9 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
             format!("{slots} is not a power of two from 256 to 131072: write 65536"),
         );
     }
+    let rates = capacity
+        .map(|found| crate::capacity::rates(found, "spec.capacity", &mut validator))
+        .unwrap_or_default();
     let options = BalancerOptions {
         service: backends.service.as_ref().map(|service| service.name.clone()),
         tunnel: match forwarding.mode {
@@ -67,7 +70,8 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         },
         client_affinity: hashing.affinity == Some(Affinity::ClientIp),
         draining: draining.as_ref().map(|found| admit_draining(found, &mut validator)).unwrap_or_default(),
-        capacity: capacity.map(|found| crate::capacity::limit(found, "spec.capacity", &mut validator)),
+        capacity: rates.new_flows,
+        request_capacity: rates.requests,
     };
     validator.require(
         options.tunnel != Tunnel::None || options.service.is_some(),

@@ -10,37 +10,73 @@ use sluice_plan::{Capacity, FlowLimit};
 use crate::addresses::prefixes;
 use crate::error::Validator;
 
-pub(crate) fn limit(found: ApiCapacity, path: &str, validator: &mut Validator) -> FlowLimit {
-    let ApiCapacity { new_flows_per_second: per_second, new_flows_per_second_per_source: per_source } = found;
-    validator.within(per_second, 1..=MAX_NEW_FLOWS, &format!("{path}.newFlowsPerSecond"));
-    if let Some(per_source) = per_source {
-        validator.within(per_source, 1..=per_second.max(1), &format!("{path}.newFlowsPerSecondPerSource"));
-    }
-    FlowLimit { per_second, per_source }
+#[derive(Default)]
+pub(crate) struct Rates {
+    pub new_flows: Option<FlowLimit>,
+    pub requests: Option<u32>,
 }
 
-pub(crate) fn services(found: &[ProtectedService], validator: &mut Validator) -> Vec<Capacity> {
+#[derive(Default)]
+pub(crate) struct Capacities {
+    pub new_flows: Vec<Capacity>,
+    pub requests: Vec<Capacity>,
+}
+
+pub(crate) fn rates(found: ApiCapacity, path: &str, validator: &mut Validator) -> Rates {
+    let ApiCapacity {
+        new_flows_per_second: new_flows,
+        new_flows_per_second_per_source: per_source,
+        requests_per_second: requests,
+    } = found;
+    validator.require(
+        new_flows.is_some() || requests.is_some(),
+        path,
+        "states no rate: write newFlowsPerSecond, requestsPerSecond or both",
+    );
+    validator.require(
+        per_source.is_none() || new_flows.is_some(),
+        path,
+        "newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond",
+    );
+    for (field, rate, highest) in [
+        ("newFlowsPerSecond", new_flows, MAX_NEW_FLOWS),
+        ("newFlowsPerSecondPerSource", per_source, new_flows.unwrap_or(MAX_NEW_FLOWS).max(1)),
+        ("requestsPerSecond", requests, MAX_NEW_FLOWS),
+    ] {
+        if let Some(rate) = rate {
+            validator.within(rate, 1..=highest, &format!("{path}.{field}"));
+        }
+    }
+    Rates { new_flows: new_flows.map(|per_second| FlowLimit { per_second, per_source }), requests }
+}
+
+pub(crate) fn services(found: &[ProtectedService], validator: &mut Validator) -> Capacities {
     validator.at_most(found.len(), MAX_ENTRIES, "spec.services");
-    let mut capacities = Vec::new();
+    let mut capacities = Capacities::default();
     for (index, ProtectedService { cidrs, protocol, port, capacity }) in
         found.iter().take(MAX_ENTRIES).enumerate()
     {
         let path = format!("spec.services[{index}]");
         validator.at_most(cidrs.len(), MAX_FEW_ENTRIES, &format!("{path}.cidrs"));
         validator.within((*port).into(), 1..=u16::MAX.into(), &format!("{path}.port"));
-        let limit = limit(*capacity, &format!("{path}.capacity"), validator);
+        let rates = rates(*capacity, &format!("{path}.capacity"), validator);
+        let requests = rates.requests.map(|per_second| FlowLimit { per_second, per_source: None });
         let protocol = if *protocol == ServiceProtocol::Tcp { TCP } else { UDP };
         let targets: Vec<IpNet> = match &cidrs[..] {
             [] => vec![Ipv4Net::default().into(), Ipv6Net::default().into()],
             cidrs => prefixes(cidrs, &format!("{path}.cidrs"), validator),
         };
-        capacities.extend(targets.into_iter().map(|target| Capacity {
-            target,
-            protocol,
-            ports: *port..=*port,
-            limit,
-            smaller_shares: Vec::new(),
-        }));
+        for target in targets {
+            let with = |limit| Capacity {
+                target,
+                protocol,
+                ports: *port..=*port,
+                limit,
+                smaller_shares: Vec::new(),
+            };
+            capacities.new_flows.extend(rates.new_flows.map(with));
+            capacities.requests.extend(requests.map(with));
+        }
     }
     capacities
 }

@@ -55,6 +55,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
     let max_mitigations = max_mitigations.unwrap_or(DEFAULT_MAX_MITIGATIONS);
     validator.within(max_mitigations, 1..=MAX_MITIGATIONS, "spec.maxMitigations");
     let NeverDrop { cidrs, sets } = never_drop.clone().unwrap_or_default();
+    let capacities = capacity::services(services, &mut validator);
     let protection = Protection {
         object,
         nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut validator),
@@ -73,7 +74,8 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         disabled_defences: disabled(defences.unwrap_or_default()),
         has_automatic_share: defences.and_then(|one| one.fair_share) == Some(sluice_crds::UpstreamMode::Auto),
         upstream: upstream.as_ref().map(|found| upstream::admit(found, &mut validator)),
-        capacities: capacity::services(services, &mut validator),
+        capacities: capacities.new_flows,
+        request_capacities: capacities.requests,
     };
     validator.finish(protection)
 }

@@ -55,7 +55,14 @@ fn options_and_ranges_reach_the_policy() {
     let service = Some("shop".to_owned());
     assert_eq!(
         balancer.options,
-        BalancerOptions { service, tunnel: Tunnel::Gue, client_affinity: true, draining, capacity: None }
+        BalancerOptions {
+            service,
+            tunnel: Tunnel::Gue,
+            client_affinity: true,
+            draining,
+            capacity: None,
+            request_capacity: None
+        }
     );
     assert_eq!(balancer.ports.iter().map(|port| port.end_port).collect::<Vec<_>>(), [Some(20), None]);
 }

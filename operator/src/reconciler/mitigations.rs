@@ -261,7 +261,8 @@ impl Mitigations {
         for record in self.ledger.records() {
             let own = decisions.entry(record.protection_uid.clone()).or_default();
             own.rejections.extend(record.rejections());
-            own.capacities.extend(record.approved_capacity());
+            own.approved_limits
+                .extend(record.approved_capacity().map(|capacity| (sluice_plan::Load::NewFlows, capacity)));
             own.approvals.extend(record.approval());
         }
         for (uid, lowered) in &self.lowered {

@@ -16,6 +16,7 @@ use super::status::{Problem, StatusUpdate, changed_condition, condition, event};
 
 const TOTAL_ANNOTATION: &str = "sluice.dev/new-flows-per-second";
 const SOURCE_ANNOTATION: &str = "sluice.dev/new-flows-per-second-per-source";
+const REQUESTS_ANNOTATION: &str = "sluice.dev/requests-per-second";
 /// The type of the condition. Only a Service with one of the annotations has it.
 pub const PROTECTED: &str = "sluice.dev/Protected";
 
@@ -36,15 +37,17 @@ pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
         number.ok_or_else(error).map(Some)
     };
     let total = read(TOTAL_ANNOTATION, MAX_NEW_FLOWS)?;
-    match (total, read(SOURCE_ANNOTATION, total.unwrap_or(MAX_NEW_FLOWS))?) {
-        (None, Some(_)) => {
-            Err(invalid(format!("annotation {SOURCE_ANNOTATION}: it needs a total: add {TOTAL_ANNOTATION}")))
-        }
-        (total, per_source) => Ok(total.map(|total| Capacity {
-            new_flows_per_second: total,
-            new_flows_per_second_per_source: per_source,
-        })),
+    let capacity = Capacity {
+        new_flows_per_second: total,
+        new_flows_per_second_per_source: read(SOURCE_ANNOTATION, total.unwrap_or(MAX_NEW_FLOWS))?,
+        requests_per_second: read(REQUESTS_ANNOTATION, MAX_NEW_FLOWS)?,
+    };
+    if total.is_none() && capacity.new_flows_per_second_per_source.is_some() {
+        return Err(invalid(format!(
+            "annotation {SOURCE_ANNOTATION}: it needs a total: add {TOTAL_ANNOTATION}"
+        )));
     }
+    Ok(Some(capacity).filter(|capacity| *capacity != Capacity::default()))
 }
 
 /// `is_generated` is false if users write the Service's balancers.
@@ -56,9 +59,11 @@ pub fn protected(
 ) -> Protected {
     let capacity = match stated(service).transpose()? {
         Ok(capacity) if is_generated => capacity,
-        Ok(_) => {
+        Ok(capacity) => {
+            let annotation =
+                if capacity.new_flows_per_second.is_some() { TOTAL_ANNOTATION } else { REQUESTS_ANNOTATION };
             let message = format!(
-                "annotation {TOTAL_ANNOTATION}: the Service has its own XdpLoadBalancer: write spec.capacity there"
+                "annotation {annotation}: the Service has its own XdpLoadBalancer: write spec.capacity there"
             );
             return Some(Err(invalid(message)));
         }
@@ -91,11 +96,14 @@ pub fn protected(
         None if addresses.is_empty() => {
             Err(Problem::new(reason::PENDING, "waiting for an address".to_owned()))
         }
-        None => Ok(format!(
-            "protected nodes limit each port to {} new flows per second",
-            capacity.new_flows_per_second
-        )),
+        None => Ok(format!("protected nodes limit each port to {} per second", describe(capacity))),
     })
+}
+
+fn describe(capacity: Capacity) -> String {
+    let new_flows = capacity.new_flows_per_second.map(|rate| format!("{rate} new flows"));
+    let requests = capacity.requests_per_second.map(|rate| format!("{rate} requests"));
+    Vec::from_iter(new_flows.into_iter().chain(requests)).join(" and ")
 }
 
 fn covers(protection: &Protection, address: IpAddr) -> bool {

@@ -234,12 +234,30 @@ fn two_services_exchange_their_addresses() {
 }
 
 #[test]
+fn an_annotation_alone_can_state_a_capacity_for_requests() {
+    let mut world = World::with_pool(&[POOL]);
+    let spec = serde_json::from_value(json!({"interfaces": {"defaultRoute": true}})).unwrap();
+    let protection = sluice_admit::admit_protection(&sluice_crds::XdpProtection::new("edge", spec));
+    world.protections.push(protection.unwrap());
+    for (rate, expected) in [
+        ("900", "protected nodes limit each port to 900 requests per second"),
+        ("many", "annotation sluice.dev/requests-per-second: found \"many\""),
+    ] {
+        world.apply("shop", json!({"annotations": {"sluice.dev/requests-per-second": rate}}));
+        let status = world.settle("shop");
+        assert!(status.contains(expected), "{status}");
+        let capacity = world.balancers[0].spec.capacity.unwrap();
+        assert_eq!((capacity.new_flows_per_second, capacity.requests_per_second), (None, Some(900)));
+    }
+}
+
+#[test]
 fn a_bad_capacity_gets_a_condition_and_the_last_good_one_stays() {
     let mut world = World::with_pool(&[POOL]);
     let state = |world: &mut World, total: &str, source: &str| {
         let annotations = json!({"sluice.dev/new-flows-per-second": total, "sluice.dev/new-flows-per-second-per-source": source});
         world.apply("shop", json!({"annotations": annotations}));
-        (world.settle("shop"), world.balancers[0].spec.capacity.map(|one| one.new_flows_per_second))
+        (world.settle("shop"), world.balancers[0].spec.capacity.and_then(|one| one.new_flows_per_second))
     };
     assert!(
         state(&mut world, "500", "")

@@ -31,8 +31,9 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
         armed_by: if has_armed { record.armed_by.clone() } else { Vec::new() },
         limit: record.limit.map(|limit| Capacity {
-            new_flows_per_second: limit.per_second,
+            new_flows_per_second: Some(limit.per_second),
             new_flows_per_second_per_source: limit.per_source,
+            requests_per_second: None,
         }),
         fair_share: record.share,
         lifted: record.is_lifted,

@@ -53,7 +53,9 @@ pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, 
 pub use schema::{Format, Schema};
 pub use section::{Part, Section, Sections};
 pub use slots::{SlotSet, substitute};
-pub use standby::{Approval, Capacity, FlowLimit, GuardSettings, Rejection, Standby, StandbyDefence};
+pub use standby::{
+    Approval, Capacity, FlowLimit, GuardSettings, LimitSettings, Load, Rejection, Standby, StandbyDefence,
+};
 
 /// Everything for one class of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -46,6 +46,8 @@ pub enum Section {
     /// Each [`BalancerPart::fallback`](crate::BalancerPart::fallback) that is not the default, with the part's position. An agent that
     /// lists it also announces a Service in which it has no slots.
     Fallback,
+    /// Each [`Standby::limits`](crate::Standby::limits) that is not the default, with the protection's position.
+    StandbyLimits,
 }
 
 impl Section {
@@ -67,6 +69,7 @@ impl Section {
             Section::StandbyGuard => ("standby-guard", 1),
             Section::Bans => ("bans", 1),
             Section::Fallback => ("fallback", 1),
+            Section::StandbyLimits => ("standby-limits", 1),
         }
     }
 
@@ -87,6 +90,7 @@ impl Section {
             Section::BgpOptions => "sourceAddress and flowSpec.communities of its peers do not apply",
             Section::Standby => "the node stops only floods that have a pattern, and only with the operator",
             Section::StandbyGuard => "approved defences and lowered thresholds do not apply",
+            Section::StandbyLimits => "the node limits no requests, and ignores the limits of other nodes",
             Section::Bans => "rules with banFor limit the rate, but ban no source",
             Section::Fallback => "a backend that recovers gets no traffic without the operator",
         }
@@ -100,7 +104,9 @@ impl Section {
             | Section::Steering
             | Section::Defences
             | Section::Bans => part == Part::Filter,
-            Section::Sampling | Section::Standby | Section::StandbyGuard => part == Part::Protection,
+            Section::Sampling | Section::Standby | Section::StandbyGuard | Section::StandbyLimits => {
+                part == Part::Protection
+            }
             Section::Balancing | Section::Services | Section::Advertising | Section::Fallback => {
                 part == Part::Balancer
             }
@@ -127,6 +133,7 @@ impl Section {
             }
             Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
             Section::StandbyGuard => encode_used(plan.standby.iter().map(|standby| &standby.guard)),
+            Section::StandbyLimits => encode_used(plan.standby.iter().map(|standby| &standby.limits)),
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
             Section::BgpOptions => encode_used(plan.bgp_peers.iter().map(|peer| &peer.options)),
             Section::Services => encode_used(plan.balancers.parts.iter().map(|part| &part.service)),
@@ -147,6 +154,7 @@ impl Section {
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Standby => plan.standby = decode(bytes)?,
             Section::StandbyGuard => decode_used(bytes, &mut plan.standby, |standby| &mut standby.guard)?,
+            Section::StandbyLimits => decode_used(bytes, &mut plan.standby, |standby| &mut standby.limits)?,
             Section::Bgp => plan.bgp_peers = decode(bytes)?,
             Section::BgpOptions => decode_used(bytes, &mut plan.bgp_peers, |peer| &mut peer.options)?,
             Section::Services => decode_used(bytes, &mut plan.balancers.parts, |part| &mut part.service)?,

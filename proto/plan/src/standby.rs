@@ -24,14 +24,47 @@ pub struct Standby {
     pub rejections: Vec<Rejection>,
     /// The node's own budget. The leader may get fewer of these samples.
     pub samples_per_second: u32,
+    /// The stated capacities for new flows.
     pub capacities: Vec<Capacity>,
     /// The node only reports an excess over `capacities`.
     pub needs_approval: bool,
-    /// The limits of the records that users have approved.
+    /// The limits for new flows that users have approved.
     pub approved: Vec<Capacity>,
     /// Encoded in the section `standby-guard/1`.
     #[serde(skip)]
     pub guard: GuardSettings,
+    /// Encoded in the section `standby-limits/1`.
+    #[serde(skip)]
+    pub limits: LimitSettings,
+}
+
+/// The limits that release 0.7.0 lacks. A default protection has none, unless a user has approved a limit for requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitSettings {
+    /// The capacities for requests that users have stated, and those that they have approved.
+    pub requests: Vec<Capacity>,
+    pub approved_requests: Vec<Capacity>,
+    /// The limits that nodes have armed under `fairShare: Auto`. They apply to a restarted agent and to other nodes too.
+    pub automatic: Vec<(Load, Capacity)>,
+    /// The services whose automatic limit a user has rejected.
+    pub rejected: Vec<Rejection>,
+}
+
+/// The traffic that a capacity counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Load {
+    NewFlows,
+    /// The small packets with data on the flows that the node answers.
+    Requests,
+}
+
+impl std::fmt::Display for Load {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Load::NewFlows => "new flows",
+            Load::Requests => "requests",
+        })
+    }
 }
 
 /// The settings that release 0.5.0 lacks. A default protection without a flood has none, so its stored plan survives a rollback.
@@ -95,7 +128,8 @@ impl Standby {
     /// Gives each capacity the share of the backend that has this node's address.
     #[must_use]
     pub fn for_node(mut self, is_own: impl Fn(IpAddr) -> bool) -> Standby {
-        for Capacity { limit, smaller_shares, .. } in &mut self.capacities {
+        let stated = self.capacities.iter_mut().chain(&mut self.limits.requests);
+        for Capacity { limit, smaller_shares, .. } in stated {
             let own = std::mem::take(smaller_shares).into_iter().find(|(backend, _)| is_own(*backend));
             limit.per_second = own.map_or(limit.per_second, |(_, share)| share);
         }
@@ -115,12 +149,12 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    fn covers(&self, address: IpAddr, protocol: u8, port: u16) -> bool {
+    pub fn covers(&self, address: IpAddr, protocol: u8, port: u16) -> bool {
         self.protocol == protocol && self.ports.contains(&port) && self.target.contains(&address)
     }
 }
 
-/// New flows per second. Reports and records contain its JSON.
+/// New flows or requests per second. Reports and records contain its JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FlowLimit {

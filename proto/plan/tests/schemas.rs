@@ -422,6 +422,7 @@ fn the_standby_section_has_these_bytes() {
     let limit = sluice_plan::FlowLimit { per_second: 500, per_source: Some(20) };
     let standby = Standby {
         guard: Default::default(),
+        limits: Default::default(),
         capacities: vec![sluice_plan::Capacity {
             target: "203.0.113.10/32".parse().unwrap(),
             protocol: 17,
@@ -474,6 +475,39 @@ fn guard_settings_have_a_fixed_encoding_that_release_0_5_0_does_not_get() {
     });
     let contents = [1, 0, 1, 7, 1, 0, 203, 0, 113, 0, 24, 8, 1, 0, 203, 0, 113, 0, 24, 6, 1, b'v', 1, 9];
     assert!(with.encode().ends_with(&[&b"standby-guard"[..], &[1, 24], &contents].concat()));
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+    assert_eq!(
+        with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),
+        without.encode()
+    );
+}
+
+#[test]
+fn limit_settings_have_a_fixed_encoding_that_release_0_7_0_does_not_get() {
+    use sluice_plan::{Capacity, FlowLimit, LimitSettings, Load, Rejection, Standby};
+    let target = "203.0.113.0/24".parse().unwrap();
+    let capacity = |per_second| Capacity {
+        target,
+        protocol: 6,
+        ports: 80..=80,
+        limit: FlowLimit { per_second, per_source: None },
+        smaller_shares: Vec::new(),
+    };
+    let limits = LimitSettings {
+        requests: vec![capacity(1)],
+        approved_requests: vec![capacity(2)],
+        automatic: vec![(Load::Requests, capacity(3))],
+        rejected: vec![Rejection { target, protocol: Some(6), destination_port: Some(80) }],
+    };
+    let [with, without] = [limits, LimitSettings::default()].map(|limits| NodePlan {
+        schema: Schema::V4,
+        standby: vec![Standby { limits, ..Standby::default() }],
+        ..plan()
+    });
+    let encoded = |per_second| [0, 203, 0, 113, 0, 24, 6, 80, 80, per_second, 0, 0];
+    let rejected = [1, 0, 203, 0, 113, 0, 24, 1, 6, 1, 80];
+    let contents = [&[1, 0, 1][..], &encoded(1), &[1], &encoded(2), &[1, 1], &encoded(3), &rejected].concat();
+    assert!(with.encode().ends_with(&[&b"standby-limits"[..], &[1, 53], &contents].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
     assert_eq!(
         with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),

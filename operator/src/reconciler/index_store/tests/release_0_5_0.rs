@@ -106,6 +106,7 @@ async fn the_standby_section_opens_whole() {
         whole_mitigations(&store).into_iter().find(|one| one.is_doubtful && one.is_approved).unwrap();
     let expected = Standby {
         guard: Default::default(),
+        limits: Default::default(),
         protection: approved.protection_uid,
         defences: vec![
             StandbyDefence::SynChallenge,

@@ -1,0 +1,8 @@
+# expect: states no rate: write newFlowsPerSecond, requestsPerSecond or both
+apiVersion: sluice.dev/v1alpha1
+kind: XdpProtection
+metadata:
+  name: protection-capacity-without-rate
+spec:
+  interfaces: {names: [eth0]}
+  services: [{protocol: TCP, port: 443, capacity: {}}]
