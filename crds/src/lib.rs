@@ -101,9 +101,9 @@ pub use matching::{
     TcpFlagsMatch,
 };
 pub use mitigation::{
-    APPROVAL_ANNOTATION, AttackStatus, FieldShare, FloodSources, MitigationPhase, MitigationRule,
-    NO_TCPDUMP_EXPRESSION, NodeReactions, SourceShare, TrafficRate, XdpMitigation, XdpMitigationSpec,
-    XdpMitigationStatus,
+    APPROVAL_ANNOTATION, AttackStatus, FieldShare, FloodSources, HeavySource, MitigationPhase,
+    MitigationRule, NO_TCPDUMP_EXPRESSION, NodeReactions, SourceShare, TrafficRate, XdpMitigation,
+    XdpMitigationSpec, XdpMitigationStatus,
 };
 pub use network::{DscpRange, EcnRange, LengthRange, TtlRange};
 pub use node::{

@@ -83,9 +83,17 @@ pub struct XdpMitigationStatus {
     /// The limit that each node applies to new flows. In the phase Doubtful, an approval enforces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<crate::Capacity>,
-    /// The requests per second that each source of the rule may send. In the phase Doubtful, an approval enforces it.
+    /// The requests per second to which each node limits the service. In the phase Doubtful, an approval enforces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_limit: Option<u32>,
+    /// An estimate of the rate per second that the limit leaves to each heavy /24 or /48.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fair_share: Option<u32>,
+    /// The sources that ask for more than that share on one node, the heaviest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub heaviest_sources: Vec<HeavySource>,
     /// The mitigation has ended because the node wanted the traffic that its rules matched.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lifted: bool,
@@ -130,6 +138,23 @@ pub struct XdpMitigationStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions_schema")]
     pub conditions: Vec<Condition>,
+}
+
+impl XdpMitigationStatus {
+    /// Whether it limits new flows or requests, or proposes to.
+    pub fn has_limit(&self) -> bool {
+        self.limit.is_some() || self.request_limit.is_some()
+    }
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct HeavySource {
+    /// A /24 or a /48, or the one source that sends most of its traffic.
+    #[schemars(length(max = 64))]
+    pub prefix: String,
+    /// The new flows or requests per second that it sends, estimated from samples.
+    pub per_second: u32,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

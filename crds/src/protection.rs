@@ -99,11 +99,12 @@ pub struct Defences {
     /// During a UDP flood, answers that nobody asked for are dropped, and new clients of an attacked port must retry. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrequested_udp: Option<bool>,
-    /// Sources that send most of the junk at a UDP port are banned from it, and heavy clients get a fair share. Default: true.
+    /// Sources that send most of the junk at a UDP port are banned from it. False also turns fairShare off, and then only surges
+    /// above the threshold get a proposed limit. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heavy_sources: Option<bool>,
-    /// Whether a fair share needs an approval. It holds new sources to a usual client's rate, while they drive a service far above
-    /// its usual rate. Default: Approve.
+    /// Whether the limit that Sluice proposes for a service without a capacity needs an approval. The limit is four times the usual
+    /// rate, and at least a twentieth of threshold.packetsPerSecond. With Auto, it also limits a real crowd. Default: Approve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fair_share: Option<crate::UpstreamMode>,
     /// During a flood at UDP ports or of a protocol that nothing on the node receives, the node drops it by itself. Default: true.

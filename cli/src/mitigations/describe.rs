@@ -32,7 +32,8 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
             (status.armed_by.is_empty() || status.usual.packets_per_second > 0).then(|| rate(status.usual)),
         ),
         ("Limit", status.limit.map(limit)),
-        ("Limit", status.fair_share.map(|share| format!("{share} requests/s from each source of the rule"))),
+        ("Limit", status.request_limit.map(|rate| format!("{rate} requests/s on each node"))),
+        ("Fair share", status.fair_share.map(|share| format!("about {share}/s for each heavy source"))),
         ("Nodes", status.nodes.as_ref().map(|nodes| nodes.summary.clone())),
         ("Armed by", Some(status.armed_by.join(", ")).filter(|nodes| !nodes.is_empty())),
         (
@@ -56,8 +57,12 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         upstream.iter().flat_map(|upstream| &upstream.routes).map(|route| ("Route", Some(route.clone())));
     let sources = status.sources.iter().flat_map(|sources| sources.lines(usize::MAX));
     let sources = sources.map(|(label, text)| (label, Some(printable(&text).into_owned())));
+    let heaviest = status.heaviest_sources.iter();
+    let heaviest =
+        heaviest.map(|source| ("Heavy", Some(format!("{} sends {}/s", source.prefix, source.per_second))));
     for (label, value) in lines
         .into_iter()
+        .chain(heaviest)
         .chain(routes)
         .chain(sources)
         .filter_map(|(label, value)| Some((format!("{label}:"), value?)))
@@ -76,7 +81,7 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
         };
         print_line(format_args!("\n{advice}: kubectl sluice mitigations approve {name}"))?;
     }
-    if status.phase == MitigationPhase::Doubtful && (status.limit.is_some() || status.fair_share.is_some()) {
+    if status.phase == MitigationPhase::Doubtful && (status.has_limit() || status.fair_share.is_some()) {
         print_line(format_args!(
             "\nThe traffic passes. To limit it: kubectl sluice mitigations approve {name}"
         ))?;
@@ -149,9 +154,8 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
 /// Explains a rule that matches ordinary packets too.
 fn defence(name: &str, matches: &Match) -> Option<&'static str> {
     match matches.connection {
-        _ if name == "new-flows" => {
-            Some("It drops only the new flows above the limit. Known sources and retries get in first.")
-        }
+        _ if name == "new-flows" => Some("It drops only the new flows above the limit. The heaviest sources lose first."),
+        _ if name == "requests" => Some("It drops only the requests above the limit. The heaviest sources lose first."),
         _ if name == "dns-truncation" => {
             Some("It sends new sources a truncated answer. They get in over TCP, or by repeating their query.")
         }

@@ -279,19 +279,22 @@ fn a_capacity_is_shared_among_the_healthy_backends_of_each_family() {
     let backends = [("10.0.0.1", 1), ("10.0.0.2", 3), ("10.0.0.3", 4), ("fd00::1", 1)];
     let mut web = balancer("web", &["203.0.113.1", "2001:db8::1"], &backends);
     web.options.capacity = Some(FlowLimit { per_second: 1_000, per_source: Some(7) });
+    web.options.request_capacity = Some(4_000);
     let unhealthy = BTreeSet::from([ip("10.0.0.3")]);
     let rings = repair_all(&Rings::new(), &web, &unhealthy);
     let filter = Filter { standby: Some(Box::default()), ..crate::classify::policies::empty("protection") };
     let balancers = vec![BalancerInput { unhealthy, ..BalancerInput::steady(&web, false, &rings) }];
     let plan = compile(&ClassInput { filters: vec![&filter], balancers, ..ClassInput::default() }).unwrap();
     let limit = |address, protocol, port| {
-        plan.standby[0]
-            .limit_of(ip(address), protocol, port)
-            .map(|limit| (limit.per_second, limit.per_source))
+        let covering = plan.standby[0].capacities.iter().find(|one| one.covers(ip(address), protocol, port));
+        covering.map(|one| (one.limit.per_second, one.limit.per_source))
     };
     assert_eq!(limit("203.0.113.1", 6, 80), Some((750, Some(7))));
     let lighter = plan.standby[0].clone().for_node(|address| address == ip("10.0.0.1"));
-    assert_eq!(lighter.limit_of(ip("203.0.113.1"), 6, 80).unwrap().per_second, 250);
+    for (capacities, expected) in [(lighter.capacities, 250), (lighter.limits.requests, 1_000)] {
+        let covering = capacities.iter().find(|one| one.covers(ip("203.0.113.1"), 6, 80));
+        assert_eq!(covering.unwrap().limit.per_second, expected);
+    }
     assert_eq!(limit("2001:db8::1", 17, 443), Some((1_000, Some(7))));
     assert_eq!([limit("203.0.113.1", 17, 80), limit("203.0.113.2", 6, 80)], [None; 2]);
 }

@@ -49,7 +49,7 @@ pub(crate) use names::MAX_EXCEPTIONS;
 pub use names::Name;
 pub(crate) use one_way::MAX_SPARED;
 pub use packet::Packet;
-pub(crate) use packet::{ACK, DNS_PORT, Fragment, RST, SYN};
+pub(crate) use packet::{ACK, DNS_PORT, Fragment, PSH, RST, SYN};
 pub use pattern::Pattern;
 pub use reaction::{Reaction, ReactionCounts};
 pub use render::FlowSpec;

@@ -103,6 +103,11 @@ impl Default for Threshold {
 }
 
 impl Protection {
+    /// Whether nodes enforce the limits that they propose.
+    pub fn limits_automatically(&self) -> bool {
+        self.has_automatic_share && self.mode == ProtectionMode::Auto
+    }
+
     /// Returns the filter without rules that attaches the sampling program to the selected interfaces.
     pub fn sampling_filter(&self) -> Filter {
         Filter {

@@ -101,7 +101,7 @@ mod slow {
                 sluice_frames::clients::frame(number << 3 | [0, 6, 7][number as usize % 3], 1 << 20, SERVER)
             };
             let mut flooding = Flooding::start(&site.fleet, imitation).unwrap();
-            let (_, reported) = site.wait_for(|status| status.limit.is_none()).unwrap();
+            let (_, reported) = site.wait_for(|status| !status.has_limit()).unwrap();
             assert_eq!(reported.phase, MitigationPhase::Unmitigated, "{reported:#?}");
             assert_eq!(flooding.share_dropped_during(2 * SECOND), 0.0);
             assert_no_rules(&site, started);

@@ -58,6 +58,6 @@ fn wait_until(flooding: &mut Flooding, holds: fn(f64) -> bool) {
 /// Asserts that every record so far has only proposed a limit.
 fn assert_only_doubts(site: &Site, traffic: &str) {
     for (_, status) in site.mitigations().unwrap() {
-        assert!(status.limit.is_some() && status.armed_by.is_empty(), "{traffic}: {status:#?}");
+        assert!(status.has_limit() && status.armed_by.is_empty(), "{traffic}: {status:#?}");
     }
 }

@@ -48,8 +48,9 @@ fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
     for rule in capacities {
         let service = (rule.target, rule.destination_port.unwrap_or_default());
         let target = IpNet::new_assert(rule.target.addr(), 0).trunc();
-        let key = (target, rule.protocol, rule.limit, rule.source_limit);
-        let shared = StandbyRule { target, destination_port: None, flags: LISTED_SERVICES, ..rule };
+        let key = (target, rule.protocol, rule.class, rule.flags, rule.limit, rule.source_limit);
+        let flags = rule.flags | LISTED_SERVICES;
+        let shared = StandbyRule { target, destination_port: None, flags, ..rule };
         groups.entry(key).or_insert(shared).listed.push(service);
     }
     groups.into_values().collect()
@@ -57,9 +58,9 @@ fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
 
 fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
     let (rule @ Rule { target, traffic }, settings) = (armed.rule, guard.settings());
-    let capacity = rule.limit(settings);
+    let capacity = armed.limit.as_ref();
     let (action, limit) = match (capacity, traffic.connection()) {
-        (Some(limit), _) => (armed_action::CAPACITY, limit.per_second.into()),
+        (Some(limit), _) => (armed_action::CAPACITY, limit.bucket_per_second()),
         (_, Some(Connection::Unknown)) => (armed_action::DROP_UNKNOWN, armed.regulars_per_second),
         (_, Some(Connection::Unrequested)) => (armed_action::DROP_UNREQUESTED, armed.regulars_per_second),
         _ if traffic == Traffic::EchoRequests => {
@@ -81,8 +82,8 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
             | (u32::from(armed.passes_stubs) * PASSES_STUBS)
             | if armed.has_trickle { 0 } else { NO_TRICKLE },
         limit,
-        source_limit: capacity.and_then(|limit| limit.per_source).map(u64::from),
-        starts_exhausted: false,
+        source_limit: capacity.and_then(|limit| limit.rate.per_source).map(u64::from),
+        starts_exhausted: capacity.is_some_and(|limit| limit.starts_exhausted),
         spared: armed.spared.iter().copied().chain(shared).collect(),
         listed: armed.banned.iter().map(|source| ((*source).into(), 0)).collect(),
         began: origin + Duration::from_millis((armed.began - READ_DELAY_MS).max(0).unsigned_abs()),
@@ -95,6 +96,7 @@ fn class(traffic: Traffic) -> u8 {
         Traffic::Syns { .. } | Traffic::NewFlows { protocol: protocol::TCP, .. } => packet_class::SYN,
         Traffic::SynAcks => packet_class::SYN_ACK,
         Traffic::Segments { .. } => packet_class::SEGMENT,
+        Traffic::Requests { .. } => packet_class::REQUEST,
         Traffic::Fragments => packet_class::LATER_FRAGMENT,
         Traffic::EchoRequests => packet_class::ECHO_REQUEST,
         _ => packet_class::OTHER,
@@ -108,7 +110,7 @@ fn flags(armed: &Armed) -> u32 {
         (_, Some(_)) => SPARES_REGULARS | TRUNCATES,
         (Traffic::Junk { .. }, _) => SPARES_REGULARS | SLOW_TRICKLE,
         (Traffic::HeavySources { .. }, _) => SPARES_REGULARS | LISTED_SOURCES | SLOW_TRICKLE,
-        (Traffic::NewFlows { .. }, _) => SPARES_REGULARS,
+        _ if armed.limit.as_ref().is_some_and(|limit| limit.uses_ranks) => SPARES_REGULARS,
         (Traffic::Replies { .. }, _) => DIFFERENT_PORTS,
         (Traffic::ClosedPorts { port: None }, _) => CLOSED_PORTS,
         _ => 0,

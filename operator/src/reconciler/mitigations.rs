@@ -259,11 +259,7 @@ impl Mitigations {
         index.set_mitigations(filters);
         let mut decisions = BTreeMap::<String, StandbyDecisions>::new();
         for record in self.ledger.records() {
-            let own = decisions.entry(record.protection_uid.clone()).or_default();
-            own.rejections.extend(record.rejections());
-            own.approved_limits
-                .extend(record.approved_capacity().map(|capacity| (sluice_plan::Load::NewFlows, capacity)));
-            own.approvals.extend(record.approval());
+            record.add_decisions(decisions.entry(record.protection_uid.clone()).or_default());
         }
         for (uid, lowered) in &self.lowered {
             decisions.entry(uid.clone()).or_default().lowered.clone_from(lowered);

@@ -2,12 +2,14 @@
 
 use sluice_admit::export_mined_match;
 use sluice_crds::{
-    AttackStatus, Capacity, DroppedSummary, FieldShare, FloodSources, MitigationPhase as ApiPhase,
-    MitigationRule, NodeReactions, SourceShare, TrafficRate, UpstreamStatus, XdpMitigationStatus,
+    AttackStatus, Capacity, DroppedSummary, FieldShare, FloodSources, HeavySource,
+    MitigationPhase as ApiPhase, MitigationRule, NodeReactions, SourceShare, TrafficRate, UpstreamStatus,
+    XdpMitigationStatus,
 };
 use sluice_flood::detect::{Group, Rate, Sources};
 use sluice_flood::mine::{Evidence, FieldEvidence, ReactionCounts};
 use sluice_flood::mitigation::{Escalation, Mitigation, MitigationPhase, Route};
+use sluice_plan::Load;
 
 /// Returns the status without the parts that nodes report.
 pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
@@ -22,6 +24,12 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
     };
     // The nodes may only have proposed the rule.
     let has_armed = record.phase == MitigationPhase::Enforced || record.dropped > 0;
+    let limit_for = |load: Load| record.limit.filter(|_| record.load() == load);
+    let heaviest = record
+        .breakdown
+        .heaviest
+        .iter()
+        .map(|source| HeavySource { prefix: source.prefix.to_string(), per_second: source.per_second });
     XdpMitigationStatus {
         protection: record.protection.clone(),
         target: record.target.to_string(),
@@ -30,12 +38,14 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         message: record.status_message().map(str::to_owned).or_else(proposal),
         only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
         armed_by: if has_armed { record.armed_by.clone() } else { Vec::new() },
-        limit: record.limit.map(|limit| Capacity {
+        limit: limit_for(Load::NewFlows).map(|limit| Capacity {
             new_flows_per_second: Some(limit.per_second),
             new_flows_per_second_per_source: limit.per_source,
             requests_per_second: None,
         }),
-        fair_share: record.share,
+        request_limit: limit_for(Load::Requests).map(|limit| limit.per_second),
+        fair_share: record.share.or(record.breakdown.equal_share),
+        heaviest_sources: heaviest.collect(),
         lifted: record.is_lifted,
         started_at: rfc3339(record.started),
         ended_at: record.ended.map(rfc3339),

@@ -108,23 +108,6 @@ impl Standby {
         })
     }
 
-    /// Returns the lowest limits of the capacities that cover this service.
-    pub fn limit_of(&self, address: IpAddr, protocol: u8, port: u16) -> Option<FlowLimit> {
-        let covering =
-            self.capacities.iter().chain(&self.approved).filter(|one| one.covers(address, protocol, port));
-        covering.map(|one| one.limit).reduce(|one, other| FlowLimit {
-            per_second: one.per_second.min(other.per_second),
-            per_source: one.per_source.into_iter().chain(other.per_source).min(),
-        })
-    }
-
-    /// Whether the node may enforce the limit of this service.
-    pub fn enforces_limit(&self, address: IpAddr, protocol: u8, port: u16) -> bool {
-        let stated = self.capacities.iter().filter(|_| !self.needs_approval);
-        self.defences.contains(&StandbyDefence::Capacity)
-            && stated.chain(&self.approved).any(|one| one.covers(address, protocol, port))
-    }
-
     /// Gives each capacity the share of the backend that has this node's address.
     #[must_use]
     pub fn for_node(mut self, is_own: impl Fn(IpAddr) -> bool) -> Standby {
@@ -164,9 +147,13 @@ pub struct FlowLimit {
 }
 
 impl FlowLimit {
-    /// Returns the rate above which a source yields to the others. The default is a tenth of the total.
-    pub fn share_of_source(self) -> u32 {
-        self.per_source.unwrap_or(self.per_second.div_ceil(10))
+    /// Returns the limit that satisfies both.
+    #[must_use]
+    pub fn lowest(self, other: FlowLimit) -> FlowLimit {
+        FlowLimit {
+            per_second: self.per_second.min(other.per_second),
+            per_source: self.per_source.into_iter().chain(other.per_source).min(),
+        }
     }
 }
 
@@ -220,4 +207,13 @@ pub struct Rejection {
     /// `None` means any, here and for the port.
     pub protocol: Option<u8>,
     pub destination_port: Option<u16>,
+}
+
+impl Rejection {
+    /// `port` is `None` for a packet without ports.
+    pub fn covers(&self, address: IpAddr, protocol: u8, port: Option<u16>) -> bool {
+        self.target.contains(&address)
+            && self.protocol.is_none_or(|own| own == protocol)
+            && self.destination_port.is_none_or(|own| port == Some(own))
+    }
 }

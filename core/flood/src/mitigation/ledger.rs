@@ -362,7 +362,10 @@ impl Ledger {
             if record.deadline - now < lease(protection) / 2 {
                 self.renew(protection, now);
             }
-            let phase = phase_of(&record, protection.mode);
+            if record.is_automatic && !protection.limits_automatically() {
+                self.edit(at).is_automatic = false;
+            }
+            let phase = phase_of(&self.records[at], protection.mode);
             if phase != record.phase {
                 self.set_phase(at, phase);
             }

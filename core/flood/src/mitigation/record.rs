@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Approval, Capacity, FlowLimit, FlowRule, Hash, Rejection, StandbyDefence};
-use sluice_policy::Protection;
+use sluice_plan::{Approval, Capacity, FlowLimit, FlowRule, Hash, Load, Rejection, StandbyDefence};
+use sluice_policy::{Protection, StandbyDecisions};
 
 use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Witness, hex_packets};
 use crate::mine::{DEFAULT_MAX_PATTERNS, Pattern};
+use crate::standby::{Breakdown, REQUESTS_VECTOR};
 
 /// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
 const NAME_PART: usize = 27;
@@ -78,10 +79,16 @@ pub struct Mitigation {
     /// The traffic may be real clients. Only an approval limits it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_doubtful: bool,
-    /// The limit for new flows that the nodes have armed or propose.
+    /// The limit that the nodes have armed or propose. [`Mitigation::load`] says what it counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<FlowLimit>,
-    /// The requests per second to which the nodes hold each heavy source, or propose to.
+    /// A node has chosen the limit, and `fairShare: Auto` approves it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic: bool,
+    /// The heaviest sources that a node with the limit has last reported.
+    #[serde(default, skip_serializing_if = "Breakdown::is_empty")]
+    pub breakdown: Breakdown,
+    /// The requests per second to which agents of release 0.7.0 hold each heavy source, or propose to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<u32>,
     /// All sources that the nodes have listed. The pattern has only the first of them. The next reports tell a new leader.
@@ -205,6 +212,8 @@ impl Mitigation {
             annotation: None,
             is_doubtful: finding.is_doubtful,
             limit: None,
+            is_automatic: false,
+            breakdown: Breakdown::default(),
             share: None,
             listed: BTreeSet::new(),
             node_pause: None,
@@ -292,12 +301,40 @@ impl Mitigation {
 
     /// Whether it describes traffic that may be real clients, and nobody has approved a limit.
     pub fn is_in_doubt(&self) -> bool {
-        self.is_doubtful && !self.is_approved
+        self.is_doubtful && !self.is_approved && !self.is_automatic
     }
 
-    /// Returns the capacity that nodes must enforce because a user has approved this record.
-    pub fn approved_capacity(&self) -> Option<Capacity> {
-        (self.is_doubtful && self.phase == MitigationPhase::Enforced).then_some(())?;
+    /// Returns the traffic that its limit counts.
+    pub fn load(&self) -> Load {
+        let counts_requests =
+            self.patterns.first().is_some_and(|pattern| pattern.vector() == REQUESTS_VECTOR);
+        if counts_requests { Load::Requests } else { Load::NewFlows }
+    }
+
+    /// Adds what the nodes must do because of this record.
+    pub fn add_decisions(&self, decisions: &mut StandbyDecisions) {
+        decisions.rejections.extend(self.rejections());
+        decisions.approvals.extend(self.approval());
+        let Some(capacity) = self.unstated_capacity().filter(|_| self.is_active()) else { return };
+        match self.phase {
+            MitigationPhase::Enforced if self.is_approved => {
+                decisions.approved_limits.push((self.load(), capacity))
+            }
+            MitigationPhase::Enforced => decisions.automatic_limits.push((self.load(), capacity)),
+            MitigationPhase::Rejected => decisions.rejected_limits.push(Rejection {
+                target: capacity.target,
+                protocol: Some(capacity.protocol),
+                destination_port: Some(*capacity.ports.start()),
+            }),
+            _ => {}
+        }
+    }
+
+    /// Returns its limit, unless the nodes enforce that because a policy states it.
+    fn unstated_capacity(&self) -> Option<Capacity> {
+        if !self.is_doubtful {
+            return None;
+        }
         let (protocol, port) = self.patterns.first()?.service();
         Some(Capacity {
             target: self.target,

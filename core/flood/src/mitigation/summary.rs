@@ -72,7 +72,8 @@ impl Mitigation {
                 if share == 1 { "" } else { "s" }
             ),
             None => {
-                format!("{} new flows per second on each node", self.limit.map_or(0, |one| one.per_second))
+                let per_second = self.limit.map_or(0, |limit| limit.per_second);
+                format!("{per_second} {} per second on each node", self.load())
             }
         }
     }

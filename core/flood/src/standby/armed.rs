@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sluice_plan::{FlowLimit, Standby};
+use sluice_plan::Standby;
 
+use super::limits::{Limit, Origin};
 use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
 use super::report::Report;
@@ -82,10 +83,8 @@ pub struct Armed {
     end_check: Option<EndCheck>,
     /// The data plane does not get the rule, because the mode forbids it.
     pub(super) is_proposed: bool,
-    /// Set if the traffic may be clients. A proposal is then only a doubt.
-    pub(super) usual: Option<Rate>,
-    /// The limit to propose for a service without a capacity.
-    pub(super) limit: Option<FlowLimit>,
+    /// Set if the rule enforces a capacity. Its traffic may be clients, so a proposal is only a doubt.
+    pub limit: Option<Limit>,
     /// The leader may have lowered it.
     pub(super) threshold: Rate,
     pattern: Pattern,
@@ -141,7 +140,6 @@ impl Armed {
             warning: None,
             end_check: None,
             is_proposed: true,
-            usual: None,
             limit: None,
             threshold: rate,
             pattern: rule.pattern(Vec::new(), &[], reactions),
@@ -166,6 +164,17 @@ impl Armed {
         }
     }
 
+    /// A limit lasts while it drops anything. Senders that back off would otherwise end it, and then return at their full rate.
+    pub(super) fn of_limit(proposal: &Proposal, limit: Limit, now: i64) -> Armed {
+        let armed = Armed { limit: Some(limit), has_trickle: false, ..Armed::new(proposal, now) };
+        armed.ended_by(|armed, tested| {
+            if !tested.dropped.is_empty() {
+                armed.flooded_at = tested.now;
+            }
+            None
+        })
+    }
+
     pub(super) fn ended_by(
         self,
         check: impl FnMut(&mut Armed, &Tested) -> Option<Ending> + Send + 'static,
@@ -181,6 +190,7 @@ impl Armed {
         if self.is_proposed {
             self.rate = again.rate;
             self.peak.add(self.rate);
+            self.limit = again.limit;
         }
     }
 
@@ -193,7 +203,7 @@ impl Armed {
     }
 
     pub(super) fn is_doubt(&self) -> bool {
-        self.is_proposed && self.usual.is_some()
+        self.is_proposed && self.limit.is_some()
     }
 
     pub fn is_trial(&self) -> bool {
@@ -211,7 +221,9 @@ impl Armed {
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
                 self.dropped.add(packets, length);
                 self.flood.add(packets, length);
-                self.regulars.add(&sample.packet, packets, false, &self.pattern);
+                if self.limit.is_none() {
+                    self.regulars.add(&sample.packet, packets, false, &self.pattern);
+                }
                 self.total += u64::from(sample.rate);
                 self.tested.push(sample.clone());
             }
@@ -303,17 +315,27 @@ impl Armed {
         (self.ended, self.reported_at, self.regulars) = (Some((ending, now)), None, Regulars::default());
     }
 
-    /// Returns a report if one is due. A proposal that asks for a person waits until its flood has lasted.
-    pub(super) fn take_report(&mut self, settings: &Standby, now: i64) -> Option<Report> {
-        let delay = match self.rule.limit(settings) {
+    /// Whether the leader is to hear of the rule. A proposal that asks for a person waits until its flood has lasted.
+    pub(super) fn is_worth_reporting(&self, settings: &Standby) -> bool {
+        let lasted = self.flooded_at - self.armed_at;
+        match self.limit.as_ref().map(|limit| limit.origin) {
+            // Sparse samples may have armed it below the capacity.
+            Some(Origin::User | Origin::Automatic) => self.total > 0,
+            Some(Origin::Unapproved) => true,
             // Another rule may yet describe the traffic.
-            None if self.rule.is_capacity() => TUNING.report_delay_ms,
-            None if !self.rule.is_limit() && !settings.defences.is_empty() => SECOND,
-            _ => 0,
-        };
-        let is_brief = self.is_proposed && self.flooded_at - self.armed_at < delay;
-        (!is_brief && !self.is_trial() && self.reported_at.is_none_or(|at| now - at >= SECOND))
-            .then_some(())?;
+            Some(Origin::Proposed) => lasted >= TUNING.report_delay_ms,
+            None if self.is_proposed => settings.defences.is_empty() || lasted >= SECOND,
+            None => !self.is_trial(),
+        }
+    }
+
+    /// Returns a report if one is due.
+    pub(super) fn take_report(&mut self, settings: &Standby, now: i64) -> Option<Report> {
+        let is_due = self.reported_at.is_none_or(|at| now - at >= SECOND);
+        if !is_due || !self.is_worth_reporting(settings) {
+            return None;
+        }
+        let limit = self.limit.as_ref();
         self.reported_at = Some(now);
         self.final_reports += u32::from(self.ended.is_some());
         let ago = |at: i64| u32::try_from(now - at).unwrap_or(u32::MAX);
@@ -329,9 +351,11 @@ impl Armed {
             flood_ms_ago: Some([self.began, self.flooded_at].map(ago)),
             dropped: self.total,
             reactions: self.reactions,
-            limit: self.rule.limit(settings).or(self.limit),
+            limit: limit.map(|limit| limit.rate),
+            is_automatic: limit.is_some_and(|limit| limit.origin == Origin::Automatic),
+            breakdown: limit.map(|limit| limit.breakdown.clone()).unwrap_or_default(),
             share: None,
-            usual: self.usual.filter(|_| self.is_proposed),
+            usual: limit.filter(|limit| limit.origin != Origin::User).map(|limit| limit.estimate.usual),
             evidence: self.evidence.clone(),
             is_proposed: self.is_proposed,
             banned: self.banned.iter().copied().collect(),

@@ -4,7 +4,6 @@
 //! * `propose` is the safety check. It returns the rule for an excess that has tripped, unless that rule could drop clients.
 //! * Every rule ends with its flood. Its trickle lifts it, unless the defence passes a check of its own to [`Armed::ended_by`].
 
-pub(super) mod capacity;
 pub(super) mod dns_truncation;
 pub(super) mod heavy_sources;
 pub(super) mod no_receiver;
@@ -47,6 +46,7 @@ pub(super) fn propose(case: &mut Case) -> Vec<Armed> {
             return ban.map(|ban| ban.rule(case.now)).into_iter().chain([test]).collect();
         }
         Traffic::HeavySources { .. } => heavy_sources::propose(case),
-        Traffic::EchoRequests | Traffic::NewFlows { .. } | Traffic::FairShare { .. } => Some(case.rule()),
+        Traffic::EchoRequests => Some(case.rule()),
+        Traffic::NewFlows { .. } | Traffic::Requests { .. } | Traffic::FairShare { .. } => None,
     })
 }

@@ -9,17 +9,16 @@ use std::net::IpAddr;
 use sluice_plan::Standby;
 
 use super::armed::{Armed, Ending};
-use super::defences::capacity::Crowds;
 use super::defences::dns_truncation;
 use super::defences::no_receiver::Receivers;
 use super::defences::syn_challenge::SharedSources;
 use super::excess::Excess;
 use super::knowledge::Knowledge;
+use super::limits::{Limits, MAX_LIMITS, Origin};
 use super::node::{Node, NodeSample};
 use super::report::Report;
 use super::rule::Rule;
 use super::signs::{Sign, Warning};
-use super::usual::MAX_SERVICES;
 use super::waiting::{SECOND, Wait, Waiting};
 use crate::tuning::TUNING;
 
@@ -38,7 +37,7 @@ pub struct Guard {
     excesses: BTreeMap<(Rule, Wait), Excess>,
     armed: Vec<Armed>,
     ended: Vec<Armed>,
-    crowds: Crowds,
+    limits: Limits,
     shared: SharedSources,
     receivers: Receivers,
     tidied_at: i64,
@@ -50,14 +49,15 @@ impl Guard {
     pub fn configure(&mut self, settings: &Standby, now: i64) {
         self.known.settings.clone_from(settings);
         self.known.targets.targets.clone_from(&settings.targets);
+        self.limits.configure(settings);
         let mut endings = Vec::new();
         for armed in &mut self.armed {
-            let is_proposed = !armed.rule.is_enforced(settings);
-            // The limit's last report must not become a doubt.
-            let ends = !self.known.allows(&armed.rule)
-                || (is_proposed && !armed.is_proposed && armed.usual.is_some());
-            armed.is_proposed = if ends { armed.is_proposed } else { is_proposed };
-            endings.push(ends.then_some(Ending::Expired));
+            let stays = self.known.allows(&armed.rule)
+                && armed.limit.as_mut().is_none_or(|limit| limit.adapt(&armed.rule, settings));
+            if stays {
+                armed.is_proposed = !is_enforced(armed, &self.known);
+            }
+            endings.push((!stays).then_some(Ending::Expired));
         }
         self.end(endings, now);
     }
@@ -76,6 +76,7 @@ impl Guard {
         now: i64,
     ) -> bool {
         self.waiting.begin(elapsed, now);
+        self.limits.begin(elapsed, now);
         let samples = Vec::from_iter(samples);
         let is_new = self.shared.find(&samples, self.known.settings.packets_per_second, node, elapsed, now);
         self.has_changed |= is_new && !self.armed.is_empty();
@@ -158,29 +159,37 @@ impl Guard {
         if let Some(known) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
             self.has_changed |= !known.is_proposed && !armed.banned.is_subset(&known.banned);
             known.renew(armed, now);
+            known.is_proposed = !is_enforced(known, &self.known);
             return known.is_proposed || !known.banned.is_empty();
         }
-        let alike = self.armed.iter().filter(|armed| armed.rule.is_limit() == rule.is_limit());
-        let is_allowed = self.known.allows(&rule)
-            && alike.count() < if rule.is_limit() { MAX_SERVICES } else { MAX_RULES };
-        if is_allowed {
-            (armed.threshold, armed.is_proposed) =
-                (self.known.threshold_of(&rule), !rule.is_enforced(&self.known.settings));
-            armed.regulars_per_second = self.crowds.allowance(&rule.new_flows(), &self.known.settings);
-            self.armed.push(armed);
-            self.has_changed = true;
+        let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
+        let room = if rule.is_capacity() { MAX_LIMITS } else { MAX_RULES };
+        if !self.known.allows(&rule) || alike.count() >= room {
+            return false;
         }
-        is_allowed
+        armed.threshold = self.known.threshold_of(&rule);
+        armed.is_proposed = !is_enforced(&armed, &self.known);
+        armed.regulars_per_second =
+            self.limits.allowance_of_regulars(&rule.new_flows(), &self.known.settings);
+        self.armed.push(armed);
+        self.has_changed = true;
+        true
     }
 
     fn arm_limits(&mut self, elapsed: i64, now: i64) {
-        for limit in self.crowds.tick(&self.known.settings, elapsed, now) {
-            let describes = |other: &Armed| {
-                other.rule.new_flows() == limit.rule && other.truncated.is_some() && !other.is_trial()
-            };
-            // A stated capacity always applies.
-            if limit.rule.limit(&self.known.settings).is_some() || !self.armed.iter().any(describes) {
-                self.arm(limit, now);
+        for armed in self.limits.tick(&mut self.armed, &self.known.settings, elapsed, now) {
+            let is_guess = armed
+                .limit
+                .as_ref()
+                .is_some_and(|limit| matches!(limit.origin, Origin::Automatic | Origin::Proposed));
+            let is_truncated = self.armed.iter().any(|other| {
+                other.truncated.is_some()
+                    && !other.is_trial()
+                    && other.rule.new_flows() == armed.rule.new_flows()
+            });
+            // The truncation has shown that the surge is forged, and needs no guess at a capacity.
+            if !(is_guess && is_truncated) {
+                self.arm(armed, now);
             }
         }
     }
@@ -209,7 +218,9 @@ impl Guard {
                 self.known.mistakes.insert(armed.rule, now);
             }
             armed.end(ending, now);
-            self.ended.extend(Some(armed).filter(|armed| !armed.is_doubt()));
+            if !armed.is_doubt() && armed.is_worth_reporting(&self.known.settings) {
+                self.ended.push(armed);
+            }
         }
         self.ended.drain(..self.ended.len().saturating_sub(MAX_RULES));
     }
@@ -226,5 +237,12 @@ impl Guard {
         self.find_open_ports(node, now);
         self.armed.iter_mut().for_each(Armed::spare_regulars);
         self.has_changed |= !self.armed.is_empty();
+    }
+}
+
+fn is_enforced(armed: &Armed, known: &Knowledge) -> bool {
+    match &armed.limit {
+        Some(limit) => limit.is_enforced(),
+        None => known.enforces(&armed.rule),
     }
 }

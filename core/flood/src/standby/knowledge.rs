@@ -8,6 +8,7 @@ use sluice_plan::Standby;
 use sluice_plan::protocol::{TCP, UDP};
 
 use super::answers::Answers;
+use super::limits::Planned;
 use super::node::Node;
 use super::requests::Requests;
 use super::rule::{Rule, Traffic};
@@ -52,18 +53,27 @@ impl Knowledge {
             && (rule.is_capacity() || !rejections.iter().any(|rejection| rule.is_rejected(rejection)))
     }
 
+    /// Whether the node may arm this defence, and not only propose it.
+    pub fn enforces(&self, rule: &Rule) -> bool {
+        // A limit alone would lock out the resolvers that do not retry.
+        let comes_with_limit = rule.traffic == Traffic::Queries && self.limit_for_new_flows(rule).is_some();
+        comes_with_limit || rule.is_approved(&self.settings)
+    }
+
     /// Returns the rate against which the rule's traffic is measured. Forged SYNs and queries would use up a capacity below the threshold.
     pub fn threshold_of(&self, rule: &Rule) -> Rate {
-        let threshold = self.threshold(rule.target);
-        let per_second = match rule.traffic {
-            Traffic::Syns { port: Some(_) } | Traffic::Queries => {
-                let service = rule.new_flows();
-                let limit = service.limit(&self.settings).filter(|_| service.is_enforced(&self.settings));
-                limit.map(|limit| threshold.packets_per_second.min(limit.per_second.into()))
-            }
-            _ => rule.limit(&self.settings).map(|limit| limit.share_of_source().into()),
-        };
-        Rate { packets_per_second: per_second.unwrap_or(threshold.packets_per_second), ..threshold }
+        let mut threshold = self.threshold(rule.target);
+        if matches!(rule.traffic, Traffic::Syns { port: Some(_) } | Traffic::Queries)
+            && let Some(limit) = self.limit_for_new_flows(rule)
+        {
+            threshold.packets_per_second = threshold.packets_per_second.min(limit.into());
+        }
+        threshold
+    }
+
+    /// Returns the new flows per second to which the plan limits the rule's port.
+    fn limit_for_new_flows(&self, rule: &Rule) -> Option<u32> {
+        Planned::of(&rule.new_flows(), &self.settings).enforced_rate()
     }
 
     pub fn is_never_dropped(&self, packet: &Packet, node: &dyn Node) -> bool {
@@ -76,9 +86,7 @@ impl Knowledge {
     pub fn is_exempt(&self, packet: &Packet, node: &dyn Node) -> bool {
         self.is_never_dropped(packet, node)
             || self.settings.rejections.iter().any(|rejection| {
-                rejection.target.contains(&packet.destination())
-                    && rejection.protocol.is_none_or(|protocol| protocol == packet.protocol())
-                    && rejection.destination_port.is_none_or(|port| packet.destination_port() == Some(port))
+                rejection.covers(packet.destination(), packet.protocol(), packet.destination_port())
             })
     }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use sluice_plan::FlowLimit;
 
+use super::limits::Breakdown;
 use super::rule::Rule;
 use crate::detect::{CapturedPacket, Rate, hex_packets};
 use crate::mine::{MAX_SPARED, Packet, Pattern, ReactionCounts};
@@ -31,11 +32,16 @@ pub struct Report {
     /// Estimated from samples.
     pub dropped: u64,
     pub reactions: ReactionCounts,
-    /// Set in a rule for new flows.
+    /// Set in a rule for new flows or requests.
     pub limit: Option<FlowLimit>,
+    /// The node has chosen the limit, and enforces it under `fairShare: Auto`.
+    #[serde(default)]
+    pub is_automatic: bool,
+    #[serde(default, skip_serializing_if = "Breakdown::is_empty")]
+    pub breakdown: Breakdown,
     /// Only release 0.7.0 sets it, in a fair share: the requests per second of each source in `banned`.
     pub share: Option<u32>,
-    /// Set if the node has armed nothing, and only proposes the limit. It is the usual rate.
+    /// The usual rate. It is set if no user has stated or approved the limit, so that the traffic may be clients.
     pub usual: Option<Rate>,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,

@@ -6,9 +6,10 @@ use std::ops::Range;
 
 use super::node::NodeSample;
 use super::proposal::Proposal;
-use super::usual::MAX_SERVICES;
 use crate::mine::{Packet, speaks_protocol};
 use crate::tuning::TUNING;
+
+const MAX_SERVICES: usize = 256;
 
 /// The samples of each address and port, with their arrival. They span at least eight seconds.
 #[derive(Default)]
@@ -21,7 +22,7 @@ impl Requests {
             kept.push_back((sample.clone(), arrived));
             kept.drain(..kept.len().saturating_sub(32));
         }
-        if self.0.len() > MAX_SERVICES / 4 {
+        if self.0.len() > MAX_SERVICES {
             let least_used = self.0.iter().min_by_key(|(_, kept)| kept.back().map(|(_, at)| *at));
             least_used.map(|(key, _)| *key).and_then(|key| self.0.remove(&key));
         }

@@ -5,21 +5,19 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
-use sluice_plan::{Approval, FlowLimit, Rejection, Standby, StandbyDefence};
+use sluice_plan::{Approval, Load, Rejection, Standby, StandbyDefence};
 use sluice_policy::pattern::Connection;
 
 use crate::mine::{
-    ACK, Condition, Conditions, DNS_PORT, Field, Fragment, Packet, Pattern, RST, ReactionCounts, SYN,
+    ACK, Condition, Conditions, DNS_PORT, Field, Fragment, PSH, Packet, Pattern, RST, ReactionCounts, SYN,
 };
+
+/// The vector of a limit for requests.
+pub const REQUESTS_VECTOR: &str = "requests";
 
 /// Returns the echo requests per second that pass during a flood, for a threshold in packets per second.
 pub fn echo_limit(threshold: u64) -> u64 {
     (threshold / 50).max(1)
-}
-
-/// Returns the addresses that a limit counts as one source.
-pub fn network_of(source: IpAddr) -> IpNet {
-    IpNet::new_assert(source, if source.is_ipv4() { 32 } else { 64 }).trunc()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -67,6 +65,11 @@ pub enum Traffic {
         protocol: u8,
         port: u16,
     },
+    /// Requests on open flows beyond a service's capacity.
+    Requests {
+        protocol: u8,
+        port: u16,
+    },
     /// Only the agents of release 0.7.0 report it: the requests of listed sources, beyond a usual client's rate.
     FairShare {
         protocol: u8,
@@ -86,7 +89,7 @@ impl Traffic {
             Traffic::HeavySources { .. } | Traffic::FairShare { .. } => StandbyDefence::HeavySources,
             Traffic::Queries => StandbyDefence::DnsTruncation,
             Traffic::EchoRequests => StandbyDefence::EchoLimit,
-            Traffic::NewFlows { .. } => StandbyDefence::Capacity,
+            Traffic::NewFlows { .. } | Traffic::Requests { .. } => StandbyDefence::Capacity,
         }
     }
 
@@ -96,6 +99,7 @@ impl Traffic {
             Traffic::Syns { .. }
             | Traffic::EchoRequests
             | Traffic::NewFlows { protocol: TCP, .. }
+            | Traffic::Requests { .. }
             | Traffic::FairShare { .. } => None,
             // Among many ports, the node may overlook a receiver. Its clients then get in with their retry.
             Traffic::Segments { .. }
@@ -112,6 +116,7 @@ impl Traffic {
             Traffic::Junk { port }
             | Traffic::HeavySources { port }
             | Traffic::NewFlows { port, .. }
+            | Traffic::Requests { port, .. }
             | Traffic::FairShare { port, .. } => Some(port),
             Traffic::Queries => Some(DNS_PORT),
             _ => None,
@@ -157,15 +162,20 @@ impl Traffic {
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => "no-receiver",
             Traffic::EchoRequests => "echo-limit",
             Traffic::NewFlows { .. } => "new-flows",
+            Traffic::Requests { .. } => REQUESTS_VECTOR,
         }
     }
 }
 
 impl Rule {
-    /// Returns the rule for the new flows of the packet's service, if the packet can begin a flow.
-    pub(super) fn for_new_flows(packet: &Packet) -> Option<Rule> {
-        matches!(Traffic::of(packet)?, Traffic::Syns { .. } | Traffic::ClosedPorts { .. }).then_some(())?;
-        let traffic = Traffic::NewFlows { protocol: packet.protocol(), port: packet.destination_port()? };
+    /// Returns the rule that limits this load at the packet's service.
+    pub(super) fn for_service(packet: &Packet, load: Load) -> Option<Rule> {
+        let protocol = packet.protocol();
+        let port = packet.destination_port()?;
+        let traffic = match load {
+            Load::NewFlows => Traffic::NewFlows { protocol, port },
+            Load::Requests => Traffic::Requests { protocol, port },
+        };
         Some(Rule { target: packet.destination().into(), traffic })
     }
 
@@ -175,35 +185,28 @@ impl Rule {
         Rule { traffic: Traffic::NewFlows { protocol: self.protocol(), port }, ..*self }
     }
 
-    /// Returns the capacity of the service of a rule for new flows.
-    pub fn limit(&self, settings: &Standby) -> Option<FlowLimit> {
-        let Traffic::NewFlows { protocol, port } = self.traffic else { return None };
-        settings.limit_of(self.target.addr(), protocol, port)
-    }
-
-    /// Whether the node may arm the rule, and not only propose it.
-    pub(super) fn is_enforced(&self, settings: &Standby) -> bool {
+    /// Whether the node may arm this defence without a limit, and not only propose it.
+    pub(super) fn is_approved(&self, settings: &Standby) -> bool {
         let Rule { target, traffic } = self;
         let is_approved = |approval: &Approval| {
             approval.target.contains(target)
                 && approval.vector == traffic.vector()
                 && approval.destination_port.is_none_or(|port| traffic.port() == Some(port))
         };
-        match *traffic {
-            Traffic::NewFlows { protocol, port } => settings.enforces_limit(target.addr(), protocol, port),
-            // A limit alone would lock out the resolvers that do not retry.
-            Traffic::Queries if settings.enforces_limit(target.addr(), UDP, DNS_PORT) => true,
-            _ => settings.is_automatic() || settings.guard.approvals.iter().any(is_approved),
+        settings.is_automatic() || settings.guard.approvals.iter().any(is_approved)
+    }
+
+    /// Returns the traffic that it counts, if it enforces a capacity.
+    pub fn load(&self) -> Option<Load> {
+        match self.traffic {
+            Traffic::NewFlows { .. } => Some(Load::NewFlows),
+            Traffic::Requests { .. } => Some(Load::Requests),
+            _ => None,
         }
     }
 
     pub fn is_capacity(&self) -> bool {
-        matches!(self.traffic, Traffic::NewFlows { .. })
-    }
-
-    /// Whether it limits traffic that the node serves.
-    pub fn is_limit(&self) -> bool {
-        matches!(self.traffic, Traffic::NewFlows { .. } | Traffic::FairShare { .. })
+        self.load().is_some()
     }
 
     pub fn protocol(&self) -> u8 {
@@ -213,6 +216,7 @@ impl Rule {
             Traffic::EchoRequests => ICMPV6,
             Traffic::Protocol(number)
             | Traffic::NewFlows { protocol: number, .. }
+            | Traffic::Requests { protocol: number, .. }
             | Traffic::FairShare { protocol: number, .. } => number,
             _ => UDP,
         }
@@ -258,6 +262,9 @@ impl Rule {
         let own = match self.traffic {
             Traffic::Syns { .. } | Traffic::NewFlows { protocol: TCP, .. } => {
                 Some(Condition::equal(Field::TcpFlags(SYN | ACK | RST), SYN))
+            }
+            Traffic::Requests { protocol: TCP, .. } => {
+                Some(Condition::equal(Field::TcpFlags(SYN | RST | PSH), PSH))
             }
             Traffic::SynAcks => Some(Condition::equal(Field::TcpFlags(SYN | ACK), SYN | ACK)),
             Traffic::Segments { .. } => Some(Condition::equal(Field::TcpFlags(SYN), 0u8)),

@@ -191,12 +191,11 @@ impl Fleet {
             disabled_defences: self.protection.disabled_defences.clone(),
             ..Settings::default()
         });
-        let decisions = StandbyDecisions {
-            rejections: records().flat_map(|record| record.rejections()).collect(),
-            approvals: records().filter_map(|record| record.approval()).collect(),
-            lowered: self.detector.lowered(),
-            ..StandbyDecisions::default()
-        };
+        let mut decisions =
+            StandbyDecisions { lowered: self.detector.lowered(), ..StandbyDecisions::default() };
+        for record in records() {
+            record.add_decisions(&mut decisions);
+        }
         let settings = self.protection.standby(0, decisions);
         self.guards.iter_mut().for_each(|guard| guard.configure(&settings, self.now));
     }

@@ -15,6 +15,14 @@ use sluice_policy::{Action, Filter, Mode, Protection, Sparing};
 
 const FLOODING: Rate = Rate { packets_per_second: 100_000.0, bits_per_second: 4e8 };
 
+pub fn decisions(ledger: &Ledger) -> sluice_policy::StandbyDecisions {
+    let mut decisions = sluice_policy::StandbyDecisions::default();
+    for record in ledger.records() {
+        record.add_decisions(&mut decisions);
+    }
+    decisions
+}
+
 pub fn protection(mut spec: Value) -> Protection {
     spec["interfaces"] = json!({"defaultRoute": true});
     let metadata = json!({"name": "edge", "uid": "uid-of-edge", "generation": 1});

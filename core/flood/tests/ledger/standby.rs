@@ -7,7 +7,7 @@ use sluice_flood::mitigation::MitigationPhase::*;
 use sluice_flood::standby::{Report, Rule, Traffic};
 use sluice_frames::floods::Flood;
 
-use super::{finding, phases, protection, started};
+use super::{decisions, finding, phases, protection, started};
 use crate::standby::world::{NTP_REPLIES, PLAYERS, SYNS, Stream, World};
 
 fn report(flood: Stream, armed_ms_ago: u32, ended_ms_ago: Option<u32>) -> Report {
@@ -79,13 +79,15 @@ fn an_approval_turns_a_doubt_into_a_capacity_and_a_rejection_takes_it_back() {
     let (protection, mut ledger, mut world) = (protection(json!({})), Ledger::default(), World::new());
     world.facts.sockets.insert(7777);
     world.run(&[PLAYERS], 60_000);
-    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 3_000);
+    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 3_500);
     let doubt = world.guard.take_reports(1, world.now).remove(0);
     ledger.adopt(&protection, "a", &doubt, 3_000);
     let record = ledger.records()[0].clone();
-    assert!(record.phase == Doubtful && record.approved_capacity().is_none() && !record.is_on_nodes());
+    assert!(
+        record.phase == Doubtful && decisions(&ledger).approved_limits.is_empty() && !record.is_on_nodes()
+    );
     assert_eq!(ledger.decide(&record.name, true), Ok(Enforced));
-    let capacity = ledger.records()[0].approved_capacity().unwrap();
+    let (_, capacity) = decisions(&ledger).approved_limits.remove(0);
     assert_eq!(
         (capacity.target, capacity.ports, Some(capacity.limit)),
         (record.target, 7777..=7777, doubt.limit)
@@ -94,7 +96,7 @@ fn an_approval_turns_a_doubt_into_a_capacity_and_a_rejection_takes_it_back() {
     ledger.adopt(&protection, "a", &armed, 4_000);
     assert_eq!(ledger.decide(&record.name, false), Ok(Rejected));
     let [record] = ledger.records() else { panic!("not one record") };
-    assert!(record.approved_capacity().is_none() && record.rejections().count() == 0);
+    assert!(decisions(&ledger).approved_limits.is_empty() && record.rejections().count() == 0);
 
     let mut ledger = Ledger::default();
     ledger.adopt(&protection, "a", &armed, 4_000);
@@ -108,7 +110,7 @@ fn an_approved_limit_returns_after_a_pause() {
     let (mut ledger, mut world) = (Ledger::default(), World::new());
     world.facts.sockets.insert(7777);
     world.run(&[PLAYERS], 60_000);
-    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 3_000);
+    world.run(&[Stream { per_second: 60_000, ..PLAYERS }], 3_500);
     let doubt = world.guard.take_reports(1, world.now).remove(0);
     ledger.adopt(&approving, "a", &doubt, 3_000);
     assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), true), Ok(Enforced));
@@ -118,7 +120,7 @@ fn an_approved_limit_returns_after_a_pause() {
         ledger.adopt(protection, "a", &doubt, now);
         ledger.advance(&[protection], now);
         assert_eq!(phases(&ledger), [phase]);
-        assert_eq!(ledger.records()[0].approved_capacity().is_some(), phase == Enforced);
+        assert_eq!(decisions(&ledger).approved_limits.len(), usize::from(phase == Enforced));
     }
 }
 

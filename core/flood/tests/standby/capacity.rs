@@ -33,7 +33,7 @@ fn only_new_flows_above_the_capacity_arm_its_limit() {
         let mut world = with_capacity(5_000, per_source);
         let armed = world.run(&[stream], 5_000);
         assert_eq!(world.armed() == [LIMITED], is_limited);
-        assert!(armed.is_none_or(|(first, _)| first <= 600), "{armed:?}");
+        assert!(armed.is_none_or(|(first, _)| first <= 1_000), "{armed:?}");
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use sluice_crds::Kind;
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
-use sluice_flood::standby::network_of;
+use sluice_flood::standby::source_of;
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::Defence;
 use sluice_proto::v1::AddressRule;
@@ -21,10 +22,9 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
         || facts.cluster.contains(address)
         || protection.never_drop.iter().any(|net| net.contains(&address))
         || protection.never_drop_sets.iter().any(|set| contains(facts, set, address));
-    let by_address = pattern.defence() == Some(Defence::HeavySources);
-    let source = if record.share.is_some() { network_of(address) } else { address.into() };
-    let is_listed = record.listed.range(source.network()..=source.broadcast()).next().is_some();
-    if is_spared || (by_address && !is_listed) || record.target.addr().is_ipv4() != address.is_ipv4() {
+    let listing = listing(record, address);
+    let is_for_others = pattern.defence() == Some(Defence::HeavySources) && listing.is_none();
+    if is_spared || is_for_others || record.target.addr().is_ipv4() != address.is_ipv4() {
         return None;
     }
     let service = match pattern.service() {
@@ -41,10 +41,19 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
         action: if is_limit { "RateLimit" } else { "Drop" }.to_owned(),
         audited: record.shown_phase() != MitigationPhase::Enforced,
         conditions: vec![format!("this defence of {}{service}", record.target)],
-        by_address,
-        prefix: if by_address { source.to_string() } else { String::new() },
+        by_address: listing.is_some(),
+        prefix: listing.map(|prefix| prefix.to_string()).unwrap_or_default(),
         programmed: nodes,
         desired: nodes,
         ..AddressRule::default()
     })
+}
+
+/// Returns the prefix under which the record names the address: as a banned source, or as one of a limit's heaviest.
+fn listing(record: &Mitigation, address: IpAddr) -> Option<IpNet> {
+    let source = if record.share.is_some() { source_of(address) } else { address.into() };
+    if record.listed.range(source.network()..=source.broadcast()).next().is_some() {
+        return Some(source);
+    }
+    record.breakdown.heaviest.iter().map(|heavy| heavy.prefix).find(|prefix| prefix.contains(&address))
 }

@@ -112,6 +112,7 @@ impl Ledger {
                 self.edit(at).limit = largest.or(self.records[at].limit);
             }
         }
+        self.adopt_limit(at, protection, report);
         let record = &self.records[at];
         if record.armed_by.len() < MAX_NAMED && !record.armed_by.iter().any(|named| named == node) {
             self.edit(at).armed_by.push(node.to_owned());
@@ -158,6 +159,22 @@ impl Ledger {
         }
     }
 
+    /// Notes the heaviest sources, and that a node enforces a proposed limit by itself.
+    fn adopt_limit(&mut self, at: usize, protection: &Protection, report: &Report) {
+        if !report.breakdown.is_empty() {
+            // They are committed with the next figures.
+            Arc::make_mut(&mut self.records[at]).breakdown = report.breakdown.bounded();
+        }
+        let record = &self.records[at];
+        let is_enforced =
+            report.is_automatic && report.ended_ms_ago.is_none() && protection.limits_automatically();
+        if is_enforced && !record.is_automatic && !record.is_approved {
+            let record = self.edit(at);
+            record.is_automatic = true;
+            record.limit = report.limit;
+        }
+    }
+
     /// Returns the position of the report's record, which it starts if that is due.
     fn record_of(&mut self, protection: &Protection, node: &str, report: &Report, now: i64) -> Option<usize> {
         let evidence = &report.evidence[..report.evidence.len().min(MAX_EVIDENCE)];
@@ -177,7 +194,7 @@ impl Ledger {
                 }
         };
         let is_capacity = report.rule.is_capacity();
-        // Outside the mode Auto, a node only proposes a share that it would otherwise arm.
+        // Outside the mode Auto, an agent of release 0.7.0 only proposes a share that it would otherwise arm.
         let is_doubtful = report.is_doubtful() && !(report.share.is_some() && protection.has_automatic_share);
         // Each node lists the sources that it sees.
         let rule_of = |pattern: &Pattern| Match { sources: None, ..pattern.to_match() };
@@ -194,7 +211,7 @@ impl Ledger {
         let is_alike = |record: &Mitigation| {
             record.is_standby()
                 && record.protection_uid == protection.object.uid
-                && record.is_limit() == report.rule.is_limit()
+                && record.is_limit() == (is_capacity || report.share.is_some())
         };
         let has_room = self.active(is_alike).len() < MAX_RECORDS;
         // An approved limit for DNS queries brings the truncation with it.
@@ -227,6 +244,8 @@ impl Ledger {
         let record = Mitigation {
             armed_by: vec![node.to_owned()],
             limit: report.limit,
+            is_automatic: report.is_automatic && protection.limits_automatically(),
+            breakdown: report.breakdown.bounded(),
             share: report.share,
             is_approved,
             ..Mitigation::new(protection, finding, started)

@@ -7,6 +7,7 @@ use crate::mine::{Packet, Reaction, is_amplified, reflector_port};
 use crate::standby::armed::Armed;
 use crate::standby::defences::{self, dns_truncation, heavy_sources, syn_challenge};
 use crate::standby::excess::Excess;
+use crate::standby::limits;
 use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::rule::{Rule, Traffic};
 use crate::standby::signs::Sign;
@@ -85,20 +86,26 @@ impl Guard {
         }
     }
 
-    /// Counts a new flow towards the capacity of its service.
+    /// Counts a new flow or a request towards the capacity of its service.
     fn count_arrival(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
-        let packet = &sample.packet;
-        let Some(rule) = Rule::for_new_flows(packet) else { return };
-        if let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == rule && !armed.is_proposed) {
-            if matches!(sample.treatment, Treatment::OverCapacity | Treatment::Passed) {
-                armed.add(sample);
-            }
+        let Some(rule) = limits::rule_for(sample, node) else { return };
+        let enforced = self.armed.iter_mut().find(|armed| armed.rule == rule && !armed.is_proposed);
+        let counts = enforced.is_some() || self.limits.counts_on_arrival(&rule, sample, &self.known.settings);
+        if !counts || self.known.is_never_dropped(&sample.packet, node) {
             return;
         }
-        if self.crowds.counts(&rule, sample, &self.known.settings, node)
-            && !self.known.is_never_dropped(packet, node)
-        {
-            self.crowds.add(rule, sample, &self.known.settings, now);
+        if let Some(armed) = enforced {
+            armed.add(sample);
+        }
+        self.limits.add(rule, sample, &self.known.settings, now);
+    }
+
+    /// Counts a new flow that the node has served, unless it was counted on arrival.
+    fn count_served(&mut self, sample: &NodeSample, node: &dyn Node, arrived: i64) {
+        let Some(rule) = limits::rule_for(sample, node) else { return };
+        let is_enforced = self.armed.iter().any(|armed| armed.rule == rule && !armed.is_proposed);
+        if !is_enforced && self.limits.counts_when_served(&rule, &self.known.settings) {
+            self.limits.add(rule, sample, &self.known.settings, arrived);
         }
     }
 
@@ -198,11 +205,7 @@ impl Guard {
             && (reaction == Reaction::Accepted || (is_udp && reaction.is_reply()));
         // The start of a flood of queries is no crowd.
         if is_served && self.rule_of(&sample.packet).is_none_or(|armed| armed.truncated.is_none()) {
-            let service =
-                Rule::for_new_flows(&sample.packet).filter(|rule| rule.limit(&self.known.settings).is_none());
-            service
-                .into_iter()
-                .for_each(|rule| self.crowds.add(rule, &sample, &self.known.settings, arrived));
+            self.count_served(&sample, node, arrived);
             let port = sample.packet.destination_port().filter(|_| is_udp);
             port.into_iter().for_each(|port| self.known.requests.add(&sample, port, arrived));
         }

@@ -26,7 +26,7 @@ impl Guard {
             .filter(|((rule, _), excess)| rule.traffic == Traffic::Fragments && excess.is_positive());
         let fragments: Vec<Rule> = fragments.map(|((rule, _), _)| *rule).collect();
         for (&(wide, _), excess) in excesses.iter_mut().filter(|((_, own), _)| *own == wait) {
-            let defences = self.armed.iter().filter(|armed| !armed.rule.is_limit() && !armed.is_trial());
+            let defences = self.armed.iter().filter(|armed| !armed.rule.is_capacity() && !armed.is_trial());
             let armed: Vec<Rule> = defences.map(|armed| armed.rule).collect();
             let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| **rule != wide));
             let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));

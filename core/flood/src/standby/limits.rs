@@ -1,0 +1,150 @@
+//! Follows the new flows and the requests of each service, and finds those that need a limit. `docs/design/limits.md` explains it.
+//!
+//! ```text
+//! sample ─► Service ─┬─ Window: the last 1.5 s ─► above the capacity ─► Limit
+//!                    └─ Usual: the rate in quiet times, which stands in for a missing capacity
+//! ```
+
+mod breakdown;
+mod limit;
+mod planned;
+mod service;
+mod usual;
+mod window;
+
+use std::collections::BTreeMap;
+
+use sluice_abi::limiter::{FULL_DATAGRAM_BYTES, FULL_SEGMENT_BYTES};
+use sluice_plan::protocol::{TCP, UDP};
+use sluice_plan::{Load, Standby};
+
+use super::armed::Armed;
+use super::node::{Node, NodeSample, Treatment};
+use super::rule::Rule;
+use crate::mine::{Field, Fragment, PSH, RST, Reaction, SYN};
+pub use breakdown::{Breakdown, HeavySource, source_of};
+pub use limit::{Limit, Origin};
+pub(super) use planned::Planned;
+use service::Service;
+use usual::Usual;
+
+/// The limits that one protection can have on a node.
+pub(super) const MAX_LIMITS: usize = 1_024;
+
+#[derive(Default)]
+pub(super) struct Limits {
+    /// By the rule that would limit the traffic.
+    services: BTreeMap<Rule, Service>,
+    /// The time that the ticks have covered.
+    age_ms: i64,
+    /// The start of the interval whose samples are being added.
+    interval_start: i64,
+}
+
+/// Returns the rule whose limit would count the sample.
+pub(super) fn rule_for(sample: &NodeSample, node: &dyn Node) -> Option<Rule> {
+    let packet = &sample.packet;
+    let has_reached_limit =
+        matches!(sample.treatment, Treatment::Passed | Treatment::Wanted | Treatment::OverCapacity);
+    if !has_reached_limit || packet.fragment == Fragment::Later {
+        return None;
+    }
+    let length = u32::from(packet.length);
+    let load = match packet.protocol() {
+        TCP if packet.is_syn() => Load::NewFlows,
+        TCP if sample.treatment == Treatment::Passed || length >= FULL_SEGMENT_BYTES => return None,
+        TCP if Field::TcpFlags(SYN | RST | PSH).read(packet) == Some(PSH.into()) => Load::Requests,
+        UDP if !is_answered_flow(sample, node) => Load::NewFlows,
+        UDP if length < FULL_DATAGRAM_BYTES => Load::Requests,
+        _ => return None,
+    };
+    Rule::for_service(packet, load)
+}
+
+/// Whether the node had sent on a datagram's flow before it arrived, and has not stopped.
+fn is_answered_flow(sample: &NodeSample, node: &dyn Node) -> bool {
+    sample.flow.is_some_and(|flow| {
+        let was_wanted = match sample.treatment {
+            Treatment::OverCapacity => node.reaction(flow, 0) == Reaction::Wanted,
+            treatment => treatment == Treatment::Wanted,
+        };
+        was_wanted && !node.is_one_sided(flow)
+    })
+}
+
+impl Limits {
+    pub fn configure(&mut self, settings: &Standby) {
+        for (rule, service) in &mut self.services {
+            service.planned = Planned::of(rule, settings);
+        }
+    }
+
+    /// Call it before the samples of an interval.
+    pub fn begin(&mut self, elapsed: i64, now: i64) {
+        self.age_ms += elapsed;
+        self.interval_start = now - elapsed;
+    }
+
+    /// Whether a sample counts as soon as it arrives. Without a limit, a new flow counts only once the node has served it.
+    pub fn counts_on_arrival(&self, rule: &Rule, sample: &NodeSample, settings: &Standby) -> bool {
+        match self.planned(rule, settings) {
+            Planned::Unlimited => false,
+            // A port that has served no new flow may be the node's own end of a download.
+            Planned::Nothing => {
+                let is_service =
+                    self.services.contains_key(rule) || self.services.contains_key(&rule.new_flows());
+                is_service && sample.treatment == Treatment::Wanted
+            }
+            Planned::Enforced(_) | Planned::Unapproved(_) | Planned::Automatic(_) => true,
+        }
+    }
+
+    pub fn counts_when_served(&self, rule: &Rule, settings: &Standby) -> bool {
+        self.planned(rule, settings) == Planned::Nothing
+    }
+
+    pub fn add(&mut self, rule: Rule, sample: &NodeSample, settings: &Standby, arrived: i64) {
+        if !self.services.contains_key(&rule) {
+            let planned = Planned::of(&rule, settings);
+            // Services without a capacity leave room for those with one.
+            let room = if planned == Planned::Nothing { MAX_LIMITS } else { 2 * MAX_LIMITS };
+            if self.services.len() >= room {
+                return;
+            }
+            let usual = match self.services.get(&rule.new_flows()) {
+                // The node has watched the port, and has seen no request so far.
+                Some(new_flows) => new_flows.usual.without_traffic(),
+                None => Usual::new(self.age_ms - (self.interval_start - arrived).max(0)),
+            };
+            self.services.insert(rule, Service::new(planned, usual));
+        }
+        if let Some(service) = self.services.get_mut(&rule) {
+            service.add(sample, settings, self.interval_start, arrived);
+        }
+    }
+
+    /// Ends an interval, and updates the limits among `armed`. Returns the rules that are new, and the proposals that still hold.
+    pub fn tick(&mut self, armed: &mut [Armed], settings: &Standby, elapsed: i64, now: i64) -> Vec<Armed> {
+        let enforced = armed.iter_mut().filter(|armed| armed.limit.is_some() && !armed.is_proposed);
+        let mut enforced: BTreeMap<Rule, &mut Armed> = enforced.map(|armed| (armed.rule, armed)).collect();
+        let mut wanted = Vec::new();
+        self.services.retain(|rule, service| {
+            match enforced.get_mut(rule) {
+                Some(armed) => service.follow_limit(armed, elapsed, now),
+                None => wanted.extend(service.watch(*rule, settings, elapsed, now)),
+            }
+            !service.is_idle(now)
+        });
+        wanted
+    }
+
+    /// Returns the new flows per second that a service's regulars may open during a flood.
+    pub fn allowance_of_regulars(&self, service: &Rule, settings: &Standby) -> u64 {
+        let unusual = self.services.get(service).map_or(0, |service| service.usual.unusual_rate() as u64);
+        unusual.max(settings.packets_per_second)
+    }
+
+    fn planned(&self, rule: &Rule, settings: &Standby) -> Planned {
+        self.services.get(rule).map_or_else(|| Planned::of(rule, settings), |service| service.planned)
+    }
+}

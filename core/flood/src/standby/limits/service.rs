@@ -1,0 +1,170 @@
+//! Follows one load of one service, and decides when it needs its limit.
+
+use std::collections::VecDeque;
+
+use sluice_plan::{Load, Standby};
+
+use super::breakdown::Breakdown;
+use super::limit::Limit;
+use super::planned::Planned;
+use super::usual::Usual;
+use super::window::{Overload, WINDOW_MS, Window};
+use crate::detect::MAX_EVIDENCE;
+use crate::standby::armed::Armed;
+use crate::standby::node::NodeSample;
+use crate::standby::proposal::Proposal;
+use crate::standby::rule::Rule;
+use crate::standby::waiting::SECOND;
+use crate::tuning::TUNING;
+
+/// A limit waits this long for a possible overload to become certain. The data plane counts exactly, so it may then arm in vain.
+const UNCERTAIN_WAIT_MS: i64 = 300;
+/// Ranks apply while new sources ask for this share of the limit.
+const CROWDED_SHARE: f64 = 0.75;
+
+pub struct Service {
+    pub planned: Planned,
+    pub usual: Usual,
+    window: Window,
+    /// The last samples, kept only while the load is near its limit.
+    evidence: VecDeque<NodeSample>,
+    age_ms: i64,
+    used_at: i64,
+    /// Since when the window has been overloaded without a pause.
+    overloaded_since: Option<i64>,
+    /// When the node last asked for a limit, or the limit last dropped a packet.
+    doubted_at: Option<i64>,
+    /// The work that reads the whole window is done once per second.
+    examined_at: Option<i64>,
+}
+
+impl Service {
+    pub fn new(planned: Planned, usual: Usual) -> Service {
+        Service {
+            planned,
+            usual,
+            window: Window::default(),
+            evidence: VecDeque::new(),
+            age_ms: 0,
+            used_at: 0,
+            overloaded_since: None,
+            doubted_at: None,
+            examined_at: None,
+        }
+    }
+
+    pub fn add(&mut self, sample: &NodeSample, settings: &Standby, counted_at: i64, arrived: i64) {
+        self.used_at = counted_at;
+        self.window.add(sample, counted_at, arrived);
+        let lowest_rate = self.source_rate().unwrap_or_else(|| self.total_rate(settings));
+        if self.window.packets_per_second() < lowest_rate / 2.0 {
+            self.evidence = VecDeque::new();
+            return;
+        }
+        self.evidence.push_back(sample.clone());
+        if self.evidence.len() > MAX_EVIDENCE / 2 {
+            self.evidence.pop_front();
+        }
+    }
+
+    pub fn is_idle(&self, now: i64) -> bool {
+        now - self.used_at > TUNING.baseline_ms
+    }
+
+    /// Ends an interval in which the service had no limit. Returns the rule that it needs.
+    pub fn watch(&mut self, rule: Rule, settings: &Standby, elapsed: i64, now: i64) -> Option<Armed> {
+        self.advance(true, elapsed, now);
+        let of_total = self.window.overload(self.total_rate(settings));
+        let of_source = self.source_rate().map(|rate| self.window.overload_by_one_source(rate));
+        let overload = of_total.max(of_source.unwrap_or(Overload::None));
+        if overload == Overload::None {
+            self.overloaded_since = None;
+            return None;
+        }
+        let overloaded_since = *self.overloaded_since.get_or_insert(now);
+        let has_waited =
+            self.planned.enforced_rate().is_some() && now - overloaded_since >= UNCERTAIN_WAIT_MS;
+        let is_justified = overload == Overload::Certain || has_waited;
+        if !is_justified || !self.takes_turn(now) {
+            return None;
+        }
+        // One busy flow is a download, a tunnel or a session with a database.
+        let is_guess = self.planned == Planned::Nothing;
+        if is_guess && rule.load() == Some(Load::Requests) && self.window.is_mostly_one_flow() {
+            return None;
+        }
+        self.doubted_at = Some(now);
+        let mut limit = Limit::new(&rule, self.planned, self.usual.estimate(settings), settings)?;
+        limit.starts_exhausted = of_total == Overload::Certain;
+        self.describe_sources(&mut limit);
+        let samples = self.evidence.iter().cloned().collect();
+        let proposal = Proposal { rule, samples, began: self.window.began()?, rate: self.window.rate() };
+        Some(Armed::of_limit(&proposal, limit, now))
+    }
+
+    /// Ends an interval in which the data plane had the service's limit.
+    pub fn follow_limit(&mut self, armed: &mut Armed, elapsed: i64, now: i64) {
+        self.doubted_at = Some(armed.flooded_at);
+        // The traffic that a limit drops must never become usual.
+        self.advance(!self.is_doubtful(now), elapsed, now);
+        if let Some(limit) = &mut armed.limit
+            && self.takes_turn(now)
+        {
+            self.describe_sources(limit);
+        }
+    }
+
+    /// The usual rate learns from the samples that leave the window. By then, a surge has shown whether it is doubtful.
+    fn advance(&mut self, learns: bool, elapsed: i64, now: i64) {
+        let starts_second = self.age_ms / SECOND != (self.age_ms + elapsed) / SECOND;
+        self.age_ms += elapsed;
+        let volume = self.window.expire(now);
+        if learns && self.age_ms > WINDOW_MS {
+            self.usual.learn(volume, self.is_doubtful(now), elapsed);
+        }
+        if starts_second {
+            self.window.forget_old_sources(now);
+        }
+    }
+
+    fn is_doubtful(&self, now: i64) -> bool {
+        // A restarted agent knows of the surge only from its plan.
+        let is_limited_elsewhere = matches!(self.planned, Planned::Automatic(_));
+        is_limited_elsewhere || self.doubted_at.is_some_and(|at| now - at <= TUNING.doubt_timeout_ms)
+    }
+
+    fn takes_turn(&mut self, now: i64) -> bool {
+        let is_due = self.examined_at.is_none_or(|at| now - at >= SECOND);
+        if is_due {
+            self.examined_at = Some(now);
+        }
+        is_due
+    }
+
+    fn describe_sources(&self, limit: &mut Limit) {
+        limit.uses_ranks =
+            self.window.rate_of_new_sources() > CROWDED_SHARE * f64::from(limit.rate.per_second);
+        let breakdown = Breakdown::of(self.window.sources(), limit.rate.per_second);
+        // The record of a flood keeps naming its sources after it has stopped.
+        if !breakdown.is_empty() {
+            limit.breakdown = breakdown;
+        }
+    }
+
+    /// Returns the rate of all sources above which the service needs its limit.
+    fn total_rate(&self, settings: &Standby) -> f64 {
+        match self.planned {
+            Planned::Enforced(limit) | Planned::Unapproved(limit) => limit.per_second.into(),
+            Planned::Automatic(per_second) => self.usual.unusual_rate().max(per_second.into()),
+            Planned::Nothing => self.usual.notice_rate(settings),
+            Planned::Unlimited => f64::INFINITY,
+        }
+    }
+
+    fn source_rate(&self) -> Option<f64> {
+        match self.planned {
+            Planned::Enforced(limit) | Planned::Unapproved(limit) => limit.per_source.map(f64::from),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Tests a guard together with the leader's records: which limit a service gets, and for how long.
+
+use serde_json::{Value, json};
+use sluice_flood::mine::Reaction::{Accepted, Answered};
+use sluice_flood::mitigation::MitigationPhase::{Doubtful, Enforced, Rejected};
+use sluice_flood::mitigation::{Ledger, Mitigation};
+use sluice_flood::standby::{Guard, Report, Traffic, Treatment};
+use sluice_frames::tcp;
+use sluice_policy::Protection;
+
+use super::world::*;
+use crate::ledger::{decisions, protection};
+
+const NEW_FLOWS: Traffic = Traffic::NewFlows { protocol: 6, port: 443 };
+const REQUESTS: Traffic = Traffic::Requests { protocol: 6, port: 443 };
+const VISITORS: Stream = Stream { per_second: 1_000, reaction: (Accepted, 50), ..SYNS };
+const CONNECTING_BOTS: Stream = Stream { sources: 10, per_second: 20_000, ..VISITORS };
+const ASKING_BOTS: Stream =
+    Stream { header: |number| segment(number, 0x18, 80), treatment: Treatment::Wanted, ..CONNECTING_BOTS };
+
+fn segment(number: u32, flags: u8, length: usize) -> Vec<u8> {
+    [tcp(50_000 + (number % 4) as u16, 443, flags), vec![7; length]].concat()
+}
+
+fn automatic() -> Value {
+    json!({"defences": {"fairShare": "Auto"}, "holdDown": "10s"})
+}
+
+fn dropped(stream: Stream) -> Stream {
+    Stream { treatment: Treatment::OverCapacity, ..stream }
+}
+
+struct Site {
+    world: World,
+    ledger: Ledger,
+    protection: Protection,
+}
+
+impl Site {
+    /// Returns a site that has had its visitors for a while.
+    fn new(spec: Value) -> Site {
+        let mut site = Site { world: World::new(), ledger: Ledger::default(), protection: protection(spec) };
+        site.commit();
+        site.run(&[VISITORS], 8_000);
+        site
+    }
+
+    fn run(&mut self, streams: &[Stream], milliseconds: i64) {
+        for _ in 0..milliseconds / 250 {
+            self.world.run(streams, 250);
+            for report in self.world.guard.take_reports(4, self.world.now) {
+                let report = Report::decode(&report.encode()).unwrap();
+                self.ledger.adopt(&self.protection, "a", &report, self.world.now);
+            }
+            self.ledger.advance(&[&self.protection], self.world.now);
+            self.commit();
+        }
+    }
+
+    fn commit(&mut self) {
+        let settings = self.protection.standby(0, decisions(&self.ledger));
+        self.world.guard.configure(&settings, self.world.now);
+    }
+
+    fn restart_agent(&mut self) {
+        self.world.guard = Guard::default();
+        self.commit();
+    }
+
+    fn limits(&self) -> Vec<(Traffic, u32)> {
+        let rules = self.world.guard.rules();
+        rules.map(|armed| (armed.rule.traffic, armed.limit.as_ref().unwrap().rate.per_second)).collect()
+    }
+
+    fn only_record(&self) -> &Mitigation {
+        let [record] = self.ledger.records() else { panic!("not one record: {:#?}", self.ledger.records()) };
+        record
+    }
+
+    fn decide(&mut self, approve: bool) {
+        self.ledger.decide(&self.only_record().name.clone(), approve).unwrap();
+        self.commit();
+    }
+}
+
+#[test]
+fn auto_enforces_the_rate_at_which_the_node_takes_notice_within_two_seconds() {
+    // The visitors open 1,000 connections per second. The lowest limit is a twentieth of the threshold.
+    for (bots, traffic, rate) in [(CONNECTING_BOTS, NEW_FLOWS, 4_000), (ASKING_BOTS, REQUESTS, 1_000)] {
+        let mut site = Site::new(automatic());
+        site.run(&[VISITORS, bots], 1_000);
+        let [(armed, per_second)] = site.limits()[..] else { panic!("{:?}", site.limits()) };
+        assert!(armed == traffic && (rate..=rate + 100).contains(&per_second), "{armed:?}: {per_second}");
+        site.run(&[VISITORS, dropped(bots)], 2_000);
+        assert_eq!(site.only_record().phase, Enforced);
+    }
+}
+
+#[test]
+fn by_default_the_node_only_proposes_the_limit_and_names_the_heaviest_sources() {
+    let mut site = Site::new(json!({}));
+    site.run(&[VISITORS, Stream { sources: 1, ..CONNECTING_BOTS }], 4_000);
+    let record = site.only_record();
+    assert_eq!((site.limits(), record.phase), (vec![], Doubtful));
+    let heaviest = record.breakdown.heaviest[0];
+    assert_eq!((heaviest.prefix.to_string(), heaviest.per_second), ("198.0.0.0/32".to_owned(), 20_000));
+    assert!((3_000..3_200).contains(&record.breakdown.equal_share.unwrap()), "{:?}", record.breakdown);
+    let proposed = record.limit.unwrap().per_second;
+    site.decide(true);
+    assert_eq!(site.limits(), [(NEW_FLOWS, proposed)]);
+}
+
+#[test]
+fn a_limit_and_its_record_last_while_it_drops_anything() {
+    let mut site = Site::new(automatic());
+    site.run(&[VISITORS, CONNECTING_BOTS], 1_000);
+    let limits = site.limits();
+    let backing_off = dropped(Stream { per_second: 1_000, ..CONNECTING_BOTS });
+    site.run(&[VISITORS, backing_off], 30_000);
+    assert_eq!((site.limits(), site.only_record().phase), (limits, Enforced));
+    site.run(&[VISITORS], 15_000);
+    assert!(site.limits().is_empty() && !site.only_record().is_active());
+}
+
+#[test]
+fn a_limit_survives_an_agents_restart() {
+    for (spec, needs_approval) in [(automatic(), false), (json!({}), true)] {
+        let mut site = Site::new(spec);
+        site.run(&[VISITORS, CONNECTING_BOTS], 4_000);
+        if needs_approval {
+            site.decide(true);
+        }
+        site.run(&[VISITORS, dropped(CONNECTING_BOTS)], 2_000);
+        let limits = site.limits();
+        assert_eq!(limits.len(), 1);
+        site.restart_agent();
+        site.run(&[VISITORS, CONNECTING_BOTS], 500);
+        site.run(&[VISITORS, dropped(CONNECTING_BOTS)], 20_000);
+        assert_eq!((site.limits(), site.only_record().phase), (limits, Enforced));
+    }
+}
+
+#[test]
+fn a_service_that_has_just_moved_to_a_node_gets_no_automatic_limit() {
+    let mut site = Site::new(automatic());
+    site.run(&[], 30_000);
+    site.run(&[Stream { to: POD, per_second: 5_000, ..VISITORS }], 15_000);
+    assert_eq!((site.limits(), site.only_record().phase), (vec![], Doubtful));
+}
+
+#[test]
+fn a_rejection_ends_an_automatic_limit_and_leaves_the_defences_on() {
+    let mut site = Site::new(automatic());
+    site.run(&[VISITORS, CONNECTING_BOTS], 1_000);
+    site.run(&[VISITORS, dropped(CONNECTING_BOTS)], 1_000);
+    site.decide(false);
+    site.run(&[VISITORS, CONNECTING_BOTS], 15_000);
+    assert_eq!((site.limits(), site.only_record().phase), (vec![], Rejected));
+    site.run(&[SYNS], 500);
+    assert_eq!(site.world.armed(), [Traffic::Syns { port: Some(443) }]);
+}
+
+#[test]
+fn a_port_with_a_stated_capacity_gets_no_other_limit() {
+    for (field, limited, other) in
+        [("newFlowsPerSecond", NEW_FLOWS, ASKING_BOTS), ("requestsPerSecond", REQUESTS, CONNECTING_BOTS)]
+    {
+        let mut spec = automatic();
+        spec["services"] = json!([{"protocol": "TCP", "port": 443, "capacity": {field: 10_000}}]);
+        let mut site = Site::new(spec);
+        site.run(&[VISITORS, other], 4_000);
+        assert!(site.limits().is_empty() && site.ledger.records().is_empty(), "{field}");
+        site.run(&[ASKING_BOTS, CONNECTING_BOTS], 1_000);
+        assert_eq!(site.limits(), [(limited, 10_000)]);
+    }
+}
+
+#[test]
+fn bursts_below_a_capacity_arm_nothing() {
+    let capacity =
+        json!({"services": [{"protocol": "TCP", "port": 443, "capacity": {"requestsPerSecond": 1_000}}]});
+    let mut site = Site::new(capacity);
+    for _ in 0..5 {
+        site.world.run(&[Stream { per_second: 18_000, ..ASKING_BOTS }], 50);
+        assert_eq!(site.world.run(&[], 950), None);
+    }
+}
+
+#[test]
+fn transfers_and_forged_packets_get_no_automatic_limit() {
+    let cases = [
+        ("uploads", Stream { header: |number| segment(number, 0x18, 1_400), ..ASKING_BOTS }),
+        ("downloads", Stream { header: |number| segment(number, 0x10, 0), ..ASKING_BOTS }),
+        ("a session with a database", Stream { header: |_| segment(0, 0x18, 80), sources: 1, ..ASKING_BOTS }),
+        ("the node's own connections", Stream { to: POD, ..ASKING_BOTS }),
+        ("forged SYNs", Stream { reaction: (Answered, 0), per_second: 15_000, ..CONNECTING_BOTS }),
+    ];
+    for (name, stream) in cases {
+        let mut site = Site::new(automatic());
+        site.run(&[VISITORS, stream], 4_000);
+        assert!(site.limits().is_empty() && site.ledger.records().is_empty(), "{name}");
+    }
+}
+
+#[test]
+fn ranks_apply_only_while_new_sources_use_up_the_limit() {
+    for (sources, uses_ranks) in [(10, false), (1 << 20, true)] {
+        let mut site = Site::new(automatic());
+        site.run(&[VISITORS, Stream { sources, ..CONNECTING_BOTS }], 3_000);
+        let armed = site.world.guard.rules().next().unwrap();
+        assert_eq!(armed.limit.as_ref().unwrap().uses_ranks, uses_ranks);
+    }
+}
