@@ -51,8 +51,16 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
                 describe::print(&named.mitigation, &status(&object))?;
             }
         }
-        MitigationCommand::Approve(named) => decide(connection, &named.mitigation, true, args.output).await?,
-        MitigationCommand::Reject(named) => decide(connection, &named.mitigation, false, args.output).await?,
+        MitigationCommand::Approve(approval) => {
+            let name = approval.mitigation.clone();
+            let request = DecideMitigationRequest { name, approve: true, limit: approval.limit };
+            decide(connection, request, args.output).await?;
+        }
+        MitigationCommand::Reject(named) => {
+            let request =
+                DecideMitigationRequest { name: named.mitigation.clone(), approve: false, limit: None };
+            decide(connection, request, args.output).await?;
+        }
         MitigationCommand::Pause => pause(connection, true, args.output).await?,
         MitigationCommand::Resume => pause(connection, false, args.output).await?,
         MitigationCommand::Export(export) => {
@@ -72,9 +80,18 @@ async fn fetch_one(connection: &Connection, name: &str) -> anyhow::Result<Mitiga
     fetch(connection, name).await?.mitigations.pop().with_context(|| format!("there is no mitigation {name}"))
 }
 
-async fn decide(connection: &Connection, name: &str, approve: bool, output: Output) -> anyhow::Result<()> {
-    let request = DecideMitigationRequest { name: name.to_owned(), approve };
-    let phase = answer(connect(connection).await?.decide_mitigation(request).await)?.phase;
+async fn decide(
+    connection: &Connection,
+    request: DecideMitigationRequest,
+    output: Output,
+) -> anyhow::Result<()> {
+    let response = answer(connect(connection).await?.decide_mitigation(request.clone()).await)?;
+    let name = request.name;
+    let phase = response.phase;
+    anyhow::ensure!(
+        response.limit == request.limit,
+        "the operator is too old for --limit, so it has approved {name} at the proposed rate: upgrade it, or state the service's capacity"
+    );
     match output {
         Output::Json | Output::Yaml => print_structured(&json!({"name": name, "phase": phase}), output),
         Output::Table | Output::Wide => Ok(print_line(format_args!("{name}: {phase}"))?),

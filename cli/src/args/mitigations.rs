@@ -16,6 +16,10 @@ const HELP: &str = "Examples:
 
 An XdpProtection creates mitigations. Ended ones are kept for a week, 100 at most.";
 
+const APPROVE_HELP: &str = "Examples:
+  kubectl sluice mitigations approve edge-ntp-amplification-3fa9c1
+  kubectl sluice mitigations approve edge-requests-8d02be --limit 300";
+
 const EXPORT_HELP: &str = "Examples:
   kubectl sluice mitigations export edge-ntp-amplification-3fa9c1 --name no-ntp > no-ntp.yaml
   kubectl sluice mitigations export edge-ntp-amplification-3fa9c1 --evidence flood.pcapng";
@@ -41,8 +45,7 @@ pub enum MitigationCommand {
     #[command(after_help = "Example:\n  kubectl sluice mitigations describe edge-ntp-amplification-3fa9c1")]
     Describe(Named),
     /// Enforces a mitigation that awaits approval, or undoes its rejection
-    #[command(after_help = "Example:\n  kubectl sluice mitigations approve edge-ntp-amplification-3fa9c1")]
-    Approve(Named),
+    Approve(Approve),
     /// Removes a mitigation's rules; they are not proposed again while the flood lasts
     #[command(after_help = "Example:\n  kubectl sluice mitigations reject edge-ntp-amplification-3fa9c1")]
     Reject(Named),
@@ -62,6 +65,16 @@ pub enum MitigationCommand {
 pub struct Named {
     /// The name of the mitigation
     pub mitigation: String,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = APPROVE_HELP)]
+pub struct Approve {
+    /// The name of the mitigation
+    pub mitigation: String,
+    /// Limit each node to this many new flows or requests per second, instead of the higher rate that the mitigation proposes
+    #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: Option<u32>,
 }
 
 #[derive(Clone, Debug, Args)]

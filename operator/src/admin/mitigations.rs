@@ -53,16 +53,19 @@ pub fn list(
 
 pub async fn decide(
     reconciler: &mpsc::Sender<Decision>,
-    DecideMitigationRequest { name, approve }: DecideMitigationRequest,
+    DecideMitigationRequest { name, approve, limit }: DecideMitigationRequest,
     within: Duration,
 ) -> Result<DecideMitigationResponse, Status> {
+    if limit.is_some() && !approve {
+        return Err(Status::invalid_argument("a rejection takes no limit"));
+    }
     let (reply, answer) = oneshot::channel();
     let decided = async {
-        reconciler.send(Decision::Mitigation { name, approve, reply }).await.ok()?;
+        reconciler.send(Decision::Mitigation { name, approve, limit, reply }).await.ok()?;
         answer.await.ok()
     };
     match timeout(within, decided).await.ok().flatten() {
-        Some(Ok(phase)) => Ok(DecideMitigationResponse { phase: phase.to_string() }),
+        Some(Ok(phase)) => Ok(DecideMitigationResponse { phase: phase.to_string(), limit }),
         Some(Err(error @ DecisionError::NotFound(_))) => Err(Status::not_found(error.to_string())),
         Some(Err(error)) => Err(Status::failed_precondition(error.to_string())),
         None => Err(Status::unavailable("the leader has not confirmed the decision: try again")),

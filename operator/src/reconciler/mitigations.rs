@@ -34,7 +34,7 @@ const EVENT_QUEUE: usize = 64;
 
 /// A user's request. The reply follows the commit.
 pub enum Decision {
-    Mitigation { name: String, approve: bool, reply: DecisionReply },
+    Mitigation { name: String, approve: bool, limit: Option<u32>, reply: DecisionReply },
     Pause { is_paused: bool, reply: oneshot::Sender<()> },
 }
 
@@ -160,10 +160,16 @@ impl Mitigations {
     /// Returns true if there is something to commit.
     pub fn decide(&mut self, decision: Decision) -> bool {
         match decision {
-            Decision::Mitigation { name, approve, reply } => match self.ledger.decide(&name, approve) {
-                Ok(phase) => self.replies.push((reply, phase)),
-                Err(error) => _ = reply.send(Err(error)),
-            },
+            Decision::Mitigation { name, approve, limit, reply } => {
+                let decided = match limit {
+                    Some(per_second) => self.ledger.approve_limit(&name, per_second),
+                    None => self.ledger.decide(&name, approve),
+                };
+                match decided {
+                    Ok(phase) => self.replies.push((reply, phase)),
+                    Err(error) => _ = reply.send(Err(error)),
+                }
+            }
             Decision::Pause { is_paused, reply } => {
                 tracing::warn!(
                     "a user has {} automatic dropping",

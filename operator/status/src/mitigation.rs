@@ -18,10 +18,6 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         per_second: 0,
         observed_at: rfc3339(record.ended.unwrap_or(record.started)),
     };
-    let proposal = || {
-        (record.is_limit() && record.phase == MitigationPhase::Doubtful)
-            .then(|| format!("it may be real clients; an approval limits it to {}", record.limit_text()))
-    };
     // The nodes may only have proposed the rule.
     let has_armed = record.phase == MitigationPhase::Enforced || record.dropped > 0;
     let limit_for = |load: Load| record.limit.filter(|_| record.load() == load);
@@ -35,7 +31,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         target: record.target.to_string(),
         vector: record.vector(),
         phase: phase(record.shown_phase()),
-        message: record.status_message().map(str::to_owned).or_else(proposal),
+        message: record.status_message().map(str::to_owned).or_else(|| limit_message(record)),
         only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
         armed_by: if has_armed { record.armed_by.clone() } else { Vec::new() },
         limit: limit_for(Load::NewFlows).map(|limit| Capacity {
@@ -66,6 +62,25 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         not_announced: record.not_announced.clone(),
         nodes: None,
         conditions: Vec::new(),
+    }
+}
+
+/// Says how a user can enforce or lower a limit that no policy states.
+fn limit_message(record: &Mitigation) -> Option<String> {
+    let limit = record.limit_text();
+    let lower =
+        format!("for a lower limit, run: kubectl sluice mitigations approve {} --limit RATE", record.name);
+    match record.phase {
+        MitigationPhase::Doubtful if record.limit.is_some() => {
+            Some(format!("it may be real clients; an approval limits it to {limit}; {lower}"))
+        }
+        MitigationPhase::Doubtful if record.is_limit() => {
+            Some(format!("it may be real clients; an approval limits it to {limit}"))
+        }
+        MitigationPhase::Enforced if record.is_automatic && !record.is_approved => {
+            Some(format!("it may be real clients; fairShare: Auto limits it to {limit}; {lower}"))
+        }
+        _ => None,
     }
 }
 

@@ -9,6 +9,7 @@ mod standby;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use sluice_plan::FlowLimit;
 use sluice_policy::{Protection, ProtectionMode};
 
 use crate::detect::{Finding, FloodReport, Mistake, Peak, Rate, Sources};
@@ -77,6 +78,12 @@ pub enum DecisionError {
     NothingToReject(String),
     #[error("{0} enforces a capacity that a policy or a Service states: raise or remove that capacity")]
     StatedCapacity(String),
+    #[error("{0} has no limit that could be changed: approve it without --limit")]
+    NoLimit(String),
+    #[error(
+        "{name} proposes {proposed} per second: write a limit from 1 to {proposed}, or state a higher capacity for the service"
+    )]
+    LimitOutOfRange { name: String, proposed: u32 },
 }
 
 impl Ledger {
@@ -322,6 +329,28 @@ impl Ledger {
             }
         }
         Ok(self.records[at].phase)
+    }
+
+    /// Approves a limit at a lower rate than the nodes propose, and returns its phase. A later call can change the rate again.
+    pub fn approve_limit(&mut self, name: &str, per_second: u32) -> Result<MitigationPhase, DecisionError> {
+        let at = self.records.iter().position(|record| record.name == name);
+        let at = at.ok_or_else(|| DecisionError::NotFound(name.to_owned()))?;
+        let record = &self.records[at];
+        let limit = record.limit.ok_or_else(|| DecisionError::NoLimit(name.to_owned()))?;
+        if !record.is_doubtful {
+            return Err(DecisionError::StatedCapacity(name.to_owned()));
+        }
+        let proposed = record.proposed_limit.unwrap_or(limit.per_second);
+        if !(1..=proposed).contains(&per_second) {
+            return Err(DecisionError::LimitOutOfRange { name: name.to_owned(), proposed });
+        }
+        let phase = self.decide(name, true)?;
+        let record = self.edit(at);
+        record.is_approved = true;
+        record.proposed_limit = Some(proposed);
+        record.limit = Some(FlowLimit { per_second, ..limit });
+        record.revision += 1;
+        Ok(phase)
     }
 
     /// Applies the value of an approval annotation once. The annotation stays on its object, and must not undo a later command.

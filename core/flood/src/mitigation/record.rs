@@ -82,6 +82,9 @@ pub struct Mitigation {
     /// The limit that the nodes have armed or propose. [`Mitigation::load`] says what it counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<FlowLimit>,
+    /// The rate that the nodes proposed, if a user has approved another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proposed_limit: Option<u32>,
     /// A node has chosen the limit, and `fairShare: Auto` approves it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_automatic: bool,
@@ -212,6 +215,7 @@ impl Mitigation {
             annotation: None,
             is_doubtful: finding.is_doubtful,
             limit: None,
+            proposed_limit: None,
             is_automatic: false,
             breakdown: Breakdown::default(),
             share: None,

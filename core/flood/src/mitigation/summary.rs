@@ -47,6 +47,10 @@ impl Mitigation {
                     "Detected {flood}; it is not dropped, because the mode is Observe or mitigations are paused"
                 )
             }
+            MitigationPhase::Doubtful if self.limit.is_some() => format!(
+                "Passing {flood}, which may be real clients; to limit it to {limit}, run: kubectl sluice mitigations approve {name} \
+                (--limit RATE sets a lower limit)"
+            ),
             MitigationPhase::Doubtful if self.is_limit() => format!(
                 "Passing {flood}, which may be real clients; to limit it to {limit}, run: kubectl sluice mitigations approve {name}"
             ),

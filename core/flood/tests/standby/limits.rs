@@ -211,3 +211,21 @@ fn ranks_apply_only_while_new_sources_use_up_the_limit() {
         assert_eq!(armed.limit.as_ref().unwrap().uses_ranks, uses_ranks);
     }
 }
+
+#[test]
+fn an_approval_can_state_a_lower_limit_and_change_it_again() {
+    for spec in [automatic(), json!({})] {
+        let mut site = Site::new(spec);
+        site.run(&[VISITORS, CONNECTING_BOTS], 1_000);
+        site.run(&[VISITORS, CONNECTING_BOTS, dropped(CONNECTING_BOTS)], 3_000);
+        let name = site.only_record().name.clone();
+        for per_second in [1_500, 2_000] {
+            assert_eq!(site.ledger.approve_limit(&name, per_second), Ok(Enforced));
+            site.run(&[VISITORS, CONNECTING_BOTS, dropped(CONNECTING_BOTS)], 6_000);
+            assert_eq!(site.limits(), [(NEW_FLOWS, per_second)]);
+            assert_eq!(site.only_record().limit.unwrap().per_second, per_second);
+        }
+        let error = site.ledger.approve_limit(&name, 9_000).unwrap_err();
+        assert!(error.to_string().contains("state a higher capacity"), "{error}");
+    }
+}

@@ -76,7 +76,7 @@ impl Site {
     }
 
     fn decide(&self, name: &str, approve: bool) {
-        let request = DecideMitigationRequest { name: name.to_owned(), approve };
+        let request = DecideMitigationRequest { name: name.to_owned(), approve, limit: None };
         self.lan.fleet.ask(async move |mut operator| Ok(operator.decide_mitigation(request).await?)).unwrap();
     }
 }
