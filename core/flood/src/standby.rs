@@ -3,14 +3,15 @@
 //!
 //! ```text
 //! sample ─► Guard ─┬─ matches an armed rule ─► its rate, and whether it is wrong
+//!                  ├─ is a new flow or a request ─► Limits ─► armed limit
 //!                  └─ waits for the node's reaction ─► Excess of its kind ─► its defence ─► armed rule
 //! ```
 //!
-//! `docs/design/standby.md` explains the method.
+//! `docs/design/standby.md` explains the method. To add a defence, give it a variant in `traffic.rs`, and a module in `defences` that
+//! implements the trait in `defence.rs`.
 
-mod answers;
 mod armed;
-mod case;
+mod defence;
 mod defences;
 mod excess;
 mod guard;
@@ -24,6 +25,7 @@ mod requests;
 mod rule;
 mod senders;
 mod signs;
+mod traffic;
 mod trickle;
 mod waiting;
 
@@ -33,6 +35,7 @@ pub use leader_rules::LeaderRules;
 pub use limits::{Breakdown, HeavySource, Limit, Origin, source_of};
 pub use node::{Node, NodeSample, Treatment};
 pub use report::Report;
-pub(crate) use rule::REQUESTS_VECTOR;
-pub use rule::{Rule, Traffic, echo_limit};
+pub use rule::{Rule, echo_limit};
 pub use signs::Warning;
+pub(crate) use traffic::REQUESTS_VECTOR;
+pub use traffic::{Description, Traffic};

@@ -7,9 +7,8 @@ use ipnet::IpNet;
 use sluice_abi::armed_flags::*;
 use sluice_abi::{MAX_ARMED, MAX_EXEMPTIONS, armed_action, packet_class};
 use sluice_datapath::StandbyRule;
-use sluice_flood::standby::{Armed, Guard, Rule, Traffic, Truncated, echo_limit};
+use sluice_flood::standby::{Armed, Guard, Limit, Truncated, echo_limit};
 use sluice_plan::protocol;
-use sluice_policy::pattern::Connection;
 
 /// The first packets of a flood arrive up to this long before the guard reads their samples.
 const READ_DELAY_MS: i64 = 150;
@@ -57,30 +56,26 @@ fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
 }
 
 fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
-    let (rule @ Rule { target, traffic }, settings) = (armed.rule, guard.settings());
+    let settings = guard.settings();
+    let description = armed.rule.traffic.description();
     let capacity = armed.limit.as_ref();
-    let (action, limit) = match (capacity, traffic.connection()) {
-        (Some(limit), _) => (armed_action::CAPACITY, limit.bucket_per_second()),
-        (_, Some(Connection::Unknown)) => (armed_action::DROP_UNKNOWN, armed.regulars_per_second),
-        (_, Some(Connection::Unrequested)) => (armed_action::DROP_UNREQUESTED, armed.regulars_per_second),
-        _ if traffic == Traffic::EchoRequests => {
-            (armed_action::LIMIT, echo_limit(settings.packets_per_second))
-        }
-        _ => (armed_action::CHALLENGE, 0),
+    let limit = match description.action {
+        armed_action::CAPACITY => capacity.map_or(0, Limit::bucket_per_second),
+        armed_action::LIMIT => echo_limit(settings.packets_per_second),
+        armed_action::CHALLENGE => 0,
+        _ => armed.regulars_per_second,
     };
-    let shared = guard.shared_sources().filter(|_| action == armed_action::CHALLENGE);
+    let shared = guard.shared_sources().filter(|_| description.action == armed_action::CHALLENGE);
     StandbyRule {
         protection: settings.protection.clone(),
-        defence: traffic.defence(),
-        target,
-        class: class(traffic),
-        protocol: rule.protocol(),
-        source_port: traffic.source_port(),
-        destination_port: traffic.port(),
-        action,
-        flags: flags(armed)
-            | (u32::from(armed.passes_stubs) * PASSES_STUBS)
-            | if armed.has_trickle { 0 } else { NO_TRICKLE },
+        defence: description.switch,
+        target: armed.rule.target,
+        class: description.class,
+        protocol: armed.rule.protocol(),
+        source_port: description.source_port,
+        destination_port: description.port,
+        action: description.action,
+        flags: description.flags | changing_flags(armed),
         limit,
         source_limit: capacity.and_then(|limit| limit.rate.per_source).map(u64::from),
         starts_exhausted: capacity.is_some_and(|limit| limit.starts_exhausted),
@@ -91,28 +86,14 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
     }
 }
 
-fn class(traffic: Traffic) -> u8 {
-    match traffic {
-        Traffic::Syns { .. } | Traffic::NewFlows { protocol: protocol::TCP, .. } => packet_class::SYN,
-        Traffic::SynAcks => packet_class::SYN_ACK,
-        Traffic::Segments { .. } => packet_class::SEGMENT,
-        Traffic::Requests { .. } => packet_class::REQUEST,
-        Traffic::Fragments => packet_class::LATER_FRAGMENT,
-        Traffic::EchoRequests => packet_class::ECHO_REQUEST,
-        _ => packet_class::OTHER,
-    }
-}
-
-fn flags(armed: &Armed) -> u32 {
-    match (armed.rule.traffic, armed.truncated) {
-        (_, Some(Truncated::Few)) => SPARES_REGULARS | TRUNCATES | PROBES,
-        (_, Some(Truncated::Silenced)) => SPARES_REGULARS | TRUNCATES | SILENT,
-        (_, Some(_)) => SPARES_REGULARS | TRUNCATES,
-        (Traffic::Junk { .. }, _) => SPARES_REGULARS | SLOW_TRICKLE,
-        (Traffic::HeavySources { .. }, _) => SPARES_REGULARS | LISTED_SOURCES | SLOW_TRICKLE,
-        _ if armed.limit.as_ref().is_some_and(|limit| limit.uses_ranks) => SPARES_REGULARS,
-        (Traffic::Replies { .. }, _) => DIFFERENT_PORTS,
-        (Traffic::ClosedPorts { port: None }, _) => CLOSED_PORTS,
-        _ => 0,
-    }
+/// Returns the flags that depend on the rule's state.
+fn changing_flags(armed: &Armed) -> u32 {
+    let flags = [
+        (PROBES, armed.truncated == Some(Truncated::Few)),
+        (SILENT, armed.truncated == Some(Truncated::Silenced)),
+        (PASSES_STUBS, armed.passes_stubs),
+        (NO_TRICKLE, !armed.has_trickle),
+        (SPARES_REGULARS, armed.limit.as_ref().is_some_and(|limit| limit.uses_ranks)),
+    ];
+    flags.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (flag, _)| all | flag)
 }

@@ -1,52 +1,65 @@
-//! One module for each defence, with its trigger, its safety check, its end and its thresholds.
-//!
-//! * `weight` is the trigger. It returns how much a sample counts towards the excess of its kind.
-//! * `propose` is the safety check. It returns the rule for an excess that has tripped, unless that rule could drop clients.
-//! * Every rule ends with its flood. Its trickle lifts it, unless the defence passes a check of its own to [`Armed::ended_by`].
+//! The defences of one guard. Each module has one, with its trigger, its safety check, its end and its thresholds.
 
-pub(super) mod dns_truncation;
-pub(super) mod heavy_sources;
-pub(super) mod no_receiver;
+mod dns_truncation;
+mod echo_limit;
+mod heavy_sources;
+mod no_receiver;
 mod out_of_state_tcp;
 mod reflection;
-pub(super) mod retry_test;
-pub(super) mod syn_challenge;
+mod retry_test;
+mod syn_challenge;
 
 use super::armed::Armed;
-use super::case::Case;
-use super::excess::Excess;
-use super::node::NodeSample;
-use super::rule::Traffic;
-use crate::mine::Reaction;
+use super::defence::{Case, Defence};
+use super::traffic::Traffic;
 
-pub(super) fn weight(traffic: Traffic, sample: &NodeSample, excess: &mut Excess, now: i64) -> f64 {
-    match (traffic, sample.packet.reaction()) {
-        (Traffic::EchoRequests, _) => 1.0,
-        (Traffic::Syns { .. }, _) => syn_challenge::weight(sample, excess, now),
-        // The node has only forwarded the packet.
-        (_, Reaction::Unknown) => 0.0,
-        (Traffic::Junk { .. }, reaction) => retry_test::weight(reaction),
-        (_, reaction) => f64::from(!reaction.is_reply()),
-    }
+#[derive(Default)]
+pub(super) struct Defences {
+    pub syn_challenge: syn_challenge::SynChallenge,
+    out_of_state_tcp: out_of_state_tcp::OutOfStateTcp,
+    dns_truncation: dns_truncation::DnsTruncation,
+    reflection: reflection::Reflection,
+    retry_test: retry_test::RetryTest,
+    heavy_sources: heavy_sources::HeavySources,
+    pub no_receiver: no_receiver::NoReceiver,
+    echo_limit: echo_limit::EchoLimit,
 }
 
-/// Returns the safe rules, the mildest first.
-pub(super) fn propose(case: &mut Case) -> Vec<Armed> {
-    Vec::from_iter(match case.proposal.rule.traffic {
-        Traffic::Syns { .. } => syn_challenge::propose(case),
-        Traffic::SynAcks | Traffic::Segments { .. } => out_of_state_tcp::propose(case),
-        Traffic::Replies { .. } => reflection::propose(case),
-        Traffic::Fragments => reflection::propose_for_fragments(case),
-        Traffic::ClosedPorts { port } => no_receiver::propose(case, port),
-        Traffic::Protocol(number) => no_receiver::propose_for_protocol(case, number),
-        Traffic::Queries => dns_truncation::propose(case),
-        Traffic::Junk { .. } => {
-            let Some(test) = retry_test::propose(case) else { return Vec::new() };
-            let ban = heavy_sources::ban(&case.proposal, case.known);
-            return ban.map(|ban| ban.rule(case.now)).into_iter().chain([test]).collect();
-        }
-        Traffic::HeavySources { .. } => heavy_sources::propose(case),
-        Traffic::EchoRequests => Some(case.rule()),
-        Traffic::NewFlows { .. } | Traffic::Requests { .. } | Traffic::FairShare { .. } => None,
-    })
+impl Defences {
+    /// Returns them in the order in which they may claim a sample.
+    pub fn all(&mut self) -> [&mut dyn Defence; 8] {
+        [
+            &mut self.syn_challenge,
+            &mut self.out_of_state_tcp,
+            &mut self.dns_truncation,
+            &mut self.reflection,
+            &mut self.retry_test,
+            &mut self.heavy_sources,
+            &mut self.no_receiver,
+            &mut self.echo_limit,
+        ]
+    }
+
+    /// Returns `None` for the traffic of a limit.
+    pub fn against(&mut self, traffic: Traffic) -> Option<&mut dyn Defence> {
+        Some(match traffic {
+            Traffic::Syns { .. } => &mut self.syn_challenge,
+            Traffic::SynAcks | Traffic::Segments { .. } => &mut self.out_of_state_tcp,
+            Traffic::Queries => &mut self.dns_truncation,
+            Traffic::Replies { .. } | Traffic::Fragments => &mut self.reflection,
+            Traffic::Junk { .. } => &mut self.retry_test,
+            Traffic::HeavySources { .. } => &mut self.heavy_sources,
+            Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => &mut self.no_receiver,
+            Traffic::EchoRequests => &mut self.echo_limit,
+            Traffic::NewFlows { .. } | Traffic::Requests { .. } | Traffic::FairShare { .. } => return None,
+        })
+    }
+
+    /// Returns the safe rules for an excess that has tripped, the mildest first.
+    pub fn propose(&mut self, case: &mut Case) -> Vec<Armed> {
+        let defence = self.against(case.proposal.rule.traffic);
+        let Some(rule) = defence.and_then(|defence| defence.propose(case)) else { return Vec::new() };
+        let ban = self.heavy_sources.ban_instead(case);
+        ban.into_iter().chain([rule]).collect()
+    }
 }

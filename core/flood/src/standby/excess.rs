@@ -2,7 +2,7 @@
 //!
 //! This is a CUSUM test. A large flood trips it at once and a small one later, while the noise of sparse samples does not.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 
 use super::node::NodeSample;
@@ -17,6 +17,45 @@ const MIN_SAMPLES: f64 = 12.0;
 const KEPT_SAMPLES: usize = 64;
 /// The history of handshakes counts for this long. After a longer pause, a flood counts as a new one.
 const FRESH: i64 = 1_000;
+const MAX_EXCESSES: usize = 256;
+/// An excess without samples is forgotten after this time.
+const IDLE_MS: i64 = 5_000;
+
+/// By the widest rule for their traffic, and the time that their samples have waited.
+#[derive(Default)]
+pub(super) struct Excesses(BTreeMap<(Rule, Wait), Excess>);
+
+impl Excesses {
+    /// Returns `None` if a new excess has no room.
+    pub fn of(&mut self, wide: Rule, wait: Wait, now: i64) -> Option<&mut Excess> {
+        if self.0.len() >= MAX_EXCESSES && !self.0.contains_key(&(wide, wait)) {
+            return None;
+        }
+        let excess = self.0.entry((wide, wait)).or_default();
+        excess.used_at = now;
+        Some(excess)
+    }
+
+    pub fn with_wait(&mut self, wait: Wait) -> impl Iterator<Item = (Rule, &mut Excess)> {
+        self.0.iter_mut().filter(move |((_, own), _)| *own == wait).map(|((wide, _), excess)| (*wide, excess))
+    }
+
+    /// Yields the rules whose traffic exceeds the threshold at present.
+    pub fn positive(&self) -> impl Iterator<Item = Rule> {
+        self.0.iter().filter(|(_, excess)| excess.is_positive()).map(|((wide, _), _)| *wide)
+    }
+
+    /// A node with many services must keep room for the one that is attacked next.
+    pub fn make_room(&mut self) {
+        if self.0.len() >= MAX_EXCESSES {
+            self.0.retain(|_, excess| excess.is_positive());
+        }
+    }
+
+    pub fn forget_idle(&mut self, now: i64) {
+        self.0.retain(|_, excess| now - excess.used_at < IDLE_MS);
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Excess {
@@ -40,7 +79,7 @@ pub(super) struct Excess {
     volume: Rate,
     /// The arrival of the flood's first sample before which its UDP port had sent something during the flood.
     active_at: Option<i64>,
-    pub used_at: i64,
+    used_at: i64,
     /// No rule is proposed before this time.
     pub not_before: i64,
 }
@@ -96,7 +135,7 @@ impl Excess {
             .is_some_and(|(active, (_, last))| last - active >= Wait::Handshake.milliseconds())
     }
 
-    pub fn is_positive(&self) -> bool {
+    fn is_positive(&self) -> bool {
         self.seconds > 0.0
     }
 

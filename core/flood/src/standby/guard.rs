@@ -3,21 +3,18 @@
 mod judge;
 mod propose;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_plan::Standby;
 
 use super::armed::{Armed, Ending};
-use super::defences::dns_truncation;
-use super::defences::no_receiver::Receivers;
-use super::defences::syn_challenge::SharedSources;
-use super::excess::Excess;
+use super::defences::Defences;
+use super::excess::Excesses;
 use super::knowledge::Knowledge;
 use super::limits::{Limits, MAX_LIMITS, Origin};
 use super::node::{Node, NodeSample};
 use super::report::Report;
-use super::rule::Rule;
 use super::signs::{Sign, Warning};
 use super::waiting::{SECOND, Wait, Waiting};
 use crate::tuning::TUNING;
@@ -26,20 +23,16 @@ use crate::tuning::TUNING;
 const MAX_RULES: usize = 32;
 /// An ended rule is reported this often, because nothing confirms a report.
 const FINAL_REPORTS: u32 = 30;
-/// An excess without samples is forgotten after this time.
-const IDLE: i64 = 5_000;
 
 #[derive(Default)]
 pub struct Guard {
     known: Knowledge,
     waiting: Waiting,
-    /// By the widest rule for their traffic.
-    excesses: BTreeMap<(Rule, Wait), Excess>,
+    excesses: Excesses,
     armed: Vec<Armed>,
     ended: Vec<Armed>,
     limits: Limits,
-    shared: SharedSources,
-    receivers: Receivers,
+    defences: Defences,
     tidied_at: i64,
     has_changed: bool,
 }
@@ -78,18 +71,21 @@ impl Guard {
         self.waiting.begin(elapsed, now);
         self.limits.begin(elapsed, now);
         let samples = Vec::from_iter(samples);
-        let is_new = self.shared.find(&samples, self.known.settings.packets_per_second, node, elapsed, now);
-        self.has_changed |= is_new && !self.armed.is_empty();
-        samples.into_iter().for_each(|sample| self.receive(sample, node, now));
+        let threshold = self.known.settings.packets_per_second;
+        let spares_more =
+            self.defences.syn_challenge.find_shared_sources(&samples, threshold, node, elapsed, now);
+        self.has_changed |= spares_more && !self.armed.is_empty();
+        for sample in samples {
+            self.receive(sample, node, now);
+        }
         self.follow_rules(node, elapsed, now);
         for wait in Wait::ALL {
             let mut covered = 0;
             while let Some(batch) = self.waiting.next_due(wait, now) {
                 covered += batch.elapsed;
-                batch
-                    .waiters
-                    .into_iter()
-                    .for_each(|waiter| self.judge(waiter, wait, batch.read_at, node, now));
+                for waiter in batch.waiters {
+                    self.judge(waiter, wait, batch.read_at, node, now);
+                }
             }
             self.arm_tripped(wait, covered, elapsed, node, now);
         }
@@ -112,12 +108,12 @@ impl Guard {
 
     /// Returns the UDP ports that a rule for closed ports leaves out.
     pub fn open_ports(&self) -> &BTreeSet<u16> {
-        &self.receivers.open_ports
+        &self.defences.no_receiver.open_ports
     }
 
     /// Yields the sources that every challenge spares.
     pub fn shared_sources(&self) -> impl Iterator<Item = IpAddr> {
-        self.shared.0.keys().copied()
+        self.defences.syn_challenge.shared_sources()
     }
 
     /// Returns up to `limit` reports that are due. Call it only while the leader is reachable.
@@ -137,19 +133,18 @@ impl Guard {
 
     fn follow_rules(&mut self, node: &dyn Node, elapsed: i64, now: i64) {
         let hold_down = i64::try_from(self.known.settings.hold_down_ms).unwrap_or(i64::MAX);
-        let (mut rules, mut endings) = (std::mem::take(&mut self.armed), Vec::new());
-        for armed in &mut rules {
-            let state = |armed: &Armed| {
-                (armed.has_trickle, armed.truncated, armed.passed_lengths.clone(), armed.passes_stubs)
-            };
-            let (before, address) = (state(armed), armed.rule.target.addr());
-            let ending = armed.tick(node, hold_down, elapsed, now);
-            let is_blocked = armed.truncated.is_some()
-                && dns_truncation::is_tcp_blocked(address, &mut self.known.signs, node, now);
-            endings.push(is_blocked.then_some(Ending::Blocked).or(ending));
-            self.has_changed |= state(armed) != before;
+        let settings_of = |armed: &Armed| {
+            (armed.has_trickle, armed.truncated, armed.passed_lengths.clone(), armed.passes_stubs)
+        };
+        let mut endings = Vec::new();
+        for armed in &mut self.armed {
+            let before = settings_of(armed);
+            let own_ending = armed.tick(node, hold_down, elapsed, now);
+            self.has_changed |= settings_of(armed) != before;
+            let defence = self.defences.against(armed.rule.traffic);
+            let ending = defence.and_then(|defence| defence.check(armed, &mut self.known, node, now));
+            endings.push(ending.or(own_ending));
         }
-        self.armed = rules;
         self.end(endings, now);
     }
 
@@ -195,7 +190,7 @@ impl Guard {
     }
 
     fn find_open_ports(&mut self, node: &dyn Node, now: i64) {
-        let endings = self.receivers.update(&self.armed, &self.known, node);
+        let endings = self.defences.no_receiver.update(&self.armed, &self.known, node);
         self.end(endings, now);
     }
 
@@ -229,10 +224,10 @@ impl Guard {
         self.tidied_at = now;
         self.known.signs.expire(now);
         self.known.senders.expire(now);
-        self.known.answers.decay();
-        self.shared.expire(&mut self.known.signs, now);
-        self.receivers.find_listeners(&mut self.known.signs, node, now);
-        self.excesses.retain(|_, excess| now - excess.used_at < IDLE);
+        for defence in self.defences.all() {
+            defence.tidy(&mut self.known, node, now);
+        }
+        self.excesses.forget_idle(now);
         self.known.mistakes.retain(|_, at| now - *at < TUNING.probation_ms);
         self.find_open_ports(node, now);
         self.armed.iter_mut().for_each(Armed::spare_regulars);

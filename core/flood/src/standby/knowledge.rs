@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use sluice_plan::Standby;
+use sluice_abi::armed_action::CHALLENGE;
+use sluice_abi::armed_flags::{CLOSED_PORTS, TRUNCATES};
 use sluice_plan::protocol::{TCP, UDP};
+use sluice_plan::{Standby, StandbyDefence};
 
-use super::answers::Answers;
 use super::limits::Planned;
-use super::node::Node;
+use super::node::{Node, NodeSample};
 use super::requests::Requests;
-use super::rule::{Rule, Traffic};
+use super::rule::Rule;
 use super::senders::Senders;
 use super::signs::{Sign, Signs};
+use super::traffic::Traffic;
 use crate::detect::{Rate, Settings};
 use crate::mine::{Packet, Reaction};
 
@@ -24,7 +26,6 @@ pub(super) struct Knowledge {
     pub targets: Settings,
     pub signs: Signs,
     pub senders: Senders,
-    pub answers: Answers,
     pub requests: Requests,
     /// When each rule was last lifted.
     pub mistakes: BTreeMap<Rule, i64>,
@@ -38,6 +39,16 @@ impl Knowledge {
             .scaled(1.0 / f64::from(self.divisor(target)))
     }
 
+    /// Returns the seconds of traffic at its destination's threshold for which the sample stands.
+    pub fn load_of(&self, sample: &NodeSample) -> f64 {
+        sample.load(self.threshold(sample.packet.destination().into()))
+    }
+
+    /// Returns the rule for this traffic at the whole protected network of the packet's destination.
+    pub fn rule_for_network(&self, packet: &Packet, traffic: Traffic) -> Option<Rule> {
+        Some(Rule { target: self.targets.nets_of(packet.destination())?.whole, traffic })
+    }
+
     pub fn divisor(&self, target: IpNet) -> u32 {
         let lowered = self.settings.guard.lowered.iter();
         let own = lowered.filter(|(net, _)| net.contains(&target) || target.contains(net));
@@ -46,9 +57,11 @@ impl Knowledge {
 
     pub fn allows(&self, rule: &Rule) -> bool {
         let Standby { targets, rejections, .. } = &self.settings;
-        let needs_retries = rule.traffic == Traffic::ClosedPorts { port: None };
-        self.settings.uses(rule.traffic.defence())
-            && (!needs_retries || self.settings.uses(Traffic::Junk { port: 0 }.defence()))
+        let description = rule.traffic.description();
+        // A rule for all closed ports relies on the retry test.
+        let needs_retries = description.has(CLOSED_PORTS);
+        self.settings.uses(description.switch)
+            && (!needs_retries || self.settings.uses(StandbyDefence::UnrequestedUdp))
             && (targets.is_empty() || targets.iter().any(|net| net.contains(&rule.target)))
             && (rule.is_capacity() || !rejections.iter().any(|rejection| rule.is_rejected(rejection)))
     }
@@ -56,14 +69,18 @@ impl Knowledge {
     /// Whether the node may arm this defence, and not only propose it.
     pub fn enforces(&self, rule: &Rule) -> bool {
         // A limit alone would lock out the resolvers that do not retry.
-        let comes_with_limit = rule.traffic == Traffic::Queries && self.limit_for_new_flows(rule).is_some();
+        let comes_with_limit =
+            rule.traffic.description().has(TRUNCATES) && self.limit_for_new_flows(rule).is_some();
         comes_with_limit || rule.is_approved(&self.settings)
     }
 
     /// Returns the rate against which the rule's traffic is measured. Forged SYNs and queries would use up a capacity below the threshold.
     pub fn threshold_of(&self, rule: &Rule) -> Rate {
         let mut threshold = self.threshold(rule.target);
-        if matches!(rule.traffic, Traffic::Syns { port: Some(_) } | Traffic::Queries)
+        let description = rule.traffic.description();
+        let proves_sources = description.action == CHALLENGE || description.has(TRUNCATES);
+        if proves_sources
+            && description.port.is_some()
             && let Some(limit) = self.limit_for_new_flows(rule)
         {
             threshold.packets_per_second = threshold.packets_per_second.min(limit.into());

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use sluice_plan::protocol::{ICMP, ICMPV6, UDP};
 
 use super::node::NodeSample;
-use super::rule::{Rule, Traffic};
+use super::rule::Rule;
 use super::waiting::SECOND;
 use crate::mine::{MAX_SPARED, Reaction};
 use crate::tuning::TUNING;
@@ -68,19 +68,18 @@ impl Senders {
 
     /// Returns the known one-way senders whose packets the rule could drop. Too many of them are no exception but the flood.
     pub fn one_way(&self, rule: &Rule) -> BTreeSet<IpAddr> {
-        // The node has established that these ports receive nothing, or that these packets are a reflector's.
-        let is_certain =
-            matches!(rule.traffic, Traffic::ClosedPorts { port: Some(_) } | Traffic::Replies { .. });
-        let found = self.known(rule, |sender| !is_certain && sender.is_one_way());
+        let found = self.known(rule, Sender::is_one_way);
         if found.len() <= MAX_SPARED { found } else { BTreeSet::new() }
     }
 
-    /// Returns the known proxies, resolvers and monitors that the rule could hold back.
+    /// Returns the known proxies and resolvers that the rule could hold back.
     pub fn busy(&self, rule: &Rule) -> BTreeSet<IpAddr> {
-        self.known(rule, |sender| match rule.traffic {
-            Traffic::Syns { .. } | Traffic::Junk { .. } | Traffic::Queries => sender.is_busy(),
-            traffic => traffic == Traffic::EchoRequests && !sender.is_busy(),
-        })
+        self.known(rule, Sender::is_busy)
+    }
+
+    /// Returns the other known senders that the rule could hold back, such as monitors.
+    pub fn occasional(&self, rule: &Rule) -> BTreeSet<IpAddr> {
+        self.known(rule, |sender| !sender.is_busy())
     }
 
     /// Whether the node had served the source at the rule's port at least a second before this time.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::node::NodeSample;
-use super::rule::Traffic;
+use super::rule::Rule;
 
 /// The interval of reports and of other work that need not be prompt.
 pub(super) const SECOND: i64 = 1_000;
@@ -35,8 +35,8 @@ impl Wait {
 
 pub(super) struct Waiter {
     pub sample: NodeSample,
-    /// The excess to which it adds if the node ignores it. `None` if the guard only learns from it.
-    pub traffic: Option<Traffic>,
+    /// The rule of the excess to which it adds if the node ignores it. `None` if the guard only learns from it.
+    pub wide: Option<Rule>,
     /// For junk, when its port had last sent as the sample arrived.
     pub sent_at: i64,
 }
@@ -71,7 +71,7 @@ impl Waiting {
     /// Keeps the samples that wait for an application only to learn from them.
     pub fn discount_slow(&mut self) {
         let batches = self.0[Wait::Application as usize..].iter_mut().flatten();
-        batches.flat_map(|batch| &mut batch.waiters).for_each(|waiter| waiter.traffic = None);
+        batches.flat_map(|batch| &mut batch.waiters).for_each(|waiter| waiter.wide = None);
     }
 
     pub fn next_due(&mut self, wait: Wait, now: i64) -> Option<Batch> {

@@ -80,10 +80,11 @@ impl Ledger {
             return;
         }
         let dropped_before = self.armed.0.get(&key).map(|armed| armed.dropped);
-        let is_allowed = !protection.disabled_defences.contains(&report.rule.traffic.defence().into())
-            && (protection.targets.is_empty()
-                || protection.targets.iter().any(|net| net.contains(&report.rule.target)))
-            && (dropped_before.is_some() || self.armed.0.len() < MAX_FOLLOWED);
+        let is_allowed =
+            !protection.disabled_defences.contains(&report.rule.traffic.description().switch.into())
+                && (protection.targets.is_empty()
+                    || protection.targets.iter().any(|net| net.contains(&report.rule.target)))
+                && (dropped_before.is_some() || self.armed.0.len() < MAX_FOLLOWED);
         let Some(at) = is_allowed.then(|| self.record_of(protection, node, report, now)).flatten() else {
             return;
         };

@@ -1,17 +1,19 @@
 //! Truncates the DNS queries of unproven sources. Real resolvers come back over TCP, and forged sources do not.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
 use crate::mine::{DNS_PORT, Packet, Reaction, has_recurring_flows, ranked, reflector_port};
 use crate::standby::armed::{Armed, Ending, Tested, Truncated};
-use crate::standby::case::Case;
+use crate::standby::defence::{Arrival, Case, Context, Defence, Judged};
 use crate::standby::knowledge::Knowledge;
 use crate::standby::node::{Node, NodeSample, Treatment};
-use crate::standby::rule::{Rule, Traffic};
+use crate::standby::rule::Rule;
+use crate::standby::senders::Senders;
 use crate::standby::signs::{Sign, Signs, Warning};
+use crate::standby::traffic::Traffic;
 use crate::standby::waiting::Wait;
 use crate::tuning::TUNING;
 
@@ -20,16 +22,65 @@ const TRIAL_QUERIES: usize = 8;
 /// The rule warns if new clients use only UDP for this long, which exceeds a resolver's timeouts.
 const UNANSWERED_MS: i64 = 10_000;
 
-/// Returns the rule that would test the sample.
-pub fn rule_for(sample: &NodeSample) -> Option<Rule> {
-    let rule = Rule { target: sample.packet.destination().into(), traffic: Traffic::Queries };
+#[derive(Default)]
+pub struct DnsTruncation;
+
+impl Defence for DnsTruncation {
+    fn observe(&mut self, arrival: &Arrival, context: &mut Context) {
+        if arrival.sample.treatment == Treatment::Dropped {
+            note_failure(&arrival.sample.packet, &mut context.known.signs, context.now);
+        }
+        if !arrival.is_tested && arrival.udp_port() == Some(DNS_PORT) {
+            count_query(arrival.sample, context);
+        }
+    }
+
+    fn learn(&mut self, judged: &Judged, context: &mut Context) {
+        let sample = judged.sample;
+        let has_failed = matches!(sample.packet.reaction(), Reaction::Unanswered | Reaction::Rejected);
+        if sample.treatment == Treatment::Passed && has_failed {
+            note_failure(&sample.packet, &mut context.known.signs, context.now);
+        }
+    }
+
+    fn clients_to_spare(&self, rule: &Rule, senders: &Senders) -> BTreeSet<IpAddr> {
+        senders.busy(rule)
+    }
+
+    fn propose(&self, case: &mut Case) -> Option<Armed> {
+        start_trial(case)
+    }
+
+    fn check(&self, armed: &Armed, known: &mut Knowledge, node: &dyn Node, now: i64) -> Option<Ending> {
+        is_tcp_blocked(armed.rule.target.addr(), &mut known.signs, node, now).then_some(Ending::Blocked)
+    }
+}
+
+/// Takes a datagram for port 53 that no armed rule has tested.
+fn count_query(sample: &NodeSample, context: &mut Context) {
     let is_testable =
         !sample.is_at_backend && sample.flow.is_some() && reflector_port(&sample.packet).is_none();
-    (rule.matches(&sample.packet) && is_testable).then_some(rule)
+    if !is_testable {
+        return;
+    }
+    let rule = Rule { target: sample.packet.destination().into(), traffic: Traffic::Queries };
+    let began = match context.armed.iter_mut().find(|armed| armed.rule == rule) {
+        Some(proposed) if proposed.is_proposed => proposed.began,
+        Some(armed) => {
+            armed.add(sample);
+            return;
+        }
+        None => context.now - TUNING.known_after_ms,
+    };
+    if counts(sample, &rule, began, context.known, context.node)
+        && let Some(excess) = context.excesses.of(rule, Wait::Kernel, context.now)
+    {
+        excess.add(sample.clone(), context.now, sample.load(context.known.threshold_of(&rule)));
+    }
 }
 
 /// The server's reaction does not matter, because it answers forged queries too. The clients from before `began` are no flood.
-pub fn counts(sample: &NodeSample, rule: &Rule, began: i64, known: &Knowledge, node: &dyn Node) -> bool {
+fn counts(sample: &NodeSample, rule: &Rule, began: i64, known: &Knowledge, node: &dyn Node) -> bool {
     let is_query = sample.treatment == Treatment::Wanted && sample.packet.question().is_some();
     (is_query
         || matches!(sample.treatment, Treatment::Passed | Treatment::Balanced | Treatment::OverCapacity))
@@ -41,52 +92,65 @@ pub fn counts(sample: &NodeSample, rule: &Rule, began: i64, known: &Knowledge, n
 }
 
 /// Takes a packet that a filter has dropped, or that the node has ignored or rejected.
-pub fn note_failure(packet: &Packet, signs: &mut Signs, now: i64) {
+fn note_failure(packet: &Packet, signs: &mut Signs, now: i64) {
     if packet.is_syn() && packet.destination_port() == Some(DNS_PORT) {
         signs.see(Sign::BlocksDnsOverTcp(packet.destination()), now);
     }
 }
 
 /// Also raises or clears the warning.
-pub fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: i64) -> bool {
-    let both @ [blocks, warning] = [Sign::BlocksDnsOverTcp(address), Sign::CannotTruncate(address)];
-    match signs.has(blocks) {
-        true if node.has_dns_over_tcp_clients(address) => {
-            both.into_iter().for_each(|sign| signs.forget(sign))
-        }
-        true => signs.confirm(warning, now),
-        false => {}
+fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: i64) -> bool {
+    if !signs.has(Sign::BlocksDnsOverTcp(address)) {
+        return false;
     }
-    signs.has(blocks)
+    if node.has_dns_over_tcp_clients(address) {
+        signs.forget(Sign::BlocksDnsOverTcp(address));
+        signs.forget(Sign::CannotTruncate(address));
+        return false;
+    }
+    signs.confirm(Sign::CannotTruncate(address), now);
+    true
 }
 
-/// Starts a trial where TCP port 53 works.
-pub fn propose(case: &mut Case) -> Option<Armed> {
-    let (node, now, rule) = (case.node, case.now, case.proposal.rule);
-    let (samples, packets) = (&case.proposal.samples, case.proposal.packets());
+/// Returns `None` unless TCP port 53 works.
+fn start_trial(case: &mut Case) -> Option<Armed> {
+    let &mut Case { node, now, .. } = case;
+    let rule = case.proposal.rule;
+    let samples = &case.proposal.samples;
+    let packets = case.proposal.packets();
+
     // A few sources that keep their sockets may be forwarders or a load test. A limit for requests applies to them.
     let kept = samples.iter().filter(|sample| sample.treatment == Treatment::Wanted).count();
-    (kept * 2 < samples.len() || ranked(packets.iter().map(|one| one.source())).len() > 2 * TRIAL_QUERIES)
-        .then_some(())?;
+    let sources = ranked(packets.iter().map(|packet| packet.source())).len();
+    if kept * 2 >= samples.len() && sources <= 2 * TRIAL_QUERIES {
+        return None;
+    }
+
     let is_forwarded = samples.iter().any(|sample| {
         sample.treatment == Treatment::Balanced
             || sample.flow.is_some_and(|flow| node.reaction(flow, 0) == Reaction::Unknown)
     });
-    let (address, signs) = (rule.target.addr(), &mut case.known.signs);
+    let address = rule.target.addr();
+    let signs = &mut case.known.signs;
     let has_tcp = node.serves_dns_over_tcp(address) && !is_tcp_blocked(address, signs, node, now);
+    if !has_tcp {
+        signs.confirm(Sign::CannotTruncate(address), now);
+    }
     // The node cannot tell whether the server wants the lasting flows that it only forwards.
     if !has_tcp || (is_forwarded && has_recurring_flows(&packets)) {
         signs.confirm(Sign::NeedsNoTruncation(address), now);
-        (!has_tcp).then(|| signs.confirm(Sign::CannotTruncate(address), now));
         return None;
     }
+
     let stubs = packets.iter().filter(|packet| packet.is_stub_query()).count() as f64;
     let wait =
         if case.known.mistakes.contains_key(&rule) { Wait::SlowApplication } else { Wait::Application };
     let mut probes = Probes { wait_ms: wait.milliseconds(), reached_at: now, ..Probes::default() };
     let mut armed = case.rule().ended_by(move |armed, tested| probes.tick(armed, tested));
+    armed.truncated = Some(Truncated::Few);
+    armed.has_trickle = false;
     // If the node does not see the server's SYN-ACKs, only a challenge can prove a source.
-    (armed.truncated, armed.has_trickle, armed.needs_challenge) = (Some(Truncated::Few), false, is_forwarded);
+    armed.needs_challenge = is_forwarded;
     armed.passes_stubs = stubs <= TUNING.leak_share * packets.len() as f64;
     Some(armed)
 }

@@ -1,66 +1,141 @@
 //! Bans the sources that send most of the junk at a UDP port. Their flows pass only while the node keeps answering.
+//!
+//! One answer must not make a sender wanted for ever, so a datagram also counts if the node has stopped answering its flow.
+
+mod answers;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_plan::protocol::TCP;
-
-use crate::mine::{is_stream, ranked};
+use crate::mine::{Packet, Reaction, is_stream, ranked};
 use crate::standby::armed::Armed;
-use crate::standby::case::Case;
+use crate::standby::defence::{Arrival, Case, Context, Defence, Judged};
 use crate::standby::knowledge::Knowledge;
-use crate::standby::node::{Node, NodeSample};
+use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::proposal::Proposal;
-use crate::standby::rule::Traffic;
+use crate::standby::rule::Rule;
 use crate::standby::signs::Sign;
+use crate::standby::traffic::Traffic;
+use crate::standby::waiting::Wait;
 use crate::tuning::TUNING;
+use answers::Answers;
 
-pub struct Ban(Proposal, BTreeSet<IpAddr>);
-
-/// Whether a sample of a wanted flow counts as junk. One answer must not make a sender wanted for ever.
-pub fn is_ignored(sample: &NodeSample, known: &Knowledge, node: &dyn Node) -> bool {
-    let packet = &sample.packet;
-    packet.protocol() != TCP
-        && packet
-            .destination_port()
-            .is_some_and(|port| known.signs.has(Sign::Serves(packet.destination(), port)))
-        && sample.flow.is_some_and(|flow| node.is_ignored(flow))
-        && !known.is_exempt(packet, node)
+#[derive(Default)]
+pub struct HeavySources {
+    answers: Answers,
 }
 
-/// Bans the sources of such samples, except those of one-way streams. Their flows prove their addresses.
-pub fn propose(case: &Case) -> Option<Armed> {
-    let packets = case.proposal.packets();
-    let is_junk =
-        |source| !is_stream(&Vec::from_iter(packets.iter().copied().filter(|one| one.source() == source)));
-    let ban = Ban::of(&case.proposal, case.known, is_junk)
-        .filter(|ban| !ban.1.is_empty() && !is_stream(&ban.0.packets()));
-    ban.filter(|_| case.is_server_running()).map(|ban| ban.rule(case.now))
+struct Ban {
+    /// It has only the samples of the banned sources.
+    proposal: Proposal,
+    sources: BTreeSet<IpAddr>,
 }
 
-/// Bans the sources that send most of a flood of new flows. A client is never banned, because its address may be forged.
-pub fn ban(proposal: &Proposal, known: &Knowledge) -> Option<Ban> {
-    let ban =
-        Ban::of(proposal, known, |source| !known.senders.is_client(source, &proposal.rule, proposal.began))?;
-    (ban.0.samples.len() as f64 >= TUNING.dominant_share * proposal.samples.len() as f64).then_some(ban)
+impl Defence for HeavySources {
+    fn observe(&mut self, arrival: &Arrival, context: &mut Context) {
+        let sample = arrival.sample;
+        let (Treatment::Wanted, Some(port), Some(flow)) = (sample.treatment, arrival.udp_port(), sample.flow)
+        else {
+            return;
+        };
+        let Context { known, excesses, node, now, .. } = context;
+        if !known.signs.has(Sign::Serves(sample.packet.destination(), port)) {
+            return;
+        }
+        if !node.is_ignored(flow) {
+            self.answers.add_answered(sample);
+            return;
+        }
+        self.answers.add_ignored(sample);
+        if !known.is_exempt(&sample.packet, *node)
+            && let Some(excess) = excesses.of(ban_rule(&sample.packet, port), Wait::Kernel, *now)
+        {
+            let packet = sample.packet.clone().with_reaction(Reaction::Unanswered);
+            excess.add(NodeSample { packet, ..sample.clone() }, *now, known.load_of(sample));
+            excess.note_activity(*now - node.silence_of(port).unwrap_or(0), *now);
+        }
+    }
+
+    /// The bots that no answer has reached yet join the ban of the others.
+    fn learn(&mut self, judged: &Judged, context: &mut Context) {
+        let sample = judged.sample;
+        let Some(Traffic::Junk { port }) = judged.suspected.filter(|_| !judged.is_tested) else { return };
+        let reaction = sample.packet.reaction();
+        if reaction.is_reply() {
+            self.answers.add_answered(sample);
+        }
+        if reaction != Reaction::Unanswered {
+            return;
+        }
+        self.answers.add_ignored(sample);
+        let ban = ban_rule(&sample.packet, port);
+        if context.armed.iter().any(|armed| armed.rule == ban)
+            && let Some(excess) = context.excesses.of(ban, Wait::Kernel, context.now)
+        {
+            excess.add(sample.clone(), judged.arrived, context.known.load_of(sample));
+        }
+    }
+
+    fn threshold_share(&self, wide: &Rule, armed: &[Rule]) -> Option<f64> {
+        armed.contains(wide).then_some(TUNING.ban_share)
+    }
+
+    /// Spares one-way streams. The flows of the others prove their addresses.
+    fn propose(&self, case: &mut Case) -> Option<Armed> {
+        let packets = case.proposal.packets();
+        let sends_junk = |source| {
+            let own = packets.iter().copied().filter(|packet| packet.source() == source);
+            !is_stream(&Vec::from_iter(own))
+        };
+        let ban = self.ban(&case.proposal, sends_junk)?;
+        let is_safe = !is_stream(&ban.proposal.packets()) && case.is_server_running();
+        is_safe.then(|| ban.into_rule(case.now))
+    }
+
+    fn tidy(&mut self, _: &mut Knowledge, _: &dyn Node, _: i64) {
+        self.answers.decay();
+    }
+}
+
+impl HeavySources {
+    /// Returns a ban that makes the retry test unnecessary, if a few sources send most of its flood. A client is never banned,
+    /// because its address may be forged.
+    pub(super) fn ban_instead(&self, case: &Case) -> Option<Armed> {
+        let proposal = &case.proposal;
+        if !matches!(proposal.rule.traffic, Traffic::Junk { .. }) {
+            return None;
+        }
+        let ban = self
+            .ban(proposal, |source| !case.known.senders.is_client(source, &proposal.rule, proposal.began))?;
+        let is_most =
+            ban.proposal.samples.len() as f64 >= TUNING.dominant_share * proposal.samples.len() as f64;
+        is_most.then(|| ban.into_rule(case.now))
+    }
+
+    /// Returns `None` if no source with several samples may be banned.
+    fn ban(&self, flood: &Proposal, may_ban: impl Fn(IpAddr) -> bool) -> Option<Ban> {
+        let mut proposal = flood.clone();
+        proposal.rule.traffic = Traffic::HeavySources { port: flood.rule.traffic.port()? };
+        proposal.samples.retain(|sample| !self.answers.keeps_answering(&sample.packet));
+        let counts = ranked(proposal.samples.iter().map(|sample| sample.packet.source()));
+        let repeating = counts.into_iter().filter(|(_, samples)| *samples > 1).map(|(source, _)| source);
+        let sources: BTreeSet<IpAddr> = repeating.filter(|source| may_ban(*source)).collect();
+        if sources.is_empty() {
+            return None;
+        }
+        proposal.samples.retain(|sample| sources.contains(&sample.packet.source()));
+        Some(Ban { proposal, sources })
+    }
 }
 
 impl Ban {
-    fn of(proposal: &Proposal, known: &Knowledge, may_ban: impl Fn(IpAddr) -> bool) -> Option<Ban> {
-        let mut ban = proposal.clone();
-        ban.samples.retain(|sample| !known.answers.keeps_answering(&sample.packet));
-        let sources = ranked(ban.samples.iter().map(|sample| sample.packet.source()));
-        let banned = BTreeSet::from_iter(
-            sources.iter().filter(|(one, count)| *count > 1 && may_ban(*one)).map(|one| one.0),
-        );
-        ban.samples.retain(|sample| banned.contains(&sample.packet.source()));
-        ban.rule.traffic = Traffic::HeavySources { port: ban.rule.traffic.port()? };
-        Some(Ban(ban, banned))
-    }
-
-    pub fn rule(self, now: i64) -> Armed {
-        let mut armed = Armed::new(&self.0, now);
-        armed.banned = self.1;
+    fn into_rule(self, now: i64) -> Armed {
+        let mut armed = Armed::new(&self.proposal, now);
+        armed.banned = self.sources;
         armed
     }
+}
+
+fn ban_rule(packet: &Packet, port: u16) -> Rule {
+    Rule { target: packet.destination().into(), traffic: Traffic::HeavySources { port } }
 }

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use sluice_abi::packet_class;
+
 use crate::mine::{Packet, Reaction};
 use crate::standby::armed::{Armed, Ending};
-use crate::standby::case::Case;
+use crate::standby::defence::{Arrival, Case, Context, Defence, Judged, Suspicion, main_port};
 use crate::standby::knowledge::Knowledge;
-use crate::standby::node::Node;
-use crate::standby::rule::{Rule, Traffic};
-use crate::standby::signs::{Sign, Signs};
-use crate::standby::waiting::SECOND;
+use crate::standby::node::{Node, NodeSample, Treatment};
+use crate::standby::rule::Rule;
+use crate::standby::signs::Sign;
+use crate::standby::traffic::Traffic;
+use crate::standby::waiting::{SECOND, Wait};
 
 /// The protocols that Linux itself may receive, for tunnels, IPsec, SCTP and routing.
 const KERNEL_PROTOCOLS: [u8; 15] = [2, 4, 33, 41, 47, 50, 51, 103, 108, 115, 132, 136, 137, 143, 144];
@@ -19,10 +22,13 @@ const KERNEL_PROTOCOLS: [u8; 15] = [2, 4, 33, 41, 47, 50, 51, 103, 108, 115, 132
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 /// A port with this many of the samples is not hit at random.
 const CHOSEN_PORT: usize = 3;
+/// The silent ports that are checked for a listener at a time, and the pause between two checks.
+const MAX_SILENT: usize = 16;
+const LISTENERS_INTERVAL_MS: i64 = 3 * SECOND;
 
 /// Keeps track of the UDP ports that have a receiver, or had one a moment ago.
 #[derive(Default)]
-pub struct Receivers {
+pub struct NoReceiver {
     /// The ports that a rule for all closed ports leaves out.
     pub open_ports: BTreeSet<u16>,
     /// A datagram for each of a few ports that have answered nobody.
@@ -30,32 +36,98 @@ pub struct Receivers {
     not_before: i64,
 }
 
-impl Receivers {
-    /// Takes a datagram that the node has ignored.
-    pub fn note_silence(&mut self, packet: &Packet, port: u16, signs: &Signs) {
-        if self.silent.len() < 16 && !signs.has(Sign::Serves(packet.destination(), port)) {
-            self.silent.insert((packet.destination(), port), packet.clone());
+/// The receivers among the samples of a case.
+pub struct Receivers {
+    /// The number of packets that have one.
+    pub packets: usize,
+    /// The node knows of every packet whether it has one.
+    is_certain: bool,
+}
+
+impl Defence for NoReceiver {
+    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+        let packet = &arrival.sample.packet;
+        if !arrival.has_passed_as(packet_class::OTHER) {
+            return None;
+        }
+        let traffic = match arrival.udp_port() {
+            Some(port) if known.has_receiver(packet.destination(), port) => {
+                return Some(Suspicion::only_to_learn(Wait::Application));
+            }
+            Some(_) => Traffic::ClosedPorts { port: None },
+            None => Traffic::Protocol(packet.protocol()),
+        };
+        Some(Suspicion::of(known.rule_for_network(packet, traffic)?, Wait::Kernel))
+    }
+
+    /// Notes whether a UDP port is silent, whether it has closed, and whether the node has begun to translate it.
+    fn learn(&mut self, judged: &Judged, context: &mut Context) {
+        let Some(port) = judged.udp_port() else { return };
+        let packet = &judged.sample.packet;
+        let address = packet.destination();
+        let signs = &mut context.known.signs;
+        let is_silent = packet.reaction() == Reaction::Unanswered && !signs.has(Sign::Serves(address, port));
+        if is_silent && self.silent.len() < MAX_SILENT {
+            self.silent.insert((address, port), packet.clone());
+        }
+        if judged.sample.treatment == Treatment::Trickled && context.node.is_translated(packet) == Some(true)
+        {
+            signs.confirm(Sign::Receives(address, port), context.now);
+        }
+        if packet.reaction() == Reaction::Rejected && signs.has(Sign::rejects(packet)) {
+            signs.forget(Sign::Receives(address, port));
         }
     }
 
-    /// Finds the one-way services among those ports, so that their senders are no flood during a restart.
-    pub fn find_listeners(&mut self, signs: &mut Signs, node: &dyn Node, now: i64) {
+    fn narrow(&self, wide: Traffic, samples: &mut Vec<NodeSample>) -> Traffic {
+        match wide {
+            Traffic::ClosedPorts { .. } => Traffic::ClosedPorts { port: main_port(samples) },
+            _ => wide,
+        }
+    }
+
+    /// For a single port, the node has established that nothing receives the packets.
+    fn spares_one_way_senders(&self, rule: &Rule) -> bool {
+        rule.traffic.port().is_none()
+    }
+
+    fn propose(&self, case: &mut Case) -> Option<Armed> {
+        match case.proposal.rule.traffic {
+            Traffic::Protocol(number) => propose_for_protocol(case, number),
+            traffic => propose_for_ports(case, traffic.port()),
+        }
+    }
+
+    /// Finds the one-way services among the silent ports, so that their senders are no flood during a restart.
+    fn tidy(&mut self, known: &mut Knowledge, node: &dyn Node, now: i64) {
         if self.silent.is_empty() || now < self.not_before {
             return;
         }
-        self.not_before = now + 3 * SECOND;
+        self.not_before = now + LISTENERS_INTERVAL_MS;
         let sockets = node.udp_ports().unwrap_or_default();
         for ((address, port), packet) in std::mem::take(&mut self.silent) {
-            if (node.is_local(address) && sockets.contains(&port))
-                || node.is_translated(&packet) == Some(true)
-            {
-                signs.confirm(Sign::Listened(address, port), now);
+            let has_socket = node.is_local(address) && sockets.contains(&port);
+            if has_socket || node.is_translated(&packet) == Some(true) {
+                known.signs.confirm(Sign::Listened(address, port), now);
             }
         }
     }
+}
+
+impl NoReceiver {
+    /// Whether the data plane leaves the packet out of this rule, because its port is open.
+    pub fn leaves_out(&self, rule: &Rule, packet: &Packet) -> bool {
+        rule.traffic == Traffic::ClosedPorts { port: None }
+            && packet.destination_port().is_some_and(|port| self.open_ports.contains(&port))
+    }
 
     /// Updates the open ports while a rule needs them. Returns the ending of each rule: one for a port with a receiver is lifted.
-    pub fn update(&mut self, armed: &[Armed], known: &Knowledge, node: &dyn Node) -> Vec<Option<Ending>> {
+    pub(in crate::standby) fn update(
+        &mut self,
+        armed: &[Armed],
+        known: &Knowledge,
+        node: &dyn Node,
+    ) -> Vec<Option<Ending>> {
         let is_for_closed = |rule: Rule| matches!(rule.traffic, Traffic::ClosedPorts { .. });
         if !armed.iter().any(|armed| is_for_closed(armed.rule)) {
             self.open_ports.clear();
@@ -63,25 +135,29 @@ impl Receivers {
         }
         let sockets = node.udp_ports().unwrap_or_else(|| self.open_ports.clone());
         self.open_ports = sockets.iter().copied().chain(known.signs.open_ports()).collect();
-        let ending = |&Armed { rule, .. }: &Armed| {
-            let (address, port) = (rule.target.addr(), rule.traffic.port().filter(|_| is_for_closed(rule))?);
-            ((sockets.contains(&port) && node.is_local(address)) || known.has_receiver(address, port))
-                .then_some(Ending::Lifted)
+        let ending = |armed: &Armed| {
+            let Traffic::ClosedPorts { port: Some(port) } = armed.rule.traffic else { return None };
+            let address = armed.rule.target.addr();
+            let has_socket = sockets.contains(&port) && node.is_local(address);
+            (has_socket || known.has_receiver(address, port)).then_some(Ending::Lifted)
         };
         armed.iter().map(ending).collect()
     }
 }
 
-pub fn propose(case: &mut Case, port: Option<u16>) -> Option<Armed> {
-    let ((received, is_certain), packets) = (find_receivers(case, |_| true, true)?, case.proposal.packets());
+fn propose_for_ports(case: &mut Case, port: Option<u16>) -> Option<Armed> {
+    let receivers = find_receivers(case, |_| true, true)?;
+    let packets = case.proposal.packets();
     let rejected = packets.iter().filter(|packet| packet.reaction() == Reaction::Rejected).count();
     let is_local = packets.iter().all(|packet| case.node.is_local(packet.destination()));
     let is_closed = port.is_some() || is_local || rejected * 2 > packets.len();
-    (is_closed && received * 4 < packets.len())
-        .then(|| rule(case, is_certain || (port.is_none() && is_local)))
+    if !is_closed || receivers.packets * 4 >= packets.len() {
+        return None;
+    }
+    Some(rule(case, receivers.is_certain || (port.is_none() && is_local)))
 }
 
-pub fn propose_for_protocol(case: &Case, number: u8) -> Option<Armed> {
+fn propose_for_protocol(case: &Case, number: u8) -> Option<Armed> {
     let packets = case.proposal.packets();
     let is_certain = !KERNEL_PROTOCOLS.contains(&number)
         && packets.iter().all(|packet| case.node.is_local(packet.destination()))
@@ -94,32 +170,42 @@ pub fn propose_for_protocol(case: &Case, number: u8) -> Option<Armed> {
 fn rule(case: &Case, is_certain: bool) -> Armed {
     case.rule().ended_by(move |armed, tested| {
         let ending = armed.follow(&tested.trickled, tested);
-        ending.or((!is_certain && armed.trickle.is_never_rejected()).then_some(Ending::Lifted))
+        if !is_certain && armed.trickle.is_never_rejected() { Some(Ending::Lifted) } else { ending }
     })
 }
 
-/// Notes the receivers of the chosen UDP packets. Returns the number of packets that have one, and whether the node knows that of all.
+/// Notes the receivers of the chosen UDP packets. Returns `None` if the node cannot list its sockets.
 ///
 /// With `assumes`, a port has a receiver wherever the node cannot know, unless the node rejects it or it is hit at random.
-pub fn find_receivers(case: &mut Case, choose: fn(&Packet) -> bool, assumes: bool) -> Option<(usize, bool)> {
-    let (node, signs) = (case.node, &mut case.known.signs);
+pub(super) fn find_receivers(
+    case: &mut Case,
+    choose: fn(&Packet) -> bool,
+    assumes: bool,
+) -> Option<Receivers> {
+    let node = case.node;
     let packets = Vec::from_iter(case.proposal.packets().into_iter().filter(|packet| choose(packet)));
     let sockets = if packets.is_empty() { BTreeSet::new() } else { node.udp_ports()? };
-    let (mut received, mut is_certain) = (0, true);
+    let mut receivers = Receivers { packets: 0, is_certain: true };
     for packet in &packets {
-        let (address, port) = (packet.destination(), packet.destination_port()?);
-        let known = node
-            .is_local(address)
-            .then(|| sockets.contains(&port).then_some(true).or_else(|| node.is_translated(packet)));
-        let is_chosen =
-            || packets.iter().filter(|other| other.destination_port() == Some(port)).count() >= CHOSEN_PORT;
-        let is_assumed =
-            || assumes && (NODE_PORTS.contains(&port) || is_chosen()) && !signs.has(Sign::rejects(packet));
-        is_certain &= known.flatten().is_some();
-        if known.flatten().unwrap_or_else(is_assumed) {
-            signs.confirm(Sign::Receives(address, port), case.now);
-            received += 1;
+        let address = packet.destination();
+        let port = packet.destination_port()?;
+        let known = if !node.is_local(address) {
+            None
+        } else if sockets.contains(&port) {
+            Some(true)
+        } else {
+            node.is_translated(packet)
+        };
+        let is_assumed = || {
+            let at_same_port = packets.iter().filter(|other| other.destination_port() == Some(port));
+            let is_plausible = NODE_PORTS.contains(&port) || at_same_port.count() >= CHOSEN_PORT;
+            assumes && is_plausible && !case.known.signs.has(Sign::rejects(packet))
+        };
+        receivers.is_certain &= known.is_some();
+        if known.unwrap_or_else(is_assumed) {
+            case.known.signs.confirm(Sign::Receives(address, port), case.now);
+            receivers.packets += 1;
         }
     }
-    Some((received, is_certain))
+    Some(receivers)
 }

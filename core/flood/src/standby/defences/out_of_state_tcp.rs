@@ -1,13 +1,45 @@
 //! Drops the TCP segments of unknown connections. A segment counts if the node has not answered it.
 
+use sluice_abi::packet_class;
+
 use crate::standby::armed::Armed;
-use crate::standby::case::Case;
+use crate::standby::defence::{Arrival, Case, Defence, Suspicion, main_port};
+use crate::standby::knowledge::Knowledge;
+use crate::standby::node::{Node, NodeSample};
 use crate::standby::signs::Sign;
+use crate::standby::traffic::Traffic;
+use crate::standby::waiting::Wait;
+
+#[derive(Default)]
+pub struct OutOfStateTcp;
+
+impl Defence for OutOfStateTcp {
+    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+        let traffic = if arrival.has_passed_as(packet_class::SYN_ACK) {
+            Traffic::SynAcks
+        } else if arrival.has_passed_as(packet_class::SEGMENT) {
+            Traffic::Segments { port: None }
+        } else {
+            return None;
+        };
+        Some(Suspicion::of(known.rule_for_network(&arrival.sample.packet, traffic)?, Wait::Kernel))
+    }
+
+    fn narrow(&self, wide: Traffic, samples: &mut Vec<NodeSample>) -> Traffic {
+        match wide {
+            Traffic::Segments { .. } => Traffic::Segments { port: main_port(samples) },
+            _ => wide,
+        }
+    }
+
+    fn propose(&self, case: &mut Case) -> Option<Armed> {
+        sees_answers(case).then(|| case.rule())
+    }
+}
 
 /// A server may answer by a path that the node does not record, so the node must have sent from the attacked address.
-pub fn propose(case: &Case) -> Option<Armed> {
+pub fn sees_answers(case: &Case) -> bool {
     let mut samples = case.proposal.samples.iter();
     samples
         .any(|sample| sample.flow.is_none() || case.known.signs.has(Sign::Sends(sample.packet.destination())))
-        .then(|| case.rule())
 }

@@ -3,40 +3,99 @@
 //! Only clients that never retry need the trickle. A server that keeps sending to a trickled source holds a slot for it. The trickle
 //! would keep such a server full, so it stops.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use crate::mine::{DNS_PORT, Reaction};
 use crate::standby::armed::{Armed, Ending, Tested};
-use crate::standby::case::Case;
-use crate::standby::node::NodeSample;
-use crate::standby::rule::{Rule, Traffic};
+use crate::standby::defence::{Arrival, Case, Context, Defence, Judged, Suspicion};
+use crate::standby::excess::Excess;
+use crate::standby::knowledge::Knowledge;
+use crate::standby::node::{Node, NodeSample};
+use crate::standby::rule::Rule;
+use crate::standby::senders::Senders;
+use crate::standby::signs::Sign;
+use crate::standby::traffic::Traffic;
 use crate::standby::waiting::Wait;
 use crate::tuning::TUNING;
 
 /// The trickle stops for this long once a server holds a slot. Game servers free an unused slot sooner.
 const SESSION_TIMEOUT_MS: i64 = 60_000;
+/// The dropped packets of each interval whose flows are watched for a retry.
+const WATCHED_DROPS: usize = 3;
 
-/// Each answer offsets several ignored datagrams, so that an overloaded server gets no rule.
-pub fn weight(reaction: Reaction) -> f64 {
-    if reaction.is_reply() { 1.0 - 1.0 / TUNING.overload_answer_share } else { 1.0 }
+#[derive(Default)]
+pub struct RetryTest;
+
+impl Defence for RetryTest {
+    fn suspect(&self, arrival: &Arrival, known: &Knowledge, node: &dyn Node) -> Option<Suspicion> {
+        let port = arrival.passed_udp_port()?;
+        let address = arrival.sample.packet.destination();
+        if !known.signs.has(Sign::Serves(address, port)) {
+            return None;
+        }
+        // The test delays every new client. The leader may find a pattern that delays none.
+        let waits_longer = node.has_leader() || known.signs.has(Sign::IsSlow(address, port));
+        Some(Suspicion {
+            // Another address may receive a one-way stream at the same port.
+            wide: Some(Rule { target: address.into(), traffic: Traffic::Junk { port } }),
+            wait: if waits_longer { Wait::SlowApplication } else { Wait::Application },
+            silence_ms: node.silence_of(port).unwrap_or(0),
+        })
+    }
+
+    /// Notes how fast a port answers.
+    fn learn(&mut self, judged: &Judged, context: &mut Context) {
+        let packet = &judged.sample.packet;
+        let Some(port) = judged.udp_port().filter(|_| packet.reaction().is_reply()) else { return };
+        let is_slow = Sign::IsSlow(packet.destination(), port);
+        match judged.wait {
+            // The sample had no answer at its first look.
+            Wait::SlowApplication if judged.suspected.is_none() => {
+                context.known.signs.see(is_slow, context.now)
+            }
+            Wait::Application => context.known.signs.forget(is_slow),
+            _ => {}
+        }
+    }
+
+    /// Each answer offsets several ignored datagrams, so that an overloaded server gets no rule.
+    fn load(&mut self, sample: &NodeSample, _: &mut Excess, known: &Knowledge, _: i64) -> f64 {
+        let weight = match sample.packet.reaction() {
+            Reaction::Unknown => 0.0,
+            reaction if reaction.is_reply() => 1.0 - 1.0 / TUNING.overload_answer_share,
+            _ => 1.0,
+        };
+        weight * known.load_of(sample)
+    }
+
+    fn clients_to_spare(&self, rule: &Rule, senders: &Senders) -> BTreeSet<IpAddr> {
+        senders.busy(rule)
+    }
+
+    fn propose(&self, case: &mut Case) -> Option<Armed> {
+        if is_answering_late(case) || !case.is_server_running() || is_truncated(case) {
+            return None;
+        }
+        let mut answers = Answers::default();
+        let mut armed = case.rule().ended_by(move |armed, tested| answers.tick(armed, tested));
+        armed.passed_lengths = case.known.requests.rare_lengths(&case.proposal).unwrap_or_default();
+        Some(armed)
+    }
 }
 
-pub fn propose(case: &Case) -> Option<Armed> {
-    let Case { proposal, excess, known, node, now, .. } = case;
-    // A server whose queue grows answers ever later.
-    let is_answered = |(sample, arrived): &&(NodeSample, i64)| {
-        sample.flow.is_some_and(|flow| node.reaction(flow, now - arrived).is_reply())
-    };
-    let answered = excess.samples.iter().filter(is_answered).count() as f64;
-    let queries = Rule { traffic: Traffic::Queries, ..proposal.rule };
-    let is_truncated = proposal.rule.traffic.port() == Some(DNS_PORT)
-        && case.armed.iter().any(|armed| armed.rule == queries);
-    (answered < TUNING.overload_answer_share * proposal.samples.len() as f64
-        && case.is_server_running()
-        && !is_truncated)
-        .then_some(())?;
-    let mut trickle = Answers::default();
-    let mut armed = case.rule().ended_by(move |armed, tested| trickle.tick(armed, tested));
-    armed.passed_lengths = known.requests.rare_lengths(proposal).unwrap_or_default();
-    Some(armed)
+/// A server whose queue grows answers ever later, and so after the samples have been judged.
+fn is_answering_late(case: &Case) -> bool {
+    let answered = case.excess.samples.iter().filter(|(sample, arrived)| {
+        sample.flow.is_some_and(|flow| case.node.reaction(flow, case.now - arrived).is_reply())
+    });
+    answered.count() as f64 >= TUNING.overload_answer_share * case.proposal.samples.len() as f64
+}
+
+fn is_truncated(case: &Case) -> bool {
+    let rule = case.proposal.rule;
+    let truncation = Rule { traffic: Traffic::Queries, ..rule };
+    rule.traffic.port() == Some(DNS_PORT) && case.armed.iter().any(|armed| armed.rule == truncation)
 }
 
 /// The node's answers to the trickle.
@@ -51,12 +110,16 @@ struct Answers {
 
 impl Answers {
     fn tick(&mut self, armed: &mut Armed, tested: &Tested) -> Option<Ending> {
-        let (&Tested { node, now, is_flooded, .. }, mut may_hold_slot) = (tested, false);
+        let &Tested { node, now, is_flooded, .. } = tested;
+        let mut may_hold_slot = false;
         self.pending
             .extend(tested.trickled.iter().filter_map(|sample| Some((sample.flow?, now, is_flooded))));
         self.pending.retain(|&(flow, at, is_flooded)| {
             match node.reaction(flow, now - at) {
-                Reaction::Accepted => (self.answered, self.closed_until) = (0, now + SESSION_TIMEOUT_MS),
+                Reaction::Accepted => {
+                    self.answered = 0;
+                    self.closed_until = now + SESSION_TIMEOUT_MS;
+                }
                 reaction if now - at < Wait::SlowApplication.milliseconds() => {
                     may_hold_slot |= reaction.is_reply();
                     return true;
@@ -69,7 +132,7 @@ impl Answers {
         let is_answered =
             f64::from(self.answered.count_ones()) >= TUNING.false_positive_share * f64::from(u8::BITS);
         // The node accepts the flow of a dropped packet only if its sender retries.
-        let ending = armed.follow(&tested.dropped[..tested.dropped.len().min(3)], tested);
+        let ending = armed.follow(&tested.dropped[..tested.dropped.len().min(WATCHED_DROPS)], tested);
         ending.or(is_answered.then_some(Ending::Lifted))
     }
 }

@@ -3,69 +3,127 @@
 //! Behind a translating load balancer, a flood shares its addresses with clients. The challenge cannot tell the two apart, so the
 //! kernel's SYN cookies must handle that flood.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::out_of_state_tcp;
-use crate::mine::{MAX_SPARED, Reaction, has_recurring_senders};
-use crate::standby::armed::{Armed, Ending};
-use crate::standby::case::Case;
+use sluice_abi::packet_class;
+
+use super::out_of_state_tcp::sees_answers;
+use crate::mine::{MAX_SPARED, Packet, Reaction, has_recurring_senders};
+use crate::standby::armed::{Armed, Ending, Tested};
+use crate::standby::defence::{Arrival, Case, Context, Defence, Suspicion, main_port};
 use crate::standby::excess::Excess;
+use crate::standby::knowledge::Knowledge;
 use crate::standby::node::{Node, NodeSample, Treatment};
-use crate::standby::signs::{Sign, Signs};
-use crate::standby::waiting::SECOND;
+use crate::standby::rule::Rule;
+use crate::standby::senders::Senders;
+use crate::standby::signs::Sign;
+use crate::standby::traffic::Traffic;
+use crate::standby::waiting::{SECOND, Wait};
 use crate::tuning::TUNING;
 
 /// A busy source counts as shared for this long after a handshake. The clients behind a load balancer connect more often.
 const SHARED_MS: i64 = 10_000;
+/// A source is busy with this many samples in one interval.
+const MIN_SHARED_SAMPLES: usize = 3;
 /// The SYNs of shared sources are left to the kernel up to this rate, at which its cookies still served 99 % of the clients.
 const COOKIES_PER_SECOND: f64 = 70_000.0;
 /// Each real connection sends a load balancer at least two segments of at most this length.
 const SMALL_SEGMENT_BYTES: u32 = 200;
+const HANDSHAKES_PER_SMALL_SEGMENT: f64 = 0.5;
 
-pub fn weight(sample: &NodeSample, excess: &mut Excess, now: i64) -> f64 {
-    match (sample.treatment, sample.packet.reaction()) {
-        // The node's own share of a load balancer's connections stands for the others.
-        (Treatment::Balanced, Reaction::Unknown) => excess.failed_share(now).unwrap_or(1.0),
-        (Treatment::OverCapacity, _) => excess.failed_share(now).unwrap_or(0.0),
-        (_, Reaction::Unknown) => 0.0,
-        (_, reaction) => {
-            excess.note_handshake(!reaction.is_welcome(), now);
-            // Only the load balancer can challenge a SYN that comes out of its tunnel.
-            f64::from(!reaction.is_welcome() && !sample.is_at_backend)
+#[derive(Default)]
+pub struct SynChallenge {
+    /// The addresses that many clients share.
+    shared: BTreeMap<IpAddr, SharedSource>,
+}
+
+#[derive(Default)]
+struct SharedSource {
+    seen_at: i64,
+    /// The load of its failed handshakes in this second.
+    failed: f64,
+}
+
+impl Defence for SynChallenge {
+    /// A load balancer that serves no connections itself sees no answers. It offsets the SYNs with the segments that follow them.
+    fn observe(&mut self, arrival: &Arrival, context: &mut Context) {
+        let sample = arrival.sample;
+        let follows_handshake = sample.treatment == Treatment::Balanced
+            && arrival.class == packet_class::SEGMENT
+            && sample.captured.length <= SMALL_SEGMENT_BYTES;
+        if follows_handshake
+            && let Some(wide) = wide_rule(&sample.packet, context.known)
+            && let Some(excess) = context.excesses.of(wide, Wait::Handshake, context.now)
+            && excess.failed_share(context.now).is_none()
+        {
+            excess.subtract(HANDSHAKES_PER_SMALL_SEGMENT * context.known.load_of(sample));
         }
+    }
+
+    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+        let sample = arrival.sample;
+        let counts = match sample.treatment {
+            Treatment::Passed | Treatment::Balanced => true,
+            // The admitted SYNs show whether these are forged.
+            Treatment::OverCapacity => !arrival.is_tested && !sample.is_at_backend,
+            _ => false,
+        };
+        if arrival.class != packet_class::SYN || !counts {
+            return None;
+        }
+        Some(Suspicion::of(wide_rule(&sample.packet, known)?, Wait::Handshake))
+    }
+
+    fn load(&mut self, sample: &NodeSample, excess: &mut Excess, known: &Knowledge, now: i64) -> f64 {
+        if let Some(shared) = self.shared.get_mut(&sample.packet.source()) {
+            if sample.packet.reaction() == Reaction::Answered {
+                shared.failed += known.load_of(sample);
+            }
+            return 0.0;
+        }
+        // A load balancer that serves no share itself cannot tell forged SYNs from those that a backend's limit drops.
+        let sees_handshakes = sample.treatment != Treatment::Balanced || excess.failed_share(now).is_some();
+        let load = if sees_handshakes {
+            sample.load(known.threshold_of(&rule_for_service(&sample.packet)))
+        } else {
+            known.load_of(sample)
+        };
+        load * chance_of_failure(sample, excess, now)
+    }
+
+    fn narrow(&self, _: Traffic, samples: &mut Vec<NodeSample>) -> Traffic {
+        Traffic::Syns { port: main_port(samples) }
+    }
+
+    fn clients_to_spare(&self, rule: &Rule, senders: &Senders) -> BTreeSet<IpAddr> {
+        senders.busy(rule)
+    }
+
+    fn propose(&self, case: &mut Case) -> Option<Armed> {
+        let is_safe = sees_answers(case) && !is_server_restarting(case);
+        is_safe.then(|| case.rule().ended_by(lift_for_clients))
+    }
+
+    fn tidy(&mut self, known: &mut Knowledge, _: &dyn Node, now: i64) {
+        self.shared.retain(|address, source| {
+            if source.failed > TUNING.second_vector_share {
+                known.signs.confirm(Sign::IsTranslated(*address), now);
+            }
+            source.failed = 0.0;
+            now - source.seen_at < SECOND
+        });
     }
 }
 
-/// Returns the handshakes for which a segment stands at a load balancer, which sees no answers.
-pub fn handshakes_of(segment: &NodeSample) -> Option<f64> {
-    (segment.captured.length <= SMALL_SEGMENT_BYTES).then_some(0.5)
-}
+impl SynChallenge {
+    /// Yields the sources that every challenge spares.
+    pub fn shared_sources(&self) -> impl Iterator<Item = IpAddr> {
+        self.shared.keys().copied()
+    }
 
-/// A load balancer learns nothing from a trickle. It lifts the rule if most sources pass the challenge.
-pub fn propose(case: &Case) -> Option<Armed> {
-    let (rule, mut rejected) = (case.proposal.rule, case.proposal.packets());
-    rejected.retain(|packet| packet.reaction() == Reaction::Rejected);
-    // The clients of a server that restarts try again and again.
-    let had_server =
-        rule.traffic.port().is_some_and(|port| case.known.signs.has(Sign::Accepts(rule.target.addr(), port)));
-    (!had_server || rejected.len() * 2 < case.proposal.samples.len() || !has_recurring_senders(&rejected))
-        .then_some(())?;
-    Some(out_of_state_tcp::propose(case)?.ended_by(|armed, tested| {
-        let [admitted, dropped] = [armed.admitted, armed.flood].map(|meter| meter.rate.packets_per_second);
-        let admits_most = armed.flooded_at == tested.now && admitted > TUNING.false_positive_share * dropped;
-        let ending = armed.follow(&tested.trickled, tested);
-        ending.or((armed.trickle.is_empty() && admits_most).then_some(Ending::Lifted))
-    }))
-}
-
-/// The addresses that many clients share. Each has the time of its last SYNs, and the load of its failed ones in this second.
-#[derive(Default)]
-pub struct SharedSources(pub BTreeMap<IpAddr, (i64, f64)>);
-
-impl SharedSources {
-    /// Takes the samples of the last `elapsed`. Returns true if it has found a new source.
-    pub fn find(
+    /// Takes the samples of the last `elapsed`. Returns true if it has found a new shared source.
+    pub fn find_shared_sources(
         &mut self,
         samples: &[&NodeSample],
         threshold: u64,
@@ -77,25 +135,66 @@ impl SharedSources {
         for sample in samples.iter().filter(|sample| sample.packet.is_syn()) {
             syns.entry(sample.packet.source()).or_default().push(sample);
         }
-        let (mut room, before) = (COOKIES_PER_SECOND.max(threshold as f64), self.0.len());
-        for (source, own) in syns.into_iter().filter(|(_, own)| own.len() > 2) {
+        let known_before = self.shared.len();
+        let mut room = COOKIES_PER_SECOND.max(threshold as f64);
+        for (source, own) in syns.into_iter().filter(|(_, own)| own.len() >= MIN_SHARED_SAMPLES) {
             let rate = own.iter().map(|sample| f64::from(sample.rate)).sum::<f64>() * 1e3 / elapsed as f64;
-            let has_room = rate < room && (self.0.len() < MAX_SPARED || self.0.contains_key(&source));
+            let has_room =
+                rate < room && (self.shared.len() < MAX_SPARED || self.shared.contains_key(&source));
             if has_room && node.trust_age(own[0]).is_some_and(|age| age < SHARED_MS) {
                 room -= rate;
-                self.0.entry(source).or_default().0 = now;
+                self.shared.entry(source).or_default().seen_at = now;
             }
         }
-        self.0.len() > before
+        self.shared.len() > known_before
     }
+}
 
-    /// Call it every second.
-    pub fn expire(&mut self, signs: &mut Signs, now: i64) {
-        self.0.retain(|source, (seen_at, failed)| {
-            if std::mem::take(failed) > TUNING.second_vector_share {
-                signs.confirm(Sign::IsTranslated(*source), now);
-            }
-            now - *seen_at < SECOND
-        });
+fn rule_for_service(packet: &Packet) -> Rule {
+    Rule { target: packet.destination().into(), traffic: Traffic::Syns { port: packet.destination_port() } }
+}
+
+/// A service with a low capacity has an excess of its own, so that it does not get other services challenged.
+fn wide_rule(packet: &Packet, known: &Knowledge) -> Option<Rule> {
+    let service = rule_for_service(packet);
+    if known.threshold_of(&service) == known.threshold(service.target) {
+        known.rule_for_network(packet, Traffic::Syns { port: None })
+    } else {
+        Some(service)
     }
+}
+
+/// Also notes the outcome of a handshake that the node has seen.
+fn chance_of_failure(sample: &NodeSample, excess: &mut Excess, now: i64) -> f64 {
+    match (sample.treatment, sample.packet.reaction()) {
+        // The node's own share of a load balancer's connections stands for the others.
+        (Treatment::Balanced, Reaction::Unknown) => excess.failed_share(now).unwrap_or(1.0),
+        (Treatment::OverCapacity, _) => excess.failed_share(now).unwrap_or(0.0),
+        (_, Reaction::Unknown) => 0.0,
+        (_, reaction) => {
+            let has_failed = !reaction.is_welcome();
+            excess.note_handshake(has_failed, now);
+            // Only the load balancer can challenge a SYN that comes out of its tunnel.
+            if has_failed && !sample.is_at_backend { 1.0 } else { 0.0 }
+        }
+    }
+}
+
+/// The clients of a server that restarts are refused, and try again and again.
+fn is_server_restarting(case: &Case) -> bool {
+    let rule = case.proposal.rule;
+    let mut refused = case.proposal.packets();
+    refused.retain(|packet| packet.reaction() == Reaction::Rejected);
+    let had_server =
+        rule.traffic.port().is_some_and(|port| case.known.signs.has(Sign::Accepts(rule.target.addr(), port)));
+    had_server && refused.len() * 2 >= case.proposal.samples.len() && has_recurring_senders(&refused)
+}
+
+/// A load balancer learns nothing from a trickle. It lifts the rule if most sources pass the challenge.
+fn lift_for_clients(armed: &mut Armed, tested: &Tested) -> Option<Ending> {
+    let admitted = armed.admitted.rate.packets_per_second;
+    let dropped = armed.flood.rate.packets_per_second;
+    let admits_most = armed.flooded_at == tested.now && admitted > TUNING.false_positive_share * dropped;
+    let ending = armed.follow(&tested.trickled, tested);
+    if armed.trickle.is_empty() && admits_most { Some(Ending::Lifted) } else { ending }
 }

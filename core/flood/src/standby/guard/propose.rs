@@ -1,116 +1,108 @@
 //! Turns an excess that has tripped into the narrowest rule that its defence finds safe.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+use sluice_abi::packet_class;
+
 use super::Guard;
-use crate::mine::{MAX_SPARED, ranked};
+use crate::mine::MAX_SPARED;
 use crate::standby::armed::Armed;
-use crate::standby::case::Case;
-use crate::standby::defences;
+use crate::standby::defence::{Case, main_value};
 use crate::standby::excess::Excess;
+use crate::standby::knowledge::Knowledge;
 use crate::standby::node::{Node, NodeSample};
-use crate::standby::rule::{Rule, Traffic};
+use crate::standby::rule::Rule;
 use crate::standby::waiting::Wait;
 use crate::tuning::TUNING;
 
 /// After a refusal, the facts are checked again this much later.
-const RETRY_AFTER: i64 = 200;
+const RETRY_AFTER_MS: i64 = 200;
+/// Known senders with more than this share of the samples are the cause of an excess, or the flood forges their addresses.
+const CAUSING_SHARE: f64 = 0.25;
 
 impl Guard {
     /// `covered` is the time in which the samples arrived that have just been judged.
     pub(super) fn arm_tripped(&mut self, wait: Wait, covered: i64, elapsed: i64, node: &dyn Node, now: i64) {
         let mut excesses = std::mem::take(&mut self.excesses);
-        // Later fragments get a rule only after their first parts, which alone may stay below the threshold.
-        let fragments = excesses
-            .iter()
-            .filter(|((rule, _), excess)| rule.traffic == Traffic::Fragments && excess.is_positive());
-        let fragments: Vec<Rule> = fragments.map(|((rule, _), _)| *rule).collect();
-        for (&(wide, _), excess) in excesses.iter_mut().filter(|((_, own), _)| *own == wait) {
-            let defences = self.armed.iter().filter(|armed| !armed.rule.is_capacity() && !armed.is_trial());
-            let armed: Vec<Rule> = defences.map(|armed| armed.rule).collect();
-            let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| **rule != wide));
-            let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
-            let share = if matches!(wide.traffic, Traffic::HeavySources { .. }) && armed.contains(&wide) {
-                TUNING.ban_share
-            } else if is_attacked && self.known.divisor(wide.target) == 1 {
-                TUNING.second_vector_share
-            } else {
-                1.0
-            };
-            if !excess.trips_after(share * covered as f64 / 1e3, covered.max(elapsed))
-                || now < excess.not_before
-            {
+        let is_fragments = |rule: &Rule| rule.traffic.description().class == packet_class::LATER_FRAGMENT;
+        let fragments = Vec::from_iter(excesses.positive().filter(is_fragments));
+        for (wide, excess) in excesses.with_wait(wait) {
+            let allowed_seconds = self.threshold_share(&wide, &fragments) * covered as f64 / 1e3;
+            if !excess.trips_after(allowed_seconds, covered.max(elapsed)) || now < excess.not_before {
                 continue;
             }
-            let (rules, before) = (self.propose(wide, excess, node, now), self.rules().count());
+            let armed_before = self.rules().count();
+            let rules = self.propose(wide, excess, node, now);
             excess.reset();
-            if rules.into_iter().flatten().any(|rule| self.arm(rule, now)) {
+            if rules.into_iter().any(|rule| self.arm(rule, now)) {
                 self.find_open_ports(node, now);
             }
-            if self.rules().count() == before {
-                excess.not_before = now + RETRY_AFTER;
+            if self.rules().count() == armed_before {
+                excess.not_before = now + RETRY_AFTER_MS;
             }
         }
-        // A node with many services must keep room for the one that is attacked next.
-        let is_crowded = excesses.len() >= super::judge::MAX_EXCESSES;
-        excesses.retain(|_, excess| !is_crowded || excess.is_positive());
+        excesses.make_room();
         self.excesses = excesses;
+    }
+
+    /// Returns the share of the threshold above which this traffic adds to its excess. It is lower at an attacked target.
+    ///
+    /// A flood of later `fragments` counts as an attack. It gets a rule only after its first parts, which may stay below the threshold.
+    fn threshold_share(&mut self, wide: &Rule, fragments: &[Rule]) -> f64 {
+        let defences = self.armed.iter().filter(|armed| !armed.rule.is_capacity() && !armed.is_trial());
+        let armed = Vec::from_iter(defences.map(|armed| armed.rule));
+        let defence = self.defences.against(wide.traffic);
+        if let Some(share) = defence.and_then(|defence| defence.threshold_share(wide, &armed)) {
+            return share;
+        }
+        let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| *rule != wide));
+        let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
+        if is_attacked && self.known.divisor(wide.target) == 1 { TUNING.second_vector_share } else { 1.0 }
     }
 
     /// `wide` is the rule for all traffic that adds to the excess. Known senders that it finds no longer add to the excess, so that they
     /// cannot hide a flood.
-    fn propose(&mut self, wide: Rule, excess: &mut Excess, node: &dyn Node, now: i64) -> Option<Vec<Armed>> {
-        let mut samples: Vec<NodeSample> = excess.samples.iter().map(|(sample, _)| sample.clone()).collect();
-        if let Traffic::Replies { .. } = wide.traffic {
-            let port = ranked(samples.iter().map(|sample| sample.packet.source_port())).first()?.0;
-            samples.retain(|sample| sample.packet.source_port() == port);
+    fn propose(&mut self, wide: Rule, excess: &mut Excess, node: &dyn Node, now: i64) -> Vec<Armed> {
+        let Some(defence) = self.defences.against(wide.traffic) else { return Vec::new() };
+        let mut samples = Vec::from_iter(excess.samples.iter().map(|(sample, _)| sample.clone()));
+        let traffic = defence.narrow(wide.traffic, &mut samples);
+        if samples.is_empty() {
+            return Vec::new();
         }
-        let rule = self.narrowed(wide, &samples)?;
-        let (proposal, one_way) = (excess.proposal(rule), self.known.senders.one_way(&rule));
-        let samples = &proposal.samples;
-        let from =
-            |source: &IpAddr| samples.iter().filter(|sample| sample.packet.source() == *source).count();
-        if one_way.iter().map(from).sum::<usize>() * 4 > samples.len() {
-            excess.known_senders.extend(one_way);
-            return None;
-        }
-        // A flood may forge the address of a busy client.
-        let mut busy = self.known.senders.busy(&rule);
-        busy.retain(|source| from(source) * 4 <= samples.len());
-        let mut case = Case { proposal, excess, known: &mut self.known, node, armed: &self.armed, now };
-        let mut rules = defences::propose(&mut case);
-        for armed in &mut rules {
-            (armed.spared, armed.busy) =
-                (one_way.iter().chain(&busy).copied().take(MAX_SPARED).collect(), busy.clone());
-        }
-        Some(rules)
-    }
+        let rule = Rule { target: main_target(&samples, &self.known).unwrap_or(wide.target), traffic };
+        let proposal = excess.proposal(rule);
 
-    fn narrowed(&self, wide: Rule, samples: &[NodeSample]) -> Option<Rule> {
-        let nets = |sample: &NodeSample| self.known.targets.nets_of(sample.packet.destination());
-        let host = main_value(samples, |sample| nets(sample).map(|nets| nets.host));
-        let target = host
-            .or_else(|| main_value(samples, |sample| nets(sample).map(|nets| nets.prefix)))
-            .unwrap_or(wide.target);
-        let port = main_value(samples, |sample| sample.packet.destination_port());
-        let traffic = match wide.traffic {
-            Traffic::Syns { .. } => Traffic::Syns { port },
-            Traffic::Segments { .. } => Traffic::Segments { port },
-            Traffic::ClosedPorts { .. } => Traffic::ClosedPorts { port },
-            Traffic::Replies { .. } => {
-                Traffic::Replies { source_port: Some(samples.first()?.packet.source_port()?) }
-            }
-            other => other,
-        };
-        Some(Rule { target, traffic })
+        let senders = &self.known.senders;
+        let one_way =
+            if defence.spares_one_way_senders(&rule) { senders.one_way(&rule) } else { BTreeSet::new() };
+        if share_of(&proposal.samples, |source| one_way.contains(&source)) > CAUSING_SHARE {
+            excess.known_senders.extend(one_way);
+            return Vec::new();
+        }
+        let mut busy = defence.clients_to_spare(&rule, senders);
+        busy.retain(|client| share_of(&proposal.samples, |source| source == *client) <= CAUSING_SHARE);
+
+        let mut case = Case { proposal, excess, known: &mut self.known, node, armed: &self.armed, now };
+        let mut rules = self.defences.propose(&mut case);
+        for armed in &mut rules {
+            armed.spared = one_way.iter().chain(&busy).copied().take(MAX_SPARED).collect();
+            armed.busy.clone_from(&busy);
+        }
+        rules
     }
 }
 
-/// Returns the value that most samples have.
-fn main_value<T: Ord + Copy>(
-    samples: &[NodeSample],
-    value_of: impl Fn(&NodeSample) -> Option<T>,
-) -> Option<T> {
-    let (value, count) = *ranked(samples.iter().filter_map(value_of)).first()?;
-    (count as f64 >= TUNING.dominant_share * samples.len() as f64).then_some(value)
+/// Returns the host or else the prefix to which most samples go.
+fn main_target(samples: &[NodeSample], known: &Knowledge) -> Option<IpNet> {
+    let nets = |sample: &NodeSample| known.targets.nets_of(sample.packet.destination());
+    let host = main_value(samples, |sample| nets(sample).map(|nets| nets.host));
+    host.or_else(|| main_value(samples, |sample| nets(sample).map(|nets| nets.prefix)))
+}
+
+/// Returns the share of the samples whose source is chosen.
+fn share_of(samples: &[NodeSample], is_chosen: impl Fn(IpAddr) -> bool) -> f64 {
+    let chosen = samples.iter().filter(|sample| is_chosen(sample.packet.source())).count();
+    chosen as f64 / samples.len().max(1) as f64
 }

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use super::node::NodeSample;
 use crate::mine::Packet;
+use crate::standby::node::NodeSample;
 use crate::tuning::TUNING;
 
 const CAPACITY: usize = 8_192;
