@@ -109,7 +109,9 @@ impl Defences {
             has_changed |= guard.tick(own.map(|(sample, _)| sample), &node, elapsed, now);
         }
         if std::mem::take(&mut self.has_new_mitigation) {
-            self.guards.iter_mut().for_each(Guard::discount_waiting_samples);
+            for guard in &mut self.guards {
+                guard.note_new_mitigation(now);
+            }
         }
         self.are_mitigations_needed =
             self.leader_rules.tick(&samples, &node, self.lowest_threshold(), elapsed, now);

@@ -33,6 +33,8 @@ pub struct Guard {
     ended: Vec<Armed>,
     limits: Limits,
     defences: Defences,
+    /// When the node last got a new mitigation.
+    mitigation_at: Option<i64>,
     tidied_at: i64,
     has_changed: bool,
 }
@@ -96,9 +98,9 @@ impl Guard {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// Call it when the node has got a new mitigation, which may drop the flood that the waiting samples show.
-    pub fn discount_waiting_samples(&mut self) {
-        self.waiting.discount_slow();
+    /// Call it while the node gets a new mitigation, which may drop the flood that the waiting samples show.
+    pub fn note_new_mitigation(&mut self, now: i64) {
+        self.mitigation_at = Some(now);
     }
 
     /// Yields the rules for the data plane.

@@ -1,6 +1,7 @@
 //! Holds the samples of new flows until the node has had time to react.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::node::NodeSample;
 use super::rule::Rule;
@@ -68,10 +69,9 @@ impl Waiting {
         }
     }
 
-    /// Keeps the samples that wait for an application only to learn from them.
-    pub fn discount_slow(&mut self) {
-        let batches = self.0[Wait::Application as usize..].iter_mut().flatten();
-        batches.flat_map(|batch| &mut batch.waiters).for_each(|waiter| waiter.wide = None);
+    /// Yields the batches that were read within this time, and still wait.
+    pub fn read_within(&self, wait: Wait, time: Range<i64>) -> impl Iterator<Item = &Batch> {
+        self.0[wait as usize].iter().filter(move |batch| time.contains(&batch.read_at))
     }
 
     pub fn next_due(&mut self, wait: Wait, now: i64) -> Option<Batch> {

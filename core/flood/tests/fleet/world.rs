@@ -167,7 +167,7 @@ impl Fleet {
         if *now % 100 == 0 {
             for finding in detector.tick(*now).into_iter().filter_map(|suspect| suspect.analyse()) {
                 if !finding.patterns.is_empty() {
-                    self.guards.iter_mut().for_each(Guard::discount_waiting_samples);
+                    self.guards.iter_mut().for_each(|guard| guard.note_new_mitigation(*now));
                 }
                 ledger.add(protection, finding, *now);
             }

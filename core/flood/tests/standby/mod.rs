@@ -145,11 +145,24 @@ fn the_leader_gets_two_seconds_to_find_a_pattern_for_junk() {
         world.run(&[PLAYERS], 1_000);
         assert_eq!(world.run(&[PLAYERS, DATAGRAMS], 1_500), None);
         if finds_one {
-            world.guard.discount_waiting_samples();
+            world.guard.note_new_mitigation(world.now);
         }
         let treatment = if finds_one { Treatment::DroppedByMitigation } else { Treatment::Passed };
         assert_eq!(world.run(&[PLAYERS, Stream { treatment, ..DATAGRAMS }], 2_000).is_none(), finds_one);
     }
+}
+
+#[test]
+fn the_mined_rules_of_other_floods_do_not_keep_junk_waiting() {
+    let mut world = World::new();
+    world.facts.has_leader = true;
+    world.facts.sockets.insert(7777);
+    world.run(&[PLAYERS], 1_000);
+    for _ in 0..2 {
+        world.run(&[PLAYERS, DATAGRAMS], 900);
+        world.guard.note_new_mitigation(world.now);
+    }
+    assert!(world.run(&[PLAYERS, DATAGRAMS], 500).is_some());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use sluice_abi::packet_class;
 
 use super::Guard;
-use crate::mine::MAX_SPARED;
+use crate::mine::{MAX_SPARED, Reaction};
 use crate::standby::armed::Armed;
 use crate::standby::defence::{Case, main_value};
 use crate::standby::excess::Excess;
@@ -19,6 +19,8 @@ use crate::tuning::TUNING;
 
 /// After a refusal, the facts are checked again this much later.
 const RETRY_AFTER_MS: i64 = 200;
+/// The samples of this time show what a new mitigation has left of a flood.
+const MITIGATION_SETTLES_MS: i64 = 300;
 /// Known senders with more than this share of the samples are the cause of an excess, or the flood forges their addresses.
 const CAUSING_SHARE: f64 = 0.25;
 
@@ -29,8 +31,20 @@ impl Guard {
         let is_fragments = |rule: &Rule| rule.traffic.description().class == packet_class::LATER_FRAGMENT;
         let fragments = Vec::from_iter(excesses.positive().filter(is_fragments));
         for (wide, excess) in excesses.with_wait(wait) {
-            let allowed_seconds = self.threshold_share(&wide, &fragments) * covered as f64 / 1e3;
+            let share = self.threshold_share(&wide, &fragments);
+            let allowed_seconds = share * covered as f64 / 1e3;
             if !excess.trips_after(allowed_seconds, covered.max(elapsed)) || now < excess.not_before {
+                continue;
+            }
+            // The samples that wait for an application may be older than a mitigation that drops their flood.
+            let mitigation_age = self.mitigation_at.filter(|_| wait >= Wait::Application).map(|at| now - at);
+            if mitigation_age.is_some_and(|age| age < MITIGATION_SETTLES_MS) {
+                continue;
+            }
+            let may_be_outdated =
+                mitigation_age.is_some_and(|age| age < wait.milliseconds() + MITIGATION_SETTLES_MS);
+            if may_be_outdated && self.recent_load(wide, wait, node, now) <= share {
+                excess.reset();
                 continue;
             }
             let armed_before = self.rules().count();
@@ -60,6 +74,26 @@ impl Guard {
         let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| *rule != wide));
         let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
         if is_attacked && self.known.divisor(wide.target) == 1 { TUNING.second_vector_share } else { 1.0 }
+    }
+
+    /// Returns the multiple of the threshold at which unanswered traffic has lately passed. Its newest samples have no reactions yet.
+    fn recent_load(&self, wide: Rule, wait: Wait, node: &dyn Node, now: i64) -> f64 {
+        let mut load = 0.0;
+        let mut covered = 0;
+        for batch in self.waiting.read_within(wait, now - MITIGATION_SETTLES_MS..now) {
+            covered += batch.elapsed;
+            let own = batch.waiters.iter().filter(|waiter| waiter.wide == Some(wide));
+            for sample in own.map(|waiter| &waiter.sample) {
+                let reaction =
+                    sample.flow.map_or(Reaction::Unknown, |flow| node.reaction(flow, now - batch.read_at));
+                let is_served =
+                    if sample.packet.is_syn() { reaction.is_welcome() } else { reaction.is_reply() };
+                if !is_served {
+                    load += self.known.load_of(sample);
+                }
+            }
+        }
+        load * 1e3 / covered.max(1) as f64
     }
 
     /// `wide` is the rule for all traffic that adds to the excess. Known senders that it finds no longer add to the excess, so that they
