@@ -3,6 +3,7 @@
 
 mod capacity;
 mod limits;
+mod mixes;
 mod proofs;
 pub mod world;
 

@@ -5,16 +5,16 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use sluice_flood::detect::CapturedPacket;
 use sluice_flood::mine::{Packet, Reaction};
-use sluice_flood::standby::{Guard, Node, NodeSample, Traffic, Treatment, Truncated};
+use sluice_flood::standby::{Armed, Guard, Node, NodeSample, Traffic, Treatment, Truncated};
 use sluice_frames::{Ipv4, tcp, udp_of};
 use sluice_plan::{Standby, StandbyDefence};
 
 pub const NODE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
 pub const POD: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 77);
 pub const THRESHOLD: u32 = 20_000;
-const INTERVAL: i64 = 50;
+pub const INTERVAL: i64 = 50;
 /// Samples of each stream in one interval.
-const SAMPLES: u32 = 50;
+pub const SAMPLES: u32 = 50;
 
 /// Packets of one kind. Each is the first of its flow.
 #[derive(Clone, Copy)]
@@ -200,6 +200,21 @@ impl World {
         self.guard.tick(samples.iter(), &self.facts, milliseconds, self.now);
     }
 
+    /// Whether a rule drops the stream's next packet, and would drop its retries too.
+    pub fn locks_out(&mut self, stream: &Stream) -> bool {
+        let packet = self.sample(stream, SAMPLES).packet;
+        self.guard.rules().any(|armed| {
+            let admits_no_retry =
+                armed.rule.traffic.description().action == sluice_abi::armed_action::DROP_UNREQUESTED;
+            admits_no_retry && armed.matches(&packet) && !armed.spared.contains(&packet.source())
+        })
+    }
+
+    fn is_left_out(&self, armed: &Armed, packet: &Packet) -> bool {
+        let is_open = packet.destination_port().is_some_and(|port| self.guard.open_ports().contains(&port));
+        is_open && armed.rule.traffic == Traffic::ClosedPorts { port: None }
+    }
+
     fn sample(&mut self, stream: &Stream, position: u32) -> NodeSample {
         let number = self.facts.reactions.len() as u32;
         let source = Ipv4Addr::from((198 << 24) + number.wrapping_mul(2_654_435_761) % stream.sources);
@@ -220,6 +235,7 @@ impl World {
         ));
         let is_tested = self.guard.rules().any(|armed| {
             armed.matches(&packet)
+                && !self.is_left_out(armed, &packet)
                 && !armed.spared.contains(&packet.source())
                 && !armed.passed_lengths.contains(&(captured.length as u16 - 14))
         });
