@@ -4,7 +4,7 @@
 
 use std::io::Read;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,9 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use super::FLOOD_RATE;
 use crate::harness::fleet::Fleet;
 
-/// The first two bytes of a flood frame's source address.
-const MARK: [u8; 2] = [0x02, 0xf1];
+/// The first two bytes of a flood frame's source address are this mark, plus a number that tells simultaneous floods apart.
+const FIRST_MARK: u16 = 0x02c0;
+const MARKS: u16 = 64;
 /// No flood outlasts this.
 const LONGEST_SECONDS: u64 = 120;
 /// An edge "drops the flood" from the first dropped frame that starts a run of this many with at most a tenth passing.
@@ -81,12 +82,14 @@ impl Flooding {
         per_second: u64,
         frame: impl Fn(u64) -> Vec<u8> + Clone + Send + 'static,
     ) -> anyhow::Result<Flooding> {
+        static STARTED: AtomicU16 = AtomicU16::new(0);
+        let mark = FIRST_MARK + STARTED.fetch_add(1, Ordering::Relaxed) % MARKS;
         let mut prepared = Vec::new();
         for edge in &fleet.edges {
             prepared.push((
                 edge,
                 mac(&edge.netns, "eth0")?,
-                edge.netns.spawn(capture).join().ok().context("the capture panicked")??,
+                edge.netns.spawn(move || capture(mark)).join().ok().context("the capture panicked")??,
             ));
         }
         let (started, rate) = (Instant::now(), per_second / fleet.edges.len() as u64);
@@ -102,8 +105,9 @@ impl Flooding {
                 move |number, buffer| {
                     let frame = frame(at << 32 | number);
                     buffer[..frame.len()].copy_from_slice(&frame);
-                    buffer[..12]
-                        .copy_from_slice(&[&destination[..], &MARK, &(number as u32).to_be_bytes()].concat());
+                    buffer[..12].copy_from_slice(
+                        &[&destination[..], &mark.to_be_bytes(), &(number as u32).to_be_bytes()].concat(),
+                    );
                     // The sender builds a frame again if the queue was full.
                     times
                         .lock()
@@ -171,12 +175,11 @@ impl EdgeFlood {
 }
 
 /// Opens a socket that queues the start of every marked frame in the calling thread's namespace.
-fn capture() -> anyhow::Result<Socket> {
+fn capture(mark: u16) -> anyhow::Result<Socket> {
     let all = Protocol::from(i32::from((libc::ETH_P_ALL as u16).to_be()));
     let socket = Socket::new(Domain::PACKET, Type::RAW, Some(all))?;
     // Classic BPF: load the first half-word of the source address, compare it, and keep 12 bytes or nothing.
-    let program =
-        [(0x28, 0, 0, 6), (0x15, 0, 1, u16::from_be_bytes(MARK).into()), (0x06, 0, 0, 12), (0x06, 0, 0, 0)];
+    let program = [(0x28, 0, 0, 6), (0x15, 0, 1, mark.into()), (0x06, 0, 0, 12), (0x06, 0, 0, 0)];
     socket.attach_filter(
         &program.map(|(code, if_true, if_false, value)| SockFilter::new(code, if_true, if_false, value)),
     )?;

@@ -1,4 +1,4 @@
-//! A crowd of new resolvers. Each sends one query, and repeats it over TCP if the answer is truncated.
+//! Crowds that resemble floods: new resolvers, which repeat a truncated query over TCP, and the clients of an overloaded server.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, UdpSocket};
@@ -53,5 +53,22 @@ mod slow {
         let truncated = crowd.join().unwrap();
         println!("{truncated} of {} queries truncated", 8 * PER_SECOND);
         assert!((1..50).contains(&truncated), "{}", stage.fleet.log_tails());
+    }
+
+    #[test]
+    fn the_offices_behind_an_overloaded_server_lose_no_request() {
+        let stage = Stage::start(&crate::apps::TIME, "Auto").unwrap();
+        let server =
+            stage.fleet.edges[0].netns.spawn(|| UdpSocket::bind((SERVER, 5060))).join().unwrap().unwrap();
+        std::thread::spawn(move || {
+            for number in 0u64.. {
+                let (_, phone) = server.recv_from(&mut [0; 128]).unwrap();
+                if number % 3 == 0 {
+                    server.send_to(b"SIP/2.0 200 OK\r\n", phone).unwrap();
+                }
+            }
+        });
+        let mut offices = stage.flood(2 * RATE, crate::apps::floods::subscriptions);
+        assert_eq!(offices.share_dropped_during(Duration::from_secs(12)), 0.0, "{}", stage.fleet.log_tails());
     }
 }

@@ -93,3 +93,45 @@ pub fn syns(number: u64, server: IpAddr) -> Vec<u8> {
 pub fn translated_syns(number: u64, server: IpAddr) -> Vec<u8> {
     syn(header(0, server), number)
 }
+
+/// As a simple tool sends them. The miner finds a pattern for these.
+///
+/// Their sources are half a cycle away from those of [`syns`]. The same sequence number from the same network would count as a retry.
+pub fn syns_without_options(number: u64, server: IpAddr) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let sequence = (number as u32).wrapping_mul(2_654_435_761);
+    header(number + (1 << 16), server)
+        .tcp(port(number + 1), 80, sequence, 512)
+        .syn()
+        .write(&mut frame, &[])
+        .unwrap();
+    frame
+}
+
+pub fn acks(number: u64, server: IpAddr) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let sequence = (number as u32).wrapping_mul(2_654_435_761);
+    header(number, server)
+        .tcp(port(number), 80, sequence, 502)
+        .ack(!sequence)
+        .write(&mut frame, &[])
+        .unwrap();
+    frame
+}
+
+/// Answers to monlist requests. The miner finds a pattern for these too.
+pub fn ntp_replies(number: u64, server: IpAddr) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let payload = [&[0xd7, 0, 3, 42][..], &[0; 436]].concat();
+    header(number, server).udp(123, port(number)).write(&mut frame, &payload).unwrap();
+    frame
+}
+
+/// Ten offices ask a SIP server. Each has many phones, whose requests differ.
+pub fn subscriptions(number: u64, server: IpAddr) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let phone = StdRng::seed_from_u64(number).random_range(2_000..2_500);
+    let request = format!("SUBSCRIBE sip:mailbox@voice.example SIP/2.0\r\nCall-ID: {number:020}\r\n");
+    header(number % 10, server).udp(phone, 5060).write(&mut frame, request.as_bytes()).unwrap();
+    frame
+}

@@ -3,8 +3,9 @@
 
 mod crowd;
 mod floods;
+mod limits;
+mod mixes;
 mod scenario;
-mod shares;
 mod stage;
 
 use std::thread::sleep;

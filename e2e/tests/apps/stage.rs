@@ -73,7 +73,7 @@ impl Stage {
     /// A client that names no source gets a new address for each flow.
     fn route(&self, firewall: &str) -> anyhow::Result<()> {
         let (hub, clients) = (&self.fleet.hub, &self.clients.netns);
-        for (network, next_hop) in [("100.96.0.0/11", "10.81.0.2"), ("2001:db8:c::/48", "fd81::2")] {
+        for (network, next_hop) in [("100.96.0.0/11", "10.81.0.2"), ("2001:db8:c::/47", "fd81::2")] {
             clients.ip(&["route", "add", "local", network, "dev", "lo"])?;
             hub.ip(&["route", "add", network, "via", next_hop])?;
         }
