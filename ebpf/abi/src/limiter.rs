@@ -1,4 +1,4 @@
-//! The limiter of a service's capacity. `docs/design/limits.md` explains it.
+//! The limiter of a service's capacity. `docs/design/capacities.md` explains it.
 //!
 //! A service has one token bucket. A source may drain it the deeper, the less its network has lately got through. The bucket of an
 //! overloaded service therefore settles at a depth where the heavy networks get equal shares, and lighter ones still find tokens.

@@ -1,4 +1,4 @@
-//! Limits the new flows and the requests of a service. `docs/design/limits.md` explains the method.
+//! Limits the new flows and the requests of a service. `docs/design/capacities.md` explains the method.
 
 use sluice_abi::flow_request::{SYN, TWO_SIDED};
 use sluice_abi::limiter::{FULL_DATAGRAM_BYTES, FULL_SEGMENT_BYTES, RANK_NS, Usage};

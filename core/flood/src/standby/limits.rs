@@ -1,4 +1,4 @@
-//! Follows the new flows and the requests of each service, and finds those that need a limit. `docs/design/limits.md` explains it.
+//! Follows the new flows and the requests of each service, and finds those that need a limit. `docs/design/capacities.md` explains it.
 //!
 //! ```text
 //! sample ─► Service ─┬─ Window: the last 1.5 s ─► above the capacity ─► Limit
