@@ -7,7 +7,8 @@ export CLUSTER=${CLUSTER:-sluice-demo}
 . "$(dirname "$(readlink -f "$0")")/../lib.sh"
 owner=()
 [ "${1:-}" != --owner ] || { owner=("$1" "$2"); shift 2; }
-[ $# = 1 ] || die "usage: demo/up.sh [--owner PID] PROGRAMS"
+[[ $# = 1 && $1 != -* ]] || die "usage: demo/up.sh [--owner PID] PROGRAMS"
+[ -x "$1/sluice-agent" ] || die "$1 has no sluice-agent: name the directory with the built programs, or run make demo-cluster"
 programs=$(readlink -f "$1")
 
 step() { printf '==> [%3d s] %s\n' "$SECONDS" "$*" >&2; }
