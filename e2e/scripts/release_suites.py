@@ -26,6 +26,7 @@ UNTESTED = (
     ".ci/**",
     ".devcontainer/**",
     ".github/**",
+    ".gitignore",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -37,6 +38,7 @@ UNTESTED = (
 # The users' pages. `full` runs their commands and compares their tables.
 MANUAL = (
     "README.md",
+    "charts/*/README.md",
     "docs/*.*",
     "docs/guides/**",
     "docs/install/**",
