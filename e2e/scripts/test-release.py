@@ -181,8 +181,10 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["--help" | "-h"]:
             print(__doc__)
-        case ["--status", *_]:
+        case arguments if "--status" in arguments:
             print_status()
+            if output("git", "status", "--short"):
+                print("This is the status of the last commit. The checkout has changes that no suite has tested.")
         case ["--nextest", name, *arguments]:
             sys.exit(not run_pending_tests(SUITES[name], arguments))
         case names:
