@@ -132,13 +132,14 @@ spec:
               capacity:
                 description: >-
                   The load that all backends together can take. Backends that have an
-                  XdpProtection in the mode Auto limit the new flows above their share of it.
+                  XdpProtection in the mode Auto limit the new flows and requests above their share of it.
                 nullable: true
                 properties:
                   newFlowsPerSecond:
-                    description: The new flows per second of all sources, for each address and port.
+                    description: "The new flows per second of all sources: TCP connections, and the datagrams of UDP flows that the node does not answer yet."
                     maximum: 10000000.0
                     minimum: 1.0
+                    nullable: true
                     type: integer
                   newFlowsPerSecondPerSource:
                     description: >-
@@ -148,9 +149,18 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
-                required:
-                - newFlowsPerSecond
+                  requestsPerSecond:
+                    description: "The requests per second of all sources: the small packets with data on open connections and answered UDP flows."
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                 type: object
+                x-kubernetes-validations:
+                - message: "states no rate: write newFlowsPerSecond, requestsPerSecond or both"
+                  rule: has(self.newFlowsPerSecond) || has(self.requestsPerSecond)
+                - message: "newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond"
+                  rule: "!has(self.newFlowsPerSecondPerSource) || has(self.newFlowsPerSecond)"
               draining:
                 description: >-
                   How long a backend keeps its flows after a change has moved their ring slots to

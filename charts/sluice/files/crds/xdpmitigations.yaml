@@ -201,11 +201,30 @@ spec:
                 type: string
               fairShare:
                 description: >-
-                  The requests per second that each source of the rule may send. In the phase
-                  Doubtful, an approval enforces it.
+                  An estimate of the rate per second that the limit leaves to each heavy /24 or
+                  /48.
                 minimum: 0.0
                 nullable: true
                 type: integer
+              heaviestSources:
+                description: The sources that ask for more than that share on one node, the heaviest first.
+                items:
+                  properties:
+                    perSecond:
+                      description: The new flows or requests per second that it sends, estimated from samples.
+                      minimum: 0.0
+                      type: integer
+                    prefix:
+                      description: A /24 or a /48, or the one source that sends most of its traffic.
+                      maxLength: 64
+                      type: string
+                  required:
+                  - perSecond
+                  - prefix
+                  type: object
+                maxItems: 8
+                type: array
+                x-kubernetes-list-type: atomic
               lifted:
                 description: >-
                   The mitigation has ended because the node wanted the traffic that its rules
@@ -218,9 +237,10 @@ spec:
                 nullable: true
                 properties:
                   newFlowsPerSecond:
-                    description: The new flows per second of all sources, for each address and port.
+                    description: "The new flows per second of all sources: TCP connections, and the datagrams of UDP flows that the node does not answer yet."
                     maximum: 10000000.0
                     minimum: 1.0
+                    nullable: true
                     type: integer
                   newFlowsPerSecondPerSource:
                     description: >-
@@ -230,9 +250,18 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
-                required:
-                - newFlowsPerSecond
+                  requestsPerSecond:
+                    description: "The requests per second of all sources: the small packets with data on open connections and answered UDP flows."
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                 type: object
+                x-kubernetes-validations:
+                - message: "states no rate: write newFlowsPerSecond, requestsPerSecond or both"
+                  rule: has(self.newFlowsPerSecond) || has(self.requestsPerSecond)
+                - message: "newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond"
+                  rule: "!has(self.newFlowsPerSecondPerSource) || has(self.newFlowsPerSecond)"
               message:
                 description: Why a part of the flood is not dropped, or why the rules were lifted.
                 maxLength: 4096
@@ -344,6 +373,13 @@ spec:
                 description: The name of the XdpProtection that detected the flood.
                 maxLength: 253
                 type: string
+              requestLimit:
+                description: >-
+                  The requests per second to which each node limits the service. In the phase
+                  Doubtful, an approval enforces it.
+                minimum: 0.0
+                nullable: true
+                type: integer
               rules:
                 description: The patterns of the flood.
                 items:

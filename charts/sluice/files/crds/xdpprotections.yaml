@@ -65,13 +65,13 @@ spec:
                     nullable: true
                     type: boolean
                   fairShare:
-                    description: "Whether a fair share needs an approval. It holds new sources to a usual client's rate, while they drive a service far above its usual rate. Default: Approve."
+                    description: "Whether the limit that Sluice proposes for a service without a capacity needs an approval. The limit is four times the usual rate, and at least a twentieth of threshold.packetsPerSecond. With Auto, it also limits a real crowd. Default: Approve."
                     enum:
                     - Approve
                     - Auto
                     type: string
                   heavySources:
-                    description: "Sources that send most of the junk at a UDP port are banned from it, and heavy clients get a fair share. Default: true."
+                    description: "Sources that send most of the junk at a UDP port are banned from it. False also turns fairShare off, and then only surges above the threshold get a proposed limit. Default: true."
                     nullable: true
                     type: boolean
                   noReceiver:
@@ -241,7 +241,7 @@ spec:
               services:
                 description: >-
                   The capacities of services. In the mode Auto, each node limits the new flows
-                  above them, also without the operator.
+                  and requests above them, also without the operator.
                 items:
                   description: A service on the nodes or their pods.
                   properties:
@@ -249,9 +249,10 @@ spec:
                       description: The load that the service can take on one node.
                       properties:
                         newFlowsPerSecond:
-                          description: The new flows per second of all sources, for each address and port.
+                          description: "The new flows per second of all sources: TCP connections, and the datagrams of UDP flows that the node does not answer yet."
                           maximum: 10000000.0
                           minimum: 1.0
+                          nullable: true
                           type: integer
                         newFlowsPerSecondPerSource:
                           description: >-
@@ -261,9 +262,18 @@ spec:
                           minimum: 1.0
                           nullable: true
                           type: integer
-                      required:
-                      - newFlowsPerSecond
+                        requestsPerSecond:
+                          description: "The requests per second of all sources: the small packets with data on open connections and answered UDP flows."
+                          maximum: 10000000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
                       type: object
+                      x-kubernetes-validations:
+                      - message: "states no rate: write newFlowsPerSecond, requestsPerSecond or both"
+                        rule: has(self.newFlowsPerSecond) || has(self.requestsPerSecond)
+                      - message: "newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond"
+                        rule: "!has(self.newFlowsPerSecondPerSource) || has(self.newFlowsPerSecond)"
                     cidrs:
                       description: "The service's addresses. Default: every target of the protection."
                       items:
