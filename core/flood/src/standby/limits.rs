@@ -104,22 +104,16 @@ impl Limits {
     }
 
     pub fn add(&mut self, rule: Rule, sample: &NodeSample, settings: &Standby, arrived: i64) {
-        if !self.services.contains_key(&rule) {
-            let planned = Planned::of(&rule, settings);
-            // Services without a capacity leave room for those with one.
-            let room = if planned == Planned::Nothing { MAX_LIMITS } else { 2 * MAX_LIMITS };
-            if self.services.len() >= room {
-                return;
-            }
-            let usual = match self.services.get(&rule.new_flows()) {
-                // The node has watched the port, and has seen no request so far.
-                Some(new_flows) => new_flows.usual.without_traffic(),
-                None => Usual::new(self.age_ms - (self.interval_start - arrived).max(0)),
-            };
-            self.services.insert(rule, Service::new(planned, usual));
+        let counted_at = self.interval_start;
+        if let Some(service) = self.follow(rule, settings, arrived) {
+            service.add(sample, settings, counted_at, arrived);
         }
-        if let Some(service) = self.services.get_mut(&rule) {
-            service.add(sample, settings, self.interval_start, arrived);
+    }
+
+    /// Takes a SYN that the node has answered. Its port is a service, even if the client is too far away for its handshake to count.
+    pub fn note_listener(&mut self, syn: &NodeSample, settings: &Standby, arrived: i64) {
+        if let Some(rule) = Rule::for_service(&syn.packet, Load::NewFlows) {
+            self.follow(rule, settings, arrived);
         }
     }
 
@@ -142,6 +136,27 @@ impl Limits {
     pub fn allowance_of_regulars(&self, service: &Rule, settings: &Standby) -> u64 {
         let unusual = self.services.get(service).map_or(0, |service| service.usual.unusual_rate() as u64);
         unusual.max(settings.packets_per_second)
+    }
+
+    /// Returns `None` if a new service has no room.
+    fn follow(&mut self, rule: Rule, settings: &Standby, arrived: i64) -> Option<&mut Service> {
+        if !self.services.contains_key(&rule) {
+            let planned = Planned::of(&rule, settings);
+            // Services without a capacity leave room for those with one.
+            let room = if planned == Planned::Nothing { MAX_LIMITS } else { 2 * MAX_LIMITS };
+            if self.services.len() >= room {
+                return None;
+            }
+            let usual = match self.services.get(&rule.new_flows()) {
+                // The node has watched the port, and has seen no request so far.
+                Some(new_flows) => new_flows.usual.without_traffic(),
+                None => Usual::new(self.age_ms - (self.interval_start - arrived).max(0)),
+            };
+            self.services.insert(rule, Service::new(planned, usual));
+        }
+        let service = self.services.get_mut(&rule)?;
+        service.used_at = self.interval_start;
+        Some(service)
     }
 
     fn planned(&self, rule: &Rule, settings: &Standby) -> Planned {

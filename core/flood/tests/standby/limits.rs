@@ -149,6 +149,14 @@ fn a_service_that_has_just_moved_to_a_node_gets_no_automatic_limit() {
 }
 
 #[test]
+fn requests_count_at_a_port_whose_clients_are_far_away() {
+    let mut site = Site::new(automatic());
+    site.run(&[Stream { to: POD, reaction: (Accepted, 300), ..VISITORS }], 5_500);
+    site.run(&[Stream { to: POD, ..ASKING_BOTS }], 500);
+    assert_eq!(site.limits(), [(REQUESTS, 1_000)]);
+}
+
+#[test]
 fn a_rejection_ends_an_automatic_limit_and_leaves_the_defences_on() {
     let mut site = Site::new(automatic());
     site.run(&[VISITORS, CONNECTING_BOTS], 1_000);

@@ -65,6 +65,9 @@ impl Guard {
         if is_served && testing.is_none_or(|position| self.armed[position].truncated.is_none()) {
             self.count_served(&judged, node);
         }
+        if sample.packet.is_syn() && reaction == Reaction::Answered {
+            self.limits.note_listener(&sample, &self.known.settings, arrived);
+        }
         if let Some(position) = testing {
             let armed = &mut self.armed[position];
             let is_new = !self.known.senders.is_client(sample.packet.source(), &armed.rule, armed.began);

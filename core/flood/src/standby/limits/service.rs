@@ -25,11 +25,11 @@ const CROWDED_SHARE: f64 = 0.75;
 pub struct Service {
     pub planned: Planned,
     pub usual: Usual,
+    pub used_at: i64,
     window: Window,
     /// The last samples, kept only while the load is near its limit.
     evidence: VecDeque<NodeSample>,
     age_ms: i64,
-    used_at: i64,
     /// Since when the window has been overloaded without a pause.
     overloaded_since: Option<i64>,
     /// When the node last asked for a limit, or the limit last dropped a packet.
@@ -54,7 +54,6 @@ impl Service {
     }
 
     pub fn add(&mut self, sample: &NodeSample, settings: &Standby, counted_at: i64, arrived: i64) {
-        self.used_at = counted_at;
         self.window.add(sample, counted_at, arrived);
         let lowest_rate = self.source_rate().unwrap_or_else(|| self.total_rate(settings));
         if self.window.packets_per_second() < lowest_rate / 2.0 {

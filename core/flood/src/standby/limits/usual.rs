@@ -3,6 +3,7 @@
 use sluice_plan::{Standby, StandbyDefence};
 
 use super::limit::Estimate;
+use super::window::WINDOW_MS;
 use crate::detect::Rate;
 use crate::tuning::TUNING;
 
@@ -68,7 +69,7 @@ impl Usual {
         Estimate {
             usual: self.rate,
             per_second: rounded_up(self.limit(settings)),
-            is_established: self.history_ms >= TUNING.known_after_ms,
+            is_established: self.history_ms + WINDOW_MS >= TUNING.known_after_ms,
         }
     }
 
