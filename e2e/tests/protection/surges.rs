@@ -59,7 +59,7 @@ mod slow {
         use super::*;
 
         #[test]
-        fn every_surge_arrives_and_only_a_one_way_one_is_reported() {
+        fn every_surge_arrives_and_none_that_the_node_has_requested_is_reported() {
             let Some((site, _directory)) = site("ps", 1, &[("protection.yaml", &protection(&[]))]) else {
                 return;
             };
@@ -72,11 +72,11 @@ mod slow {
                     "{}: {lost} of {sent} lost: {mitigations:#?}",
                     surge.name
                 );
-                assert!(
-                    mitigations.is_empty() || surge.name.contains("one-way"),
-                    "{}: {mitigations:#?}",
-                    surge.name
-                );
+                if surge.name.contains("players") {
+                    assert_only_doubts(&site, surge.name);
+                } else if !surge.name.contains("one-way") {
+                    assert!(mitigations.is_empty(), "{}: {mitigations:#?}", surge.name);
+                }
             }
         }
 
