@@ -247,6 +247,23 @@ mod slow {
         assert_eq!(records(&stage), []);
     }
 
+    #[test]
+    fn a_client_that_uses_nearly_the_whole_capacity_in_bursts_loses_nothing() {
+        let stage = Stage::start(&STATED, "Auto").unwrap();
+        let began = Instant::now();
+        let bursts = (0..57).map(|_| {
+            stage.clients.netns.spawn(move || {
+                let is_served = |second: &u64| {
+                    sleep(Duration::from_secs(*second).saturating_sub(began.elapsed()));
+                    request(None, (OFFICE.source)(0), SocketAddr::new(SERVER, 80)).is_ok()
+                };
+                (1..11).filter(is_served).count()
+            })
+        });
+        let served: usize = Vec::from_iter(bursts).into_iter().map(|thread| thread.join().unwrap()).sum();
+        assert_eq!((served, records(&stage)), (570, vec![]));
+    }
+
     /// Each player sends twenty updates per second for five seconds. Returns the number that got no answer.
     fn lost_by_udp_players(stage: &Stage, players: u8) -> usize {
         const UPDATES: usize = 100;

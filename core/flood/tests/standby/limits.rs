@@ -195,6 +195,20 @@ fn bursts_below_a_capacity_arm_nothing() {
 }
 
 #[test]
+fn only_a_steady_overload_starts_a_limit_without_its_burst() {
+    let capacity = json!({"protocol": "TCP", "port": 443, "capacity": {"requestsPerSecond": 1_000}});
+    for (per_second, on_ms, off_ms, starts_exhausted) in [(20_000, 50, 950, false), (2_000, 1_000, 0, true)] {
+        let mut site = Site::new(json!({"services": [capacity]}));
+        for _ in 0..3 {
+            site.world.run(&[Stream { per_second, ..ASKING_BOTS }], on_ms);
+            site.world.run(&[], off_ms);
+        }
+        let limit = site.world.guard.rules().next().unwrap().limit.clone().unwrap();
+        assert_eq!(limit.starts_exhausted, starts_exhausted, "{per_second} for {on_ms} ms");
+    }
+}
+
+#[test]
 fn transfers_and_forged_packets_get_no_automatic_limit() {
     let cases = [
         ("uploads", Stream { header: |number| segment(number, 0x18, 1_400), ..ASKING_BOTS }),

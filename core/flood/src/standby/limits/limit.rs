@@ -14,7 +14,7 @@ const HEADROOM: f64 = 1.05;
 pub struct Limit {
     pub rate: FlowLimit,
     pub origin: Origin,
-    /// The service has certainly had more than a burst of its capacity.
+    /// The service has been steadily overloaded, so the bucket starts without its burst.
     pub starts_exhausted: bool,
     /// New sources alone use up the capacity, so their usage cannot tell them apart. Retries and regulars then get in first.
     pub uses_ranks: bool,

@@ -94,7 +94,9 @@ impl Service {
         }
         self.doubted_at = Some(now);
         let mut limit = Limit::new(&rule, self.planned, self.usual.estimate(settings), settings)?;
-        limit.starts_exhausted = of_total == Overload::Certain;
+        // A steep overload uses up the burst by itself, and separate bursts are entitled to it.
+        limit.starts_exhausted =
+            of_total == Overload::Certain && self.window.is_steadily_above(limit.rate.per_second.into(), now);
         self.describe_sources(&mut limit);
         let samples = self.evidence.iter().cloned().collect();
         let proposal = Proposal { rule, samples, began: self.window.began()?, rate: self.window.rate() };

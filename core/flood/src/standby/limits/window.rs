@@ -18,6 +18,9 @@ pub const WINDOW_SECONDS: f64 = WINDOW_MS as f64 / 1e3;
 const OVERLOAD_SECONDS: f64 = 1.85;
 /// An overload is certain if the count is this many standard deviations of the sampling above the rate.
 const DEVIATIONS: f64 = 2.0;
+/// An overload is steady if each of the last slices of this length exceeds the rate.
+const STEADY_SLICES: usize = 3;
+const SLICE_MS: i64 = 250;
 /// A source is new if it has had no sample for this long. The data plane remembers a single packet for about as long.
 const NEW_AFTER_MS: i64 = 6_000;
 
@@ -102,6 +105,18 @@ impl Window {
 
     pub fn overload(&self, per_second: f64) -> Overload {
         self.total.overload(per_second)
+    }
+
+    /// Whether the load has exceeded this rate without a pause. Separate bursts leave a token bucket time to refill.
+    pub fn is_steadily_above(&self, per_second: f64, now: i64) -> bool {
+        let mut packets = [0.0; STEADY_SLICES];
+        for arrival in &self.arrivals {
+            let slice = (now - arrival.counted_at - 1).max(0) / SLICE_MS;
+            if let Some(packets) = packets.get_mut(slice as usize) {
+                *packets += f64::from(arrival.packets);
+            }
+        }
+        packets.iter().all(|packets| *packets > per_second * SLICE_MS as f64 / 1e3)
     }
 
     pub fn overload_by_one_source(&self, per_second: f64) -> Overload {
