@@ -353,8 +353,9 @@ mod slow {
 
         stage.fleet.edges[0].agent = None;
         stage.fleet.start_agent(0).unwrap();
-        sleep(Duration::from_secs(8));
-        assert_gets_capacity(count_arrivals(&stage, 3).new_flows, 30, &stage);
+        for _ in 0..3 {
+            assert_gets_capacity(count_arrivals(&stage, 3).new_flows, 30, &stage);
+        }
     }
 
     #[test]

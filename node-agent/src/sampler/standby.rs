@@ -18,6 +18,8 @@ use super::{armed_rules, warnings};
 
 /// Reports of one guard in one batch.
 const REPORTS_PER_BATCH: usize = 4;
+/// A starting agent leaves its predecessor's rules armed for this long, which its guards need to find a limit again.
+const TAKEOVER_MS: i64 = 2_000;
 
 pub struct Defences {
     started: Instant,
@@ -35,6 +37,10 @@ pub struct Defences {
     pub are_mitigations_needed: bool,
     /// `None` until the guards have the current settings. True if their defences were disabled for a pause.
     configured_as_paused: Option<bool>,
+    /// The data plane lacks the guards' last change.
+    is_write_due: bool,
+    /// Until then, the previous agent's rules may stay. The first write ends that time.
+    takeover_ends_at: Option<i64>,
     /// The armed rules as last logged, each with its protection's uid.
     logged: BTreeSet<(String, Rule)>,
 }
@@ -51,6 +57,8 @@ impl Default for Defences {
             leader_rules: LeaderRules::default(),
             are_mitigations_needed: false,
             configured_as_paused: None,
+            is_write_due: false,
+            takeover_ends_at: None,
             logged: BTreeSet::new(),
         }
     }
@@ -80,7 +88,7 @@ impl Defences {
 
     /// Whether a rule or a mitigation needs its ticks on time, even without samples.
     pub fn is_active(&self) -> bool {
-        !self.mitigations.is_empty() || self.guards.iter().any(|guard| guard.rules().next().is_some())
+        self.is_write_due || !self.mitigations.is_empty() || self.guards.iter().any(|guard| guard.rules().next().is_some())
     }
 
     /// Takes the samples of an interval.
@@ -115,7 +123,10 @@ impl Defences {
         }
         self.are_mitigations_needed =
             self.leader_rules.tick(&samples, &node, self.lowest_threshold(), elapsed, now);
-        if has_changed {
+        self.is_write_due |= has_changed;
+        if self.is_write_due && !self.keeps_inherited_rules(view, now) {
+            self.is_write_due = false;
+            self.takeover_ends_at = Some(now);
             self.arm(kernel);
         }
     }
@@ -151,6 +162,13 @@ impl Defences {
     /// Returns the guards' warnings, each with its protection's uid.
     pub fn warnings(&self) -> Vec<(String, Problem)> {
         self.guards.iter().flat_map(warnings::of_guard).collect()
+    }
+
+    /// A limit that is armed again within this time keeps its bucket, and has no gap.
+    fn keeps_inherited_rules(&mut self, view: &DefenceView, now: i64) -> bool {
+        let ends_at = *self.takeover_ends_at.get_or_insert(now + TAKEOVER_MS);
+        let has_own_rules = self.guards.iter().any(|guard| guard.rules().next().is_some());
+        now < ends_at && !has_own_rules && !self.guards.is_empty() && !view.is_paused
     }
 
     fn now(&self) -> i64 {
