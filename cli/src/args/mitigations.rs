@@ -73,7 +73,7 @@ pub struct Approve {
     /// The name of the mitigation
     pub mitigation: String,
     /// Limit each node to this many new flows or requests per second, instead of the higher rate that the mitigation proposes
-    #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "RATE", value_parser = rate, allow_negative_numbers = true)]
     pub limit: Option<u32>,
 }
 
@@ -88,4 +88,8 @@ pub struct Export {
     /// Write the sampled packets to this pcapng file instead, or to standard output for -
     #[arg(short = 'w', long, alias = "write", value_name = "FILE", conflicts_with = "name")]
     pub evidence: Option<PathBuf>,
+}
+
+fn rate(text: &str) -> Result<u32, &'static str> {
+    text.parse().ok().filter(|rate| *rate > 0).ok_or("write a whole number per second, such as 300")
 }

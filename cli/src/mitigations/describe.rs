@@ -113,7 +113,11 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
     } = rule;
     let percent = |share: f64| format!("{:.1}%", share * 100.0);
     print_line(format_args!("\nRule {name} matches {} of the attack samples.", percent(*attack_share)))?;
-    if let Some(NodeReactions { answered, unanswered, rejected, unknown }) = reactions {
+    // A limit does not depend on the nodes' reactions.
+    let is_limit = name == "new-flows" || name == "requests";
+    if let Some(NodeReactions { answered, unanswered, rejected, unknown }) = reactions
+        && !is_limit
+    {
         print_line(format_args!(
             "Of those, the nodes ignored {unanswered}, rejected {rejected} and answered {answered} once; for {unknown} they cannot tell."
         ))?;

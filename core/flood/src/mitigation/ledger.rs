@@ -80,6 +80,8 @@ pub enum DecisionError {
     StatedCapacity(String),
     #[error("{0} has no limit that could be changed: approve it without --limit")]
     NoLimit(String),
+    #[error("{0} enforces a capacity that a policy or a Service states: change the rate there")]
+    LimitIsStated(String),
     #[error(
         "{name} proposes {proposed} per second: write a limit from 1 to {proposed}, or state a higher capacity for the service"
     )]
@@ -338,7 +340,7 @@ impl Ledger {
         let record = &self.records[at];
         let limit = record.limit.ok_or_else(|| DecisionError::NoLimit(name.to_owned()))?;
         if !record.is_doubtful {
-            return Err(DecisionError::StatedCapacity(name.to_owned()));
+            return Err(DecisionError::LimitIsStated(name.to_owned()));
         }
         let proposed = record.proposed_limit.unwrap_or(limit.per_second);
         if !(1..=proposed).contains(&per_second) {
