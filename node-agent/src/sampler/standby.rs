@@ -88,7 +88,9 @@ impl Defences {
 
     /// Whether a rule or a mitigation needs its ticks on time, even without samples.
     pub fn is_active(&self) -> bool {
-        self.is_write_due || !self.mitigations.is_empty() || self.guards.iter().any(|guard| guard.rules().next().is_some())
+        self.is_write_due
+            || !self.mitigations.is_empty()
+            || self.guards.iter().any(|guard| guard.rules().next().is_some())
     }
 
     /// Takes the samples of an interval.
