@@ -27,6 +27,7 @@ use sluice_client::{AppliedVersion, Dialling};
 use sluice_datapath::Drift;
 use sluice_netdev::{Facts, Netlink, Snapshot};
 use sluice_plan::NodePlan;
+use sluice_proto::v1::PlanSummary;
 use state::AppliedState;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -38,7 +39,9 @@ use crate::datapath_thread::{CHECK_INTERVAL, DatapathHandle};
 use crate::host::{interfaces, node_facts, pods};
 use crate::plan::commit_confirm::Confirmation;
 use crate::plan::schedule;
+use crate::plan::unverified::UnverifiedPlan;
 use crate::report::counters;
+use crate::report::plan_summary;
 use crate::steering::{Node, Steering};
 use crate::storage::keys::OPERATORS;
 use crate::storage::shard_store::DiskShardStore;
@@ -76,6 +79,8 @@ pub struct Engine {
     /// Interfaces that were removed with their pods. `note_drift` clears the set.
     removed_pod_interfaces: BTreeSet<String>,
     applied: AppliedState,
+    /// The plan that the attached programs run until the operator sends one.
+    unverified_plan: Option<UnverifiedPlan>,
     deferred: Option<apply::DeferredPlan>,
     confirmation: Option<Confirmation>,
     confirm_timer: confirm_timeout::ConfirmTimer,
@@ -129,6 +134,7 @@ impl Engine {
             unrepaired_drift: Vec::new(),
             removed_pod_interfaces: BTreeSet::new(),
             applied,
+            unverified_plan: started.unverified_plan,
             deferred: None,
             confirmation,
             confirm_timer: confirm_timeout::ConfirmTimer::default(),
@@ -323,9 +329,18 @@ impl Engine {
         self.update_turn_request().await;
         let awaits_confirmation = self.turn.is_some()
             || self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());
-        self.outputs.applied.send_replace(AppliedVersion { awaits_confirmation, ..self.applied.version() });
+        let summary = Some(self.plan_summary());
+        let version = AppliedVersion { awaits_confirmation, summary, ..self.applied.version() };
+        self.outputs.applied.send_replace(version);
         self.publish_verdicts().await;
         self.publish_facts();
+    }
+
+    fn plan_summary(&self) -> PlanSummary {
+        match &self.unverified_plan {
+            Some(unverified) if self.applied.epoch().is_none() => unverified.summary(&self.store),
+            _ => plan_summary::of(&self.applied.plan, &self.applied.manifests, &self.store),
+        }
     }
 
     /// First completes the plan outside the eBPF program, so that no filter is reported before all of it works.

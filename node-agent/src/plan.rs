@@ -7,6 +7,8 @@ pub mod persisted;
 pub mod schedule;
 pub mod sets;
 pub mod timetables;
+pub mod unverified;
+
 use sluice_plan::Epoch;
 use sluice_seal::PlanSignature;
 

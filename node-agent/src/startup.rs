@@ -21,6 +21,7 @@ use crate::plan::manifests::Manifests;
 use crate::plan::persisted::{self, PersistedPlan};
 use crate::plan::schedule::now;
 use crate::plan::sets;
+use crate::plan::unverified::UnverifiedPlan;
 use crate::storage::keys::{DATAPATH, DETOURS, OPERATORS};
 use crate::store::{SUCCESSORS, Store, open_or_replace};
 
@@ -51,8 +52,8 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     let store = Arc::new(store);
     let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
     let has_booted = !datapath.call(|datapath| datapath.has_links()).await?;
-    let (budget, take_turns) =
-        (config.challenges_per_second.unwrap_or(Config::FALLBACK_CHALLENGES_PER_SECOND), config.take_turns);
+    let budget = config.challenges_per_second.unwrap_or(Config::FALLBACK_CHALLENGES_PER_SECOND);
+    let take_turns = config.take_turns;
     datapath.call(move |datapath| datapath.set_take_turns(take_turns)).await?;
     datapath
         .call(move |datapath| datapath.reply_limits().set_budget(budget))
@@ -74,7 +75,20 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     }
     // A rejection counts even without a stored plan, because the first plan of all may have been rolled back.
     let confirmation = confirmation.filter(|trial| restored.is_some() || trial.until().is_none());
-    Ok((Started { datapath, store, netlink, facts, operators, restored, confirmation, has_booted }, thread))
+    // Without attached programs, the node has nothing to lose.
+    let unverified_plan = if restored.is_none() && !has_booted { UnverifiedPlan::read(&store) } else { None };
+    let started = Started {
+        datapath,
+        store,
+        netlink,
+        facts,
+        operators,
+        restored,
+        unverified_plan,
+        confirmation,
+        has_booted,
+    };
+    Ok((started, thread))
 }
 
 /// The operator may be unreachable, so the log is the only place where a policy that is not enforced shows.

@@ -1,6 +1,7 @@
 //! The agent protocol: what operator, agents and CLI say to each other (`sluice/v1.proto`).
 
 mod byte_delta;
+mod plan_summary;
 
 pub use byte_delta::{spliced, splices};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
 
 /// The state that the agent has applied.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct AppliedVersion {
     pub cluster_id: String,
     /// `None` on a node that never had a plan.

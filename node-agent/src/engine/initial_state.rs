@@ -13,6 +13,7 @@ use crate::plan::Provenance;
 use crate::plan::commit_confirm::Confirmation;
 use crate::plan::manifests::Manifests;
 use crate::plan::schedule::PlanSchedule;
+use crate::plan::unverified::UnverifiedPlan;
 use crate::store::Store;
 
 /// The state that is ready before the agent connects to the operator.
@@ -23,6 +24,7 @@ pub struct Started {
     pub facts: Facts,
     pub operators: Vec<SocketAddr>,
     pub restored: Option<RestoredPlan>,
+    pub unverified_plan: Option<UnverifiedPlan>,
     pub confirmation: Option<Confirmation>,
     /// The agent has found no program attached.
     pub has_booted: bool,

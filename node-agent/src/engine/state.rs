@@ -136,7 +136,7 @@ impl AppliedState {
             schema,
             signer,
             awaits_confirmation: false,
-            summary: Some(crate::report::plan_summary::of(&self.plan)),
+            summary: None,
         }
     }
 
@@ -265,8 +265,8 @@ mod tests {
     #[test]
     fn a_new_node_reports_no_resources() {
         let state = AppliedState::default();
-        let empty = AppliedVersion { summary: Some(Default::default()), ..AppliedVersion::default() };
-        assert_eq!((state.version(), state.verdicts()), (empty, v1::Verdicts::default()));
+        assert_eq!(state.version(), AppliedVersion::default());
+        assert_eq!(state.verdicts(), v1::Verdicts::default());
     }
 
     #[test]

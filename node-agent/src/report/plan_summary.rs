@@ -1,27 +1,36 @@
-//! Summarizes the plan, so that an operator without its store can tell what a recovery would remove.
+//! Describes the plan that the node enforces, for an operator that did not issue it.
 
-use std::collections::BTreeSet;
+use ipnet::IpNet;
+use sluice_address_set::{AddressSet, Manifest};
+use sluice_compile::BLOCK_LIST;
+use sluice_plan::{Hash, NodePlan, encode};
+use sluice_proto::v1::{BlockList, PlanSummary};
 
-use sluice_plan::NodePlan;
-use sluice_proto::v1::PlanSummary;
+use crate::plan::manifests::Manifests;
+use crate::plan::schedule::now;
+use crate::plan::timetables;
+use crate::store::Store;
 
-/// Every `Hello` carries the summary, so it must stay small.
-const MAX_VIPS: usize = 256;
+/// Every `Hello` carries the summary, so a longer block list is represented by its hash alone.
+const MAX_LISTED_BLOCKS: u32 = 4096;
 
-pub fn of(plan: &NodePlan) -> PlanSummary {
-    let policies = plan.filters.parts.iter().map(|part| &part.policy);
-    let written = policies.clone().filter(|policy| policy.kind == "XdpFilter" || policy.is_protection());
-    let peers = plan.bgp_peers.iter().map(|peer| format!("XdpBgpPeer/{}", peer.name));
-    let balancing = plan.balancers.parts.iter().filter(|part| part.balances);
-    let vips: BTreeSet<_> = balancing.flat_map(|part| &part.vips).map(|vip| vip.address).collect();
-    let is_disarmed =
-        |uid: &str| plan.standby.iter().any(|one| one.protection == uid && one.defences.is_empty());
-    PlanSummary {
-        objects: written.map(|policy| format!("{}/{}", policy.kind, policy.name)).chain(peers).collect(),
-        vips: vips.iter().take(MAX_VIPS).map(ToString::to_string).collect(),
-        disarmed: policies
-            .filter(|policy| is_disarmed(&policy.uid))
-            .map(|policy| policy.name.clone())
-            .collect(),
+pub fn of(plan: &NodePlan, manifests: &Manifests, store: &Store) -> PlanSummary {
+    let mut blocks = BlockList::default();
+    if let Some(manifest) = manifests.get(BLOCK_LIST) {
+        blocks.hash = Hash::of(manifest).0.to_vec();
+        blocks.prefixes = active_blocks(manifest, manifests, store).map(|prefixes| encode(&prefixes));
     }
+    PlanSummary { blocks: Some(blocks), ..PlanSummary::of(plan) }
+}
+
+/// Returns `None` if the list is too long or unreadable.
+fn active_blocks(manifest: &[u8], manifests: &Manifests, store: &Store) -> Option<Vec<IpNet>> {
+    let manifest = Manifest::decode(manifest).ok()?;
+    if manifest.v4.saturating_add(manifest.v6) > MAX_LISTED_BLOCKS {
+        return None;
+    }
+    let read_shard = |hash| store.shards(&[hash]).ok()?.pop()?;
+    let all = AddressSet::from_shards(&manifest, read_shard).ok()?;
+    let expired = timetables::expired(store, manifests, BLOCK_LIST, now());
+    Some(all.without(&expired).iter().collect())
 }

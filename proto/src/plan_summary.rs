@@ -1,0 +1,37 @@
+//! Summarizes a plan, so that an operator that did not issue it can tell what the node would lose.
+
+use std::collections::BTreeSet;
+
+use sluice_plan::NodePlan;
+
+use crate::v1::PlanSummary;
+
+impl PlanSummary {
+    /// Leaves out the block list, because a plan has only the names of its address sets.
+    pub fn of(plan: &NodePlan) -> PlanSummary {
+        let mut summary = PlanSummary::default();
+        for part in &plan.filters.parts {
+            let policy = &part.policy;
+            let is_filter = policy.kind == "XdpFilter";
+            if is_filter || policy.is_protection() {
+                summary.objects.push(format!("{}/{}", policy.kind, policy.name));
+            }
+            if is_filter {
+                summary.filter_hashes.insert(policy.name.clone(), policy.hash.0.to_vec());
+            }
+            if is_disarmed(plan, &policy.uid) {
+                summary.disarmed.push(policy.name.clone());
+            }
+        }
+        summary.objects.extend(plan.bgp_peers.iter().map(|peer| format!("XdpBgpPeer/{}", peer.name)));
+
+        let balancing = plan.balancers.parts.iter().filter(|part| part.balances);
+        let vips: BTreeSet<_> = balancing.flat_map(|part| &part.vips).map(|vip| vip.address).collect();
+        summary.vips = vips.iter().map(ToString::to_string).collect();
+        summary
+    }
+}
+
+fn is_disarmed(plan: &NodePlan, uid: &str) -> bool {
+    plan.standby.iter().any(|standby| standby.protection == uid && standby.defences.is_empty())
+}
