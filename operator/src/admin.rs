@@ -65,6 +65,8 @@ pub struct AdminService {
     pub cluster_id: String,
     /// Confirms a held mass deletion.
     pub confirm_deletion: mpsc::Sender<()>,
+    /// Confirms what the nodes lose in a recovery.
+    pub confirm_losses: mpsc::Sender<oneshot::Sender<()>>,
     /// Sends the requests of `why` to the leader's reconciler.
     pub diagnose: mpsc::Sender<DiagnoseRequest>,
     pub decide: mpsc::Sender<Decision>,
@@ -407,6 +409,7 @@ impl Admin for AdminService {
         if recovery::was_paused(&self.fleet_status.borrow()) == Some(true) {
             mitigations::pause(&self.decide, true, ANSWER).await?;
         }
+        recovery::confirm_losses(&self.confirm_losses, ANSWER).await?;
         let applied = self.raft.raise(seen).await.map_err(|error| Status::unavailable(error.to_string()))?;
         tracing::warn!(epoch = %applied.epoch, "recovered: new epochs are higher than those of the lost store");
         Ok(Response::new(RecoverResponse { epoch: Some(applied.epoch.into()) }))

@@ -35,6 +35,7 @@ use crate::fleet_status::object_input::InputBuilder;
 use crate::fleet_status::service_reports::ServiceReports;
 use crate::planner::BackendStates;
 use crate::protection::counters::ProtectionCounters;
+use crate::takeover::AheadNode;
 use counter_names::CounterName;
 pub use object_input::{ProtectionState, StatusSources};
 
@@ -73,8 +74,8 @@ pub struct FleetStatus {
     pub problems: Vec<Problem>,
     /// Set if bans do not cover SSH.
     pub notes: Vec<String>,
-    /// Nodes that enforce an epoch that this store never committed, with that epoch.
-    pub ahead: BTreeMap<String, Epoch>,
+    /// Nodes that enforce an epoch that this store never committed.
+    pub ahead: BTreeMap<String, AheadNode>,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
     /// The plans must change if they were made from other states.
     pub backends: BackendStates,
@@ -105,7 +106,7 @@ impl FleetStatus {
     /// Returns the highest incarnation of the nodes that are ahead of this store. Incarnations grow only with disaster
     /// recoveries, so values of 2^32 and above are ignored. A faulty agent could otherwise exhaust the counter.
     pub fn lost_incarnation(&self) -> Option<u64> {
-        self.ahead.values().map(|epoch| epoch.incarnation).filter(|number| *number < 1 << 32).max()
+        self.ahead.values().map(|node| node.origin.epoch.incarnation).filter(|number| *number < 1 << 32).max()
     }
 
     /// Returns the names of the object's counters, in policy order.
@@ -209,12 +210,8 @@ fn problems(index: &Index) -> impl Iterator<Item = Problem> {
     index.problems().iter().cloned().chain(blocked).chain(replaced).chain(index.admin_host_problems())
 }
 
-pub fn lost((node, epoch): (&String, &Epoch)) -> Problem {
-    let message = format!(
-        "enforces epoch {epoch}, which this operator never committed: its volume or checkpoint was lost or is an older copy; \
-         restore it, or run `kubectl sluice recover`"
-    );
-    Problem { place: format!("node {node}"), message }
+pub fn lost((name, node): (&String, &AheadNode)) -> Problem {
+    Problem { place: format!("node {name}"), message: node.message() }
 }
 
 #[cfg(test)]
@@ -252,7 +249,11 @@ mod tests {
 
     #[test]
     fn an_implausible_incarnation_is_ignored_for_recovery() {
-        let node = |incarnation: u64| (incarnation.to_string(), Epoch { incarnation, ..Epoch::default() });
+        let node = |incarnation: u64| {
+            let mut node = AheadNode::default();
+            node.origin.epoch.incarnation = incarnation;
+            (incarnation.to_string(), node)
+        };
         let fleet_status =
             FleetStatus { ahead: [2, 3, u64::MAX - 1].map(node).into(), ..FleetStatus::default() };
         assert_eq!(fleet_status.lost_incarnation(), Some(3));

@@ -102,7 +102,7 @@ fn add_checkpoint(health: &mut Health, status: &FleetStatus) {
             (State::Warning, "NearLimit", format!("{}: {fix}", size(percent)))
         }
         Some(Risk::Large(percent)) => {
-            let effect = "so a new pod would need `kubectl sluice recover`";
+            let effect = "so a new pod would start without it";
             (
                 State::Failed,
                 "TooLarge",

@@ -17,7 +17,7 @@ use sluice_index::Desired;
 use sluice_pki::CertificateAuthority;
 use sluice_raft::{Leadership, ProposeError, Raft};
 use sluice_telemetry::Watchdog;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::change_trace::ChangeTracker;
 use crate::leader::relist::RelistBarrier;
@@ -29,6 +29,7 @@ use crate::fleet_status::FleetStatus;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::publish::taint;
 use crate::services::ServiceController;
+use crate::takeover::Exclusivity;
 
 /// The number of agent events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 1024;
@@ -45,6 +46,9 @@ pub struct LeaderLoop {
     /// Requests a relist from the source.
     pub relist: watch::Sender<u64>,
     pub confirm_deletion: mpsc::Receiver<()>,
+    pub confirm_losses: mpsc::Receiver<oneshot::Sender<()>>,
+    /// `None` in directory mode, where only `recover` replaces the plans of a lost store.
+    pub exclusivity: Option<Exclusivity>,
     pub diagnose_requests: mpsc::Receiver<DiagnoseRequest>,
     pub decisions: mpsc::Receiver<Decision>,
     pub checkpoint_risk: watch::Receiver<Option<Risk>>,
@@ -143,6 +147,7 @@ impl LeaderLoop {
             self.fleet_status.clone(),
             self.pulse.clone(),
             edits,
+            self.exclusivity.clone(),
         );
         let (fresh, mut desired) = RelistBarrier::request(self.desired.clone(), &self.relist);
         let controller = self
@@ -155,13 +160,13 @@ impl LeaderLoop {
                 None => std::future::pending().await,
             }
         };
-        let (confirm_deletion, diagnose_requests) = (&mut self.confirm_deletion, &mut self.diagnose_requests);
         let inputs = Inputs {
             desired: &mut desired,
             known_nodes,
             agents: heard,
-            confirm_deletion,
-            diagnose_requests,
+            confirm_deletion: &mut self.confirm_deletion,
+            confirm_losses: &mut self.confirm_losses,
+            diagnose_requests: &mut self.diagnose_requests,
             checkpoint_risk: self.checkpoint_risk.clone(),
             decisions: &mut self.decisions,
             flows: self.flows.clone(),

@@ -15,6 +15,7 @@ mod known_nodes;
 pub mod lint_cache;
 pub mod mitigations;
 mod rejected_edits;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -30,11 +31,11 @@ use sluice_distribute::Flows;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
 use sluice_index::{Desired, Index, Snapshot};
-use sluice_plan::{Epoch, encode};
+use sluice_plan::encode;
 use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, Successors, Turns};
 use sluice_status::{JOINING_MS, NodeRegistry};
 use sluice_telemetry::Watchdog;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::change_trace::{ChangeTracker, versions};
@@ -54,6 +55,7 @@ use crate::reconciler::feeds::FeedManager;
 use crate::reconciler::lint_cache::LintCache;
 use crate::reconciler::mitigations::{Decision, Mitigations};
 use crate::revisions;
+use crate::takeover::{AheadNode, Exclusivity};
 use agent_events::is_join;
 use handovers::Handovers;
 use known_nodes::KnownNodes;
@@ -89,7 +91,11 @@ pub struct Reconciler {
     /// The cluster's nodes. `None` in directory mode, where every enrolled agent is a node.
     existing: Option<BTreeSet<String>>,
     /// Nodes that enforce an epoch that this store never committed.
-    ahead: BTreeMap<String, Epoch>,
+    ahead: BTreeMap<String, AheadNode>,
+    /// The monotonic time at which the first such node reported.
+    first_ahead_at: Option<i64>,
+    /// `None` if only `recover` admits those nodes.
+    exclusivity: Option<Exclusivity>,
     fleet_plan: FleetPlan,
     /// Derived from `fleet_plan`.
     expected: ExpectedState,
@@ -135,6 +141,8 @@ pub struct Inputs<'a> {
     pub agents: mpsc::Receiver<RelayedEvent>,
     /// Users' confirmations of a mass deletion.
     pub confirm_deletion: &'a mut mpsc::Receiver<()>,
+    /// Users' confirmations of what the nodes lose in a recovery. The reply follows the commit.
+    pub confirm_losses: &'a mut mpsc::Receiver<oneshot::Sender<()>>,
     pub diagnose_requests: &'a mut mpsc::Receiver<DiagnoseRequest>,
     pub decisions: &'a mut mpsc::Receiver<Decision>,
     pub checkpoint_risk: watch::Receiver<Option<Risk>>,
@@ -149,6 +157,7 @@ impl Reconciler {
         fleet_status: watch::Sender<Arc<FleetStatus>>,
         watchdog: Watchdog,
         changes: ChangeTracker,
+        exclusivity: Option<Exclusivity>,
     ) -> Reconciler {
         let committed = leadership.raft().state().borrow().clone();
         let state = index_store::read(&committed);
@@ -180,6 +189,8 @@ impl Reconciler {
             sessions: AgentSessions::default(),
             existing: None,
             ahead: BTreeMap::new(),
+            first_ahead_at: None,
+            exclusivity,
             published_at: Instant::now(),
             publish_took: Duration::ZERO,
             next_deadline: None,
@@ -249,6 +260,12 @@ impl Reconciler {
                 }
                 Some(()) = inputs.confirm_deletion.recv(), if self.synced => {
                     deletions::logged(&mut self.index, Index::confirm_mass_deletion)
+                }
+                Some(reply) = inputs.confirm_losses.recv(), if self.synced || self.exclusivity.is_none() => {
+                    self.accept_losses().await?;
+                    // The caller may have disconnected.
+                    _ = reply.send(());
+                    true
                 }
                 // Until the source is read, nothing is committed, so a finding would be reported without a plan.
                 Some(event) = monitor.recv(), if self.synced => {
@@ -325,13 +342,9 @@ impl Reconciler {
         let committed = self.leadership.raft().state().borrow().clone();
         self.index.set_time(now());
         self.index.set_held_backends(planner::held_backends(&committed));
+        self.complete_past_deletions();
         self.index.begin_rollouts(monotonic_ms());
-        if self.follows_lost_store(&committed) {
-            self.index.assume_rolled_out();
-            if !self.known_nodes.is_stored() {
-                self.index.assume_previous();
-            }
-        }
+        self.keep_filters_of_lost_store(&committed);
         let mitigations = self.mitigations.prepare(&mut self.index);
         let mut snapshot = self.snapshot();
         self.rejected_edits.add_to(&mut snapshot, &self.registry);
@@ -383,6 +396,8 @@ impl Reconciler {
         for key in outdated {
             self.leadership.propose(Command::RemoveBlob { key }).await?;
         }
+        self.compare_with_lost_plans();
+        self.take_over().await?;
         self.join_not_before = Instant::now()
             + (begun.elapsed() * JOIN_BACKOFF_FACTOR).max(JOIN_DELAY_PER_NODE * self.sessions.open());
         // Lint runs after the commit, so that nodes do not wait for it.
@@ -471,10 +486,11 @@ impl Reconciler {
             .into_iter()
             .chain([wave, all_back, overdue, self.handovers.next_end()].into_iter().flatten())
             .chain(self.pod_losses.next_expiry(now))
+            .chain(self.takeover_deadline(now))
             .min();
         self.published_at = Instant::now();
         self.publish_took = self.published_at - begun;
-        moved || have_backends_changed || have_turns_changed
+        moved || have_backends_changed || have_turns_changed || self.is_takeover_due(now)
     }
 }
 

@@ -218,6 +218,7 @@ async fn serve(
     let (event_sender, said) = mpsc::channel(EVENTS);
     let (again_sender, again) = watch::channel(0);
     let (confirm_sender, confirm_deletion) = mpsc::channel(1);
+    let (losses_sender, confirm_losses) = mpsc::channel(1);
     let (diagnose, diagnose_requests) = mpsc::channel(1);
     let (intake_sender, inbox) = watch::channel(None);
     let cluster_id = raft.identity().cluster_id.clone();
@@ -232,6 +233,7 @@ async fn serve(
         authorizer: parts.authorizer,
         cluster_id: cluster_id.clone(),
         confirm_deletion: confirm_sender,
+        confirm_losses: losses_sender,
         diagnose,
         decide,
         raft: raft.clone(),
@@ -273,6 +275,8 @@ async fn serve(
         desired: parts.desired,
         relist: parts.relist,
         confirm_deletion,
+        confirm_losses,
+        exclusivity: parts.exclusivity,
         diagnose_requests,
         decisions,
         checkpoint_risk,

@@ -1,13 +1,14 @@
 //! Hands a single replica's state from one pod to the next, through the Lease and the checkpoint in the API server.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use kube::Client;
 use sluice_checkpoint::{Lease, Secrets, Superseded, Writer};
-use sluice_raft::{Backup, Raft, is_new_cluster};
+use sluice_raft::{Backup, Command, Raft, is_new_cluster};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -15,6 +16,8 @@ use crate::args::{RunArgs, Storage};
 
 /// The file in the data directory with the name under which its store last held the Lease.
 const HOLDER_FILE: &str = "lease-holder";
+/// The key in the store for the uid of the Lease under which it was written.
+const LEASE_UID: &str = "lease-uid";
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The limit for each of the two last steps before the operator exits. A pod has 30 s in all.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -73,8 +76,14 @@ impl Succession {
     /// The last holder of the Lease resumes from its own store, even without the API server.
     async fn take_over(&mut self) -> anyhow::Result<()> {
         let local = Backup::read(&self.args.raft_dir())?;
-        if local.is_some() && self.holder_file.exists() && self.lease.renew().await.is_ok() {
+        if let Some(local) = &local
+            && self.holder_file.exists()
+            && self.lease.renew().await.is_ok()
+        {
             self.renewal.spawn(self.lease.clone().keep());
+            if self.is_from_backup(local) {
+                self.restore(local.clone())?;
+            }
             return Ok(());
         }
         _ = std::fs::remove_file(&self.holder_file);
@@ -90,22 +99,38 @@ impl Succession {
 
     async fn restore_if_newer(&mut self, local: Option<Backup>) -> anyhow::Result<()> {
         let stored = self.writer.secrets.load().await.context("reading the checkpoint")?;
-        let newer = match local {
-            Some(local) => stored.and_then(Result::ok).filter(|stored| stored.supersedes(&local)),
+        let newer = match &local {
+            Some(local) => stored.and_then(Result::ok).filter(|stored| stored.supersedes(local)),
             None => stored.transpose()?,
         };
-        if let Some(backup) = newer.map(Backup::for_successor) {
-            // The new term is saved first, so that no later pod uses it again.
-            self.writer.secrets.save(backup.clone()).await.context("saving the checkpoint")?;
-            backup.restore(&self.args.raft_dir(), self.args.replica.as_deref().unwrap_or_default())?;
-            self.is_restored = true;
-            tracing::info!(epoch = %backup.state.epoch, "restored the store from the checkpoint");
+        if let Some(backup) = newer.or(local.filter(|local| self.is_from_backup(local))) {
+            self.restore(backup)?;
         }
         std::fs::create_dir_all(&self.args.data)
             .and_then(|()| {
                 sluice_atomic_file::write_durably(&self.holder_file, self.lease.holder.as_bytes(), 0o600)
             })
             .with_context(|| self.holder_file.display().to_string())
+    }
+
+    /// Whether the state was written under another Lease. The namespace was then restored, and the policies may not be yet.
+    fn is_from_backup(&self, backup: &Backup) -> bool {
+        match (backup.state.blobs.get(LEASE_UID), &*self.lease.uid().borrow()) {
+            (Some(recorded), Some(current)) => recorded != current.as_bytes(),
+            _ => false,
+        }
+    }
+
+    fn restore(&mut self, backup: Backup) -> anyhow::Result<()> {
+        let backup = if self.is_from_backup(&backup) {
+            backup.for_another_cluster(SystemTime::now())
+        } else {
+            backup.for_successor(SystemTime::now())
+        };
+        backup.restore(&self.args.raft_dir(), self.args.replica.as_deref().unwrap_or_default())?;
+        self.is_restored = true;
+        tracing::info!(epoch = %backup.state.epoch, "restored the store from a copy");
+        Ok(())
     }
 
     /// Keeps the Lease and the checkpoint current until another pod has taken over.
@@ -124,6 +149,7 @@ impl Succession {
             _ = self.renewal.join_next() => {}
             () = raft.superseded() => {}
             () = stop_predecessor => {}
+            never = record_lease_uid(&self.lease, raft) => match never {},
         }
         // Without the file, the next start waits for the Lease.
         _ = std::fs::remove_file(&self.holder_file);
@@ -151,5 +177,21 @@ impl Succession {
             tracing::warn!(error = format!("{error:#}"), "cannot delete the checkpoint of a single replica");
             sleep(RETRY_INTERVAL).await;
         }
+    }
+}
+
+async fn record_lease_uid(lease: &Lease, raft: &Raft) -> Infallible {
+    let mut uids = lease.uid();
+    loop {
+        let uid = uids.borrow_and_update().clone();
+        if let Some(uid) = uid {
+            let command = Command::PutBlob { key: LEASE_UID.to_owned(), bytes: uid.into() };
+            if raft.propose(command).await.is_err() {
+                sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+        }
+        // The sender lives as long as `lease`.
+        _ = uids.changed().await;
     }
 }

@@ -34,9 +34,9 @@ const RECOVER_HELP: &str = "Examples:
   kubectl sluice recover
   kubectl sluice recover --lost op-2:9443,op-3:9443       (restore quorum from the last of three replicas)
 
-After the operator loses its data, nodes keep their last plan and reject updates. `kubectl sluice status` lists them. \
-This command makes them accept updates again. It first prints the policies that they will lose. \
-If you can restore the lost volume, do that instead.";
+After the operator loses its data, nodes keep their last plan. In a cluster, the operator takes over each node that would lose nothing. \
+`kubectl sluice status` lists the others. This command prints what they will lose, and then makes them accept updates. \
+If you can restore what is missing, do that instead.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = RECOVER_HELP)]

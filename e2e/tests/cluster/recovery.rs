@@ -108,23 +108,18 @@ pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flo
 
 pub fn of_all_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
     let nodes = [0, 1, 2].map(|replica| lose_disk(cluster, replica));
-    let port = close_another_port(cluster);
-    let [claims, pods, status, recover] = &commands(OPERATE, "### All volumes")[..] else { panic!() };
-    [claims, pods].iter().for_each(|command| _ = terminal.run(command).unwrap());
+    close_another_port(cluster);
+    terminal.follow(OPERATE, "### All volumes");
     provide(cluster, &nodes);
     wait_for_all_replicas(cluster, terminal);
-    let ahead = || Ok(terminal.run(status).is_ok_and(|told| told.contains(recover)).then_some(()));
-    eventually(JOIN_TIMEOUT, ahead).unwrap();
-    recover_nodes(cluster, terminal, floods, recover, port);
+    nodes_are_taken_over(cluster, floods);
 }
 
-/// Nodes whose epoch is ahead must keep their plan until `recover` runs. They then apply the filter that closes `port`.
-pub fn recover_nodes(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods, recover: &str, port: u16) {
+/// The nodes would lose nothing, so they follow an operator with an empty store without any command.
+pub fn nodes_are_taken_over(cluster: &Cluster, floods: &Floods) {
     floods.flow();
-    assert_edit_is_pending(cluster, port);
-    terminal.run(recover).unwrap();
-    // An operator with an empty store waits 35 s for more nodes to connect.
-    ready_within(cluster, JOIN_TIMEOUT);
+    // Agents need up to 30 s to reconnect, and an operator with an empty store waits 35 s for more nodes.
+    ready_within(cluster, 2 * JOIN_TIMEOUT);
     an_edit_reaches_every_node(cluster);
     floods.flow();
 }

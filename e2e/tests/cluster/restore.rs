@@ -6,8 +6,8 @@ use sluice_testkit::process::eventually;
 use super::disruptions::Floods;
 use super::doc_commands::{OPERATE, SECURITY, Terminal, commands};
 use super::install::volume;
-use super::ready_checker::{an_edit_reaches_every_node, close_another_port};
-use super::recovery::{DISK, recover_nodes};
+use super::ready_checker::an_edit_reaches_every_node;
+use super::recovery::{DISK, nodes_are_taken_over};
 use super::{NAMESPACE, NODES, PATIENCE};
 
 /// Listed in dependency order.
@@ -26,20 +26,14 @@ fn with_own_ca(commands: Vec<String>) -> Vec<String> {
 
 /// Backs up, wipes and restores the cluster's objects while the nodes keep enforcing.
 pub fn all_objects(cluster: &Cluster, terminal: &mut Terminal<'_>, floods: &Floods) {
-    with_own_ca(commands(OPERATE, "## Back up"))
-        .iter()
-        .for_each(|command| _ = terminal.run(command).unwrap());
+    terminal.follow(OPERATE, "## Back up");
     wipe_cluster(cluster);
     terminal.log_in();
     floods.flow();
-    let [rest @ .., status, recover] = &commands(OPERATE, "## Restore")[..] else { panic!() };
-    rest.iter().for_each(|command| _ = terminal.run(command).unwrap());
+    terminal.follow(OPERATE, "## Restore");
     let namespace = cluster.kubectl(&["get", "namespace", NAMESPACE, "--show-labels"]).unwrap();
     assert!(namespace.contains("enforce=privileged"), "agents need this Pod Security label: {namespace}");
-    let port = close_another_port(cluster);
-    let ahead = || Ok(terminal.run(status).is_ok_and(|told| told.contains(recover)).then_some(()));
-    eventually(PATIENCE, ahead).unwrap_or_else(|_| panic!("{:?}", terminal.run(status)));
-    recover_nodes(cluster, terminal, floods, recover, port);
+    nodes_are_taken_over(cluster, floods);
 }
 
 /// Starts an empty etcd. The nodes register again, and get their labels and empty volumes.

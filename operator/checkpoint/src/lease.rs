@@ -34,6 +34,7 @@ pub struct Lease {
     leases: Api<api::Lease>,
     pub holder: String,
     valid_until: watch::Sender<Instant>,
+    uid: watch::Sender<Option<String>>,
 }
 
 impl Lease {
@@ -42,7 +43,18 @@ impl Lease {
             leases: Api::namespaced(client, namespace),
             holder,
             valid_until: watch::Sender::new(Instant::now()),
+            uid: watch::Sender::default(),
         }
+    }
+
+    /// Whether no other pod can have taken the Lease.
+    pub fn is_valid(&self) -> bool {
+        *self.valid_until.borrow() > Instant::now()
+    }
+
+    /// Returns the uid of the Lease, once this pod has written it. A Lease that was restored from a backup has a new one.
+    pub fn uid(&self) -> watch::Receiver<Option<String>> {
+        self.uid.subscribe()
     }
 
     /// Waits until the Lease is free or has expired, and takes it. Returns the previous holder if that did not release it.
@@ -134,7 +146,8 @@ impl Lease {
     }
 
     async fn write(&self, mut lease: api::Lease, seconds: i32) -> anyhow::Result<()> {
-        let (begun, parameters) = (Instant::now(), PostParams::default());
+        let begun = Instant::now();
+        let parameters = PostParams::default();
         lease.metadata.name = Some(NAME.to_owned());
         lease.spec = Some(api::LeaseSpec {
             holder_identity: Some(self.holder.clone()),
@@ -142,10 +155,13 @@ impl Lease {
             renew_time: Some(MicroTime(k8s_openapi::jiff::Timestamp::now())),
             ..api::LeaseSpec::default()
         });
-        match lease.resource_version() {
+        let written = match lease.resource_version() {
             Some(_) => bounded(self.leases.replace(NAME, &parameters, &lease)).await?,
             None => bounded(self.leases.create(&parameters, &lease)).await?,
         };
+        if *self.uid.borrow() != written.uid() {
+            self.uid.send_replace(written.uid());
+        }
         self.valid_until.send_replace(if seconds == DURATION { begun + VALIDITY } else { begun });
         Ok(())
     }

@@ -18,7 +18,7 @@ pub enum AgentEventKind {
     Verdicts(Verdicts),
     Report(Box<Report>),
     /// The stream was rejected because the node enforces an epoch that this store never committed. The store's volume was lost or
-    /// restored from an older copy. `recover` raises the store's incarnation above the highest one reported here.
+    /// restored from an older copy. A takeover or `recover` raises the store's incarnation above the one reported here.
     Ahead {
         epoch: Epoch,
         hello: Box<Hello>,

@@ -2,10 +2,36 @@
 
 use sluice_plan::Epoch;
 use sluice_proto::v1;
+use sluice_raft::{Lineage, PlanOrigin, State};
 
 /// The node's epoch, which is ahead of this store or belongs to another store.
 #[derive(Debug, PartialEq, Eq)]
 pub struct EpochAhead(pub Epoch);
+
+/// Returns the origin of the plan that the agent has verified, if it has one.
+pub fn verified_origin(hello: &v1::Hello) -> Option<PlanOrigin> {
+    Some(PlanOrigin { cluster_id: hello.cluster_id.clone(), epoch: from_wire(hello.last_epoch?) })
+}
+
+/// Returns the origin of the plan that the node's programs run, even if its agent cannot verify that plan.
+pub fn running_origin(hello: &v1::Hello) -> Option<PlanOrigin> {
+    verified_origin(hello).or_else(|| {
+        let summary = hello.enforced.as_ref()?;
+        let epoch = from_wire(summary.unverified_epoch?);
+        Some(PlanOrigin { cluster_id: summary.unverified_cluster_id.clone(), epoch })
+    })
+}
+
+/// Whether an agent with a plan of this origin accepts the epochs of `state`.
+pub fn is_behind(origin: &PlanOrigin, state: &State, our_cluster: &str) -> bool {
+    check(Some(origin.epoch), &origin.cluster_id, state.epoch, our_cluster).is_ok()
+}
+
+/// Whether the store may replace the node's plan.
+pub fn may_serve(node: &str, origin: &PlanOrigin, state: &State, our_cluster: &str) -> bool {
+    let is_allowed = state.blob::<Lineage>().is_none_or(|lineage| lineage.allows(node, origin, our_cluster));
+    is_allowed && is_behind(origin, state, our_cluster)
+}
 
 /// Checks that `ours` may follow the enforced epoch. Within an incarnation, only epochs of the same store are comparable. A
 /// higher incarnation follows all lower ones, from any store.

@@ -18,6 +18,8 @@ pub struct Limits {
     pub hello: Duration,
     /// How long an agent with a later epoch waits for this replica to catch up.
     pub catch_up: Duration,
+    /// How long an agent with a plan of a lost store waits for the leader to admit it. `None` if only `recover` does that.
+    pub takeover: Option<Duration>,
     /// The stream is closed if an update gets no final result within this time.
     pub verdict: Duration,
     /// The maximum age of a stream, with 20% jitter. Reconnecting spreads the load over the replicas.
@@ -39,6 +41,7 @@ impl Default for Limits {
             turn: Duration::from_secs(10),
             hello: Duration::from_secs(10),
             catch_up: Duration::from_secs(2),
+            takeover: None,
             verdict: Duration::from_secs(120),
             age: Duration::from_secs(30 * 60),
             spread: Duration::from_secs(2),

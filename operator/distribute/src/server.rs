@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use rustls::ServerConfig;
 use sluice_pki::{CertificateAuthority, accept};
 use sluice_proto::v1::enrollment_server::EnrollmentServer;
-use sluice_raft::State;
+use sluice_raft::{Blob, Lineage, State};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::sleep;
@@ -145,6 +145,7 @@ fn news(
             sender.send_if_modified(|shown| {
                 let is_news = shown.epoch != newest.epoch
                     || shown.signer() != newest.signer()
+                    || shown.blobs.get(Lineage::KEY) != newest.blobs.get(Lineage::KEY)
                     || !shown.revocations().eq(newest.revocations());
                 *shown = newest;
                 is_news

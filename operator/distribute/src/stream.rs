@@ -1,15 +1,14 @@
 //! Serves one agent's stream, from its `Hello` until it closes.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, TryStreamExt};
 use sluice_pki::NodeIdentity;
-use sluice_plan::Epoch;
 use sluice_proto::v1::agent_message::Kind as Word;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{AgentMessage, GoAway, Heartbeat, Hello, SayAgain, ServerMessage, Update};
-use sluice_raft::Turns;
+use sluice_raft::{PlanOrigin, State, Turns};
 use sluice_telemetry::{step, traceparent};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -135,29 +134,50 @@ async fn greet(
         arrived = arrive(shared, node, incoming) => arrived?,
     };
     let session = shared.sessions.enter(node);
-    let tell = |kind| tell(shared, node, session.id, kind);
-
-    let caught_up = tokio::select! {
-        biased;
-        () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
-        caught_up = caught_up(shared, &hello) => caught_up,
+    let origin = match shared.limits.takeover {
+        Some(_) => fence::running_origin(&hello),
+        None => fence::verified_origin(&hello),
     };
-    if let Err(fence::EpochAhead(epoch)) = caught_up {
-        if hello.cluster_id == shared.cluster_id && !shared.replica.decides() {
-            return Err(End::Away("this replica has not caught up"));
+    if let Some(origin) = origin {
+        let is_served = tokio::select! {
+            biased;
+            () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
+            is_served = is_served(shared, node, &origin) => is_served,
+        };
+        if !is_served {
+            drop(permit);
+            return Err(turn_away(shared, &session, &origin, hello).await);
         }
-        let ours = shared.state.borrow().epoch;
-        let refused = Status::failed_precondition(format!(
-            "the node enforces epoch {epoch} of cluster {:?}, but this store is at {ours} of {:?}: its volume was \
-             lost or is an old copy; restore it, or run `kubectl sluice recover`",
-            hello.cluster_id, shared.cluster_id
-        ));
-        tell(AgentEventKind::Ahead { epoch, hello: Box::new(hello) }).await?;
-        return Err(End::Refused(refused));
     }
     let sync = SyncState::new(node.to_owned(), shared.cluster_id.clone(), &hello);
-    tell(AgentEventKind::Connected(Box::new(hello))).await?;
+    tell(shared, node, session.id, AgentEventKind::Connected(Box::new(hello))).await?;
     Ok((session, sync, permit))
+}
+
+/// Tells the leader of a node whose plan this store did not issue, and gives the leader a moment to admit it.
+async fn turn_away(shared: &Shared, session: &Session, origin: &PlanOrigin, hello: Hello) -> End {
+    if origin.cluster_id == shared.cluster_id && !shared.replica.decides() {
+        return End::Away("this replica has not caught up");
+    }
+    let node = hello.node.clone();
+    let event = AgentEventKind::Ahead { epoch: origin.epoch, hello: Box::new(hello) };
+    if let Err(end) = tell(shared, &node, session.id, event).await {
+        return end;
+    }
+    let fix = match shared.limits.takeover {
+        Some(limit) if is_served_within(shared, &node, origin, limit).await => {
+            return End::Away("the operator has taken over");
+        }
+        Some(_) => "`kubectl sluice status` lists what the node would lose",
+        None => "its volume was lost or is an old copy; restore it, or run `kubectl sluice recover`",
+    };
+    End::Refused(Status::failed_precondition(format!(
+        "the node enforces epoch {} of cluster {:?}, but this store is at {} of {:?}: {fix}",
+        origin.epoch,
+        origin.cluster_id,
+        shared.state.borrow().epoch,
+        shared.cluster_id
+    )))
 }
 
 /// Waits for an admission permit and the first message.
@@ -174,20 +194,21 @@ async fn arrive(
     Ok((permit, hello(shared, node, incoming).await?))
 }
 
-/// Checks the node's epoch. A follower first waits a short time for its own state to catch up.
-async fn caught_up(shared: &Shared, hello: &Hello) -> Result<(), fence::EpochAhead> {
-    let enforced = hello.last_epoch.map(fence::from_wire);
-    let follows = |ours: Epoch| fence::check(enforced, &hello.cluster_id, ours, &shared.cluster_id);
-    let now = follows(shared.state.borrow().epoch);
-    if now.is_ok() || shared.replica.decides() || hello.cluster_id != shared.cluster_id {
-        return now;
+/// Checks the origin of the node's plan. A follower first waits a short time for its own state to catch up.
+async fn is_served(shared: &Shared, node: &str, origin: &PlanOrigin) -> bool {
+    if fence::may_serve(node, origin, &shared.state.borrow(), &shared.cluster_id) {
+        return true;
     }
+    if shared.replica.decides() || origin.cluster_id != shared.cluster_id {
+        return false;
+    }
+    is_served_within(shared, node, origin, shared.limits.catch_up).await
+}
+
+async fn is_served_within(shared: &Shared, node: &str, origin: &PlanOrigin, limit: Duration) -> bool {
     let mut state = shared.state.clone();
-    let caught_up = state.wait_for(|state| follows(state.epoch).is_ok());
-    match timeout(shared.limits.catch_up, caught_up).await {
-        Ok(Ok(_)) => Ok(()),
-        _ => now,
-    }
+    let may_serve = |state: &Arc<State>| fence::may_serve(node, origin, state, &shared.cluster_id);
+    matches!(timeout(limit, state.wait_for(may_serve)).await, Ok(Ok(_)))
 }
 
 /// Reads the first message, which must be a `Hello` for the certificate's node.

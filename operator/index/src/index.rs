@@ -3,6 +3,7 @@
 mod deletions;
 mod discovery;
 mod hosts;
+mod inherited;
 mod protections;
 mod renames;
 mod rollouts;

@@ -263,7 +263,7 @@ impl RolloutState {
         either.any(|one| one.nodes.matches(node.labels))
     }
 
-    fn is_under_way(&self) -> bool {
+    pub(crate) fn is_under_way(&self) -> bool {
         self.target.is_some() && !matches!(self.progress.phase, Phase::RolledBack(_))
     }
 }

@@ -51,6 +51,9 @@ pub struct IndexState {
     /// The earlier versions of filters that some nodes keep because they cannot load the newest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) kept_filters: Vec<Filter>,
+    /// By uid, the only nodes that have the previous version of a staged filter. They got it from a lost store.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) inherited_filters: BTreeMap<String, BTreeSet<String>>,
     /// The sets that have never loaded, and that the plans contain as empty sets.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unloaded_sets: BTreeSet<String>,

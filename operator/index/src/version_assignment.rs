@@ -1,5 +1,6 @@
 //! Assigns a version of each filter to each node.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sluice_policy::{Filter, NodeSelector};
@@ -66,19 +67,26 @@ pub(crate) enum Versions<'a> {
         uid: &'a str,
         newest: Option<Arc<Filter>>,
         former: Option<Arc<Filter>>,
+        /// The only nodes that have `former`, if not all do.
+        holders: Option<&'a BTreeSet<String>>,
         rolling: &'a RolloutState,
     },
 }
 
 impl<'a> Versions<'a> {
     /// `newest` is `None` for a deleted object.
-    pub fn of(entry: &'a IndexEntry, newest: Option<&Filter>) -> Option<Versions<'a>> {
+    pub fn of(
+        entry: &'a IndexEntry,
+        newest: Option<&Filter>,
+        holders: Option<&'a BTreeSet<String>>,
+    ) -> Option<Versions<'a>> {
         let shared = |filter: &Filter| Arc::new(filter.clone());
         match &entry.rollout {
             Some(rollout_state) if rollout_state.progress.phase != Phase::Done => Some(Versions::Two {
                 uid: &entry.uid,
                 newest: newest.map(shared),
                 former: rollout_state.previous.as_deref().map(shared),
+                holders,
                 rolling: rollout_state,
             }),
             _ => newest.map(shared).map(Versions::One),
@@ -112,11 +120,14 @@ impl<'a> Versions<'a> {
         let (filter, is_former) = match self {
             Versions::One(filter) => (filter, false),
             Versions::OnNode(filter, name) => (*name == node.name).then_some((filter, false))?,
-            Versions::Two { uid, newest, former, rolling: rollout_state } => {
+            Versions::Two { uid, newest, former, holders, rolling: rollout_state } => {
                 let canary = is_canary(&rollout_state.rollout, node.labels);
-                match rollout_state.progress.reach.covers(uid, node.name, canary) {
-                    true => (newest.as_ref()?, false),
-                    false => (former.as_ref()?, true),
+                if rollout_state.progress.reach.covers(uid, node.name, canary) {
+                    (newest.as_ref()?, false)
+                } else if holders.is_none_or(|holders| holders.contains(node.name)) {
+                    (former.as_ref()?, true)
+                } else {
+                    return None;
                 }
             }
         };
@@ -126,7 +137,7 @@ impl<'a> Versions<'a> {
 
     /// Returns the uid and the node's assignment, if a rollout is running and either version selects the node.
     pub fn assigned(&self, node: &KnownNode, now: i64) -> Option<(&'a str, Assigned)> {
-        let Versions::Two { uid, newest, former, rolling: rollout_state } = self else { return None };
+        let Versions::Two { uid, newest, former, rolling: rollout_state, .. } = self else { return None };
         let selects = |filter: &Arc<Filter>| filter.nodes.matches(node.labels);
         newest.iter().chain(former).any(selects).then(|| {
             let generation = self.on(node, now).map(|(filter, _)| filter.object.generation);

@@ -2,16 +2,14 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+
+use sluice_plan::Epoch;
 
 use crate::identity::FOUNDER;
 use crate::rpc::Call;
 use crate::store::{self, Location, snapshot};
-use crate::{Identity, OpenError, Raft, State};
-
-/// A single voter holds at most one election at each start. A successor skips this many terms, so its epochs also exceed those
-/// that its predecessor served after the copy was made.
-const TERM_GAP: u64 = 100;
+use crate::{Blob, Identity, Lineage, OpenError, Raft, State};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
@@ -48,10 +46,31 @@ impl Backup {
         own.incarnation > others.incarnation || (self.cluster_id == other.cluster_id && own > others)
     }
 
-    /// Returns the state with which a successor begins. The incarnation stays, so the nodes of another store still need `recover`.
+    /// Returns the state with which a successor begins at `now`. Plans that were made after this copy are unknown to it.
+    ///
+    /// The term is the time in milliseconds. Two pods that start from the same copy therefore never issue the same epoch.
     #[must_use]
-    pub fn for_successor(mut self) -> Backup {
-        Arc::make_mut(&mut self.state).epoch.term += TERM_GAP;
+    pub fn for_successor(self, now: SystemTime) -> Backup {
+        let last_known = self.state.epoch;
+        self.continue_after(last_known, now)
+    }
+
+    /// Like [`Backup::for_successor`], for a copy that was restored apart from the policies. It vouches for no plan on any node.
+    #[must_use]
+    pub fn for_another_cluster(self, now: SystemTime) -> Backup {
+        self.continue_after(Epoch::default(), now)
+    }
+
+    fn continue_after(mut self, last_known: Epoch, now: SystemTime) -> Backup {
+        let state = Arc::make_mut(&mut self.state);
+        let now_ms = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        state.epoch.term = now_ms.max(state.epoch.term + 1);
+
+        let mut lineage = Arc::unwrap_or_clone(state.blob::<Lineage>().unwrap_or_default());
+        lineage.skip(last_known, state.epoch);
+        lineage.admitted.clear();
+        let (key, bytes) = lineage.entry();
+        state.blobs.insert_mut(key, bytes);
         self
     }
 

@@ -1,12 +1,31 @@
 //! Compares the plans of the nodes that are ahead with those that a recovery would give them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use sluice_policy::{Protection, StandbyDecisions};
 use sluice_proto::v1::PlanSummary;
 use sluice_status::StatusInput;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tonic::Status;
 
 use crate::fleet_status::FleetStatus;
+use crate::takeover::Loss;
+
+/// Returns once the reconciler has stopped protecting the nodes from losses.
+pub async fn confirm_losses(
+    reconciler: &mpsc::Sender<oneshot::Sender<()>>,
+    within: Duration,
+) -> Result<(), Status> {
+    let (reply, answer) = oneshot::channel();
+    let committed = async {
+        reconciler.send(reply).await.ok()?;
+        answer.await.ok()
+    };
+    let committed = timeout(within, committed).await.ok().flatten();
+    committed.ok_or_else(|| Status::unavailable("the leader has not read the policies yet: try again"))
+}
 
 fn lost_plans(status: &FleetStatus) -> impl Iterator<Item = (&str, &PlanSummary)> {
     status
@@ -28,7 +47,7 @@ pub fn was_paused(status: &FleetStatus) -> Option<bool> {
 
 /// Describes what a recovery would remove, apply or keep. Each line continues the word "recovery".
 pub fn effects(status: &FleetStatus) -> Vec<String> {
-    if status.ahead.is_empty() {
+    if status.ahead.values().all(|node| node.is_automatic && node.loses_nothing()) {
         return Vec::new();
     }
     let mut effects = removals(status);
@@ -64,31 +83,32 @@ pub fn effects(status: &FleetStatus) -> Vec<String> {
 }
 
 fn removals(status: &FleetStatus) -> Vec<String> {
+    let existing = status.objects.iter().filter(|(key, _)| status.source.objects.contains_key(key));
     let objects: BTreeMap<String, &StatusInput> =
-        status.objects.iter().map(|(key, (input, _))| (key.to_string(), input)).collect();
-    let vips: BTreeSet<String> =
-        status.balancers.iter().flat_map(|one| &one.addresses).map(ToString::to_string).collect();
-    let (mut removed, mut unserved) = (BTreeMap::<&String, usize>::new(), BTreeSet::new());
-    for (node, plan) in lost_plans(status) {
-        let selects =
-            |input: &&StatusInput| input.nodes.binary_search_by(|one| (*one.node).cmp(node)).is_ok();
-        for path in plan.objects.iter().filter(|path| !objects.get(*path).is_some_and(selects)) {
-            *removed.entry(path).or_default() += 1;
-        }
-        unserved.extend(plan.vips.iter().filter(|vip| !vips.contains(*vip)));
+        existing.map(|(key, (input, _))| (key.to_string(), input)).collect();
+    let mut node_counts = BTreeMap::<&Loss, usize>::new();
+    for loss in status.ahead.values().flat_map(|node| node.losses.iter().flatten()) {
+        *node_counts.entry(loss).or_default() += 1;
     }
-    let removed = removed.into_iter().map(|(path, nodes)| {
-        format!(
-            "removes {path} from {nodes} of {} nodes: {}",
-            status.nodes.len(),
-            cause(objects.get(path).copied())
-        )
-    });
-    removed
-        .chain(
-            unserved.into_iter().map(|vip| format!("removes the VIP {vip}: no valid load balancer has it")),
-        )
-        .collect()
+    let mut removals = Vec::new();
+    for (loss, count) in node_counts {
+        let nodes = format!("{count} of {} nodes", status.nodes.len());
+        match loss {
+            Loss::Policy(path) => {
+                removals.push(format!("removes {path} from {nodes}: {}", cause(objects.get(path).copied())));
+            }
+            Loss::Vip(vip) => removals.push(format!("removes the VIP {vip}: no valid load balancer has it")),
+            Loss::LastValidVersion(_) | Loss::SetContents(_) | Loss::Blocks { .. } => {
+                removals.push(format!("removes {loss} from {nodes}"));
+            }
+            // Other lines describe these.
+            Loss::UntilWave(_) | Loss::Pause | Loss::UnlistedPolicies | Loss::ImplausibleEpoch => {}
+            Loss::Unlisted(what) => {
+                removals.push(format!("may remove {what} from {nodes}, whose agents cannot list them"))
+            }
+        }
+    }
+    removals
 }
 
 fn cause(input: Option<&StatusInput>) -> String {

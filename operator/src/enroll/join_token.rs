@@ -25,7 +25,9 @@ impl EnrollmentMode {
     /// Returns the token issuer (if any), the token validator, and the limits for enrolled agents.
     pub fn parts(self, raft: &Raft) -> (Option<Tokens>, Arc<dyn TokenCheck>, Limits) {
         match self {
-            EnrollmentMode::Reviewed(tokens) => (None, Arc::new(tokens), Limits::default()),
+            EnrollmentMode::Reviewed(tokens) => {
+                (None, Arc::new(tokens), Limits { takeover: Some(TAKEOVER), ..Limits::default() })
+            }
             EnrollmentMode::Tokens(tokens) => {
                 let once = SingleUseTokens { tokens: tokens.clone(), raft: raft.clone() };
                 (Some(tokens), Arc::new(once), Limits { certificate: CERTIFICATE, ..Limits::default() })
@@ -37,6 +39,8 @@ impl EnrollmentMode {
 /// The certificate lifetime in directory mode. No API server can authenticate a node again, so a node that was offline for
 /// longer needs a new token.
 const CERTIFICATE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// Longer than the leader needs to plan for a node and to admit it.
+const TAKEOVER: Duration = Duration::from_secs(5);
 /// Longer than an election takes.
 const CATCH_UP: Duration = Duration::from_secs(5);
 /// The maximum lifetime of a join token.

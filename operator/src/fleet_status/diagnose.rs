@@ -10,7 +10,7 @@ use sluice_status::{DiagnoseInput, NodeDiagnosis, NodeState, ReportedBy, StatusI
 use tokio::sync::oneshot;
 
 use crate::clock::{monotonic_ms, now};
-use crate::fleet_status::{FleetStatus, StatusSources, lost};
+use crate::fleet_status::{FleetStatus, StatusSources};
 
 /// A request to the reconciler. The reply is `None` if the node or the object does not exist.
 pub struct DiagnoseRequest {
@@ -42,10 +42,11 @@ impl StatusSources<'_> {
             input.mitigation().map(|record| ObjectKey::new(Kind::XdpProtection, "", &record.protection));
         let entry = self.index.state().entries.get(owner.as_ref().unwrap_or(key))?;
         let why = match self.ahead.get(name) {
-            Some(epoch) => {
-                let (reason, lost) = (reason::EPOCH_AHEAD.to_owned(), lost((&name.to_owned(), epoch)));
-                NodeDiagnosis { reason, message: lost.message, ..NodeDiagnosis::default() }
-            }
+            Some(ahead) => NodeDiagnosis {
+                reason: reason::EPOCH_AHEAD.to_owned(),
+                message: ahead.message(),
+                ..NodeDiagnosis::default()
+            },
             None => self.why(entry, input, name),
         };
         let (generation, uid) = (input.generation, input.uid.clone());

@@ -24,6 +24,7 @@ use super::pool_info::pool_info;
 use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
+use crate::takeover::AheadNode;
 
 /// The reconciler's state for protections that is not in the index.
 #[derive(Clone, Copy)]
@@ -44,7 +45,7 @@ pub struct StatusSources<'a> {
     pub registry: &'a NodeRegistry,
     pub pod_losses: &'a PodLosses,
     /// Nodes whose epoch is ahead of this store.
-    pub ahead: &'a BTreeMap<String, Epoch>,
+    pub ahead: &'a BTreeMap<String, AheadNode>,
     pub protection: ProtectionState<'a>,
 }
 

@@ -15,7 +15,6 @@ use super::Reconciler;
 use super::index_store::INDEX;
 use crate::clock::{self, monotonic_ms};
 use crate::fleet_status::backend_health::{self, HealthVotes};
-use crate::fleet_status::lost;
 use crate::fleet_status::service_reports::ServiceReports;
 use crate::planner::BackendStates;
 use crate::reconciler::agent_sessions::SessionId;
@@ -60,12 +59,18 @@ impl Reconciler {
         !lost.is_empty()
     }
 
-    /// Whether this store replaces a lost one: most nodes are ahead of it, or it was recovered and has no plan yet. A single
-    /// node that is ahead may come from another fleet, so it proves nothing about the others.
+    /// Whether all nodes will get this store's plans in place of a lost store's: it was recovered and has no plan yet, or most
+    /// nodes wait for `recover`.
     pub fn follows_lost_store(&self, committed: &State) -> bool {
         let is_recovered = committed.epoch.incarnation > State::default().epoch.incarnation;
         let is_first = !committed.blobs.contains_key(INDEX);
-        self.ahead.len() > self.following() || (is_recovered && is_first)
+        let needs_recover = self.exclusivity.is_none() && self.most_nodes_are_ahead();
+        needs_recover || (is_recovered && is_first)
+    }
+
+    /// A single node that is ahead may come from another fleet, so it proves nothing about the others.
+    pub(super) fn most_nodes_are_ahead(&self) -> bool {
+        self.ahead.len() > self.following()
     }
 
     /// Counts the nodes that are not ahead of this store. Stored nodes count even if they have not reconnected yet.
@@ -111,7 +116,8 @@ impl Reconciler {
     }
 
     fn apply_agent_event(&mut self, replica: u64, event: AgentEvent) -> bool {
-        let (name, now) = (event.node, monotonic_ms());
+        let name = event.node;
+        let now = monotonic_ms();
         let at = SessionId { replica, session: event.session };
         match event.kind {
             AgentEventKind::Connected(hello) => {
@@ -141,14 +147,7 @@ impl Reconciler {
                 false
             }
             AgentEventKind::Ahead { epoch, hello } => {
-                tracing::error!(
-                    node = name, %epoch, cluster = hello.cluster_id,
-                    "this node enforces an epoch that this store never committed: the volume was lost or is an older \
-                     copy; restore it, or run `kubectl sluice recover`"
-                );
-                self.registry.ahead(&name, lost((&name, &epoch)).message, now);
-                self.registry.set_lost_plan(&name, hello.enforced.clone());
-                let is_news = self.ahead.insert(name.clone(), epoch).is_none();
+                let is_news = self.note_ahead(&name, epoch, &hello, now);
                 // A replica of the previous release does not relay the node's details.
                 let is_placeholder = hello.node.is_empty();
                 let known = is_placeholder && self.index.state().nodes.contains_key(&name);

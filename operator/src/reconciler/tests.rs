@@ -1,11 +1,13 @@
 //! Tests of a new leader's handling of the stored state and the first agent reports, including after a store was lost.
 
+mod takeover;
+
 use serde_json::json;
 use sluice_crds::Kind;
 use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::rollout::{Phase, Progress};
 use sluice_index::{Node, NodeObject, Object, ObjectKey};
-use sluice_plan::Schema;
+use sluice_plan::{Epoch, Schema};
 use sluice_proto::v1::{Hello, Nic, NodeFacts};
 use sluice_raft::{Options, Raft};
 use tempfile::TempDir;
@@ -48,6 +50,7 @@ async fn decides(raft: &Raft) -> Reconciler {
         watch::Sender::new(Arc::default()),
         Watchdog::default(),
         ChangeTracker::new(0),
+        None,
     )
 }
 

@@ -26,6 +26,7 @@ use crate::publish::StatusSink;
 use crate::publish::taint;
 use crate::services::ServiceController;
 use crate::succession::Succession;
+use crate::takeover::Exclusivity;
 use crate::{cluster_ca, eviction};
 
 /// The file in the data directory that keeps the guards of the policy files across restarts.
@@ -43,6 +44,7 @@ pub struct ModeParts {
     pub services: Option<ServiceController>,
     pub own_address: Option<OwnAddress>,
     pub succession: Option<Succession>,
+    pub exclusivity: Option<Exclusivity>,
 }
 
 pub async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<ModeParts> {
@@ -74,25 +76,32 @@ pub async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<Mode
         services: None,
         own_address: None,
         succession: None,
+        exclusivity: None,
     })
 }
 
 pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::Result<ModeParts> {
     let config = kube::Config::infer().await.context("no cluster: run in a pod, or set KUBECONFIG")?;
-    let (client, watching) = (Client::try_from(config.clone())?, kubernetes::watching_client(config)?);
+    let client = Client::try_from(config.clone())?;
+    let watching = kubernetes::watching_client(config)?;
     let authority = Arc::new(cluster_ca::load(&client, args).await?);
     tokio::spawn(cluster_ca::follow(client.clone(), args.clone(), authority.clone(), stop.clone()));
     tokio::spawn(eviction::stop_when_replaced(client.clone(), args.clone(), stop.clone()));
     let succession = Succession::new(&client, args);
     let lease = succession.as_ref().filter(|_| args.replicas.len() <= 1).map(|succession| &succession.lease);
     let writing = lease.map_or_else(|| client.clone(), |lease| lease.guard(client.clone()));
-    let (given, relist) =
-        (StaticConfig { fleet: fleet(args)?, agents_on: args.agents_on.clone() }, watch::Sender::default());
+    let exclusivity = match lease {
+        Some(lease) => Exclusivity::Lease(Box::new(lease.clone())),
+        None => Exclusivity::AllReplicas(args.replicas.len()),
+    };
+    let given = StaticConfig { fleet: fleet(args)?, agents_on: args.agents_on.clone() };
+    let relist = watch::Sender::default();
     let desired = kubernetes::watch_cluster(watching.clone(), given, &relist.subscribe());
     Ok(ModeParts {
         own_address: OwnAddress::new(writing.clone(), args, desired.clone()),
         desired,
         succession,
+        exclusivity: Some(exclusivity),
         relist,
         authority: authority.clone(),
         enrollment: EnrollmentMode::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),

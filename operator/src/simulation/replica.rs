@@ -136,6 +136,8 @@ fn put_together(
         desired: world.desired[index].subscribe(),
         relist,
         confirm_deletion: mpsc::channel(1).1,
+        confirm_losses: mpsc::channel(1).1,
+        exclusivity: None,
         diagnose_requests: mpsc::channel(1).1,
         checkpoint_risk: watch::channel(None).1,
         pulse: Watchdog::default(),

@@ -46,7 +46,7 @@ groups:
       summary: 'The Sluice operator has lost its data, and {{ $value }} nodes reject its updates'
       runbook_url: docs/operations/alerts.md#sluicestorelost
       description: >-
-        The nodes keep their last policies. Restore the volume, or run "kubectl sluice status" and then "kubectl sluice recover".
+        The nodes keep their last policies. "kubectl sluice status" lists what they would lose. Restore that, or run "kubectl sluice recover".
   - alert: SluiceCheckpointAtRisk
     expr: max by (reason) (sluice_problem{kind="Checkpoint", state!="secondary"})
     for: 2m

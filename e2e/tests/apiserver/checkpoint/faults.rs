@@ -57,6 +57,7 @@ mod slow {
 
         // No number of new pods may overtake the nodes, because the policies could be lost too.
         site.kubectl(&format!("delete {head}"));
+        site.kubectl("delete xdpfilter feed");
         site.apply("XdpFilter", "new", &port_filter(1));
         for is_last in [false, false, false, true] {
             site.start_successor();

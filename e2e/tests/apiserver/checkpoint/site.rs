@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use sluice_client::Update;
 use sluice_client::fake::{self, FakeAgent, FakeNode};
 use sluice_e2e::harness::cluster::output;
-use sluice_plan::{Epoch, Hash};
+use sluice_plan::{Epoch, Hash, NodePlan};
+use sluice_proto::v1::PlanSummary;
 use sluice_testkit::ports::unused_address;
 use sluice_testkit::process::{eventually, program};
 use tokio::runtime::Runtime;
@@ -86,6 +87,9 @@ impl Site {
         let recorded = history.clone();
         let on_update = move |node: &mut FakeNode, update: &Update| {
             node.apply(update, fake::plan_of(update).map(|(_, plan)| fake::policies_of(update.schema, plan)));
+            if let Some((_, plan)) = fake::plan_of(update) {
+                node.applied.summary = Some(PlanSummary::of(&NodePlan::decode(update.schema, plan).unwrap()));
+            }
             let filters =
                 node.policies.iter().map(|policy| (policy.name.clone(), policy.generation)).collect();
             recorded.lock().unwrap().push(Enforced {

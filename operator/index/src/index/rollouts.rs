@@ -34,6 +34,7 @@ impl Index {
     /// Completes the rollouts of filters without a known previous version, after recovery from a lost store. Nodes already
     /// enforce these filters, and the first wave would remove them from all other nodes.
     pub fn assume_rolled_out(&mut self) {
+        self.spread_inherited_filters();
         self.state.entries.values_mut().for_each(IndexEntry::assume_rolled_out);
     }
 

@@ -60,7 +60,7 @@ impl Index {
             if let Some(why) = why {
                 rejected.insert(entry.uid.clone(), Rejection::Set(why));
             }
-            Versions::of(entry, usable)
+            Versions::of(entry, usable, self.state.inherited_filters.get(&entry.uid))
         };
         let filters: Vec<Versions> =
             entries.clone().filter_map(versions).chain(self.derived_filters()).collect();

@@ -1,7 +1,9 @@
 //! Tests a replica that continues from a copy of another's state.
 
+use std::time::SystemTime;
+
 use futures::FutureExt;
-use sluice_raft::Backup;
+use sluice_raft::{Backup, Lineage, PlanOrigin};
 use tokio::time::timeout;
 
 use super::fleet::{Fleet, PATIENCE, all_vote, has, leader, plan, text};
@@ -14,7 +16,14 @@ async fn a_restored_replica_supersedes_its_predecessor_and_others_can_join_it() 
         Backup { cluster_id: old[0].identity().cluster_id.clone(), state: old[0].state().borrow().clone() };
     let unsaved = old[0].propose(plan("unsaved")).await.unwrap().epoch;
 
-    let (fleet, backup) = (Fleet::new(3), Backup::decode(&saved.encode()).unwrap().for_successor());
+    let fleet = Fleet::new(3);
+    let backup = Backup::decode(&saved.encode()).unwrap().for_successor(SystemTime::now());
+    let allows = |backup: &Backup, epoch| {
+        let origin = PlanOrigin { cluster_id: saved.cluster_id.clone(), epoch };
+        backup.state.blob::<Lineage>().unwrap().allows("node", &origin, &saved.cluster_id)
+    };
+    assert!(allows(&backup, saved.state.epoch) && !allows(&backup, unsaved));
+    assert!(!allows(&saved.clone().for_another_cluster(SystemTime::now()), saved.state.epoch));
     assert!(backup.state.epoch > unsaved && backup.supersedes(&saved));
     assert!(!backup.supersedes(&Backup { cluster_id: "another".into(), ..saved }));
     backup.restore(&fleet.dir(0), &Fleet::address(0)).unwrap();

@@ -71,7 +71,7 @@ impl NodeRegistry {
         }
     }
 
-    /// Records that the node's epoch is ahead. Its agent is rejected until an administrator runs `recover`.
+    /// Records that the node's epoch is ahead. Its agent is rejected until the leader admits it, or an administrator runs `recover`.
     pub fn ahead(&mut self, name: &str, why: String, now: i64) {
         self.await_reconnect(name, None, now);
         if let Some(node) = self.node(name) {

@@ -40,6 +40,10 @@ fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
 }
 
 fn node_state(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
+    // The node has not been sent the version, so it says nothing about it.
+    if node.ahead.is_some() {
+        return NodePhase::Pending;
+    }
     if node.is_unreachable(now) {
         let may_be_why = node.cut_off_by.as_ref().is_none_or(|by| by.contains(uid));
         return NodePhase::Unreachable((node.greeted && may_be_why).then_some(node.last_seen));

@@ -1,0 +1,290 @@
+//! Tests which nodes a leader admits after its store was lost.
+
+use ipnet::IpNet;
+use serde_json::Value;
+use sluice_distribute::may_serve;
+use sluice_plan::NodePlan;
+use sluice_proto::v1::{BlockList, PlanSummary};
+use sluice_raft::PlanOrigin;
+
+use super::*;
+use crate::takeover::Loss;
+
+const LOST_EPOCH: Epoch = Epoch { incarnation: 1, term: 7, index: 70 };
+
+fn object(kind: Kind, name: &str, spec: &Value) -> (ObjectKey, Arc<Object>) {
+    let text =
+        json!({"apiVersion": "sluice.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let object = match kind {
+        Kind::XdpAddressSet => Object::Set(serde_json::from_value(text).unwrap()),
+        Kind::XdpProtection => Object::Protection(serde_json::from_value(text).unwrap()),
+        _ => Object::Filter(serde_json::from_value(text).unwrap()),
+    };
+    (ObjectKey::new(kind, "", name), Arc::new(object))
+}
+
+fn drop_spec(condition: &Value) -> Value {
+    json!({"interfaces": {"names": ["eth0"]}, "rules": [{"name": "bad", "action": "Drop", "match": condition}]})
+}
+
+fn port_spec(port: u16) -> Value {
+    drop_spec(&json!({"protocols": ["UDP"], "destinationPorts": [port.to_string()]}))
+}
+
+fn filter(name: &str) -> (ObjectKey, Arc<Object>) {
+    object(Kind::XdpFilter, name, &port_spec(53))
+}
+
+fn staged_filter(port: u16) -> (ObjectKey, Arc<Object>) {
+    let mut spec = port_spec(port);
+    spec["rollout"] = json!({"steps": [{"nodes": "1", "hold": "1h"}]});
+    object(Kind::XdpFilter, "staged", &spec)
+}
+
+fn source(objects: &[(ObjectKey, Arc<Object>)]) -> Arc<Desired> {
+    Arc::new(Desired { objects: objects.iter().cloned().collect(), ..Desired::clone(&desired()) })
+}
+
+fn hello(node: &str) -> Hello {
+    Hello {
+        node: node.to_owned(),
+        plan_schemas: Schema::numbers(),
+        plan_sections: sluice_plan::Sections::ALL.ids(),
+        ..Hello::default()
+    }
+}
+
+/// A leader in a cluster, with a new store.
+struct Leader {
+    reconciler: Reconciler,
+    raft: Raft,
+    _dir: TempDir,
+}
+
+impl Leader {
+    async fn start() -> Leader {
+        let dir = tempfile::tempdir().unwrap();
+        let raft = open(&dir).await;
+        let mut reconciler = decides(&raft).await;
+        reconciler.exclusivity = Some(Exclusivity::AllReplicas(1));
+        Leader { reconciler, raft, _dir: dir }
+    }
+
+    async fn apply(&mut self, objects: &[(ObjectKey, Arc<Object>)]) {
+        read(&mut self.reconciler, source(objects));
+        self.plan().await;
+    }
+
+    async fn plan(&mut self) {
+        while self.reconciler.plan().await.unwrap() {}
+    }
+
+    fn report(&mut self, node: &str, plan: &PlanSummary) {
+        let hello = Hello {
+            last_epoch: Some(LOST_EPOCH.into()),
+            cluster_id: "lost".to_owned(),
+            enforced: Some(plan.clone()),
+            ..hello(node)
+        };
+        hear(&mut self.reconciler, node, AgentEventKind::Ahead { epoch: LOST_EPOCH, hello: Box::new(hello) });
+    }
+
+    fn report_all(&mut self, plan: &PlanSummary) {
+        for node in NODES {
+            self.report(node, plan);
+        }
+    }
+
+    fn serves(&self, node: &str) -> bool {
+        let origin = PlanOrigin { cluster_id: "lost".to_owned(), epoch: LOST_EPOCH };
+        may_serve(node, &origin, &self.raft.state().borrow(), &self.raft.identity().cluster_id)
+    }
+
+    fn losses(&self, node: &str) -> Vec<Loss> {
+        self.reconciler.ahead[node].losses.clone().unwrap()
+    }
+
+    fn planned(&self, node: &str) -> PlanSummary {
+        let state = self.raft.state().borrow().clone();
+        let (_, plan) = state.plan_of(node).unwrap();
+        let schema = Schema::numbered(state.schema_of(plan)).unwrap();
+        PlanSummary {
+            blocks: Some(BlockList::default()),
+            ..PlanSummary::of(&NodePlan::decode(schema, &plan.bytes).unwrap())
+        }
+    }
+
+    fn nodes_with(&self, path: &str) -> Vec<&'static str> {
+        NODES
+            .into_iter()
+            .filter(|node| self.planned(node).objects.iter().any(|found| found == path))
+            .collect()
+    }
+}
+
+/// Returns the plan that a lost store with these objects had given its nodes.
+async fn lost_plan(objects: &[(ObjectKey, Arc<Object>)]) -> PlanSummary {
+    let mut leader = Leader::start().await;
+    for node in NODES {
+        hear(&mut leader.reconciler, node, AgentEventKind::Connected(Box::new(hello(node))));
+    }
+    leader.apply(objects).await;
+    leader.reconciler.index.assume_rolled_out();
+    leader.plan().await;
+    leader.planned("a")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_node_is_admitted_once_it_would_lose_nothing() {
+    let both = [filter("first"), filter("second")];
+    let mut leader = Leader::start().await;
+    leader.report_all(&lost_plan(&both).await);
+    leader.report("a", &lost_plan(&both[..1]).await);
+
+    leader.apply(&both[..1]).await;
+    assert_eq!(NODES.map(|node| leader.serves(node)), [true, false, false]);
+    assert_eq!(leader.losses("b"), [Loss::Policy("XdpFilter/second".to_owned())]);
+    assert!(!leader.serves("offline"), "the new incarnation must not admit a node that has not reported");
+
+    leader.apply(&both).await;
+    assert_eq!(NODES.map(|node| leader.serves(node)), [true; 3]);
+    assert_eq!(leader.raft.state().borrow().epoch.incarnation, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_takeover_waits_for_the_other_nodes_and_replicas() {
+    let plan = lost_plan(&[]).await;
+    let mut leader = Leader::start().await;
+    leader.report("a", &plan);
+    leader.apply(&[]).await;
+    assert!(!leader.serves("a"), "the plan lacks the addresses of the other nodes");
+
+    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(3));
+    leader.report_all(&plan);
+    leader.plan().await;
+    assert!(!leader.serves("a"), "the other replicas may run another store");
+
+    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(1));
+    leader.plan().await;
+    assert!(leader.serves("a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_confirmation_removes_a_vip() {
+    let mut leader = Leader::start().await;
+    leader.report_all(&PlanSummary { vips: vec!["192.0.2.1".to_owned()], ..PlanSummary::default() });
+    leader.apply(&[]).await;
+    assert_eq!(leader.losses("a"), [Loss::Vip("192.0.2.1".to_owned())]);
+    assert!(!leader.serves("a"));
+
+    leader.reconciler.accept_losses().await.unwrap();
+    leader.raft.raise(LOST_EPOCH.incarnation).await.unwrap();
+    assert!(leader.serves("a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_keeps_the_blocks_that_an_older_list_lacks() {
+    let block_list = |addresses: &[&str]| {
+        let entries = Vec::from_iter(addresses.iter().map(|address| json!({"cidr": address})));
+        let spec = drop_spec(&json!({"sources": {"sets": ["sluice-blocked"]}}));
+        [
+            object(Kind::XdpAddressSet, "sluice-blocked", &json!({"entries": entries})),
+            object(Kind::XdpFilter, "sluice-blocked", &spec),
+        ]
+    };
+    let blocked: Vec<IpNet> = vec!["192.0.2.7/32".parse().unwrap(), "192.0.2.9/32".parse().unwrap()];
+    let mut plan = lost_plan(&block_list(&["192.0.2.7/32"])).await;
+    plan.blocks = Some(BlockList { hash: vec![1; 32], prefixes: Some(encode(&blocked)) });
+    let mut leader = Leader::start().await;
+    leader.report_all(&plan);
+    plan.blocks = Some(BlockList { hash: vec![1; 32], prefixes: None });
+    leader.report("c", &plan);
+
+    leader.apply(&block_list(&["192.0.2.7/32"])).await;
+    assert_eq!(leader.losses("a"), [Loss::Blocks { first: blocked[1], count: 1 }]);
+    leader.apply(&block_list(&["192.0.2.0/24"])).await;
+    assert!(leader.serves("a"));
+    assert_eq!(leader.losses("c"), [Loss::Unlisted("blocks")]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_keeps_its_pause() {
+    let protection = [object(Kind::XdpProtection, "edge", &json!({"interfaces": {"names": ["eth0"]}}))];
+    let paused = PlanSummary { disarmed: vec!["edge".to_owned()], ..lost_plan(&protection).await };
+    let mut leader = Leader::start().await;
+    leader.report_all(&paused);
+    leader.apply(&protection).await;
+    assert_eq!(leader.losses("a"), [Loss::Pause]);
+
+    leader.reconciler.mitigations.decide(Decision::Pause { is_paused: true, reply: oneshot::channel().0 });
+    leader.plan().await;
+    assert!(leader.serves("a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalid_filter_does_not_fall_back_to_an_older_version_than_the_node_has() {
+    let newer = lost_plan(&[object(Kind::XdpFilter, "edge", &port_spec(54))]).await;
+    let mut leader = Leader::start().await;
+    leader.apply(&[filter("edge")]).await;
+    leader.report_all(&newer);
+    leader.apply(&[object(Kind::XdpFilter, "edge", &drop_spec(&json!({"pcap": "udp prot 53"})))]).await;
+    assert_eq!(leader.losses("a"), [Loss::LastValidVersion("XdpFilter/edge".to_owned())]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_staged_filter_that_all_nodes_have_needs_no_waves() {
+    let mut leader = Leader::start().await;
+    leader.report_all(&lost_plan(&[staged_filter(53)]).await);
+    leader.apply(&[]).await;
+    leader.apply(&[staged_filter(53)]).await;
+    assert_eq!(leader.nodes_with("XdpFilter/staged"), NODES);
+    assert_eq!(progress(&leader.reconciler).phase, Phase::Done);
+    assert_eq!(NODES.map(|node| leader.serves(node)), [true; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_staged_filter_stays_on_its_nodes_and_reaches_the_others_in_waves() {
+    let mut leader = Leader::start().await;
+    leader.report_all(&lost_plan(&[]).await);
+    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(3));
+    leader.apply(&[staged_filter(53)]).await;
+    let [first_wave] = leader.nodes_with("XdpFilter/staged")[..] else {
+        panic!("one node is in the first wave")
+    };
+    let holder = NODES.into_iter().find(|node| *node != first_wave).unwrap();
+
+    leader.report(holder, &lost_plan(&[staged_filter(53)]).await);
+    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(1));
+    leader.plan().await;
+    let nodes = leader.nodes_with("XdpFilter/staged");
+    assert!(nodes.len() == 2 && nodes.contains(&holder), "{nodes:?}");
+    assert_eq!(NODES.map(|node| leader.serves(node)), [true; 3]);
+}
+
+/// The lost store may have stopped that rollout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_version_of_a_staged_filter_follows_its_waves() {
+    let mut leader = Leader::start().await;
+    leader.report_all(&lost_plan(&[staged_filter(53)]).await);
+    leader.apply(&[staged_filter(54)]).await;
+    let first_wave = leader.nodes_with("XdpFilter/staged");
+    assert_eq!(first_wave.len(), 1);
+    for node in NODES.into_iter().filter(|node| !first_wave.contains(node)) {
+        assert_eq!(leader.losses(node), [Loss::UntilWave("XdpFilter/staged".to_owned())]);
+        assert!(!leader.serves(node));
+    }
+
+    leader.reconciler.accept_losses().await.unwrap();
+    assert_eq!(leader.nodes_with("XdpFilter/staged"), NODES);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outdated_store_brings_no_deleted_filter_back() {
+    let all = ["kept", "second", "third", "fourth"].map(filter);
+    let mut leader = Leader::start().await;
+    leader.apply(&all).await;
+    leader.report_all(&lost_plan(&all[..1]).await);
+    leader.apply(&all[..1]).await;
+    assert_eq!(leader.planned("a").objects, ["XdpFilter/kept"]);
+    assert!(leader.serves("a"));
+}

@@ -1,0 +1,72 @@
+//! Decides when the operator may replace a plan that its store did not issue.
+//!
+//! In a cluster, the leader admits each such node as soon as it would lose nothing. `docs/design/takeover.md` explains the rule.
+
+mod losses;
+
+use sluice_checkpoint::Lease;
+use sluice_raft::{PlanOrigin, Raft};
+
+pub use losses::{Comparison, Loss};
+
+/// The number of losses that a node's status names.
+const MAX_NAMED_LOSSES: usize = 8;
+
+/// The evidence that no other operator is running, which would take the nodes back.
+#[derive(Clone)]
+pub enum Exclusivity {
+    /// A single replica holds the Lease.
+    Lease(Box<Lease>),
+    /// This many replicas are configured, and all of them follow this leader.
+    AllReplicas(usize),
+}
+
+impl Exclusivity {
+    pub fn holds(&self, raft: &Raft) -> bool {
+        match self {
+            Exclusivity::Lease(lease) => lease.is_valid(),
+            Exclusivity::AllReplicas(configured) => {
+                let members = raft.members();
+                members.iter().filter(|member| member.votes && !member.silent).count() >= *configured
+            }
+        }
+    }
+}
+
+/// A node that keeps a plan that this store did not issue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AheadNode {
+    pub origin: PlanOrigin,
+    /// What the node would lose with the committed plan. `None` until the leader has compared the two.
+    pub losses: Option<Vec<Loss>>,
+    /// Whether the leader admits the node by itself once it would lose nothing.
+    pub is_automatic: bool,
+}
+
+impl AheadNode {
+    pub fn loses_nothing(&self) -> bool {
+        self.losses.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    pub fn message(&self) -> String {
+        let fix = match self.losses.as_deref() {
+            _ if !self.is_automatic => {
+                "its volume or checkpoint was lost or is an older copy; restore it, or run `kubectl sluice recover`".to_owned()
+            }
+            None | Some([]) => "the operator takes over once the other nodes and replicas have reported".to_owned(),
+            Some(losses) => format!(
+                "the node keeps its plan, because it would lose {}; restore that, or confirm the loss with `kubectl sluice recover`",
+                name_some(losses)
+            ),
+        };
+        format!("enforces epoch {}, which this operator never committed: {fix}", self.origin.epoch)
+    }
+}
+
+fn name_some(losses: &[Loss]) -> String {
+    let mut names: Vec<String> = losses.iter().take(MAX_NAMED_LOSSES).map(Loss::to_string).collect();
+    if losses.len() > MAX_NAMED_LOSSES {
+        names.push(format!("and {} more", losses.len() - MAX_NAMED_LOSSES));
+    }
+    names.join(", ")
+}
