@@ -99,10 +99,11 @@ impl Succession {
 
     async fn restore_if_newer(&mut self, local: Option<Backup>) -> anyhow::Result<()> {
         let stored = self.writer.secrets.load().await.context("reading the checkpoint")?;
-        let newer = match &local {
-            Some(local) => stored.and_then(Result::ok).filter(|stored| stored.supersedes(local)),
-            None => stored.transpose()?,
-        };
+        let stored = stored.transpose().unwrap_or_else(|unreadable| {
+            tracing::warn!("{unreadable}");
+            None
+        });
+        let newer = stored.filter(|stored| local.as_ref().is_none_or(|local| stored.supersedes(local)));
         if let Some(backup) = newer.or(local.filter(|local| self.is_from_backup(local))) {
             self.restore(backup)?;
         }

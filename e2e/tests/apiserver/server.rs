@@ -180,6 +180,33 @@ impl Server {
         self.cluster.kubectl(arguments).unwrap()
     }
 
+    /// Creates the objects as a restore does, with new uids. Unlike an apply, it also takes large ones.
+    pub fn create(&self, yaml: &str) {
+        let file = self.directory.path().join("created.yaml");
+        std::fs::write(&file, yaml).unwrap();
+        self.kubectl(&["create", "-f", file.to_str().unwrap()]);
+    }
+
+    /// Rejects the creation and the update of these resources unless the CEL expression holds. They must include `secrets`.
+    pub fn reject_writes(&self, resources: &[&str], unless: &str) {
+        let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["CREATE", "UPDATE"], "resources": resources});
+        let is_ours = json!({"name": "ours", "expression": "!request.userInfo.username.startsWith('system:apiserver')"});
+        let policy = json!({
+            "matchConstraints": {"resourceRules": [rule]},
+            "matchConditions": [is_ours],
+            "validations": [{"expression": unless}],
+        });
+        let binding = json!({"policyName": "house-rule", "validationActions": ["Deny"]});
+        for (kind, spec) in
+            [("ValidatingAdmissionPolicy", policy), ("ValidatingAdmissionPolicyBinding", binding)]
+        {
+            let object = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind, "metadata": {"name": "house-rule"}, "spec": spec});
+            self.cluster.apply(&object.to_string()).unwrap();
+        }
+        let probe = ["create", "secret", "generic", "probe", "--dry-run=server", "-n", NAMESPACE];
+        eventually(PATIENCE, || Ok(self.cluster.kubectl(&probe).err())).unwrap();
+    }
+
     /// Creates a service account token. An empty `audiences` selects the API server's own audience.
     pub fn token(&self, account: &str, audiences: &[&str]) -> String {
         self.create_token(account, audiences, &[])

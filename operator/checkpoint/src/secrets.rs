@@ -27,10 +27,7 @@ const PART_BYTES: usize = 768 << 10;
 const MAX_BYTES: usize = 32 << 20;
 
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot read the checkpoint in the Secret {HEAD}: {0:#}. The nodes keep their rules. To start without it, delete that \
-     Secret, and then run `kubectl sluice recover`"
-)]
+#[error("cannot read the checkpoint in the Secret {HEAD}: {0:#}. The operator starts without it")]
 pub struct Unreadable(anyhow::Error);
 
 #[derive(Clone, Default)]

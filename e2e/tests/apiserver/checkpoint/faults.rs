@@ -5,7 +5,7 @@ use rand::{Rng, SeedableRng};
 use sluice_raft::{Command, Options, Raft};
 
 use super::site::Site;
-use super::{PATIENCE, add_feed, port_filter};
+use super::{add_feed, port_filter};
 
 const LIST: &str = "get secrets --selector=sluice.dev/checkpoint -o=name";
 
@@ -36,28 +36,31 @@ mod slow {
         site.kubectl("create secret generic sluice-checkpoint-unfinished --from-literal=base=half");
         site.kubectl("label secret sluice-checkpoint-unfinished sluice.dev/checkpoint=true");
         site.replace();
-        let secrets = site.kubectl(LIST);
-        let [head, part] = Vec::from_iter(secrets.lines())[..] else { panic!("{secrets}") };
+        assert_eq!(site.kubectl(LIST).lines().count(), 2);
 
+        // The feed does not answer again, so an operator without the checkpoint lacks its addresses.
         site.kill();
         let before = site.nodes[0].now();
+        let saved = site.kubectl("get secrets --selector=sluice.dev/checkpoint -o=yaml");
+        let secrets = site.kubectl(LIST);
+        let [head, part] = Vec::from_iter(secrets.lines())[..] else { panic!("{secrets}") };
         for (damage, message) in [
             (format!(r#"patch {head} --patch={{"stringData":{{"hash":"x"}}}}"#), "do not match their hash"),
             (format!(r#"patch {head} --patch={{"stringData":{{"delta":"x"}}}}"#), "it is damaged"),
             (format!(r#"patch {part} --patch={{"stringData":{{"base":"x"}}}}"#), "a part is damaged"),
-            (format!(r#"patch {head} --patch={{"stringData":{{"format":"2"}}}}"#), "its format is \"2\""),
+            (format!(r#"patch {head} --patch={{"stringData":{{"format":"2"}}}}"#), "but this release reads"),
             (format!("delete {part}"), "is missing"),
         ] {
+            site.kubectl("delete secrets --selector=sluice.dev/checkpoint");
+            site.server.create(&saved);
             site.kubectl(&damage);
             site.start_successor();
-            assert!(!site.operator.process.wait(PATIENCE).unwrap().success());
-            let log = site.operator.log();
-            assert!(log.contains(message) && log.contains("kubectl sluice recover"), "{log}");
+            site.wait_for_status("would lose XdpFilter/feed");
+            assert!(site.operator.log().contains(message), "{}", site.operator.log());
+            site.kill();
         }
 
         // No number of new pods may overtake the nodes, because the policies could be lost too.
-        site.kubectl(&format!("delete {head}"));
-        site.kubectl("delete xdpfilter feed");
         site.apply("XdpFilter", "new", &port_filter(1));
         for is_last in [false, false, false, true] {
             site.start_successor();
@@ -69,6 +72,23 @@ mod slow {
         assert_eq!(site.nodes[0].now().epoch, before.epoch);
         site.sluice("recover --yes").unwrap();
         site.wait("the node follows again", || site.generations("new") == [1]);
+    }
+
+    #[test]
+    fn a_new_pod_works_while_secrets_are_unwritable() {
+        let mut site = Site::start("slcu", 1);
+        site.server.reject_writes(&["secrets"], "false");
+        site.apply("XdpFilter", "unsaved", &port_filter(1));
+        site.wait("the old pod still works", || site.generations("unsaved") == [1]);
+        for port in [2, 3] {
+            site.replace();
+            site.apply("XdpFilter", "unsaved", &port_filter(port));
+            site.wait("the new pod applies an edit", || site.generations("unsaved") == [port]);
+            site.wait_for_status("NotSaved");
+        }
+        let history = site.nodes[0].history.lock().unwrap();
+        let generations = Vec::from_iter(history.iter().map(|plan| plan.filters.get("unsaved").copied()));
+        assert!(generations.is_sorted(), "{generations:?}");
     }
 
     #[test]
