@@ -154,6 +154,9 @@ pub struct StateArgs {
     /// Create a CA if that Secret is missing or empty
     #[arg(long, env = "SLUICE_CREATE_CA", requires = "ca_secret")]
     pub create_ca: bool,
+    /// Labels for every object that the operator creates, as KEY=VALUE,KEY=VALUE (source kubernetes)
+    #[arg(long, env = "SLUICE_COMMON_LABELS", value_name = "LABELS", value_parser = labels)]
+    pub common_labels: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -68,13 +68,17 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- toYaml $labels }}
 {{- end }}
 
-{{- /* agent.nodeSelector as KEY=VALUE,KEY=VALUE. */}}
-{{- define "sluice.agentsOn" -}}
+{{- /* Labels as KEY=VALUE,KEY=VALUE. */}}
+{{- define "sluice.labelList" -}}
 {{- $labels := list }}
-{{- range $key, $value := include "sluice.nodeSelector" .Values.agent | fromYaml }}
+{{- range $key, $value := . }}
 {{- $labels = append $labels (printf "%s=%s" $key $value) }}
 {{- end }}
 {{- join "," $labels }}
+{{- end }}
+
+{{- define "sluice.agentsOn" -}}
+{{- include "sluice.labelList" (include "sluice.nodeSelector" .Values.agent | fromYaml) }}
 {{- end }}
 
 {{- /* The UDP port of the operator's sFlow listener. Empty if there is no listener. */}}

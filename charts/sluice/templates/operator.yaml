@@ -114,6 +114,9 @@ spec:
         {{- if and (has (dict "operator" "Exists") .Values.agent.tolerations) (not $hasNodeAffinity) }}
         - {name: SLUICE_AGENTS_ON, value: {{ include "sluice.agentsOn" . | quote }}}
         {{- end }}
+        {{- with .Values.commonLabels }}
+        - {name: SLUICE_COMMON_LABELS, value: {{ include "sluice.labelList" . | quote }}}
+        {{- end }}
         - name: SLUICE_POD
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         - name: SLUICE_POD_IP

@@ -22,7 +22,7 @@ fn published(server: &Server) -> String {
     ])
 }
 
-fn an_agent_enrolls_with_the_published_certificate(server: &Server, operator: &mut Operator) {
+pub fn an_agent_enrolls_with_the_published_certificate(server: &Server, operator: &mut Operator) {
     let serves = eventually(PATIENCE, || Ok(operator.log().contains("serving").then_some(())));
     assert!(serves.is_ok(), "{}", operator.log());
     operator.ca = published(server);

@@ -17,6 +17,7 @@ mod distributions;
 mod fault_proxy;
 mod gitops;
 mod import;
+mod labels;
 mod mitigations;
 mod monitoring;
 mod outages;

@@ -27,7 +27,7 @@ use crate::publish::taint;
 use crate::services::ServiceController;
 use crate::succession::Succession;
 use crate::takeover::Exclusivity;
-use crate::{cluster_ca, eviction};
+use crate::{cluster_ca, common_labels, eviction};
 
 /// The file in the data directory that keeps the guards of the policy files across restarts.
 const POLICY_HISTORY_FILE: &str = "policy-history.json";
@@ -82,7 +82,9 @@ pub async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<Mode
 
 pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::Result<ModeParts> {
     let config = kube::Config::infer().await.context("no cluster: run in a pod, or set KUBECONFIG")?;
-    let client = Client::try_from(config.clone())?;
+    let reviewing = Client::try_from(config.clone())?;
+    let labels = args.state.common_labels.clone().unwrap_or_default();
+    let client = common_labels::add_to_writes(reviewing.clone(), &labels);
     let watching = kubernetes::watching_client(config)?;
     let authority = Arc::new(cluster_ca::load(&client, args).await?);
     tokio::spawn(cluster_ca::follow(client.clone(), args.clone(), authority.clone(), stop.clone()));
@@ -104,8 +106,8 @@ pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::
         exclusivity: Some(exclusivity),
         relist,
         authority: authority.clone(),
-        enrollment: EnrollmentMode::Reviewed(ReviewedTokens::new(client.clone(), &args.namespace)),
-        authorizer: Authorizer::AccessReview { client, authority },
+        enrollment: EnrollmentMode::Reviewed(ReviewedTokens::new(reviewing.clone(), &args.namespace)),
+        authorizer: Authorizer::AccessReview { client: reviewing, authority },
         writer: StatusSink::Kubernetes(Box::new(KubernetesWriter::new(writing.clone()))),
         services: Some(ServiceController { client: writing.clone(), settings: args.services.clone() }),
         taint: args.readiness_taint.then_some(taint::Settings {
