@@ -40,8 +40,8 @@ impl CertManager {
         self.identity.as_ref()
     }
 
-    /// Records that an operator rejected the certificate. The next attempt enrolls with the token. If that fails, the certificate
-    /// is tried again, possibly with another replica.
+    /// Records that an operator rejected the certificate. The agent then enrolls with the token. If an operator refuses that,
+    /// the certificate is tried again, possibly with another replica.
     pub fn mark_rejected(&mut self) {
         self.rejected = true;
     }
@@ -78,7 +78,11 @@ impl CertManager {
                 tracing::warn!(%error, "cannot renew the certificate; retrying");
                 self.renew_at = Some(now + RENEW_AGAIN);
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                // No operator has answered, so the next address must get the token too.
+                self.rejected = refused && matches!(error, ClientError::Connect { .. });
+                return Err(error);
+            }
         }
         Ok(())
     }
@@ -150,6 +154,28 @@ mod tests {
     fn renewals_have_a_minimum_interval() {
         for (life, wait) in [(0, 1), (5, 1), (80, 10), (86_400, 60)] {
             assert_eq!(least_wait(Duration::from_secs(life)), Duration::from_secs(wait), "{life} s");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_rejected_certificate_is_not_used_again_after_a_dead_address() {
+        let key = KeyPair::generate().expect("a key");
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "edge-1");
+        let certificate = params.self_signed(&key).expect("a certificate").pem();
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, &certificate).expect("the file is written");
+        let config =
+            crate::fake::config("edge-1".into(), String::new(), file.path().into(), file.path().into());
+        let closed =
+            std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port");
+        let kept = Arc::new(Kept(Identity { certificate, private_key: key.serialize_pem() }));
+        let mut manager = CertManager::new(kept, "edge-1");
+
+        manager.mark_rejected();
+        for attempt in 1..=2 {
+            let result = manager.ensure_certificate(&config, &[closed]).await;
+            assert!(matches!(result, Err(ClientError::Connect { .. })), "attempt {attempt}: {result:?}");
         }
     }
 
