@@ -1,19 +1,24 @@
 //! Reads the CA from its Secret, creates it if there is none, and publishes its certificate for the agents and the CLI.
 
+mod keeper;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
+use futures::StreamExt;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 use sluice_pki::{CertificateAuthority, Directory};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::RunArgs;
+use keeper::Keeper;
 
 const CONFIG_MAP: &str = "sluice-ca";
 const FIELD_MANAGER: &str = "sluice-operator";
@@ -40,8 +45,22 @@ pub async fn follow(
     stop: CancellationToken,
 ) {
     let Some(name) = &args.state.ca_secret else { return };
+    let secrets = Api::<Secret>::namespaced(client.clone(), &args.namespace);
+    let only_ours = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    let mut versions = watcher(secrets.clone(), only_ours).default_backoff().applied_objects().boxed();
+    let mut keeper = Keeper::default();
     loop {
-        sleep(CHECK_INTERVAL).await;
+        let check_at = Instant::now() + CHECK_INTERVAL;
+        loop {
+            tokio::select! {
+                biased;
+                Some(version) = versions.next(), if args.state.create_ca => match version {
+                    Ok(secret) => repair(&secrets, &mut keeper, &secret).await,
+                    Err(error) => tracing::debug!(%error, "cannot watch the CA's Secret"),
+                },
+                () = sleep_until(check_at) => break,
+            }
+        }
         match sync(&client, &args, name).await {
             Ok(found) if found.pem() == current.pem() => {}
             Ok(_) => break,
@@ -50,6 +69,20 @@ pub async fn follow(
     }
     tracing::warn!("the CA has changed, so the operator restarts");
     stop.cancel();
+}
+
+async fn repair(secrets: &Api<Secret>, keeper: &mut Keeper, secret: &Secret) {
+    let Some(repaired) = keeper.repair(secret) else { return };
+    let name = secret.name_any();
+    match timeout(TIMEOUT, secrets.replace(&name, &PostParams::default(), &repaired)).await {
+        Ok(Ok(_)) => tracing::info!(secret = name, "protected the CA from an apply of the chart"),
+        // After a conflict, the watch delivers the newer version.
+        Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
+        Ok(Err(error)) => {
+            tracing::warn!(secret = name, %error, "cannot protect the CA from an apply of the chart")
+        }
+        Err(_) => tracing::warn!(secret = name, "cannot protect the CA: the API server is not responding"),
+    }
 }
 
 fn read_directory(directory: &Path) -> anyhow::Result<CertificateAuthority> {

@@ -108,7 +108,7 @@ rules:
 # The CA and the checkpoint, whose parts have random names.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, create, update, delete]
+  verbs: [get, list, watch, create, update, delete]
 # Publish the CA's certificate by server-side apply.
 - apiGroups: [""]
   resources: [configmaps]

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use nix::sys::signal::Signal;
 use serde_json::json;
 use sluice_pki::CertificateAuthority;
 use sluice_testkit::ports::unused_address;
@@ -31,6 +32,45 @@ pub fn an_agent_enrolls_with_the_published_certificate(server: &Server, operator
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn an_applied_ca_survives_the_next_apply_of_the_chart() {
+        let server = &Server::start("slcb");
+        let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/sluice");
+        let render = [
+            "template",
+            "sluice",
+            chart,
+            "-n",
+            NAMESPACE,
+            "--kube-version=1.37.0",
+            "--show-only=templates/ca.yaml",
+        ];
+        let rendered = server.cluster.helm(&render).unwrap();
+        server.cluster.apply(&rendered).unwrap();
+        let arguments = ["--ca-secret=sluice-ca", "--create-ca"];
+        let mut operator = server.spawn_operator("operator", "", unused_address(), &arguments);
+        an_agent_enrolls_with_the_published_certificate(server, &mut operator);
+
+        let (_, new) = CertificateAuthority::generate(SystemTime::now()).unwrap();
+        let create =
+            ["create", "secret", "generic", "sluice-ca", "-n", NAMESPACE, "--dry-run=client", "-o=json"];
+        let certificate = format!("--from-literal=ca.crt={}", new.certificate);
+        let key = format!("--from-literal=ca.key={}", new.key);
+        let secret = server.kubectl(&[&create[..], &[&certificate, &key]].concat());
+        let secret: serde_json::Value = serde_json::from_str(&secret).unwrap();
+        // Both applies come before the operator can react.
+        operator.process.signal(Signal::SIGSTOP).unwrap();
+        server.cluster.apply(&secret.to_string()).unwrap();
+        server.cluster.apply(&rendered).unwrap();
+        operator.process.signal(Signal::SIGCONT).unwrap();
+
+        assert!(operator.process.wait(2 * PATIENCE).unwrap().success(), "it exits in order to restart");
+        server.cluster.apply(&rendered).unwrap();
+        let stored = server.kubectl(&["get", "secret/sluice-ca", "-n", NAMESPACE, "-o=jsonpath={.data}"]);
+        assert_eq!(stored, secret["data"].to_string());
+        assert_eq!(published(server), new.certificate);
+    }
 
     #[test]
     fn operators_agree_on_a_new_ca_and_follow_one_from_cert_manager() {
