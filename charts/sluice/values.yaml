@@ -123,6 +123,9 @@ operator:
     pullPolicy: ""
   # Run in the node's network, where the failsafe protects the operator from filters. port and metricsPort must be free there.
   hostNetwork: true
+  # Without a volume, keep the old pod during an upgrade until the new one has started. With hostNetwork, that needs a second node.
+  # null: true if Helm finds one. Argo CD cannot look, so set it there.
+  startFirst: null
   # The port for agents, replicas and the CLI. It replaces 9443 in fleet.failsafe.ports. Choose it at the first install.
   port: 9443
   metricsPort: 9465

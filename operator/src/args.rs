@@ -136,6 +136,11 @@ impl RunArgs {
     pub fn raft_dir(&self) -> PathBuf {
         self.data.join("raft")
     }
+
+    /// Whether this is a single replica without a volume, whose next pod can start on any node.
+    pub fn can_move(&self) -> bool {
+        self.state.storage == Some(Storage::Ephemeral) && self.replicas.len() <= 1
+    }
 }
 
 /// Settings for the state that the operator keeps in its namespace.

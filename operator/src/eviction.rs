@@ -8,13 +8,13 @@ use kube::{Client, ResourceExt};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::args::{RunArgs, Storage};
+use crate::args::RunArgs;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Only a single replica without a volume has a replacement that waits for its Lease. It keeps serving until that pod runs.
 pub async fn stop_when_replaced(client: Client, args: RunArgs, stop: CancellationToken) {
-    let can_move = args.state.storage == Some(Storage::Ephemeral) && args.replicas.len() <= 1;
+    let can_move = args.can_move();
     let Some(own) = args.state.pod.filter(|_| can_move) else { return };
     let pods = Api::<Pod>::namespaced(client, &args.namespace);
     let operators = ListParams::default().labels("app.kubernetes.io/component=operator");

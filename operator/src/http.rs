@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use sluice_checkpoint::Lease;
 use sluice_index::Desired;
 use sluice_raft::Raft;
 use sluice_telemetry::{MetricsFormat, Watchdog};
@@ -27,11 +28,17 @@ pub struct Readiness {
     caught_up: Arc<AtomicBool>,
     /// The reconciler's watchdog, which is active only on the leader.
     pulse: Watchdog,
+    /// The Lease of a pod that can run beside its predecessor.
+    lease: Option<Lease>,
 }
 
 impl Readiness {
-    pub fn new(desired: watch::Receiver<Arc<Desired>>, watchdog: Watchdog) -> Readiness {
-        Readiness { desired, raft: Arc::default(), caught_up: Arc::default(), pulse: watchdog }
+    pub fn new(
+        desired: watch::Receiver<Arc<Desired>>,
+        watchdog: Watchdog,
+        lease: Option<Lease>,
+    ) -> Readiness {
+        Readiness { desired, raft: Arc::default(), caught_up: Arc::default(), pulse: watchdog, lease }
     }
 
     /// Records that the store is open and that the replica starts serving.
@@ -45,14 +52,23 @@ impl Readiness {
 
     /// Returns the reason why the replica is not ready, if there is one.
     fn check(&self) -> Result<(), &'static str> {
-        let raft = self.raft.get().ok_or("the store is waiting for the other replicas or for the Lease")?;
+        if !self.desired.borrow().synced {
+            return Err("the source has not been read yet");
+        }
+        let Some(raft) = self.raft.get() else {
+            // Kubernetes stops the holder only after this pod is ready.
+            if self.lease.as_ref().is_some_and(Lease::has_waited) {
+                return Ok(());
+            }
+            return Err("the store is waiting for the other replicas or for the Lease");
+        };
         if !raft.votes() || !self.caught_up.load(Ordering::Relaxed) {
             return Err("this replica is not a voter, or has not caught up with the leader");
         }
         if !raft.is_led() {
             return Err("there is no leader: a majority of replicas is unreachable");
         }
-        self.desired.borrow().synced.then_some(()).ok_or("the source has not been read yet")
+        Ok(())
     }
 }
 
@@ -63,7 +79,7 @@ struct Shared {
 }
 
 /// Serves until it is dropped. `/healthz` succeeds unless the reconciler is stalled. `/readyz` succeeds once the source was
-/// read, agents are served and there is a leader.
+/// read, agents are served and there is a leader. It also succeeds while a pod without a volume waits for its predecessor.
 pub async fn serve(
     listener: TcpListener,
     fleet_status: watch::Receiver<Arc<FleetStatus>>,

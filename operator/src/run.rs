@@ -88,7 +88,9 @@ async fn run_until_stopped(args: RunArgs, stop: CancellationToken) -> anyhow::Re
         parts.own_address.take().map(OwnAddress::keep_published).into_iter().collect();
     let (view_sender, fleet_status) = watch::channel(Arc::new(FleetStatus::default()));
     let watchdog = Watchdog::default();
-    let readiness = Readiness::new(parts.desired.clone(), watchdog.clone());
+    let succession = parts.succession.as_ref().filter(|_| args.can_move());
+    let lease = succession.map(|succession| succession.lease.clone());
+    let readiness = Readiness::new(parts.desired.clone(), watchdog.clone(), lease);
     // A separate task answers the probes even while the reconciler is stalled. It ends with this function.
     let mut probes = JoinSet::new();
     let (metrics, probed) = (args.metrics, readiness.clone());

@@ -35,8 +35,13 @@ metadata:
 spec:
   replicas: {{ .Values.operator.replicas }}
   {{- if eq $kind "Deployment" }}
-  # The new pod needs the Lease of the old one. Recreate would wait forever for a pod on a lost node.
+  {{- if include "sluice.startsFirst" . }}
+  # The new pod is ready while it waits for the Lease of the old one.
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  {{- else }}
+  # The new pod may need the ports of the old one. Recreate would wait forever for a pod on a lost node.
   strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  {{- end }}
   {{- else }}
   # The first replica bootstraps the cluster only after all others report an empty store.
   podManagementPolicy: Parallel

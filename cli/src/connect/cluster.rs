@@ -186,7 +186,10 @@ fn running(mut pods: Vec<Pod>) -> Vec<Pod> {
         conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
     };
     pods.retain(|pod| status(pod).phase.as_deref() == Some("Running"));
-    pods.sort_by_key(|pod| !is_ready(pod));
+    // A new pod is ready while it waits for the Lease, but the older one answers until it is deleted.
+    pods.sort_by_key(|pod| {
+        (!is_ready(pod), pod.metadata.deletion_timestamp.is_some(), pod.creation_timestamp())
+    });
     pods
 }
 

@@ -143,6 +143,20 @@ mod slow {
     }
 
     #[test]
+    fn a_successor_is_ready_while_its_predecessor_still_works() {
+        let mut site = Site::start("slcr", 1);
+        let predecessor = site.start_successor();
+        site.wait("the successor is ready", || site.operator.is_ready());
+        site.apply("XdpFilter", "edited", &port_filter(1));
+        site.wait("the predecessor applies an edit", || site.generations("edited") == [1]);
+        assert!(!site.operator.log().contains("serving"), "{}", site.operator.log());
+
+        assert!(predecessor.process.end(Signal::SIGTERM).success());
+        site.apply("XdpFilter", "edited", &port_filter(2));
+        site.wait("the successor applies an edit", || site.generations("edited") == [2]);
+    }
+
+    #[test]
     fn an_evicted_operator_exits_without_a_kubelet_once_its_replacement_runs() {
         let mut site = Site::start("slce", 1);
         for name in ["pod-0", "pod-1"] {

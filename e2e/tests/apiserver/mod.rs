@@ -29,6 +29,7 @@ mod server;
 mod services;
 mod status_writes;
 mod storage;
+mod strategy;
 mod switch;
 mod taint;
 mod users;

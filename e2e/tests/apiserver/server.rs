@@ -60,6 +60,11 @@ impl Operator {
         metrics.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
     }
 
+    pub fn is_ready(&self) -> bool {
+        let answer = TcpStream::connect(&self.metrics).ok().and_then(|stream| ask(stream, "/readyz").ok());
+        answer.is_some_and(|body| body.trim() == "ok")
+    }
+
     pub fn log(&self) -> String {
         self.process.log()
     }

@@ -163,6 +163,20 @@ mod slow {
     use super::*;
 
     #[test]
+    fn a_wrong_image_tag_leaves_the_operator_running() {
+        let cluster = Cluster::with_nodes("slw", &NODES, &[Release::this().unwrap()]).unwrap();
+        let site = Site::install(&cluster, "charts/sluice --set operator.persistence.enabled=false");
+        let upgrade = format!("helm upgrade sluice charts/sluice -n {NAMESPACE} --reset-then-reuse-values");
+        site.run(&format!("{upgrade} --set image.tag=wrong"));
+        // The upgrade also stops one agent, and only a running operator can report that.
+        site.run("kubectl wait xdpfilter/allowed --for=condition=Ready=False --timeout=90s");
+
+        site.run(&format!("{upgrade} {HELM} --set image.tag=,operator.logLevel=debug"));
+        site.edit(&NODES);
+        site.run("kubectl wait xdpfilter/allowed --for=condition=Ready --timeout=90s");
+    }
+
+    #[test]
     fn two_nodes_are_drained_and_switched_off_in_turn() {
         let cluster = Cluster::with_nodes("slv", &NODES, &[Release::this().unwrap()]).unwrap();
         let site = Site::install(&cluster, "charts/sluice --set operator.persistence.enabled=false");

@@ -1,6 +1,8 @@
 image:
   registry: registry.example.com/sluice
 operator:
+  # A wrong image tag then leaves the old operator running. Remove this line if only one node can run the operator.
+  startFirst: true
   persistence:
     enabled: false
 addressSets:

@@ -3,6 +3,8 @@
 //! Each update is a compare-and-swap, and only local monotonic clocks are used. The lease crates for kube compare wall clocks, and
 //! do not tell a holder that cannot reach the API server when to stop writing.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -35,6 +37,7 @@ pub struct Lease {
     pub holder: String,
     valid_until: watch::Sender<Instant>,
     uid: watch::Sender<Option<String>>,
+    has_waited: Arc<AtomicBool>,
 }
 
 impl Lease {
@@ -44,12 +47,18 @@ impl Lease {
             holder,
             valid_until: watch::Sender::new(Instant::now()),
             uid: watch::Sender::default(),
+            has_waited: Arc::default(),
         }
     }
 
     /// Whether no other pod can have taken the Lease.
     pub fn is_valid(&self) -> bool {
         *self.valid_until.borrow() > Instant::now()
+    }
+
+    /// Whether this pod has found the Lease in the hands of another.
+    pub fn has_waited(&self) -> bool {
+        self.has_waited.load(Ordering::Relaxed)
     }
 
     /// Returns the uid of the Lease, once this pod has written it. A Lease that was restored from a backup has a new one.
@@ -59,17 +68,24 @@ impl Lease {
 
     /// Waits until the Lease is free or has expired, and takes it. Returns the previous holder if that did not release it.
     pub async fn acquire(&self) -> Option<String> {
-        let (mut seen, mut reported) = ((None, Instant::now()), String::new());
+        let mut seen_version = None;
+        let mut seen_at = Instant::now();
+        let mut reported = String::new();
         loop {
             let attempt = async {
                 let lease = self.read().await?;
-                if seen.0 != lease.resource_version() {
-                    seen = (lease.resource_version(), Instant::now());
+                if seen_version != lease.resource_version() {
+                    seen_version = lease.resource_version();
+                    seen_at = Instant::now();
                 }
                 let seconds =
                     lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds).unwrap_or(DURATION);
                 match self.other_holder(&lease) {
-                    Some(other) if seen.1.elapsed().as_secs_f64() < seconds.into() => {
+                    Some(other) if seen_at.elapsed().as_secs_f64() < seconds.into() => {
+                        // A released Lease is free in a moment, and its holder has already stopped.
+                        if seconds == DURATION {
+                            self.has_waited.store(true, Ordering::Relaxed);
+                        }
                         Err(anyhow!("{other} holds it"))
                     }
                     other => {
