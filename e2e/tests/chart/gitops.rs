@@ -37,11 +37,13 @@ fn the_uninstall_has_resources_and_no_cluster_scoped_hook() {
 mod slow {
     use super::*;
 
+    const CHECK: &str = "./check.sh schemas $CHECKOUT/charts/sluice";
+
     #[test]
     fn the_example_passes_its_check_and_a_mistake_does_not() {
         let repository = Repository::copy().unwrap();
         repository
-            .run("$CHECKOUT/packaging/schemas.sh schemas; ./check.sh schemas; kubectl kustomize sluice")
+            .run(&format!("$CHECKOUT/packaging/schemas.sh schemas; {CHECK}; kubectl kustomize sluice"))
             .unwrap();
         let location = "schemas/{{.ResourceKind}}_{{.ResourceAPIVersion}}.json";
         repository
@@ -50,13 +52,16 @@ mod slow {
         let chart =
             format!("helm template sluice $CHECKOUT/charts/sluice {KUBERNETES} -f sluice/values.yaml");
         repository.run(&format!("{chart} | kubectl sluice lint -f -")).unwrap();
-        for (right, wrong, error) in
-            [("nodeSelector", "nodeSelectr", "'nodeSelectr' not allowed"), ("1900", "1901", "FAILED  SSDP")]
-        {
-            repository.edit("base/edge.yaml", right, wrong).unwrap();
-            let printed = repository.run("./check.sh schemas").unwrap_err().to_string();
+        for (file, right, wrong, error) in [
+            ("base/edge.yaml", "nodeSelector", "nodeSelectr", "'nodeSelectr' not allowed"),
+            ("base/edge.yaml", "1900", "1901", "FAILED  SSDP"),
+            ("base/collectors.yaml", "role: edge", "role: egde", "FAILED  others cannot send logs"),
+            ("../sluice/values.yaml", "persistence", "persistance", "'persistance' not allowed"),
+        ] {
+            repository.edit(file, right, wrong).unwrap();
+            let printed = repository.run(CHECK).unwrap_err().to_string();
             assert!(printed.contains(error), "{printed}");
-            repository.edit("base/edge.yaml", wrong, right).unwrap();
+            repository.edit(file, wrong, right).unwrap();
         }
     }
 
