@@ -70,6 +70,7 @@ mod slow {
         let repository = Repository::copy().unwrap();
         std::fs::write(repository.path("policies/base/collectors.yaml"), include_str!("references.yaml"))
             .unwrap();
+        repository.edit("staging/kustomization.yaml", "patches:", "namePrefix: staging-\npatches:").unwrap();
         let rendered = repository.run("kubectl kustomize policies/staging").unwrap();
         assert!(rendered.contains(" staging-named") && !rendered.contains(" named"), "{rendered}");
         let objects = parse(&rendered).unwrap();
