@@ -6,6 +6,7 @@
 //! Needs root for the API server's network namespace.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod admission;
 mod agent;
 mod authority;
 mod block;

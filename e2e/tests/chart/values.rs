@@ -337,3 +337,20 @@ mod slow {
         }
     }
 }
+
+#[test]
+fn the_pod_that_check_submits_has_the_defaults_of_the_chart() {
+    let objects = render(&[]).unwrap();
+    let agent = &find(&objects, "DaemonSet", "sluice-agent")["spec"]["template"];
+    let submitted = &parse(include_str!("../../../cli/src/check/agent-pod.yaml")).unwrap()[0];
+    for pointer in [
+        "/spec/priorityClassName",
+        "/spec/hostNetwork",
+        "/spec/containers/0/securityContext",
+        "/spec/containers/0/resources",
+        "/spec/volumes/0",
+        "/spec/volumes/1",
+    ] {
+        assert_eq!(submitted.pointer(pointer).unwrap(), agent.pointer(pointer).unwrap(), "{pointer}");
+    }
+}
