@@ -33,6 +33,7 @@ mod storage;
 mod strategy;
 mod switch;
 mod taint;
+mod takeover;
 mod users;
 mod watcher;
 
