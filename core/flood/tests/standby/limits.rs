@@ -141,6 +141,20 @@ fn a_limit_survives_an_agents_restart() {
 }
 
 #[test]
+fn a_limit_follows_its_service_to_another_node() {
+    let mut site = Site::new(automatic());
+    site.run(&[VISITORS, CONNECTING_BOTS], 1_000);
+    site.run(&[VISITORS, dropped(CONNECTING_BOTS)], 2_000);
+    let limits = site.limits();
+    let mut other_node = World::new();
+    other_node.run(&[], 60_000);
+    other_node.guard.configure(site.world.guard.settings(), other_node.now);
+    other_node.run(&[VISITORS, CONNECTING_BOTS], 500);
+    site.world = other_node;
+    assert_eq!((limits.len(), site.limits()), (1, limits));
+}
+
+#[test]
 fn a_service_that_has_just_moved_to_a_node_gets_no_automatic_limit() {
     let mut site = Site::new(automatic());
     site.run(&[], 30_000);
