@@ -20,11 +20,13 @@ impl Netlink {
     /// Makes `wanted` the VIPs on the loopback. An address that someone else put there stays and counts as present.
     ///
     /// The kernel does not choose these VIPs as source addresses: IPv4 VIPs have host scope, and IPv6 VIPs are deprecated.
+    /// Returns the VIPs that it had to add.
     ///
     /// # Errors
     /// Returns the first failure, after it has tried every address.
-    pub async fn set_vips(&self, wanted: &BTreeSet<IpAddr>) -> Result<(), NetdevError> {
-        let (mut missing, mut result) = (wanted.clone(), Ok(()));
+    pub async fn set_vips(&self, wanted: &BTreeSet<IpAddr>) -> Result<BTreeSet<IpAddr>, NetdevError> {
+        let mut missing = wanted.clone();
+        let mut result = Ok(());
         for (address, message) in self.on_loopback().await? {
             let is_wanted = wanted.contains(&address);
             if !is_ours(&message) || (is_wanted && is_never_a_source(address, &message)) {
@@ -35,10 +37,10 @@ impl Netlink {
                 result = result.and(NetdevError::unless_gone(removed));
             }
         }
-        for vip in missing {
-            result = result.and(self.add_vip(vip).await);
+        for vip in &missing {
+            result = result.and(self.add_vip(*vip).await);
         }
-        result
+        result.map(|()| missing)
     }
 
     /// Returns the VIPs that Sluice put on the loopback.

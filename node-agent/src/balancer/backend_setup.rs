@@ -110,12 +110,19 @@ impl Setup {
 
     async fn hold(&mut self, wanted: &BTreeSet<IpAddr>, present: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
         let result = self.netlink.set_vips(wanted).await;
-        let held = self.netlink.vips().await.context("cannot read this node's addresses")?;
-        for vip in self.held.difference(present).filter(|vip| wanted.contains(vip)) {
+        // A VIP can disappear between two reads of the addresses, so only the repair knows for certain what was missing.
+        let (missing, held) = match &result {
+            Ok(added) => (added.clone(), wanted.clone()),
+            Err(_) => {
+                let held = self.netlink.vips().await.context("cannot read this node's addresses")?;
+                (wanted - present, held)
+            }
+        };
+        for vip in self.held.intersection(&missing) {
             drift::count(&self.telemetry, drift::VIP_REMOVED, &vip.to_string(), held.contains(vip));
         }
         self.held = held;
-        result.context("cannot add a VIP to the loopback, so this backend does not serve it")
+        result.map(drop).context("cannot add a VIP to the loopback, so this backend does not serve it")
     }
 
     async fn set_sysctls(&mut self, values: &[SysctlValue], mut needs: SysctlNeeds) -> anyhow::Result<()> {
