@@ -191,17 +191,13 @@ mod slow {
             };
             (0..200).for_each(|_| exchange());
             let _flood = site.flood("192.0.2.11");
-            let (_, status) = site.mitigation(|status| {
+            // The node's defence has a record too. Only the record that drops most of the flood is considered for FlowSpec.
+            let reasons = ["blackhole: the address belongs to the cluster", "would also drop ordinary"];
+            site.mitigation(|status| {
                 exchange();
-                status
-                    .not_announced
-                    .as_ref()
-                    .is_some_and(|why| why.contains("blackhole: the address belongs to the cluster"))
+                let why = status.not_announced.as_deref().unwrap_or_default();
+                reasons.iter().all(|reason| why.contains(reason))
             });
-            assert!(
-                status.not_announced.as_ref().unwrap().contains("would also drop ordinary"),
-                "{status:?}"
-            );
             assert!(
                 mitigations(&site.lan.fleet).unwrap().iter().all(|(_, status)| status.upstream.is_none())
             );
