@@ -37,7 +37,7 @@ impl Exclusivity {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AheadNode {
     pub origin: PlanOrigin,
-    /// What the node would lose with the committed plan. `None` until the leader has compared the two.
+    /// The node's losses under the committed plan. `None` until the leader has compared the two.
     pub losses: Option<Vec<Loss>>,
     /// Whether the leader admits the node by itself once it would lose nothing.
     pub is_automatic: bool,

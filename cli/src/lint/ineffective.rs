@@ -19,8 +19,8 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
     let failsafe = policies.fleet.unrestricted_failsafe();
     for protection in &policies.protections {
         let capacities = || protection.capacities.iter().chain(&protection.request_capacities);
-        let open = capacities().filter_map(|one| at_failsafe_port(one, &failsafe.ports));
-        let outside = capacities().filter_map(|one| outside_targets(one, &protection.targets));
+        let open = capacities().filter_map(|capacity| at_failsafe_port(capacity, &failsafe.ports));
+        let outside = capacities().filter_map(|capacity| outside_targets(capacity, &protection.targets));
         found.extend(open.chain(outside).map(|warning| (protection.object.name.clone(), warning)));
     }
     // A service has one capacity for each of its prefixes.

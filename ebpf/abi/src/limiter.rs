@@ -66,7 +66,7 @@ impl Usage {
         Usage::capped(self.level + log2(growth))
     }
 
-    /// Returns the usage that decides for a source of this network. A source that is lighter than the network's heaviest gets in
+    /// Returns the effective usage of a source in this network. A source that is lighter than the network's heaviest gets in
     /// before its neighbours, and the network as a whole still gets one share.
     #[inline(always)]
     #[must_use]

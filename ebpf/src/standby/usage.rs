@@ -10,7 +10,7 @@ use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::maps::USAGE;
 
-/// Returns the level of the [`Usage`] that decides for a source. The arguments are hashes that include the service.
+/// Returns the level of a source's effective [`Usage`]. The arguments are hashes that include the service.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn usage_level(network: u64, source: u64) -> u64 {

@@ -257,7 +257,10 @@ fn a_bad_capacity_gets_a_condition_and_the_last_good_one_stays() {
     let state = |world: &mut World, total: &str, source: &str| {
         let annotations = json!({"sluice.dev/new-flows-per-second": total, "sluice.dev/new-flows-per-second-per-source": source});
         world.apply("shop", json!({"annotations": annotations}));
-        (world.settle("shop"), world.balancers[0].spec.capacity.and_then(|one| one.new_flows_per_second))
+        (
+            world.settle("shop"),
+            world.balancers[0].spec.capacity.and_then(|capacity| capacity.new_flows_per_second),
+        )
     };
     assert!(
         state(&mut world, "500", "")

@@ -118,7 +118,7 @@ impl Excess {
     /// Returns the rule with the samples that it matches.
     pub fn proposal(&self, rule: Rule) -> Proposal {
         let samples = self.samples.iter().map(|(sample, _)| sample);
-        let samples = samples.filter(|one| rule.matches(&one.packet)).cloned().collect();
+        let samples = samples.filter(|sample| rule.matches(&sample.packet)).cloned().collect();
         let lasted = self.first_interval.max(1) + self.latest - self.began;
         Proposal { rule, samples, began: self.began, rate: self.volume.scaled(1e3 / lasted as f64) }
     }

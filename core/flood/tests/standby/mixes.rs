@@ -169,7 +169,8 @@ fn check(seeds: Range<u64>) {
             let flood = &smaller.floods[at];
             let has_added_rule = flood.mined != larger.floods[at].mined;
             if !has_added_rule && after > before + allowance {
-                let (name, mix) = (flood.name, larger.describe());
+                let name = flood.name;
+                let mix = larger.describe();
                 violations.push(format!("seed {seed}: {name} passed for {after} ms, not {before}: {mix}"));
             }
             stopped += usize::from(after < 1_000);

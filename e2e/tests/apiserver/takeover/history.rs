@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use super::backup::Backup;
 use super::world::{FILTERS, Filters, World};
 
-/// What happens between two operator pods.
+/// An event between two operator pods.
 #[derive(Clone, Copy, Debug)]
 enum Disaster {
     OnlyANewPod,

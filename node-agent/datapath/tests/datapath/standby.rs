@@ -141,7 +141,8 @@ fn a_capacity_limits_each_source_and_spares_the_exempt_ones() {
         let (defence, action) = (StandbyDefence::Capacity, armed_action::CAPACITY);
         let capacity = StandbyRule { defence, action, limit: 100, source_limit: Some(1), ..rule };
         datapath.defences().arm(&[capacity], &BTreeSet::new()).unwrap();
-        let (other, exempt) = ([192, 0, 2, 3], [192, 0, 2, 17]);
+        let other = [192, 0, 2, 3];
+        let exempt = [192, 0, 2, 17];
         let arrived = [STRANGER, STRANGER, other, exempt, exempt].map(|source| arrives(source, NODE, 9));
         assert_eq!(arrived, [true, false, true, true, true]);
         assert!(arrives(STRANGER, NODE, 10));

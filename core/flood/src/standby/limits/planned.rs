@@ -76,6 +76,7 @@ pub fn allows_automatic_limit(rule: &Rule, settings: &Standby) -> bool {
 /// Returns the lowest limits of the capacities that cover the rule's service.
 fn lowest<'a>(rule: &Rule, capacities: impl IntoIterator<Item = &'a Capacity>) -> Option<FlowLimit> {
     let port = rule.traffic.port()?;
-    let covering = capacities.into_iter().filter(|one| one.covers(rule.target.addr(), rule.protocol(), port));
+    let covering =
+        capacities.into_iter().filter(|capacity| capacity.covers(rule.target.addr(), rule.protocol(), port));
     covering.map(|capacity| capacity.limit).reduce(FlowLimit::lowest)
 }
