@@ -359,6 +359,8 @@ async fn initialize(raft: &OpenRaft, node_id: u64, peers: Option<&Peers>) -> Res
     let own = BasicNode::new(peers.map_or("", |peers| &peers.own));
     match raft.initialize(BTreeMap::from([(node_id, own)])).await {
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+        // The core writes its vote while this request waits. If that fails, `on_fatal` reports it, as for any later write.
+        Err(RaftError::Fatal(_)) => Ok(()),
         Err(error) => Err(OpenError::Start(error.to_string())),
     }
 }
