@@ -97,7 +97,7 @@ impl Assessor {
             Some(health) if !health.healthy => BackendState::Dead,
             Some(_) if is_own && matches!(proxy, Proxy::Closed(_)) => BackendState::Closed,
             Some(_) if is_own => BackendState::Open,
-            Some(health) => self.remote_state(part, health, round),
+            Some(health) => Self::remote_state(part, health, round),
         };
         let is_silent = state == BackendState::Dead && part.settings.probe == Probe::Tunnel;
         let has_connections = !part.settings.is_service || has_passed || is_missed;
@@ -123,11 +123,10 @@ impl Assessor {
     }
 
     /// Returns the state of another node that passes its check.
-    fn remote_state(&self, part: &BalancerPart, health: &Health, round: &Round) -> BackendState {
+    fn remote_state(part: &BalancerPart, health: &Health, round: &Round) -> BackendState {
         let id = pod_check_id(part, health.address);
-        // A port that used to answer is not behind a firewall.
-        let is_closed = |pods: &&Health| has_refused(pods) || (!pods.healthy && self.passed.contains(&id));
-        if round.results.get(&id).is_some_and(is_closed) {
+        // A port that is closed does not count, because kube-proxy's rules stay while it restarts. The pong shows a longer absence.
+        if round.results.get(&id).is_some_and(|pods| has_refused(pods)) {
             return BackendState::Closed;
         }
         // The flags of a node without a running agent may be outdated, whereas the Service's port proves that its proxy works.

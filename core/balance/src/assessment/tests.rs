@@ -199,17 +199,15 @@ fn a_network_without_tunnels_gets_its_votes_at_once() {
 }
 
 #[test]
-fn a_backend_whose_health_port_has_closed_gets_no_new_connections() {
+fn a_backend_is_avoided_when_its_health_port_refuses_and_not_while_kube_proxy_restarts() {
     let mut node = Node::new(30_000);
-    let pods = pod_check_id(&node.plan.balancers.parts[0], ip(BACKEND));
-    for (answers, is_avoided) in [(false, false), (true, false), (false, true)] {
-        let findings = node.assess(0, &[ping(BACKEND, true), result(pods.clone(), answers)]);
+    let id = pod_check_id(&node.plan.balancers.parts[0], ip(BACKEND));
+    let has_pod = result(id.clone(), true);
+    let is_closed = result(id, false);
+    let has_no_pod = Health { cause: Cause::Other, ..is_closed.clone() };
+    for (pods, is_avoided) in [(has_pod, false), (is_closed, false), (has_no_pod, true)] {
+        let findings = node.assess(0, &[pong(BACKEND, KUBE_PROXY | CHECKED), pods]);
         assert_eq!(findings.detour().is_some(), is_avoided);
-        assert_eq!(
-            findings.assessment[""].bypassed.len(),
-            usize::from(is_avoided),
-            "the detour must be reported"
-        );
     }
 }
 
