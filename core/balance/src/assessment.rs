@@ -95,6 +95,8 @@ pub struct Findings {
 pub struct Assessor {
     /// A program of the CNI runs on the node's interfaces.
     pub has_cni_program: bool,
+    /// The agent has a connection to the operator.
+    pub is_connected: bool,
     /// The node has booted, and has not assessed its stored plan yet.
     pub has_booted: bool,
     /// The checks that have ever passed.
@@ -241,7 +243,11 @@ impl Assessor {
             own_backend: planned.backends.iter().copied().find(|backend| round.own.contains(backend)),
             ..BalancerState::default()
         };
-        let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
+        let mut detours = Detours {
+            may_hand_off: may_hand_off(part, &state.proxy),
+            has_operator: self.is_connected,
+            ..Detours::default()
+        };
         for &address in &planned.backends {
             let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
             state.lacks_answers |= backend.owes_answer;

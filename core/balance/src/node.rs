@@ -187,6 +187,7 @@ impl Node {
     fn assess(&mut self, now: Instant) {
         let Node { view, assessor, published, outputs, .. } = self;
         assessor.has_cni_program = self.programs.has_cni_program;
+        assessor.is_connected = self.attractor.is_connected;
         let findings =
             assessor.assess(&view.plan, &self.checks, &self.paths, &self.results, &view.addresses, now);
         outputs.extend(if_changed(&mut published.proxies, findings.proxies).map(Output::Proxies));

@@ -98,7 +98,7 @@ impl Snapshot {
     pub fn facts_of(&self, balancer: &Balancer) -> ServiceFacts {
         let key =
             balancer.options.service.as_ref().map(|name| format!("{}/{name}", balancer.object.namespace));
-        key.and_then(|key| self.service_facts.get(&key)).copied().unwrap_or_default()
+        key.and_then(|key| self.service_facts.get(&key)).cloned().unwrap_or_default()
     }
 
     pub fn class_of(&self, node: &str) -> Option<&Class> {

@@ -164,8 +164,10 @@ impl Index {
             self.state.labels = desired.labels();
         }
         if !self.services.is_empty() {
-            let facts =
-                self.services.iter().filter_map(|(key, service)| Some((key, service.as_ref()?.facts)));
+            let facts = self
+                .services
+                .iter()
+                .filter_map(|(key, service)| Some((key, service.as_ref()?.facts.clone())));
             let unusual = facts.filter(|(_, facts)| *facts != ServiceFacts::default());
             self.state.service_facts = unusual.map(|(key, facts)| (key.to_string(), facts)).collect();
         }

@@ -61,6 +61,11 @@ impl ResolvedService {
                 .clone()
                 .find_map(|spec| spec.cluster_ip.as_ref()?.parse().ok())
                 .filter(|_| is_empty),
+            terminating_nodes: if local.is_some() {
+                terminating_nodes(endpoints, nodes)
+            } else {
+                BTreeSet::new()
+            },
         };
         let external = spec.clone().flat_map(|spec| &spec.external_ips).flatten();
         ResolvedService {
@@ -76,6 +81,11 @@ impl ResolvedService {
             wanted_nodes: local.is_none().then(|| wanted_nodes(endpoints)),
         }
     }
+}
+
+fn terminating_nodes(endpoints: &Endpoints, nodes: &BTreeMap<String, NodeObject>) -> BTreeSet<IpAddr> {
+    let terminating = endpoints.iter().filter(|(_, counts)| counts.ready == 0 && counts.terminating > 0);
+    terminating.filter_map(|(name, _)| nodes.get(name)?.internal_address).collect()
 }
 
 fn excludes_nodes(service: &Service, nodes: &BTreeMap<String, NodeObject>) -> bool {

@@ -102,7 +102,7 @@ pub fn service_ports(service: &Service) -> BTreeSet<(u8, u16)> {
 }
 
 /// The facts about a Service that plans and statuses need beside its balancer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceFacts {
     /// `spec.healthCheckNodePort`, which only a Service with the policy Local has. Otherwise 0.
@@ -112,4 +112,7 @@ pub struct ServiceFacts {
     /// Set only while the Service is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_ip: Option<IpAddr>,
+    /// With the policy Local, the nodes whose only serving pods are terminating.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub terminating_nodes: BTreeSet<IpAddr>,
 }

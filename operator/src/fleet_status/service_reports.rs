@@ -68,10 +68,10 @@ impl<'a> ServiceReports<'a> {
                 IdleSlots { all: idle(|state| &state.idle_slots), udp: idle(|state| &state.idle_udp_slots) };
             let (unhealthy, sightings) =
                 (votes.unhealthy.get(uid).unwrap_or(&none), self.sightings.get(uid).unwrap_or(&unreported));
-            (
-                uid.to_owned(),
-                LiveBackends::of(self.evidence(balancer), unhealthy, votes.disputed(uid), sightings, idle),
-            )
+            let mut live =
+                LiveBackends::of(self.evidence(balancer), unhealthy, votes.disputed(uid), sightings, idle);
+            live.serving.extend(self.snapshot.facts_of(balancer).terminating_nodes.difference(unhealthy));
+            (uid.to_owned(), live)
         });
         states.filter(|(_, state)| *state != LiveBackends::default()).collect()
     }
@@ -258,6 +258,20 @@ mod tests {
             if expected > 0 {
                 assert_eq!([1_000, 4_000].map(|now| losses.next_expiry(now)), [Some(4_000), None]);
             }
+        }
+    }
+
+    #[test]
+    fn a_node_keeps_its_udp_sessions_while_its_terminating_pod_serves() {
+        for is_terminating in [true, false] {
+            let mut snapshot = with_pods([0, 1], 30_000);
+            let node = snapshot.balancers[0].backends[0].address;
+            let facts = snapshot.service_facts.get_mut("/shop").unwrap();
+            facts.terminating_nodes.extend(is_terminating.then_some(node));
+            let states =
+                ServiceReports::of(&snapshot, &AllRings::new(), &connected_nodes(), &PodLosses::default(), 0)
+                    .backends(&HealthVotes::default());
+            assert_eq!(states.values().any(|state| state.serving.contains(&node)), is_terminating);
         }
     }
 

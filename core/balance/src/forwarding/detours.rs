@@ -18,6 +18,9 @@ pub struct Detours {
     /// The backends that the leader has taken out, although they pass this node's checks now.
     #[serde(skip)]
     pub recovered: BTreeSet<IpAddr>,
+    /// The node has the operator, which moves the UDP slots of a Service's backend when its last pod stops serving.
+    #[serde(skip)]
+    pub has_operator: bool,
     /// They identify the load balancer after it has been created again under another name.
     #[serde(skip)]
     pub vips: Vec<VipRef>,

@@ -75,6 +75,12 @@ impl<'a> Receivers<'a> {
         is_avoided.then(|| self.substitute(slot, owner, &self.usable)).flatten().unwrap_or(owner)
     }
 
+    /// Returns the receiver of a UDP slot. A backend that only takes no new connections keeps its sessions.
+    pub fn of_datagrams(&self, slot: u32, owner: u16) -> u16 {
+        let answers = self.address(owner).is_some_and(|owner| self.detours.answering.contains(&owner));
+        if answers && self.detours.has_operator { owner } else { self.first(slot, owner) }
+    }
+
     /// Returns the backends that a TCP slot names, starting with the [first](Self::first), and its last receiver.
     ///
     /// The last receiver owned the slot while it was settled. It has no records from that time, so it takes the unclaimed packets.

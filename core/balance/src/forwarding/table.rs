@@ -65,7 +65,9 @@ impl SlotTable {
         for (slot, previous) in lists.into_iter().enumerate() {
             let owner = self.slots[slot] as u16;
             let has_owner = usize::from(owner) < port.targets.len();
-            if is_udp || (!has_owner && !port.part.settings.is_service) {
+            if is_udp {
+                self.slots[slot] = receivers.of_datagrams(slot as u32, owner).into();
+            } else if !has_owner && !port.part.settings.is_service {
                 self.slots[slot] = receivers.first(slot as u32, owner).into();
             } else if !has_owner || !previous.is_empty() || receivers.has_detour(owner) {
                 let owner = if has_owner { owner } else { receivers.first(slot as u32, owner) };
