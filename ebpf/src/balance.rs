@@ -64,11 +64,12 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
     if current == NO_BACKEND {
         count_stat(packet, Stat::NoBackend);
     }
-    let (number, signal) = match previous {
-        0 => (current, signal::NONE),
-        _ => {
-            search::next_receiver(context, packet, image, service, current, image.previous(service, previous))
-        }
+    let (number, signal) = if previous == 0 {
+        (current, signal::NONE)
+    } else if let Some(step) = search::remembered(packet, image) {
+        step
+    } else {
+        search::next_receiver(context, packet, image, service, current, image.previous(service, previous))
     };
     if number == NO_BACKEND {
         return Some(at_vip(packet, service.slot as u32, XDP_DROP));

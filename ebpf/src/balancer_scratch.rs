@@ -16,7 +16,17 @@ pub struct Scratch {
     pub searching: RateLimit,
     /// The version of the image in the last search that found nothing, and the time at which such a search first saw it.
     pub image: [u64; 2],
+    pub step: Step,
     pub words: [u32; 44],
+}
+
+/// The next step of the current packet's search.
+#[repr(C)]
+pub struct Step {
+    /// The target's number is valid only in this version of the image.
+    pub version: u64,
+    pub target: u32,
+    pub signal: u32,
 }
 
 /// A token bucket, stored as the time in nanoseconds at which it is full again.

@@ -25,7 +25,7 @@ pub const UNSIGNALLED: u32 = 1;
 pub mod connection {
     /// A local socket is connected to the sender, or the packet answers a recorded flow.
     pub const ESTABLISHED: u32 = 1;
-    /// The load balancer stage may send the packet to another node, so this node cannot know its flow.
+    /// The load balancer stage sends the packet to another node, so this node cannot know its flow.
     #[cfg(not(feature = "tc"))]
     pub const FORWARDED: u32 = 2;
     /// The packet is an ICMP error about a flow that the node wants.
@@ -55,6 +55,12 @@ pub mod connection {
     /// The source is neither in the cluster nor an administrator.
     #[cfg(not(feature = "tc"))]
     pub const BANNABLE: u32 = 1 << 14;
+    /// [`FORWARDED`] has been determined.
+    #[cfg(not(feature = "tc"))]
+    pub const LOCATED: u32 = 1 << 15;
+    /// The next step of the packet's search is in the balancer's scratch memory.
+    #[cfg(not(feature = "tc"))]
+    pub const SEARCHED: u32 = 1 << 16;
     /// The packet satisfies the entry flag of the same name and value.
     #[cfg(not(feature = "tc"))]
     pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;

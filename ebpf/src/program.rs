@@ -177,7 +177,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         if enabled(Feature::Balancer)
             && (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
         {
-            note_forwarding(packet);
+            note_forwarding(context, packet);
         }
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Connections) {
@@ -224,7 +224,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if is_armed()
         && let Some(dropped) =
-            dropped_by(standby(context, packet)).or_else(|| dropped_by(limit_service(packet)))
+            apply_armed_rules(context, packet).or_else(|| dropped_by(limit_service(packet)))
     {
         return dropped;
     }
@@ -245,7 +245,7 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if is_armed()
         && is_at_open_port(packet)
-        && let Some(dropped) = dropped_by(standby(context, packet))
+        && let Some(dropped) = apply_armed_rules(context, packet)
     {
         return dropped;
     }
@@ -253,6 +253,15 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     charge_at_open_port(packet);
     count_stat(packet, Stat::FailsafePassed);
     Outcome::of(XDP_PASS, Stage::Failsafe)
+}
+
+#[cfg(not(feature = "tc"))]
+#[inline(always)]
+fn apply_armed_rules(context: *mut Context, packet: &mut Packet) -> Option<Outcome> {
+    if enabled(Feature::Balancer) {
+        note_forwarding(context, packet);
+    }
+    dropped_by(standby(context, packet))
 }
 
 #[cfg(not(feature = "tc"))]

@@ -13,7 +13,6 @@ use sluice_abi::{
     TRICKLE_PER_SECOND, UNITS_PER_NS, armed_action, armed_flags, kind, packet_class, packet_signature,
 };
 
-use crate::balance::forwarded::note_forwarding;
 use crate::barrier::{computed, opaque};
 use crate::branchless::lowest;
 use crate::challenge::{challenge_syn, is_trusted};
@@ -202,9 +201,6 @@ fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
         }
         _ => {
             if packet.connection & UNREQUESTED == 0 {
-                if enabled(Feature::Balancer) {
-                    note_forwarding(packet);
-                }
                 note_unknown_flow(packet);
             }
             packet.connection & UNREQUESTED != 0

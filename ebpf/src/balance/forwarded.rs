@@ -1,44 +1,99 @@
-//! Finds out, before the rules run, whether the load balancer stage may send a packet to another node.
+//! Finds out, before the rules run, whether the load balancer stage sends a packet to another node.
+//!
+//! The defences leave such a packet alone, because this node cannot know its flow. They judge it on the node where its search ends.
 
-use sluice_abi::{Feature, HopState, NO_BACKEND, kind, role, signal};
+use aya_ebpf::bindings::xdp_md;
+use sluice_abi::{Feature, HopState, NO_BACKEND, Service, kind, role, signal, target};
 
+use super::connections::is_syn;
 use super::hash::Flow;
-use super::is_delivered;
+use super::{is_delivered, search};
 use crate::constants::enabled;
 use crate::image::Image;
-use crate::packet::connection::FORWARDED;
+use crate::packet::connection::{FORWARDED, LOCATED, SEARCHED};
 use crate::packet::{Packet, SPECIAL};
 
-/// Sets [`FORWARDED`] if it may. The result is unused.
+/// The way of a packet, as far as its ring slot shows it.
+pub enum Way {
+    Stays,
+    Forwarded,
+    /// The slot is unsettled, and this node takes the next step of its search.
+    Searched {
+        image: Image,
+        service: &'static Service,
+        first: u16,
+        position: u32,
+    },
+}
+
+/// Sets [`FORWARDED`] if the packet leaves this node. A second call does nothing. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn note_forwarding(packet: *mut Packet) -> u32 {
+pub extern "C" fn note_forwarding(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if enabled(Feature::Balancer) && may_be_forwarded(packet) == Some(true) {
-        packet.connection |= FORWARDED;
+    if !enabled(Feature::Balancer) || packet.connection & LOCATED != 0 {
+        return 0;
+    }
+    packet.connection |= LOCATED;
+    match way_of(packet) {
+        Way::Stays => {}
+        Way::Forwarded => packet.connection |= FORWARDED,
+        Way::Searched { image, service, first, position } => {
+            let list = image.previous(service, position);
+            let (number, signal) = search::next_receiver(context, packet, image, service, first, list);
+            search::remember(image, number, signal);
+            packet.connection |= SEARCHED;
+            if is_remote(image, service, number) {
+                packet.connection |= FORWARDED;
+            }
+        }
     }
     1
 }
 
 #[inline(always)]
-pub fn may_be_forwarded(packet: &Packet) -> Option<bool> {
-    let image = Image::current()?;
-    let vip = image.vip(packet.destination)?;
+pub fn way_of(packet: &Packet) -> Way {
+    let Some(image) = Image::current() else { return Way::Stays };
+    let Some(vip) = image.vip(packet.destination) else { return Way::Stays };
     if is_delivered(packet) {
         // The backend returns such a packet if another one has its connection.
-        return Some(packet.decapsulated == signal::ASK);
+        return Way::forwarded_if(packet.decapsulated == signal::ASK && !is_syn(packet));
     }
     // The stage sends a later fragment or an ICMP error after its flow, and drops it if it finds none.
     if packet.fragment >= kind::LATER || packet.destination_port & SPECIAL != 0 {
-        return Some(vip.roles & role::BALANCED != 0);
+        return Way::forwarded_if(vip.roles & role::BALANCED != 0);
     }
-    let service = image.service(vip, packet.protocol, packet.destination_port)?;
+    let Some(service) = image.service(vip, packet.protocol, packet.destination_port) else {
+        return Way::Stays;
+    };
     if service.roles & role::BALANCED == 0 {
-        return None;
+        return Way::Stays;
     }
-    let (current, previous) = image.slot(service, Flow::of(packet).ring_hash(service));
-    let is_remote = || image.target(service, current).hop.state != HopState::Local as u8;
-    Some(current != NO_BACKEND && (previous != 0 || is_remote()))
+    let (first, position) = image.slot(service, Flow::of(packet).ring_hash(service));
+    if position == 0 || is_syn(packet) {
+        return Way::forwarded_if(is_remote(image, service, first));
+    }
+    if packet.decapsulated == 0 && is_asked(image, service, first) {
+        return Way::Forwarded;
+    }
+    Way::Searched { image, service, first, position }
+}
+
+impl Way {
+    #[inline(always)]
+    fn forwarded_if(is_forwarded: bool) -> Way {
+        if is_forwarded { Way::Forwarded } else { Way::Stays }
+    }
+}
+
+#[inline(always)]
+fn is_remote(image: Image, service: &Service, number: u16) -> bool {
+    number != NO_BACKEND && image.target(service, number).hop.state != HopState::Local as u8
+}
+
+#[inline(always)]
+fn is_asked(image: Image, service: &Service, number: u16) -> bool {
+    is_remote(image, service, number) && image.target(service, number).flags & target::RETURNS != 0
 }

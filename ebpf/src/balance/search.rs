@@ -9,11 +9,13 @@ use sluice_abi::search::{self, ASKS_PER_SECOND, BURST, Header, MAX_BITS, NAMED};
 use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Target, role, signal, target};
 
 use super::connections::{self, Answer, THIS_NODE, has_connection, is_syn};
+use crate::balancer_scratch::Step;
 use crate::barrier::{opaque, rolled};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::image::Image;
 use crate::packet::Packet;
+use crate::packet::connection::SEARCHED;
 use crate::scratch;
 use crate::tunnel::headers::words;
 
@@ -56,6 +58,26 @@ pub fn next_receiver(
     }
     let found = among_all(service, image.header().version, list, first as u32, skips as u32);
     (found as u16, found >> 16)
+}
+
+/// Stores the result of a search that ran before the rules, so that the packet is not searched for twice.
+#[inline(always)]
+pub fn remember(image: Image, target: u16, signal: u32) {
+    if let Some(scratch) = scratch::balancer() {
+        // SAFETY: the element is this CPU's own while the program runs.
+        unsafe { (*scratch).step = Step { version: image.header().version, target: target.into(), signal } };
+    }
+}
+
+/// Returns what [`remember`] has stored for this packet, unless the image has changed since.
+#[inline(always)]
+pub fn remembered(packet: &Packet, image: Image) -> Option<(u16, u32)> {
+    if packet.connection & SEARCHED == 0 {
+        return None;
+    }
+    // SAFETY: the element is this CPU's own while the program runs.
+    let step = unsafe { &(*scratch::balancer()?).step };
+    (step.version == image.header().version).then_some((step.target as u16, step.signal))
 }
 
 /// Removes this node's records of an earlier connection with the SYN's ports, for the listed backends that have no agent. Nothing

@@ -9,7 +9,6 @@ use sluice_abi::{
 
 use super::usage::{charge_usage, usage_level};
 use super::{find_armed, is_exempt, rule};
-use crate::balance::forwarded::note_forwarding;
 use crate::barrier::{computed, opaque};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
@@ -60,11 +59,8 @@ pub extern "C" fn limit_service(packet: *mut Packet) -> u32 {
 
 /// Returns the number of the rule that limits the packet as a new flow.
 #[inline(always)]
-fn find_for_new_flow(packet: &mut Packet) -> Option<u32> {
+fn find_for_new_flow(packet: &Packet) -> Option<u32> {
     let number = find_capacity(packet, 0)?;
-    if enabled(Feature::Balancer) {
-        note_forwarding(packet);
-    }
     is_new_flow(packet).then_some(number)
 }
 

@@ -8,7 +8,7 @@ use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED, SYN};
 use sluice_abi::shape::Transport;
 use sluice_abi::{ArmedRules, Feature, defence_result};
 
-use crate::balance::forwarded::may_be_forwarded;
+use crate::balance::forwarded::{Way, way_of};
 use crate::barrier::opaque;
 use crate::clock::jiffies_ns;
 use crate::constants::enabled;
@@ -153,11 +153,12 @@ fn judge(rule: &IndexedRule, headers: Headers) -> u32 {
     };
     // Truncation needs neither a local flow nor a complete table, because every real resolver passes it.
     let needs_flow = request & OR_FORWARDED != 0;
-    if needs_flow
-        && Image::with_vip_like(headers).is_some()
-        && may_be_forwarded(&headers.packet()) == Some(true)
-    {
-        return rule.wanted.into();
+    if needs_flow && Image::with_vip_like(headers).is_some() {
+        match way_of(&headers.packet()) {
+            Way::Stays => {}
+            Way::Forwarded => return rule.wanted.into(),
+            Way::Searched { .. } => return step::DEFER,
+        }
     }
     let packet = headers.packet();
     match test_connection(
