@@ -11,6 +11,7 @@ mod decide;
 mod external_ips;
 mod floods;
 mod ledger;
+mod ports;
 mod preferred;
 mod proxy_delay;
 mod request;

@@ -8,6 +8,7 @@ mod cni;
 mod floods;
 mod outdated_endpoints;
 mod partition;
+mod port_range;
 mod router;
 mod security_group;
 
@@ -331,6 +332,7 @@ mod slow {
                 "outdated-endpoints",
                 outdated_endpoints::a_node_whose_endpoints_are_outdated_gets_no_new_connections,
             ),
+            ("port-range", port_range::a_service_grows_to_a_thousand_ports_and_keeps_its_connections),
             ("security-group", security_group::a_service_works_without_its_tunnel_behind_a_stateful_firewall),
             ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),
         ]);

@@ -130,10 +130,7 @@ impl Allocation<'_> {
             else {
                 continue;
             };
-            let overlaps = own
-                .ports
-                .iter()
-                .any(|a| other.ports.iter().any(|b| (a.port, a.protocol) == (b.port, b.protocol)));
+            let overlaps = own.ports.overlaps(&other.ports);
             for address in self.ledger.held(key) {
                 *has_conflict.entry(*address).or_default() |= overlaps;
             }

@@ -6,11 +6,12 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use serde_json::json;
-use sluice_crds::{Capacity, MAX_NEW_FLOWS, reason};
+use sluice_crds::{Capacity, MAX_NEW_FLOWS, ServicePort, reason};
 use sluice_index::ServiceKey;
 use sluice_policy::{Protection, ProtectionMode};
 
 use super::cluster::Cluster;
+use super::ports::has_range;
 use super::request::invalid;
 use super::status::{Problem, StatusUpdate, changed_condition, condition, event};
 
@@ -50,11 +51,12 @@ pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
     Ok(Some(capacity).filter(|capacity| *capacity != Capacity::default()))
 }
 
-/// `is_generated` is false if users write the Service's balancers.
+/// `is_generated` is false if users write the Service's balancers. `ports` are the entries of the generated balancer.
 pub fn protected(
     service: &Service,
     addresses: &[IpAddr],
     is_generated: bool,
+    ports: &[ServicePort],
     cluster: &Cluster,
 ) -> Protected {
     let capacity = match stated(service).transpose()? {
@@ -96,7 +98,10 @@ pub fn protected(
         None if addresses.is_empty() => {
             Err(Problem::new(reason::PENDING, "waiting for an address".to_owned()))
         }
-        None => Ok(format!("protected nodes limit each port to {} per second", describe(capacity))),
+        None => {
+            let unit = if has_range(ports) { "port or range of consecutive ports" } else { "port" };
+            Ok(format!("protected nodes limit each {unit} to {} per second", describe(capacity)))
+        }
     })
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use sluice_admit::{ClaimError, admit_balancer};
-use sluice_crds::XdpLoadBalancer;
+use sluice_crds::{ServicePort, XdpLoadBalancer};
 use sluice_index::{
     ServiceKey, check_service_ports, generated_for, ingress_addresses, restored_for, service_ports,
 };
@@ -117,8 +117,13 @@ fn attempt<'a>(
         kept.extend(one.generated.filter(|_| keeps_generated).map(|old| (old.namespace(), old.name_any())));
         let mut decision = result.unwrap_or_else(|problem| one.keep(problem, &ledger));
         external_ips::report(one.service, cluster, &mut decision.status);
-        decision.protected =
-            capacity::protected(one.service, &decision.reserved, one.written.is_empty(), cluster);
+        decision.protected = capacity::protected(
+            one.service,
+            &decision.reserved,
+            one.written.is_empty(),
+            one.generated_ports(),
+            cluster,
+        );
         ledger.hold(&one.key, &decision.reserved);
         services.push(decision);
     }
@@ -171,6 +176,10 @@ impl<'a> Managed<'a> {
         preferred::wanted(self.service, preferred.concat())
     }
 
+    fn generated_ports(&self) -> &[ServicePort] {
+        self.generated.map_or(&[], |existing| &existing.spec.ports)
+    }
+
     fn spent_copies(&self) -> &[&'a XdpLoadBalancer] {
         let is_done = self.restored.is_empty()
             || !self.written.is_empty()
@@ -192,7 +201,8 @@ impl<'a> Managed<'a> {
         let (key, service, foreign) = (&self.key, self.service, self.foreign_addresses(ledger));
         let addresses =
             Allocation { cluster, ledger, key, service, request: &request, foreign }.addresses()?;
-        let mut wanted = generate(self.service, &request, &addresses, cluster.settings);
+        let ports = request.ports.entries(self.generated_ports(), ledger.free_port_entries(key, &addresses));
+        let mut wanted = generate(self.service, &request, &addresses, ports, cluster.settings);
         cluster.place(&mut wanted);
         wanted.spec.capacity =
             capacity::stated(service).unwrap_or_else(|_| self.generated.and_then(|old| old.spec.capacity));

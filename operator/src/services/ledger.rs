@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_admit::{ClaimError, Owner, admit_balancer, check_sharing, pools_of};
+use sluice_crds::MAX_PORTS;
 use sluice_index::{ServiceKey, generated_for};
 use sluice_policy::Balancer;
 
@@ -103,17 +104,30 @@ impl<'a> Ledger<'a> {
             if let Some(owner) = self.other_owner(service, address).filter(|_| !is_held) {
                 return Err(ClaimError::InUse { address, owner });
             }
-            let others =
-                self.balancers.get(&address).into_iter().flat_map(BTreeMap::values).filter(|other| {
-                    if other.object.namespace == service.namespace {
-                        other.options.service.as_ref() != Some(&service.name)
-                    } else {
-                        !is_held
-                    }
-                });
-            check_sharing(balancer, address, others.map(AsRef::as_ref))?;
+            check_sharing(balancer, address, self.other_balancers(service, address))?;
         }
         Ok(())
+    }
+
+    /// Returns the number of port entries that other balancers leave to a Service on all of these addresses.
+    pub fn free_port_entries(&self, service: &ServiceKey, addresses: &[IpAddr]) -> usize {
+        let used = |address: &IpAddr| -> usize {
+            self.other_balancers(service, *address).map(|other| other.ports.len()).sum()
+        };
+        MAX_PORTS.saturating_sub(addresses.iter().map(used).max().unwrap_or_default())
+    }
+
+    /// Returns the balancers with which a Service would share an address. One that holds the address outranks other namespaces.
+    fn other_balancers(&self, service: &ServiceKey, address: IpAddr) -> impl Iterator<Item = &Balancer> {
+        let is_held = self.held(service).contains(&address);
+        let all = self.balancers.get(&address).into_iter().flat_map(BTreeMap::values).map(AsRef::as_ref);
+        all.filter(move |other: &&Balancer| {
+            if other.object.namespace == service.namespace {
+                other.options.service.as_ref() != Some(&service.name)
+            } else {
+                !is_held
+            }
+        })
     }
 
     /// Returns the owner of an address, unless the Service may share the address with it.

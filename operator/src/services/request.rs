@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServicePort as KubernetesPort, ServiceSpec};
 use kube::{Resource, ResourceExt};
 use sluice_crds::{
-    Backends, Forwarding, ForwardingMode, Hashing, MAX_PORTS, ServiceBackends, ServicePort, ServiceProtocol,
+    Backends, Forwarding, ForwardingMode, Hashing, ServiceBackends, ServicePort, ServiceProtocol,
     XdpLoadBalancer, XdpLoadBalancerSpec, reason,
 };
 use sluice_index::{SERVICE_LABEL, generated_name};
 
+use super::ports::Ports;
 use super::status::Problem;
 use crate::args::{ServiceArgs, forwarding_mode};
 
@@ -92,7 +93,7 @@ pub fn check_family(service: &Service, address: IpAddr) -> Result<(), Problem> {
 }
 
 pub struct Request {
-    pub ports: Vec<ServicePort>,
+    pub ports: Ports,
     /// At most one for each family.
     pub addresses: Vec<IpAddr>,
     /// The field that requests `addresses`.
@@ -108,11 +109,8 @@ pub struct Request {
 impl Request {
     pub fn of(service: &Service) -> Result<Request, Problem> {
         let spec = service.spec.clone().unwrap_or_default();
-        let ports = spec.ports.unwrap_or_default();
-        if ports.len() > MAX_PORTS {
-            let count = ports.len();
-            return Err(invalid(format!("spec.ports: has {count} entries: write at most {MAX_PORTS}")));
-        }
+        let listed = spec.ports.iter().flatten().enumerate().map(|(index, listed)| port(index, listed));
+        let ports = Ports::new(listed.collect::<Result<_, _>>()?)?;
         let is_restricted = |text: &String| !text.trim().is_empty();
         if service.annotations().get(SOURCE_RANGES_ANNOTATION).is_some_and(is_restricted)
             && spec.load_balancer_source_ranges.as_ref().is_none_or(Vec::is_empty)
@@ -136,11 +134,7 @@ impl Request {
                 .unwrap_or_else(|| ("the assigned address".to_owned(), String::new())),
         };
         Ok(Request {
-            ports: ports
-                .iter()
-                .enumerate()
-                .map(|(index, found)| port(index, found))
-                .collect::<Result<_, _>>()?,
+            ports,
             addresses: parse_addresses(service, &text).map_err(|problem| problem.within(&field))?,
             field,
             pool: annotation(service, POOL_ANNOTATIONS),
@@ -213,11 +207,12 @@ pub fn generate(
     service: &Service,
     request: &Request,
     addresses: &[IpAddr],
+    ports: Vec<ServicePort>,
     settings: &ServiceArgs,
 ) -> XdpLoadBalancer {
     let spec = XdpLoadBalancerSpec {
         addresses: addresses.iter().map(|address| address.to_string().as_str().into()).collect(),
-        ports: request.ports.clone(),
+        ports,
         forwarding: Forwarding {
             mode: request.forwarding.or(settings.service_forwarding).unwrap_or_default(),
         },

@@ -1,5 +1,6 @@
 mod fixture;
 mod pools;
+mod ports;
 mod preferred;
 
 use serde_json::json;
@@ -66,13 +67,13 @@ fn an_annotation_that_lists_the_load_balancer_ip_adds_the_other_family() {
 #[test]
 fn a_bad_edit_is_reported_once_and_keeps_the_last_good_balancer() {
     let annotated = |text: &str| json!({"annotations": {"sluice.dev/addresses": text}});
-    let many: Vec<_> = (1..=65).map(|port| json!({"port": port})).collect();
+    let many: Vec<_> = (1..=65).map(|port| json!({"port": 2 * port})).collect();
     for (fields, expected) in [
         (
             json!({"ports": [{"port": 80, "protocol": "SCTP"}]}),
             "Invalid: spec.ports[0].protocol: Sluice does not",
         ),
-        (json!({"ports": many}), "Invalid: spec.ports: has 65 entries"),
+        (json!({"ports": many}), "Invalid: spec.ports: has 65 separate ports"),
         (json!({"loadBalancerIP": "192.0.2.1"}), "AddressNotGranted: spec.loadBalancerIP: 192.0.2.1: not in"),
         (
             json!({"loadBalancerIP": "203.0.113.6"}),
