@@ -17,9 +17,16 @@ const ANNOTATIONS: [&str; 4] =
     ["loadBalancerIPs", "address-pool", "allow-shared-ip", "ip-allocated-from-pool"];
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
+#[derive(Clone, Copy)]
+struct PortCount {
+    listed: usize,
+    /// The entries that remain when consecutive ports become ranges.
+    merged: usize,
+}
+
 pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
     // The fields that claim each address or sharing key, with the number of their Service's ports.
-    let mut claims: BTreeMap<String, Vec<(Field, usize)>> = BTreeMap::new();
+    let mut claims: BTreeMap<String, Vec<(Field, PortCount)>> = BTreeMap::new();
     let names: BTreeSet<String> = pools.iter().map(|pool| pool.object.new_name()).collect();
     let ranges: BTreeMap<IpAddr, IpAddr> =
         pools.iter().flat_map(|pool| &pool.addresses).map(|entry| (entry.first, entry.last)).collect();
@@ -43,22 +50,43 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
     Ok(())
 }
 
-fn check_sharing(shared: &str, users: &[(Field, usize)]) {
+fn check_sharing(shared: &str, users: &[(Field, PortCount)]) {
     let namespaces = users.iter().map(|(field, _)| field.object.namespace.as_deref().unwrap_or("default"));
     let difference = if BTreeSet::from_iter(namespaces).len() > 1 {
         format!(
             "several namespaces share {shared}, and Sluice shares an address only within one, so the newer Services would lose it"
         )
-    } else if users.len() > 1 && users.iter().map(|(_, ports)| ports).sum::<usize>() > MAX_PORTS {
-        format!("the Services that share {shared} have more than Sluice's {MAX_PORTS} ports in total")
+    } else if users.len() > 1 && shared_entries(users) > MAX_PORTS {
+        format!(
+            "the Services that share {shared} have more than Sluice's {MAX_PORTS} ports or ranges in total"
+        )
     } else {
         return;
     };
     users.iter().for_each(|(field, _)| field.note(&difference, "give the Services separate addresses"));
 }
 
-/// Returns the number of ports.
-fn check_spec(spec: &Field) -> Result<usize> {
+/// A Service merges its ports only if the earlier Services have left too few entries.
+fn shared_entries(users: &[(Field, PortCount)]) -> usize {
+    let mut entries = 0;
+    for (_, ports) in users {
+        entries += if entries + ports.listed <= MAX_PORTS { ports.listed } else { ports.merged };
+    }
+    entries
+}
+
+fn count_ports(ports: &Field) -> Result<PortCount> {
+    let listed = ports.list(|port| {
+        let is_udp = port.get("protocol")?.value == "UDP";
+        Ok((is_udp, port.get("port")?.value.as_u64().unwrap_or_default()))
+    })?;
+    let successors: BTreeSet<(bool, u64)> =
+        listed.iter().map(|(is_udp, port)| (*is_udp, port.saturating_add(1))).collect();
+    let merged = listed.iter().filter(|port| !successors.contains(port)).count();
+    Ok(PortCount { listed: listed.len(), merged })
+}
+
+fn check_spec(spec: &Field) -> Result<PortCount> {
     let class = spec.get("loadBalancerClass")?;
     if class.value != CLASS {
         class.unsupported(
@@ -74,11 +102,14 @@ fn check_spec(spec: &Field) -> Result<usize> {
         let difference = format!("Sluice rejects a Service with the protocol {}", protocol.value);
         protocol.unsupported(&difference, "move the port to a Service of another load balancer");
     }
-    if protocols.len() > MAX_PORTS {
-        ports
-            .note(&format!("Sluice rejects a Service with more than {MAX_PORTS} ports"), "split the Service");
+    let count = count_ports(&ports)?;
+    if count.merged > MAX_PORTS {
+        let difference = format!(
+            "Sluice rejects a Service with more than {MAX_PORTS} ports or ranges of consecutive ports"
+        );
+        ports.note(&difference, "split the Service");
     }
-    Ok(protocols.len())
+    Ok(count)
 }
 
 fn check_annotations(service: &Object, pool_names: &BTreeSet<String>) -> Result<()> {

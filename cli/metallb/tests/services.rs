@@ -9,9 +9,14 @@ fn service(namespace: &str, name: &str, annotations: &str, spec: &str) -> String
     )
 }
 
+fn ports(numbers: impl Iterator<Item = u16>) -> String {
+    let entries: Vec<String> = numbers.map(|number| format!("{{port: {number}}}")).collect();
+    format!("ports: [{}]", entries.join(", "))
+}
+
 #[test]
 fn rejected_settings_get_notes() {
-    let ports = format!("ports: [{}]", "{port: 1},".repeat(65));
+    let ports = ports((1..=65).map(|number| 2 * number));
     for (annotations, spec, note) in [
         ("", "loadBalancerClass: other", "the field is immutable"),
         ("", &ports, "more than 64 ports"),
@@ -35,5 +40,14 @@ fn sharing_gets_notes_only_across_namespaces() {
             let import = import(&[pool(1, ""), sharer("web", "a"), sharer(namespace, "b")]);
             assert_eq!(import.notes.iter().filter(|note| note.object.starts_with("Service/")).count(), count);
         }
+    }
+}
+
+#[test]
+fn consecutive_ports_get_a_note_only_if_a_shared_address_has_no_entry_left() {
+    let sharer = |name, numbers| service("web", name, "metallb.io/allow-shared-ip: k", &ports(numbers));
+    for (earlier, count) in [(1..=63, 0), (1..=64, 2), (1..=999, 0)] {
+        let import = import(&[pool(1, ""), sharer("a", earlier), sharer("b", 1000..=1999)]);
+        assert_eq!(import.notes.iter().filter(|note| note.object.starts_with("Service/")).count(), count);
     }
 }
