@@ -73,7 +73,8 @@ pub struct XdpAddressPoolSpec {
     /// The routers that get routes to the pool's addresses. Default: every XdpBgpPeer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bgp: Option<PoolBgp>,
-    /// Whether nodes answer ARP and NDP for the pool's addresses. Default: for those in a subnet of the interfaces.
+    /// Whether nodes answer ARP and NDP for the pool's addresses. Default: for those in a subnet of the interfaces, and for
+    /// those that are in no selected node's subnet and have no BGP peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layer2: Option<PoolLayer2>,
     /// The handling of a Service without serving pods. Refuse keeps announcing its address and refuses connections. Withdraw stops

@@ -20,6 +20,8 @@ mod limit_tests;
 #[cfg(test)]
 mod mitigation_tests;
 mod mitigations;
+#[cfg(test)]
+mod off_link_tests;
 mod rejected_edits;
 mod reserved_hook;
 #[cfg(test)]

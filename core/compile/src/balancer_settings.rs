@@ -70,8 +70,12 @@ pub fn advertising(input: &BalancerInput) -> Advertising {
     let is_withdrawn = |vip: &IpAddr| {
         input.is_empty && input.pools.iter().any(|pool| pool.withdraws_empty && pool.holds(*vip))
     };
+    let layer2 = |vip: IpAddr| {
+        let is_off_link = input.pools.iter().any(|pool| pool.off_link_vips.contains(&vip));
+        AddressPool::layer2_of(input.pools, vip).or(is_off_link.then_some(true))
+    };
     Advertising {
-        layer2: vips().filter_map(|vip| Some((vip, AddressPool::layer2_of(input.pools, vip)?))).collect(),
+        layer2: vips().filter_map(|vip| Some((vip, layer2(vip)?))).collect(),
         withdrawn: vips().filter(is_withdrawn).collect(),
     }
 }

@@ -26,9 +26,12 @@ pub struct AddressPool {
     pub interfaces: Option<Interfaces>,
     /// The names of the BGP peers that get its addresses. `None` for all.
     pub peers: Option<Vec<String>>,
-    /// Whether nodes answer ARP and NDP for its addresses. `None` leaves that to each node's subnets.
+    /// Whether nodes answer ARP and NDP for its addresses. `None` leaves that to each node's subnets, and to `off_link_vips`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layer2: Option<bool>,
+    /// The VIPs for which nodes answer by default, although they are outside the nodes' subnets. Only a snapshot has them.
+    #[serde(skip)]
+    pub off_link_vips: BTreeSet<IpAddr>,
     /// Nodes stop announcing the address of a Service without endpoints.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub withdraws_empty: bool,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_admit::Owner;
 use sluice_plan::{Format, Schema, Sections};
@@ -14,6 +15,9 @@ pub struct Node {
     /// The agent's own labels (directory mode).
     pub labels: BTreeMap<String, String>,
     pub addresses: BTreeSet<IpAddr>,
+    /// The prefixes on the node's links. Empty if they are unknown.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub subnets: BTreeSet<IpNet>,
     /// Stored as `takes`, because older stores have an unrelated string under `capabilities`.
     #[serde(default, rename = "takes")]
     pub capabilities: Capabilities,

@@ -88,8 +88,8 @@ fn unannounced(pool: &AddressPool, peers: &[Arc<BgpPeer>], registry: &NodeRegist
             && !nodes().any(|node| may_announce(node, range))
     })?;
     Some(format!(
-        "{first}-{last} is in no node's subnet, and no XdpBgpPeer takes it: correct spec.addresses, or set spec.layer2.enabled to false \
-         if a static route leads there"
+        "{first}-{last} is in no node's subnet, and no XdpBgpPeer takes it, so it may be unreachable: correct spec.addresses, or set \
+         spec.layer2.enabled to true if the router asks for it with ARP or NDP, or to false if a route leads there"
     ))
 }
 

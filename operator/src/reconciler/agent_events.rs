@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::{Capabilities, Node, Snapshot};
@@ -192,7 +193,7 @@ impl Reconciler {
     /// Compares the facts with the node's previous ones. Returns true if the plans may have to change.
     fn take_facts(&mut self, name: &str, facts: &NodeFacts) -> bool {
         let Some(known) = self.index.state().nodes.get(name) else { return false };
-        let node = Node { addresses: addresses(facts), ..known.clone() };
+        let node = Node { addresses: addresses(facts), subnets: subnets(facts), ..known.clone() };
         let nics = |facts: &NodeFacts| {
             Vec::from_iter(facts.nics.iter().map(|nic| (nic.name.clone(), nic.default_route)))
         };
@@ -211,6 +212,7 @@ fn node(hello: &Hello) -> Node {
     Node {
         labels: hello.labels.clone().into_iter().collect(),
         addresses: hello.facts.as_ref().map(addresses).unwrap_or_default(),
+        subnets: hello.facts.as_ref().map(subnets).unwrap_or_default(),
         capabilities: capabilities(hello),
         without_kubernetes: hello.capabilities.as_ref().is_some_and(|found| found.without_kubernetes),
         is_placeholder: false,
@@ -243,4 +245,8 @@ fn capabilities(hello: &Hello) -> Capabilities {
 
 fn addresses(facts: &NodeFacts) -> BTreeSet<IpAddr> {
     facts.addresses.iter().filter_map(|address| address.parse().ok()).collect()
+}
+
+fn subnets(facts: &NodeFacts) -> BTreeSet<IpNet> {
+    facts.subnets.iter().filter_map(|subnet| subnet.parse().ok()).collect()
 }

@@ -123,7 +123,7 @@ spec:
                     (has(self.names) && self.names.size() > 0) || (has(self.patterns) &&
                     self.patterns.size() > 0) || self.defaultRoute
               layer2:
-                description: "Whether nodes answer ARP and NDP for the pool's addresses. Default: for those in a subnet of the interfaces."
+                description: "Whether nodes answer ARP and NDP for the pool's addresses. Default: for those in a subnet of the interfaces, and for those that are in no selected node's subnet and have no BGP peer."
                 nullable: true
                 properties:
                   enabled:

@@ -20,6 +20,17 @@ mod slow {
     use super::*;
 
     #[test]
+    fn a_pool_outside_the_subnets_of_all_nodes_is_announced() {
+        let site = Site::start("slro", 1);
+        // The router has the public subnets on a LAN where the node has only private addresses.
+        site.second_link(&["203.0.113.1/24", "2001:db8:f::1/64"], &["198.18.0.11/24", "2001:db8:2::11/64"]);
+        site.write("XdpAddressPool", "public", &json!({"addresses": ["203.0.113.8/29", "2001:db8:f::/120"]}));
+        site.balancer("web", json!({"interfaces": {"names": ["eth1"]}}));
+        site.wait_until_served(&VIPS);
+        site.wait(|| site.lan.status("web")["announcements"].as_array().map_or(0, Vec::len) == 2);
+    }
+
+    #[test]
     fn an_interface_without_an_address_answers_unless_the_pool_turns_layer2_off() {
         let site = Site::start("slra", 1);
         site.second_link(&["203.0.113.1/24", "2001:db8:f::1/64"], &[]);
@@ -49,7 +60,7 @@ mod slow {
         forget();
         assert!(VIPS.iter().all(|vip| site.lan.ask(vip, 80, 1).is_err()));
 
-        // With an address in another subnet, the interface answers only at the pool's request.
+        // With an address in another subnet, the interface answers because the pool asks for it.
         sh(site.lan.node(1), "ip addr add 198.18.0.11/24 dev eth1");
         pool(true);
         forget();

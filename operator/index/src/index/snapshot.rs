@@ -21,7 +21,7 @@ use crate::pools::restrict;
 use crate::state::IndexState;
 use crate::upstream::{Protected, UpstreamRequest, with_announcements};
 use crate::version_assignment::Versions;
-use crate::{cluster_addresses, sets, usable_version};
+use crate::{cluster_addresses, off_link, sets, usable_version};
 
 impl Index {
     pub fn snapshot(&self) -> Snapshot {
@@ -41,7 +41,8 @@ impl Index {
         too_large: &BTreeMap<String, String>,
     ) -> Snapshot {
         let entries = self.state.entries.values();
-        let (pools, taken) = (self.state.address_pools(), self.taken(nodes));
+        let mut pools = self.state.address_pools();
+        let taken = self.taken(nodes);
         let claims = resolved.iter().filter_map(|one| {
             if too_large.contains_key(one.uid) { one.claim_without_growth() } else { one.claim() }
         });
@@ -73,6 +74,9 @@ impl Index {
         let (peers, upstream) = self.bgp_peers(&filters, &pools, nodes);
         let balancers = entries.filter_map(balancer).collect();
         let snapshot = class::snapshot(&filters, balancers, peers, &self.held_backends, nodes, self.sets.now);
+        for pool in &mut pools {
+            pool.off_link_vips = off_link::vips(pool, &snapshot, nodes);
+        }
         let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
         let unloaded = self.state.unloaded_sets.iter().map(|name| (name.clone(), Arc::default()));
         let written = self.state.entries.values().filter(|entry| !entry.generated);

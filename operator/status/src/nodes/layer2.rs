@@ -137,7 +137,8 @@ impl<'a> Announcers<'a> {
             let [first, second] = self.lasting_owners.get(vip)?.first_chunk()?;
             Some(format!(
                 "nodes {first} and {second} both announce {vip}, because they do not receive each other's heartbeats: let the \
-                 switches and firewalls between them pass multicast frames with the EtherType 0x88b5"
+                 switches and firewalls between them pass multicast frames with the EtherType 0x88b5, or set spec.layer2.enabled \
+                 of its XdpAddressPool to false if routes lead to the nodes"
             ))
         })
     }
