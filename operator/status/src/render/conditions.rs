@@ -11,6 +11,8 @@ use crate::progress::NodeCounts;
 
 /// The maximum number of rules that a condition's message lists.
 const NAMED_RULES: usize = 10;
+/// The reason of an agent's warning about packets that are too large for the tunnel.
+const PACKETS_MERGED: &str = "PacketsMerged";
 
 /// Builds the conditions of one object. `previous` supplies the transition times of unchanged conditions.
 pub struct Conditions<'a> {
@@ -288,6 +290,9 @@ fn readiness(input: &StatusInput, state: &NodeCounts) -> (bool, &'static str, St
     // A load balancer's status has no warnings.
     if let Some(conflict) = input.cni_conflict.as_ref().filter(|_| input.balancer().is_some()) {
         return (true, reason::PROGRAMMED, format!("{programmed}; {}", conflict.message()));
+    }
+    if let Some(note) = state.notes.get(PACKETS_MERGED) {
+        return (true, reason::PROGRAMMED, format!("{programmed}; {PACKETS_MERGED}: {note}"));
     }
     if input.balancer().is_some_and(|balancer| balancer.has_unconfirmed_tunnel) {
         let message = format!(

@@ -1,5 +1,6 @@
 use super::*;
 use crate::input::{BalancerInfo, FilterInfo};
+use crate::progress::NodeNote;
 
 #[test]
 fn a_rollback_and_a_wave_that_nodes_reject_have_their_own_reasons() {
@@ -60,6 +61,16 @@ fn a_service_stays_ready_while_some_nodes_serve_it() {
             programmed > 0
         );
     }
+}
+
+#[test]
+fn a_balancer_with_merged_packets_is_ready_and_says_so() {
+    let input = StatusInput { detail: Detail::Balancer(BalancerInfo::default()), ..StatusInput::default() };
+    let note = NodeNote { node: "edge-1".to_owned(), detail: "uploads stall".to_owned(), others: 0 };
+    let notes = [(PACKETS_MERGED.to_owned(), note)].into();
+    let state = NodeCounts { desired: 1, programmed: 1, notes, ..NodeCounts::default() };
+    let (is_ready, _, message) = readiness(&input, &state);
+    assert!(is_ready && message.ends_with("; PacketsMerged: edge-1: uploads stall"), "{message}");
 }
 
 #[test]
