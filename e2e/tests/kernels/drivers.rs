@@ -36,6 +36,18 @@ spec:
   rules: [{name: guests, action: Drop, match: {vlans: {outer: ['100']}, protocols: [UDP]}}]
 ";
 
+const BALANCERS: &str = "
+{apiVersion: sluice.dev/v1alpha1, kind: XdpAddressPool, metadata: {name: public}, spec: {addresses: [203.0.113.0/24], layer2: {enabled: false}}}
+---
+{apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {name: fixed, namespace: web}, spec: {
+    addresses: [203.0.113.1], ports: [{name: http, protocol: TCP, port: 80}], interfaces: {names: [fixed]},
+    backends: {static: [{address: 10.4.0.1}]}}}
+---
+{apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {name: plain, namespace: web}, spec: {
+    addresses: [203.0.113.2], ports: [{name: http, protocol: TCP, port: 80}], interfaces: {names: [plain]},
+    backends: {static: [{address: 10.0.0.1}]}}}
+";
+
 fn add_interfaces(fleet: &Fleet) {
     run("modprobe", &["-a", "bonding", "8021q"]).unwrap();
     let node = &fleet.edges[0].netns;
@@ -105,6 +117,15 @@ fn every_driver_filters_real_frames_or_reports_why_not() {
     assert!(warnings.contains("GRO_HW"), "virtio's own reason for generic mode is missing: {warnings}");
 
     vlan_rules_wait_for_the_offload_to_be_turned_off(&fleet);
+    a_balancer_warns_if_the_hypervisor_merges_segments(&fleet);
+}
+
+fn a_balancer_warns_if_the_hypervisor_merges_segments(fleet: &Fleet) {
+    fleet.write_policy("balancers.yaml", BALANCERS).unwrap();
+    let fixed = wait_for_status(fleet, "fixed", |status| status.ready == "True");
+    assert!(fixed.message.contains("interface fixed: the hypervisor or the NIC merges"), "{fixed:?}");
+    let plain = wait_for_status(fleet, "plain", |status| status.ready == "True");
+    assert!(!plain.message.contains("PacketsMerged"), "{plain:?}");
 }
 
 fn vlan_rules_wait_for_the_offload_to_be_turned_off(fleet: &Fleet) {

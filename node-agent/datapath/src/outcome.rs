@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use sluice_plan::protocol::TCP;
 use sluice_plan::{BalancerPart, PolicyRef, Probe};
 
 use crate::bpf::LinkMode;
@@ -105,22 +106,34 @@ impl PolicyOutcome {
     }
 
     /// Reports the interfaces whose packets are too large for a load balancer's tunnel. That is only a warning for a Service, which
-    /// works without the tunnel.
+    /// works without the tunnel. It is also only a warning if the hardware merges, because a hypervisor may never use that offload.
     pub(crate) fn with_merging(mut self, part: &BalancerPart, all: &[LocalInterface]) -> PolicyOutcome {
-        let merging = |outcome: &InterfaceOutcome| {
-            outcome.attachment.as_ref().filter(|attachment| attachment.mode == LinkMode::Generic)?;
-            let fix = all.iter().find(|one| one.ifindex == outcome.ifindex)?.merging_fix.as_ref()?;
-            let detail =
-                format!("interface {}: GRO makes packets too large for the tunnel: run {fix}", outcome.name);
-            Some(Problem::new(reason::PACKETS_MERGED, detail))
-        };
-        let found = self
-            .interfaces
-            .iter()
-            .filter(|_| part.balances && !part.service.without_tunnel)
-            .filter_map(merging);
+        if !part.balances || part.service.without_tunnel {
+            return self;
+        }
         let has_fallback = part.settings.probe == Probe::Tunnel;
-        if has_fallback { &mut self.notes } else { &mut self.problems }.extend(found);
+        let has_tcp = part.vips.iter().any(|vip| vip.protocol == TCP);
+        let is_generic = |outcome: &&InterfaceOutcome| {
+            outcome.attachment.as_ref().is_some_and(|attachment| attachment.mode == LinkMode::Generic)
+        };
+        for outcome in self.interfaces.iter().filter(is_generic) {
+            let Some(interface) = all.iter().find(|interface| interface.ifindex == outcome.ifindex) else {
+                continue;
+            };
+            let name = &outcome.name;
+            if let Some(fix) = &interface.merging_fix {
+                let detail =
+                    format!("interface {name}: GRO makes packets too large for the tunnel: run {fix}");
+                let list = if has_fallback { &mut self.notes } else { &mut self.problems };
+                list.push(Problem::new(reason::PACKETS_MERGED, detail));
+            }
+            if let Some(fix) = interface.hardware_merging_fix.as_ref().filter(|_| has_tcp || has_fallback) {
+                let detail = format!(
+                    "interface {name}: the hypervisor or the NIC merges TCP segments (rx-gro-hw), so uploads stall in the tunnel: {fix}"
+                );
+                self.notes.push(Problem::new(reason::PACKETS_MERGED, detail));
+            }
+        }
         self
     }
 
@@ -152,5 +165,38 @@ impl PolicyOutcome {
         });
         self.notes.extend(notes);
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_plan::VipRef;
+    use sluice_plan::protocol::UDP;
+
+    use super::*;
+
+    #[test]
+    fn a_merging_hypervisor_is_a_warning_in_generic_mode() {
+        let all = [LocalInterface {
+            ifindex: 2,
+            hardware_merging_fix: Some("fix".into()),
+            ..LocalInterface::default()
+        }];
+        for (mode, probe, protocol, warnings) in [
+            (LinkMode::Generic, Probe::Tcp, TCP, 1),
+            (LinkMode::Generic, Probe::Tcp, UDP, 0),
+            // All Services of a node leave the tunnel together, so a new TCP port must not change that.
+            (LinkMode::Generic, Probe::Tunnel, UDP, 1),
+            (LinkMode::Native, Probe::Tunnel, TCP, 0),
+        ] {
+            let vip = VipRef { address: [192, 0, 2, 10].into(), port: 80, protocol, name: "web".into() };
+            let mut part = BalancerPart { balances: true, vips: vec![vip], ..BalancerPart::default() };
+            part.settings.probe = probe;
+            let attachment = Some(Attachment { program_id: 1, mode, fallback: None });
+            let interface = InterfaceOutcome { name: "ens3".into(), ifindex: 2, attachment, problem: None };
+            let outcome = PolicyOutcome::new(&part.policy, &[], &[&interface]).with_merging(&part, &all);
+            assert_eq!(outcome.problems, []);
+            assert_eq!(outcome.notes.len(), warnings, "{mode:?} {part:?}");
+        }
     }
 }

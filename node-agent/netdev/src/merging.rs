@@ -1,4 +1,4 @@
-//! Detects interfaces whose packets are merged by GRO before generic XDP sees them.
+//! Detects interfaces whose packets are merged by GRO, a NIC or a hypervisor before generic XDP sees them.
 
 use crate::Nic;
 use crate::stacking::lower_devices;
@@ -20,10 +20,51 @@ pub fn merging_fix(nic: &Nic, all: &[Nic]) -> Option<String> {
     (!commands.is_empty()).then(|| commands.join(" and "))
 }
 
+/// Returns the way to stop a NIC or its hypervisor from merging the segments that arrive on `nic`.
+///
+/// Only the driver's features count. The size of packets would be proof, but any sender could forge it.
+pub fn hardware_merging_fix(nic: &Nic, all: &[Nic]) -> Option<String> {
+    let mut pending = vec![nic];
+    while let Some(device) = pending.pop() {
+        pending.extend(lower_devices(device, all));
+        let mut offloads = device.details.offloads.iter();
+        let Some(offload) = offloads.find(|offload| offload.name == "rx-gro-hw" && offload.active) else {
+            continue;
+        };
+        let name = &device.name;
+        if offload.fixed {
+            return Some(format!(
+                "in the hypervisor, turn off the guest's TSO for {name}, or let the guest control its offloads"
+            ));
+        }
+        // The kernel turns the offload off on the interface that gets the program.
+        if device.index != nic.index {
+            return Some(format!("run `ethtool -K {name} rx-gro-hw off`"));
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::Offload;
+
+    #[test]
+    fn hardware_merges_unless_the_kernel_turns_the_offload_off() {
+        let fixes = |active, fixed| {
+            let bridge = Nic { index: 1, driver: Some("bridge".into()), ..Nic::default() };
+            let mut port = Nic { index: 2, name: "ens3".into(), controller: Some(1), ..Nic::default() };
+            port.details.offloads.push(Offload { name: "rx-gro-hw", active, fixed });
+            let all = [bridge, port];
+            all.each_ref().map(|nic| hardware_merging_fix(nic, &all))
+        };
+        assert_eq!(fixes(false, true), [None, None]);
+        assert_eq!(fixes(true, false), [Some("run `ethtool -K ens3 rx-gro-hw off`".to_owned()), None]);
+        for fix in fixes(true, true) {
+            assert!(fix.unwrap().starts_with("in the hypervisor, turn off the guest's TSO for ens3"));
+        }
+    }
 
     #[test]
     fn only_the_lowest_devices_merge() {

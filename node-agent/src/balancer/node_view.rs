@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sluice_balance::View;
 use sluice_datapath::{PolicyOutcome, reason};
 use sluice_netdev::Facts;
-use sluice_plan::{BalancerPart, Epoch, NodePlan};
+use sluice_plan::{BalancerPart, Epoch, NodePlan, Probe};
 
 #[derive(Clone, Debug, Default)]
 pub struct NodeView {
@@ -33,7 +33,10 @@ impl NodeView {
         let mut own: Vec<_> = self.facts.addresses.iter().filter(|own| own.global && !own.vip).collect();
         own.sort_by_key(|own| !self.facts.nic(own.index).is_some_and(|nic| nic.default_route));
         let parts = &self.plan.balancers.parts;
-        let mut notes = self.outcomes.iter().flat_map(|outcome| &outcome.notes);
+        // A static load balancer's warning may concern an interface that no Service uses.
+        let with_fallback = parts.iter().filter(|part| part.settings.probe == Probe::Tunnel);
+        let mut notes =
+            with_fallback.filter_map(|part| self.outcome(part)).flat_map(|outcome| &outcome.notes);
         View {
             plan: self.plan.clone(),
             epoch: self.epoch,
@@ -132,5 +135,14 @@ mod tests {
             [down, closed, failed, view(|_| ())].map(|view| view.summary().inactive.len()),
             [1, 1, 1, 0]
         );
+    }
+
+    #[test]
+    fn only_the_merged_packets_of_a_service_turn_the_tunnel_off() {
+        for (probe, has_fault) in [(Probe::Tunnel, true), (Probe::Tcp, false)] {
+            let mut view = view(|part| part.settings.probe = probe);
+            view.outcomes[0].notes.push(Problem::new(reason::PACKETS_MERGED, String::new()));
+            assert_eq!(view.summary().tunnel_fault.is_some(), has_fault);
+        }
     }
 }

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use sluice_abi::MAX_NODE_SET;
 use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
 use sluice_netdev::{
-    Facts, Nic, NodeAddr, delegates, is_bypassed, is_resolved_bridge, merging_fix, physical_ports,
-    resets_link, vlan_stripping_fix,
+    Facts, Nic, NodeAddr, delegates, hardware_merging_fix, is_bypassed, is_resolved_bridge, merging_fix,
+    physical_ports, resets_link, vlan_stripping_fix,
 };
 use sluice_plan::NodePlan;
 
@@ -125,6 +125,7 @@ fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
             && nic.driver.as_deref() == Some("veth")
             && nic.xdp_features.is_some_and(|features| !features.forwards()),
         merging_fix: merging_fix(nic, all).filter(|_| balances),
+        hardware_merging_fix: hardware_merging_fix(nic, all).filter(|_| balances),
         vlan_stripping_fix: vlan_stripping_fix(nic, all),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
         physical_ports: physical_ports(nic, all).iter().map(|port| port.name.clone()).collect(),

@@ -27,6 +27,8 @@ pub struct LocalInterface {
     pub peer_discards: bool,
     /// The commands that stop GRO below this interface, if it would merge packets before generic XDP.
     pub merging_fix: Option<String>,
+    /// Instructions for stopping a NIC or a hypervisor that may merge TCP segments before generic XDP.
+    pub hardware_merging_fix: Option<String>,
     /// Instructions for disabling VLAN tag stripping, if tags are removed before XDP sees a frame.
     pub vlan_stripping_fix: Option<String>,
     /// It carries VLANs and strips their tags, so a reply from native XDP would leave in the wrong VLAN.
