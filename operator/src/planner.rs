@@ -52,7 +52,7 @@ pub use capabilities::DegradedPlan;
 use classes::Planner;
 use earlier_sets::EarlierSets;
 use rings::rings_of;
-pub use rings::{AllDrains, AllRings, BackendStates, held_backends};
+pub use rings::{AllDrains, AllRings, BackendStates, held_backends, placement};
 
 /// The plans to commit, and the objects that were left out of them.
 #[derive(Debug, Default)]

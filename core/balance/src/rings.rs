@@ -10,17 +10,19 @@ mod drain_rules;
 mod drains;
 mod flow;
 mod hash;
+mod placement;
 mod rebalance;
 mod ring;
 mod vip;
 mod weights;
 
-pub use balancer::{Rings, advance, held_backends, repair_all, vips};
+pub use balancer::{Rings, advance, advance_with, held_backends, repair_all, vips};
 pub use drains::{
     Drain, Drains, IdleSlots, LiveBackends, MAX_PREVIOUS, MAX_REPORT_AGE, Previous, draining_backends,
     next_deadline,
 };
 pub use flow::Flow;
+pub use placement::Placement;
 pub use rebalance::{Weighted, repair};
 pub use ring::Ring;
 pub use vip::Vip;

@@ -12,7 +12,7 @@ use sluice_balance::leader::{
     needing_first_report, unhealthy,
 };
 use sluice_balance::rings::{
-    Drains, IdleSlots, LiveBackends, Rings, advance, draining_backends, held_backends, next_deadline,
+    Drains, IdleSlots, LiveBackends, Rings, advance_with, draining_backends, held_backends, next_deadline,
 };
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_plan::NodePlan;
@@ -127,7 +127,9 @@ impl Leader {
         let unhealthy = &self.unhealthy(&balancer, &votes) | &unreported;
         let disputed = &disputed(&unhealthy, &votes) - &unreported;
         let backends = self.backends(&balancer, &unhealthy, disputed, faults, now);
-        (self.rings, self.drains) = advance(&self.rings, &self.drains, &balancer, &unhealthy, &backends, now);
+        let placement = spec::placement(&balancer, setup);
+        (self.rings, self.drains) =
+            advance_with(placement, &self.rings, &self.drains, &balancer, &unhealthy, &backends, now);
         self.held = held_backends(&self.rings, &self.drains);
         let ranges = vec![AddressRange { first: VIP, last: VIP, is_prefix: false }];
         let pools = [AddressPool { ranges, withdraws_empty: setup.withdraws, ..AddressPool::default() }];
@@ -227,7 +229,10 @@ impl Leader {
         let evidence = listed.filter(reaches_pods).map(|backend| {
             let (is_silent, is_spare) = (sightings.is_silent(backend), !weighted.contains(&backend));
             let is_leaving = !balancer.backends.iter().any(|listed| listed.address == backend);
-            (backend, Evidence { is_silent, is_spare, is_leaving, ..self.evidence(backend, faults, now) })
+            let mut evidence = self.evidence(backend, faults, now);
+            evidence.is_avoidable &=
+                spec::placement(balancer, &faults.setup).heeds_cordon(evidence.is_in_use);
+            (backend, Evidence { is_silent, is_spare, is_leaving, ..evidence })
         });
         LiveBackends::of(evidence.collect(), unhealthy, disputed, &sightings, idle)
     }

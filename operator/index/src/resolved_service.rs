@@ -56,6 +56,7 @@ impl ResolvedService {
             health_port: local
                 .and_then(|spec| spec.health_check_node_port?.try_into().ok())
                 .unwrap_or_default(),
+            is_local: local.is_some(),
             is_empty,
             cluster_ip: spec
                 .clone()

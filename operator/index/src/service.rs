@@ -107,6 +107,9 @@ pub fn service_ports(service: &Service) -> BTreeSet<(u8, u16)> {
 pub struct ServiceFacts {
     /// `spec.healthCheckNodePort`, which only a Service with the policy Local has. Otherwise 0.
     pub health_port: u16,
+    /// The policy is Local. Only a Service of type LoadBalancer then has a `health_port`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_local: bool,
     /// No endpoint takes new connections.
     pub is_empty: bool,
     /// Set only while the Service is empty.

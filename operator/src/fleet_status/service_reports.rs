@@ -12,7 +12,7 @@ use sluice_proto::v1::ServiceState;
 use sluice_status::{NodeRegistry, NodeState};
 
 use super::backend_health::{HealthVotes, all_backends};
-use crate::planner::AllRings;
+use crate::planner::{AllRings, placement};
 
 pub struct ServiceReports<'a> {
     snapshot: &'a Snapshot,
@@ -80,6 +80,7 @@ impl<'a> ServiceReports<'a> {
     pub fn evidence(&self, balancer: &Balancer) -> BTreeMap<IpAddr, Evidence> {
         let uid = balancer.object.uid.as_str();
         let is_local = self.snapshot.facts_of(balancer).health_port != 0;
+        let placement = placement(self.snapshot, balancer);
         let weighted = BTreeSet::from_iter(
             balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address),
         );
@@ -104,6 +105,7 @@ impl<'a> ServiceReports<'a> {
                 evidence.is_unready = self.snapshot.unready_nodes.contains(name);
                 evidence.lacks_pod_network = self.snapshot.nodes_without_pod_network.contains(name);
                 evidence.is_avoidable = !is_local
+                    && placement.heeds_cordon(evidence.is_in_use)
                     && self.snapshot.cordoned_nodes.contains(name)
                     && has_tunnel(node, balancer, backend);
             }

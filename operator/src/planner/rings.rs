@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_balance::rings::{Drains, LiveBackends, Rings, advance, draining_backends, next_deadline, vips};
+use sluice_balance::rings::{
+    Drains, LiveBackends, Placement, Rings, advance_with, draining_backends, next_deadline, vips,
+};
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
@@ -86,6 +88,14 @@ pub fn held_backends(committed: &State) -> BTreeMap<String, BTreeSet<IpAddr>> {
     rings_of(committed).into_iter().map(held).collect()
 }
 
+/// Returns the rule that assigns the balancer's slots.
+pub fn placement(snapshot: &Snapshot, balancer: &Balancer) -> Placement {
+    let facts = snapshot.facts_of(balancer);
+    // Facts that release 0.7.0 has stored have only the health port.
+    let is_local = facts.is_local || facts.health_port != 0;
+    Placement::of(balancer, !is_local, !snapshot.bgp_peers.is_empty())
+}
+
 /// Returns the next rings and drains of the balancers that some class has.
 pub(super) fn advance_all(
     snapshot: &Snapshot,
@@ -117,7 +127,9 @@ pub(super) fn advance_all(
         }
         let (backends, unhealthy) =
             (states.services.get(uid).unwrap_or(&unreported), states.unhealthy.get(uid).unwrap_or(&none));
-        (*rings, *drains) = advance(rings, drains, balancer, unhealthy, backends, snapshot.now);
+        let placement = placement(snapshot, balancer);
+        (*rings, *drains) =
+            advance_with(placement, rings, drains, balancer, unhealthy, backends, snapshot.now);
     }
     drains.retain(|uid, drains| !drains.is_empty() && rings.contains_key(uid));
     (rings, AllDrains(drains))

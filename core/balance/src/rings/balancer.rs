@@ -8,6 +8,7 @@ use sluice_policy::Balancer;
 use super::drain_rules::DrainRules;
 use super::drains::{Drains, LiveBackends, draining_backends};
 use super::hash;
+use super::placement::{KeptRing, Placement};
 use super::rebalance::repair;
 use super::ring::Ring;
 use super::vip::Vip;
@@ -37,6 +38,19 @@ pub fn advance(
     live: &LiveBackends,
     now: i64,
 ) -> (Rings, Drains) {
+    advance_with(Placement::ByWeight, rings, drains, balancer, unhealthy, live, now)
+}
+
+/// Like [`advance`], with any rule for assigning the slots.
+pub fn advance_with(
+    placement: Placement,
+    rings: &Rings,
+    drains: &Drains,
+    balancer: &Balancer,
+    unhealthy: &BTreeSet<IpAddr>,
+    live: &LiveBackends,
+    now: i64,
+) -> (Rings, Drains) {
     let (mut next_rings, mut next_drains) = (Rings::new(), Drains::new());
     for vip in vips(balancer) {
         let open =
@@ -46,7 +60,15 @@ pub fn advance(
             backends.iter_mut().for_each(|(spare, weight)| *weight = live.serving.contains(spare).into());
         }
         let (before, drains) = (rings.get(&vip), drains.get(&vip).map_or(&[][..], Vec::as_slice));
-        let ring = repair(before, drains, seed(balancer, vip), &backends, unhealthy, balancer.slots);
+        let seed = seed(balancer, vip);
+        let slots = balancer.slots;
+        let ring = if placement == Placement::ByWeight {
+            repair(before, drains, seed, &backends, unhealthy, slots)
+        } else {
+            let bypassed = &live.bypassed;
+            KeptRing { placement, backends: &backends, unhealthy, bypassed, seed, slots }.next(rings, vip)
+        };
+        let balancer = &placement.with_spares(balancer, &ring);
         let rules = before
             .map(|before| DrainRules::new(balancer, vip, [before, &ring], drains, (unhealthy, live), now));
         next_drains.extend(rules.map(|rules| (vip, rules.next())).filter(|(_, drains)| !drains.is_empty()));

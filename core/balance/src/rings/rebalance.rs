@@ -64,7 +64,7 @@ fn depths(drains: &[Drain], size: usize, slots: usize) -> Vec<usize> {
 
 /// A packet's slot is its hash masked by the size, so slot `i` of a ring twice as large has taken over part of slot
 /// `i % size`.
-fn scaled(previous: Option<&Ring>, slots: usize) -> Vec<Option<IpAddr>> {
+pub(super) fn scaled(previous: Option<&Ring>, slots: usize) -> Vec<Option<IpAddr>> {
     match previous {
         Some(ring) if !ring.is_empty() => (0..slots).map(|slot| ring.owner(slot % ring.len())).collect(),
         _ => vec![None; slots],

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use sluice_balance::rings::Placement;
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Backend, Balancer, BalancerOptions, HealthCheck, ObjectRef, Probe, VipPort};
 
 use crate::faults::Faults;
-use crate::history::{Backends, Event};
+use crate::history::{Backends, Event, Routing, Setup};
 use crate::network::{UID, VIP, address};
 
 /// A Service with the policy Cluster uses at least this many nodes.
@@ -31,6 +32,10 @@ fn backends(faults: &Faults, previous: &[Backend]) -> Vec<Backend> {
         hosts.sort_unstable();
     }
     hosts.into_iter().map(|host| Backend { address: address(host), weight: weight(host) }).collect()
+}
+
+pub fn placement(balancer: &Balancer, setup: &Setup) -> Placement {
+    Placement::of(balancer, setup.backends == Backends::Cluster, setup.routing != Routing::Arp)
 }
 
 pub fn balancer(faults: &Faults, previous: &[Backend]) -> Balancer {
