@@ -157,7 +157,9 @@ fn link_settings(wanted: &Announcements) -> BTreeMap<(u32, Mac), Settings> {
         let holds_back = wanted.held_back.contains(&address);
         let gives_way = holds_back && wanted.was_cut_off;
         let is_fit = !gives_way && !wanted.last_resort.contains(&address);
-        let candidacy = Candidacy { is_fit, holds_back, revision };
+        let is_preferred = is_fit && !holds_back && wanted.preferred.contains(&address);
+        let is_pinned = wanted.pinned.contains(&address);
+        let candidacy = Candidacy { is_fit, holds_back, is_preferred, is_pinned, revision };
         links.entry((ifindex, mac)).or_default().vips.insert(address, candidacy);
     }
     links

@@ -25,6 +25,10 @@ pub struct Announcements {
     pub last_resort: BTreeSet<IpAddr>,
     /// The addresses that this node claims only if no other candidate does, because its plan may be outdated.
     pub held_back: BTreeSet<IpAddr>,
+    /// The addresses whose traffic all ends on this node. It takes them even from a healthy owner.
+    pub preferred: BTreeSet<IpAddr>,
+    /// The addresses that a preferred node must not take from this one.
+    pub pinned: BTreeSet<IpAddr>,
     /// This node is cut off or has just returned. Its claims to the addresses in `held_back` lose to all others.
     pub was_cut_off: bool,
     /// A hash of each VIP's configuration. Nodes that have the same configuration must have the same hash.

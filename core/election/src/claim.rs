@@ -23,7 +23,7 @@ pub struct Claim {
     pub is_fit: bool,
     /// A neighbour has asked for the VIP recently. A successor broadcasts such VIPs first.
     pub is_in_demand: bool,
-    /// The Unix time of the claim, in seconds.
+    /// The Unix time of the claim, in seconds. A [preference](crate::preference) can make it earlier.
     pub since: u32,
     /// The hash of the VIP's configuration on the node.
     pub revision: u32,

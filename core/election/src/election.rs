@@ -1,13 +1,14 @@
 //! Elects the owner of one VIP on one link.
 //!
 //! Only the owner makes a claim. A candidate claims the VIP when it has no owner, when the owner is a last resort and the candidate is
-//! not, or when the owner's plan is stale. Of two claims, the lower one yields.
+//! not, when the owner's plan is stale, or when the candidate has all of the VIP's traffic. Of two claims, the lower one yields.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use crate::claim::{Claim, Contender, Stage, priority};
 use crate::peers::{Peers, SILENCE};
+use crate::preference::{PINNED_DATE, Preference};
 use crate::tenure::Tenure;
 use crate::{Epoch, Mac};
 
@@ -34,6 +35,10 @@ pub struct Candidacy {
     pub is_fit: bool,
     /// The node takes the VIP only from a last resort, and lets all other candidates claim first.
     pub holds_back: bool,
+    /// All of the VIP's traffic ends on this node, which is fit and does not hold back.
+    pub is_preferred: bool,
+    /// A preferred node must not take the VIP from this one.
+    pub is_pinned: bool,
     pub revision: u32,
 }
 
@@ -51,7 +56,8 @@ pub struct Context<'a> {
 #[derive(Debug)]
 pub struct Election {
     vip: IpAddr,
-    pub candidacy: Candidacy,
+    candidacy: Candidacy,
+    preference: Preference,
     candidate_since: Instant,
     role: Role,
     asked_at: Option<Instant>,
@@ -87,7 +93,21 @@ struct Candidate {
 impl Election {
     pub fn new(vip: IpAddr, candidacy: Candidacy, now: Instant) -> Election {
         let role = Role::Candidate(Candidate::default());
-        Election { vip, candidacy, candidate_since: now, role, asked_at: None, legacy_owner: None }
+        let preference = Preference::None;
+        Election {
+            vip,
+            candidacy,
+            preference,
+            candidate_since: now,
+            role,
+            asked_at: None,
+            legacy_owner: None,
+        }
+    }
+
+    pub fn set_candidacy(&mut self, candidacy: Candidacy, now: Instant) {
+        self.candidacy = candidacy;
+        self.preference.update(candidacy.is_preferred, now);
     }
 
     pub fn tenure(&self) -> Option<&Tenure> {
@@ -159,6 +179,7 @@ impl Election {
             self.poll_owner(&own, context);
         } else {
             self.poll_candidate(&own, context);
+            self.use_preference(&own, context);
         }
         let has_claim = match &self.role {
             Role::Owner { .. } => true,
@@ -173,7 +194,8 @@ impl Election {
             Role::Owner { since, .. } => (Stage::Pending, *since),
             Role::Candidate(_) => (Stage::Yielded, 0),
         };
-        let Candidacy { is_fit, revision, .. } = self.candidacy;
+        let Candidacy { is_fit, is_pinned, revision, .. } = self.candidacy;
+        let since = if is_pinned { PINNED_DATE } else { since };
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
@@ -228,12 +250,32 @@ impl Election {
         }
         let previous = candidate.owner.map(|owner| owner.claim);
         if previous.is_some_and(|claim| claim.is_in_demand) {
-            // The previous owner got requests that this node did not see. Those that it saw still come first.
-            self.asked_at = self.demand(now).or(now.checked_sub(DEMAND / 2)).or(Some(now));
+            self.inherit_demand(now);
         }
         let is_inherited = previous.map_or(self.legacy_owner.is_some(), |claim| claim.stage == Stage::Active);
         let tenure = Tenure::new(is_inherited, now);
         self.role = Role::Owner { tenure, since: context.unix_time, rival: None, rejoined_at: None };
+    }
+
+    /// Takes the VIP from its owner if this node is preferred. The former owner forwards the packets that still reach it.
+    fn use_preference(&mut self, own: &Contender, &Context { peers, now, .. }: &Context) {
+        let Role::Candidate(Candidate { owner: Some(owner), vacant_since: None, .. }) = self.role else {
+            return;
+        };
+        let Some(since) = self.preference.winning_date(own, &owner, now) else { return };
+        if !peers.has_all_claims_of(owner.mac) {
+            return;
+        }
+        if owner.claim.is_in_demand {
+            self.inherit_demand(now);
+        }
+        self.preference = Preference::Used;
+        self.role = Role::Owner { tenure: Tenure::active(now), since, rival: None, rejoined_at: None };
+    }
+
+    /// The previous owner got requests that this node did not see. Those that it saw still come first.
+    fn inherit_demand(&mut self, now: Instant) {
+        self.asked_at = self.demand(now).or(now.checked_sub(DEMAND / 2)).or(Some(now));
     }
 }
 

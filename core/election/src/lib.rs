@@ -3,6 +3,7 @@
 //! * `announcer` has one `link` for each interface, and paces their ARP and NDP frames.
 //! * A link sends heartbeats with this node's claims (`own_claims`), and records those of other nodes (`peers`).
 //! * A link has one `election` for each VIP. The winner's `tenure` probes the address and then broadcasts it.
+//! * A `preference` moves a VIP to the node that has all of its traffic.
 
 mod announcer;
 mod api;
@@ -13,6 +14,7 @@ mod link;
 mod own_claims;
 mod pacer;
 mod peers;
+mod preference;
 mod tenure;
 
 pub use announcer::Announcer;

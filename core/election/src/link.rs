@@ -102,8 +102,8 @@ impl Link {
             self.own_claims.set(vip, None);
         }
         for (vip, candidacy) in vips {
-            self.elections.entry(vip).or_insert_with(|| Election::new(vip, candidacy, now)).candidacy =
-                candidacy;
+            let election = self.elections.entry(vip).or_insert_with(|| Election::new(vip, candidacy, now));
+            election.set_candidacy(candidacy, now);
         }
     }
 

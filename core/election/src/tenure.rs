@@ -69,6 +69,11 @@ impl Tenure {
         }
     }
 
+    /// Starts a tenure that answers and broadcasts at once, because it displaces an active owner.
+    pub fn active(now: Instant) -> Tenure {
+        Tenure { is_active: true, probing: None, broadcasts_left: BROADCASTS, ..Tenure::new(true, now) }
+    }
+
     pub fn is_active(&self) -> bool {
         self.is_active
     }

@@ -4,6 +4,8 @@ use super::*;
 use crate::frames::tests::request;
 
 const STEP: Duration = Duration::from_millis(25);
+/// In Unix seconds.
+const START_TIME: u32 = 1_800_000_000;
 const IFINDEX: u32 = 2;
 const ROUTER: Mac = [2, 0, 0, 0, 1, 0];
 
@@ -97,7 +99,7 @@ impl Lan {
         let end = self.now + Duration::from_millis(milliseconds);
         while self.now < end {
             self.now += STEP;
-            let (now, unix_time) = (self.now, (self.now - self.start).as_secs() as u32);
+            let (now, unix_time) = (self.now, START_TIME + (self.now - self.start).as_secs() as u32);
             // All nodes poll before any frame arrives, so simultaneous claims collide.
             let poll = |node: &mut Node| node.agent.as_mut().map(|agent| agent.poll(now, unix_time));
             let sent: Vec<_> = self.nodes.iter_mut().map(poll).collect();

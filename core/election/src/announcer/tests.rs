@@ -1,3 +1,5 @@
+mod preference;
+
 use super::simulation::{Lan, ipv4_vips, mac, own_address};
 use super::*;
 use crate::frames::tests::legacy_heartbeat;
