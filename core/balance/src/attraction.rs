@@ -1,5 +1,6 @@
 //! Decides for which VIPs this node attracts traffic, and how it ranks among the other nodes.
 
+mod preference;
 mod readiness;
 mod standing;
 
@@ -12,6 +13,7 @@ use sluice_plan::{BalancerPart, Hash};
 use crate::assessment::Assessment;
 use crate::checks::Paths;
 use crate::view::View;
+use preference::{pinned_vips, preferred_vips};
 use readiness::Backends;
 pub use readiness::Readiness;
 use standing::{Standing, has_working_tunnel, tunnelled_vips};
@@ -28,6 +30,10 @@ pub struct Attraction {
     pub serving: BTreeSet<IpAddr>,
     /// The VIPs that other nodes should attract, because this node's plan may be outdated.
     pub held_back: BTreeSet<IpAddr>,
+    /// The VIPs whose traffic all ends on this node. It takes them over on layer 2.
+    pub preferred: BTreeSet<IpAddr>,
+    /// The VIPs with connections that only this node can find. A preferred node leaves them here.
+    pub pinned: BTreeSet<IpAddr>,
     /// Other nodes have probably taken over this node's VIPs, and should keep them.
     pub was_cut_off: bool,
     /// The BGP routes. While this is `None`, the router keeps the previous agent's routes.
@@ -106,7 +112,15 @@ impl Attractor {
             serving.iter().map(|vip| (*vip, rank(vip))).collect()
         });
         let has_tunnel = has_working_tunnel(&view.plan, assessment);
+        // A node with an outdated plan could take a VIP whose slots it has lost.
+        let preferred = if self.is_connected && self.standing.has_current_plan() {
+            preferred_vips(&view.plan.balancers, assessment)
+        } else {
+            BTreeSet::new()
+        };
         Attraction {
+            preferred,
+            pinned: pinned_vips(&view.plan.balancers, assessment),
             movable: if has_tunnel { tunnelled_vips(&view.plan) } else { BTreeSet::new() },
             held_back: held_back.unwrap_or_default(),
             was_cut_off: self.standing.was_cut_off(),

@@ -160,6 +160,8 @@ impl Agent {
                 .collect(),
             last_resort: self.attraction.readiness.last_resort.clone(),
             held_back: self.attraction.held_back.clone(),
+            preferred: self.attraction.preferred.clone(),
+            pinned: self.attraction.pinned.clone(),
             was_cut_off: self.attraction.was_cut_off,
             revisions: [(VIP, revision)].into(),
             epoch: [1, 1, view.epoch.index],

@@ -17,6 +17,8 @@ use crate::router::{ROUTER_MAC, Router};
 use crate::stack::Stack;
 
 const KUBE_PROXY_PORT: u16 = 10_256;
+/// The Unix time at which a history starts, in seconds. A preferred node must be able to date its claim before the first one.
+const START_TIME: u32 = 1_800_000_000;
 
 pub struct Cluster {
     pub clock: Clock,
@@ -144,7 +146,7 @@ impl Cluster {
 
     fn announce(&mut self, id: HostId) {
         let (Some(agent), now) = (&mut self.hosts[id].agent, self.clock.network()) else { return };
-        let frames = agent.announcer.poll(now, (self.clock.now / SECOND) as u32);
+        let frames = agent.announcer.poll(now, START_TIME + (self.clock.now / SECOND) as u32);
         if agent.announcer.ran_elections_at(now) && agent.announcer.outcome().is_behind != agent.is_behind {
             agent.is_behind = !agent.is_behind;
             agent.node.handle(self.clock.node(), Input::Behind(agent.is_behind));

@@ -59,6 +59,8 @@ impl Advertiser {
     fn announce(&self, view: &NodeView, attraction: &Attraction) {
         let announcements = Announcements {
             held_back: attraction.held_back.clone(),
+            preferred: attraction.preferred.clone(),
+            pinned: attraction.pinned.clone(),
             was_cut_off: attraction.was_cut_off,
             allows_bursts: self.arp_bursts,
             ..layer2::announcements(view, &attraction.serving, &attraction.readiness.last_resort)
