@@ -69,6 +69,11 @@ impl Client {
         self.0.spawn(move || (0..count).map(|_| Connection::open(vip)).collect()).join().unwrap()
     }
 
+    /// Opens a connection from one of the client's addresses.
+    pub fn open_from(&self, source: Ipv4Addr, vip: SocketAddr) -> io::Result<Connection> {
+        self.0.spawn(move || Connection::open_from(source, vip)).join().unwrap()
+    }
+
     /// Opens UDP sessions. Each sends one datagram, and does not repeat it.
     pub fn open_sessions(&self, server: SocketAddr, count: usize) -> io::Result<Vec<Session>> {
         self.0.spawn(move || (0..count).map(|_| Session::open(server)).collect()).join().unwrap()
@@ -114,7 +119,12 @@ impl Session {
 
     /// Returns the pod's name.
     pub fn request(&self) -> io::Result<String> {
-        self.socket.send(b"hello")?;
+        self.upload(5)
+    }
+
+    /// Like [`Self::request`], with a payload of this many bytes.
+    pub fn upload(&self, bytes: usize) -> io::Result<String> {
+        self.socket.send(&vec![b'x'; bytes])?;
         let mut answer = [0; 64];
         let length = self.socket.recv(&mut answer)?;
         Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
@@ -123,9 +133,13 @@ impl Session {
 
 impl Connection {
     fn open(vip: SocketAddr) -> io::Result<Connection> {
+        Connection::open_from(Ipv4Addr::UNSPECIFIED, vip)
+    }
+
+    fn open_from(source: Ipv4Addr, vip: SocketAddr) -> io::Result<Connection> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         // An unbound socket may share its port with one for another destination. Cilium mixes the two up if they reach the same pod.
-        socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
+        socket.bind(&SocketAddr::from((source, 0)).into())?;
         socket.connect_timeout(&vip.into(), TIMEOUT)?;
         let stream = TcpStream::from(socket);
         stream.set_read_timeout(Some(TIMEOUT))?;

@@ -8,6 +8,7 @@ mod cni;
 mod floods;
 mod outdated_endpoints;
 mod partition;
+mod placement;
 mod port_range;
 mod router;
 mod security_group;
@@ -333,6 +334,8 @@ mod slow {
                 outdated_endpoints::a_node_whose_endpoints_are_outdated_gets_no_new_connections,
             ),
             ("port-range", port_range::a_service_grows_to_a_thousand_ports_and_keeps_its_connections),
+            ("kept-state", placement::a_cordon_or_a_new_pod_moves_no_bound_client_and_no_udp_sender),
+            ("full-datagrams", placement::full_datagrams_arrive_after_the_only_pod_has_moved),
             ("security-group", security_group::a_service_works_without_its_tunnel_behind_a_stateful_firewall),
             ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),
         ]);
