@@ -2,18 +2,20 @@
 //!
 //! A settled ring slot needs no state, so every node chooses the same backend. `docs/design/balancer.md` describes the search in the others.
 
+mod agentless;
 pub mod choice;
 pub mod claims;
-pub mod connections;
 mod delivery;
 pub mod fast;
 pub mod forwarded;
-mod handshakes;
 mod hash;
 mod identify;
 mod oversize;
+mod own_flows;
 mod ping;
 mod search;
+mod segment;
+pub mod strays;
 
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
@@ -28,8 +30,8 @@ use crate::packet::{Packet, SPECIAL};
 use crate::scratch;
 use crate::tunnel::encapsulate::encapsulate;
 use choice::Choice;
-use connections::{Answer, THIS_NODE, has_connection, packet_key};
 use hash::Flow;
+use own_flows::has_own_flow;
 
 /// Returns a [`Choice`].
 #[unsafe(no_mangle)]
@@ -60,16 +62,16 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
         return as_backend(context, packet, service);
     }
     let hash = Flow::of(packet).ring_hash(service);
-    let (current, previous) = image.slot(service, hash);
-    if current == NO_BACKEND {
+    let slot = image.slot(service, hash);
+    if slot.first() == NO_BACKEND {
         count_stat(packet, Stat::NoBackend);
     }
-    let (number, signal) = if previous == 0 {
-        (current, signal::NONE)
+    let (number, signal) = if slot.is_settled() {
+        (slot.first(), signal::NONE)
     } else if let Some(step) = search::remembered(packet, image) {
         step
     } else {
-        search::next_receiver(context, packet, image, service, current, image.previous(service, previous))
+        search::next_receiver(context, packet, image, service, slot)
     };
     if number == NO_BACKEND {
         return Some(at_vip(packet, service.slot as u32, XDP_DROP));
@@ -97,28 +99,15 @@ fn without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry) -> Op
     (!(is_for_stack && packet.is_later())).then(|| at_vip(packet, vip.slot, XDP_DROP))
 }
 
-/// Keeps the packet, or returns it to a balancer that asked about a connection that this node does not have.
+/// Keeps the packet, or returns it to a balancer that asked about a flow that this node does not have.
 #[inline(always)]
 fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
-    let answer = if packet.decapsulated == signal::ASK {
-        has_connection(context, packet, THIS_NODE)
-    } else {
-        Answer::YES
-    };
-    if answer == Answer::YES {
-        delivery::record(context, packet, service, packet.decapsulated);
+    if signal::without_flag(packet.decapsulated) != signal::ASK || has_own_flow(context, packet) != 0 {
+        delivery::record(context, packet, packet.decapsulated);
         return None;
     }
-    let verdict = match answer {
-        Answer::NO => encapsulate(
-            context,
-            packet,
-            scratch::tunnel_sender()?,
-            packet_key(packet, THIS_NODE) as u32,
-            signal::RETURNED,
-        ),
-        _ => XDP_DROP,
-    };
+    let entropy = Flow::of(packet).ring_hash(service) as u32;
+    let verdict = encapsulate(context, packet, scratch::tunnel_sender()?, entropy, signal::RETURNED);
     let (verdict, counted) =
         if verdict == XDP_TX { (XDP_TX, Counted::Next) } else { (XDP_DROP, Counted::Drop) };
     count(packet, service.slot as u32, counted);
@@ -136,7 +125,7 @@ fn forward(
     signal: u32,
 ) -> (u32, Counted) {
     if target.hop.state == HopState::Local as u8 {
-        delivery::record(context, packet, service, signal);
+        delivery::record(context, packet, signal);
         return (XDP_PASS, Counted::Pass);
     }
     if target.hop.state != HopState::Resolved as u8 {

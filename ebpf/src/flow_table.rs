@@ -1,5 +1,7 @@
 //! Finds flows in the flow table. `ebpf/abi/src/flow.rs` describes the table, and `flow_table/record.rs` fills it.
 
+#[cfg(not(feature = "tc"))]
+pub mod answered;
 pub mod handshake;
 mod lookup;
 #[cfg(not(feature = "tc"))]

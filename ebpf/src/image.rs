@@ -1,7 +1,7 @@
 //! Lookups in the balancer image, whose layout is in `ebpf/abi/src/balance.rs`. None of them calls a helper.
 
 use sluice_abi::{
-    AddressEntry, AddressTable, Feature, IMAGE_SLACK, ImageHeader, MAX_SERVICES, Service, Target,
+    AddressEntry, AddressTable, Feature, IMAGE_SLACK, ImageHeader, MAX_SERVICES, Service, Slot, Target,
 };
 
 use crate::barrier::opaque;
@@ -73,11 +73,9 @@ impl Image {
             .filter(|service| wanted.wrapping_sub(service.first) <= service.span as u32)
     }
 
-    /// Returns the flow's ring slot as its current target and the position of its previous ones.
     #[inline(always)]
-    pub fn slot(self, service: &Service, hash: u64) -> (u16, u32) {
-        let slot = *self.at::<u32>(service.ring, (hash >> 32) as u32 & service.mask);
-        (slot as u16, slot >> 16)
+    pub fn slot(self, service: &Service, hash: u64) -> Slot {
+        *self.at(service.ring, (hash >> 32) as u32 & service.mask)
     }
 
     #[inline(always)]

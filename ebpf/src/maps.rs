@@ -7,11 +7,11 @@ use sluice_abi::{
     ARMED_BUCKETS, Address, ArmedRules, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, Budget,
     CLIENT_BUCKETS, Claim, ClientEnd, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS,
     FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit, LogBucket,
-    MAX_ACTIVE_SLOTS, MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_NODE_SET, MAX_PROBES,
-    MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern,
-    ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK,
-    SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, SlotOfVip, TRICKLE_BUCKETS, TRUSTED_SLOTS,
-    TapState, TargetKey, Trace, TrustedSource, ban, defence_word, handshake, reply, table,
+    MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS,
+    MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey,
+    RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES,
+    STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace,
+    TrustedSource, ban, defence_word, handshake, reply, strays, table,
 };
 
 use crate::table::Table;
@@ -181,9 +181,9 @@ pub static HANDSHAKES: Array<handshake::Group, { handshake::GROUPS as usize }> =
 /// The segments that must not cause a reset, by acknowledgment number.
 #[btf_map]
 pub static CLAIMS: Array<Claim, { MAX_CLAIMS as usize }> = Array::new();
-/// The time of the last packet that each ring slot has delivered to this node.
+/// The times until which this node may have flows in ring slots that it does not own.
 #[btf_map]
-pub static ACTIVE_SLOTS: LruHashMap<SlotOfVip, u64, { MAX_ACTIVE_SLOTS as usize }> = LruHashMap::new();
+pub static STRAYS: Array<strays::Deadlines, 1> = Array::new();
 /// The VIP of each recent SYN that was delivered to this node.
 #[btf_map]
 pub static VIP_SYNS: LruHashMap<ClientEnd, Address, { MAX_VIP_SYNS as usize }> = LruHashMap::new();

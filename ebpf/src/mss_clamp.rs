@@ -4,15 +4,16 @@
 //! rule for the VIP, and the packet would circle until its TTL ends. It drops the kernel's ICMP redirect for that packet too,
 //! which would send a client on the LAN to the node's gateway for minutes.
 //!
-//! Finally, it drops a reset for a connection that another backend may have. In both cases it removes any record that kept the segment
-//! here, so that the client's next packet can reach that backend.
+//! Finally, it drops a reset for a connection that another backend may have. In both cases it removes any entry of the flow table that kept the
+//! segment here, so that the client's next packet can reach that backend.
 
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
-use sluice_abi::ClientEnd;
+use sluice_abi::{ClientEnd, FlowKey};
 
-use crate::balance::{claims, connections};
+use crate::balance::claims;
 use crate::barrier::opaque;
+use crate::flow_table::answered;
 use crate::maps::{VIP_MSS, VIP_SYNS};
 use crate::packet::{address, ether_type, mapped, protocol};
 
@@ -35,7 +36,7 @@ const MAX_OPTIONS: usize = 8;
 pub fn sluice_clamp(context: TcContext) -> i32 {
     if is_routed_back(&context).is_some() {
         if let Some(key) = claims::unserved(&context) {
-            connections::forget(key);
+            answered::forget(FlowKey::from_hash(key));
         }
         return DROP;
     }
@@ -43,7 +44,7 @@ pub fn sluice_clamp(context: TcContext) -> i32 {
         return DROP;
     }
     if let Some(key) = claims::refuted(&context) {
-        connections::forget(key);
+        answered::forget(FlowKey::from_hash(key));
         return DROP;
     }
     _ = clamp(&context);

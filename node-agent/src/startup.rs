@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use sluice_balance::forwarding::Detours;
 use sluice_datapath::{Applied, Datapath, Problem, State, reason};
 use sluice_netdev::{Facts, Netlink};
 use sluice_plan::NodePlan;
@@ -131,7 +132,7 @@ async fn restore(
         datapath.set_node_addresses(addresses).map_err(|error| Problem::from(&error))?;
         datapath.set_control_peers(peers).map_err(|error| Problem::from(&error))?;
         datapath.set_next_hops(next_hops).map_err(|error| Problem::from(&error))?;
-        let detours = keep.get(DETOURS).unwrap_or_default().unwrap_or_default();
+        let detours = Detours::at_start(&adopted, keep.get(DETOURS).unwrap_or_default().unwrap_or_default());
         datapath.set_detours(detours).map_err(|error| Problem::from(&error))?;
         sets::offer(datapath, &keep, &adopted, &of_sets, &Manifests::new())?;
         let applied = datapath.adopt(&adopted, &interfaces).map_err(|error| Problem::from(&error))?;

@@ -32,6 +32,7 @@ mod set_tests;
 mod standby;
 #[cfg(test)]
 mod tests;
+mod unsearchable;
 #[cfg(test)]
 mod version_skew_tests;
 
@@ -53,6 +54,7 @@ use classes::Planner;
 use earlier_sets::EarlierSets;
 use rings::rings_of;
 pub use rings::{AllDrains, AllRings, BackendStates, held_backends, placement};
+pub use unsearchable::DrainsEndByStrays;
 
 /// The plans to commit, and the objects that were left out of them.
 #[derive(Debug, Default)]
@@ -212,7 +214,8 @@ impl FleetPlan {
 }
 
 pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> FleetPlan {
-    let (rings, drains) = rings::advance_all(&snapshot, committed, backends);
+    let unsearchable = unsearchable::unsearchable(&snapshot, &AllDrains::of(committed));
+    let (rings, drains) = rings::advance_all(&snapshot, committed, backends, &unsearchable);
     let fleet_plan = FleetPlan { rejections: rejections(&snapshot), ..FleetPlan::default() };
     let sampling = sampling(&snapshot);
     let mut planner = Planner {
@@ -221,6 +224,7 @@ pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> 
         backends,
         rings: &rings,
         drains: &drains,
+        unsearchable: &unsearchable,
         sampling,
         fleet_plan,
     };

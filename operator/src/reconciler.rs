@@ -49,7 +49,7 @@ use crate::fleet_status::rollout_progress::cut_off;
 use crate::fleet_status::service_reports::local_services;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
-use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
+use crate::planner::{self, AllDrains, BackendStates, DrainsEndByStrays, FleetPlan};
 use crate::reconciler::agent_sessions::AgentSessions;
 use crate::reconciler::feeds::FeedManager;
 use crate::reconciler::lint_cache::LintCache;
@@ -372,7 +372,7 @@ impl Reconciler {
             blobs.extend([self.fleet_plan.successors.entry()]);
         }
         if !self.fleet_plan.drains.is_empty() || committed.blobs.contains_key(AllDrains::KEY) {
-            blobs.extend([self.fleet_plan.drains.entry()]);
+            blobs.extend([self.fleet_plan.drains.entry(), DrainsEndByStrays.entry()]);
         }
         if !self.turns.granted.0.is_empty() || committed.blobs.contains_key(Turns::KEY) {
             blobs.extend([self.turns.granted.entry()]);

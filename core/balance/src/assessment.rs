@@ -4,6 +4,7 @@ mod backend;
 mod outages;
 mod proxies;
 mod release;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod troubles;
@@ -13,6 +14,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use sluice_abi::proxy::{CILIUM, KUBE_PROXY};
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, NodePlan};
 
 use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
@@ -43,10 +45,11 @@ pub struct BalancerState {
     pub own_backend: Option<IpAddr>,
     /// The backends of a Service that have stopped answering pings, and still keep their connections.
     pub silent: Vec<IpAddr>,
-    /// The other backends that have or had a detour. The leader unsettles their slots.
+    /// The other backends that have or had a detour. The leader unsettles their slots if pongs cannot.
     pub bypassed: Vec<IpAddr>,
-    /// This node's kube-proxy may have taken connections, although the plan does not count the node as a holder.
-    pub may_have_strays: bool,
+    /// This node has TCP connections or UDP sessions outside its own slots.
+    pub has_tcp_strays: bool,
+    pub has_udp_strays: bool,
     /// The leader has [admitted](BalancerPart::is_admitted) this node as a backend.
     pub is_admitted: bool,
     /// The result of this node's check for a ready pod, if it has one.
@@ -97,6 +100,8 @@ pub struct Assessor {
     pub has_cni_program: bool,
     /// The agent has a connection to the operator.
     pub is_connected: bool,
+    /// The [strays](crate::strays) of this node.
+    pub own_strays: u64,
     /// The node has booted, and has not assessed its stored plan yet.
     pub has_booted: bool,
     /// The checks that have ever passed.
@@ -105,7 +110,7 @@ pub struct Assessor {
     reached_before: BTreeSet<CheckId>,
     /// No backend answered in the previous round.
     heard_nobody: bool,
-    /// The start of the wait for the first pong of each backend in use. The wait runs only if other backends have answered.
+    /// The start of each running wait: for a backend's first pong, or for the leader to notice that a backend has no pod.
     awaited: BTreeMap<CheckId, Instant>,
     /// The time at which kube-proxy's port closed, if it had answered before.
     proxy_closed_at: Option<Instant>,
@@ -179,9 +184,7 @@ impl Assessor {
 
     /// Whether the findings can change without a new result.
     pub fn has_timers(&self) -> bool {
-        self.troubles.values().any(|trouble| !trouble.detour.is_over)
-            || self.proxy_closed_at.is_some()
-            || !self.awaited.is_empty()
+        !self.troubles.is_empty() || self.proxy_closed_at.is_some() || !self.awaited.is_empty()
     }
 
     /// `own` are this node's addresses.
@@ -239,15 +242,14 @@ impl Assessor {
             has_kube_proxy: self.passed.contains(&healthz_id()),
             has_cilium: round.proxies.own & CILIUM != 0,
             has_pod: round.has_pod(part, THIS_NODE),
+            has_tcp_strays: self.own_strays_in(part, TCP) != 0,
+            has_udp_strays: self.own_strays_in(part, UDP) != 0,
             is_admitted: own_targets.any(|target| part.is_admitted(target)),
             own_backend: planned.backends.iter().copied().find(|backend| round.own.contains(backend)),
             ..BalancerState::default()
         };
-        let mut detours = Detours {
-            may_hand_off: may_hand_off(part, &state.proxy),
-            has_operator: self.is_connected,
-            ..Detours::default()
-        };
+        let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
+        detours.strays.insert(THIS_NODE, self.own_strays_in(part, TCP) | self.own_strays_in(part, UDP));
         for &address in &planned.backends {
             let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
             state.lacks_answers |= backend.owes_answer;
@@ -259,11 +261,13 @@ impl Assessor {
             let may_return =
                 backend.is_silent && trouble.is_some_and(|trouble| trouble.may_return(round.now));
             state.silent.extend(may_return.then_some(address));
+            detours.strays.insert(address, strays::of_backend(part, &backend, may_return, round));
             // A vote against the backend ends its connections.
             findings.votes.extend(round.results.get(&backend.check).map(|health| Health {
                 policy: uid.clone(),
                 healthy: health.healthy || may_return,
                 proxies: None,
+                strays: None,
                 ..Health::clone(health)
             }));
             let Some(Trouble { detour, .. }) = trouble else { continue };
@@ -271,10 +275,10 @@ impl Assessor {
             detours.answering.extend((backend.answers && !detour.is_over).then_some(address));
             state.bypassed.extend((detour.has_connections && !may_return).then_some(address));
         }
-        let is_holder = state.own_backend.is_some_and(|own| planned.uses(own));
-        state.may_have_strays =
-            part.settings.is_service && !is_holder && detours.backends.values().any(|detour| detour.is_over);
-        if !detours.backends.is_empty() || (planned.with_slots.is_empty() && !state.recovered.is_empty()) {
+        detours.strays.retain(|_, groups| *groups != 0);
+        detours.without_pods = self.find_without_pods(part, &state, round);
+        let has_fallback = planned.with_slots.is_empty() && !state.recovered.is_empty();
+        if !detours.backends.is_empty() || !detours.strays.is_empty() || has_fallback {
             (detours.recovered, detours.vips) = (state.recovered.clone(), part.vips.clone());
             findings.detours.insert(uid.clone(), detours);
         }

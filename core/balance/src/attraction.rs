@@ -82,6 +82,10 @@ impl Attractor {
         self.standing.has_current_plan()
     }
 
+    pub fn set_router(&mut self, is_established: bool) {
+        self.standing.set_router(is_established);
+    }
+
     pub fn decide(
         &mut self,
         view: &View,

@@ -7,7 +7,7 @@ pub(crate) mod routes;
 mod state;
 mod tunnel;
 
-pub use check::{Cause, Check, CheckId, Checks, Failure, Health, Route};
+pub use check::{Cause, Check, CheckId, Checks, Failure, Health, Pong, Route};
 pub use path::{Path, Paths};
 pub use routes::Destination;
 pub use state::CheckState;

@@ -2,8 +2,8 @@
 //!
 //! | question | on the leader | on a node |
 //! |---|---|---|
-//! | Who gets new connections? | [`leader`] | [`assessment`], from the results of [`checks`] |
-//! | Who may hold an old one? | [`rings`] | [`forwarding`], with the records that [`scan`] maintains |
+//! | Who gets new flows? | [`leader`] | [`assessment`], from the results of [`checks`] |
+//! | Who may hold an old one? | [`rings`] | [`forwarding`], from its detours and the [`strays`] in the pongs |
 //! | May this node attract traffic? | | [`attraction`] |
 //!
 //! [`Node`] joins the parts of a node into one state machine.
@@ -20,7 +20,7 @@ pub mod leader;
 mod node;
 mod report;
 pub mod rings;
-pub mod scan;
+pub mod strays;
 mod view;
 
 pub use node::{Input, Node, Output, Programs};

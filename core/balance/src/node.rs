@@ -4,7 +4,6 @@
 //! It polls again after the next event, or at [`Node::next_timeout`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::assessment::{Assessment, Assessor};
@@ -12,7 +11,6 @@ use crate::attraction::{Attraction, Attractor};
 use crate::checks::{Checks, Health, Paths, kube_proxy, routes};
 use crate::forwarding::Detours;
 use crate::report::Report;
-use crate::scan::{Scan, Scanned, Scanner};
 use crate::view::View;
 
 /// The resolution of the node's timers.
@@ -28,8 +26,10 @@ pub enum Input {
     Connected(bool),
     /// Whether a neighbour has newer load balancers.
     Behind(bool),
-    /// The answer to [`Output::Scan`], and the CPU time that it took.
-    Scanned(Scanned, Duration),
+    /// Whether any BGP session is established.
+    Router(bool),
+    /// The [`strays`](crate::strays) of this node's own program. The driver reads them before each poll.
+    Strays(u64),
 }
 
 /// The programs that are attached to the node's interfaces.
@@ -51,7 +51,6 @@ pub enum Output {
     Votes(Vec<Health>),
     Report(Report),
     Attraction(Attraction),
-    Scan(Scan),
 }
 
 /// The steps of a decision, from the last to the first. An input repeats one step and all that follow it.
@@ -79,9 +78,8 @@ pub struct Node {
     results: Vec<Health>,
     checks: Checks,
     assessor: Assessor,
-    assessment: Arc<Assessment>,
+    assessment: Assessment,
     attractor: Attractor,
-    scanner: Scanner,
     outdated: Option<Step>,
     decided_at: Instant,
     published: Published,
@@ -89,7 +87,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts from the stored plan and detours, which the kernel already has. After a boot, no program was attached before.
+    /// Starts from the stored plan and [its detours](Detours::at_start), which the kernel already has. After a boot, no program was attached before.
     pub fn new(view: View, detours: BTreeMap<String, Detours>, has_booted: bool, now: Instant) -> Node {
         let mut assessor = Assessor::resuming(&view.plan, &detours, now);
         assessor.has_booted = has_booted;
@@ -101,8 +99,7 @@ impl Node {
             results: Vec::new(),
             checks: Checks::new(),
             assessor,
-            assessment: Arc::default(),
-            scanner: Scanner::new(now),
+            assessment: Assessment::new(),
             outdated: Some(Step::DeriveChecks),
             decided_at: now,
             published: Published { proxies: Some(0), detours: Some(detours), ..Published::default() },
@@ -110,12 +107,13 @@ impl Node {
         }
     }
 
-    pub fn handle(&mut self, now: Instant, input: Input) {
+    pub fn handle(&mut self, input: Input) {
         self.outdated = self.outdated.max(match &input {
             Input::Programs(programs) if *programs == self.programs => None,
+            Input::Strays(strays) if *strays == self.assessor.own_strays => None,
             Input::View(_) | Input::Paths(_) | Input::Programs(_) => Some(Step::DeriveChecks),
-            Input::Results(_) => Some(Step::Assess),
-            Input::Connected(_) | Input::Behind(_) | Input::Scanned(..) => Some(Step::Attract),
+            Input::Results(_) | Input::Strays(_) => Some(Step::Assess),
+            Input::Connected(_) | Input::Behind(_) | Input::Router(_) => Some(Step::Attract),
         });
         match input {
             Input::View(view) => self.view = view,
@@ -124,7 +122,8 @@ impl Node {
             Input::Results(results) => self.results = results,
             Input::Connected(is_connected) => self.attractor.is_connected = is_connected,
             Input::Behind(is_behind) => self.attractor.is_behind = is_behind,
-            Input::Scanned(scanned, cpu_time) => self.scanner.finish(scanned, cpu_time, now),
+            Input::Router(is_established) => self.attractor.set_router(is_established),
+            Input::Strays(strays) => self.assessor.own_strays = strays,
         }
     }
 
@@ -154,23 +153,20 @@ impl Node {
         if outdated >= Some(Step::Assess) || self.assessor.has_timers() {
             self.assess(now);
         }
-        if outdated.is_some() && self.release_detours() {
+        if self.release_detours() {
             self.assess(now);
         }
-        let report = Report::of(&self.assessment, self.scanner.idle());
+        let report = Report::of(&self.assessment);
         self.outputs.extend(if_changed(&mut self.published.report, report).map(Output::Report));
         let attraction = self.attractor.decide(&self.view, &self.paths, &self.assessment, now);
         self.outputs.extend(if_changed(&mut self.published.attraction, attraction).map(Output::Attraction));
-        self.outputs.extend(self.scanner.poll(&self.view.plan, &self.assessment, now).map(Output::Scan));
     }
 
     /// Only a current plan shows that the leader keeps the slots unsettled.
     fn release_detours(&mut self) -> bool {
-        let has_strays =
-            |uid: &str, since| self.assessment[uid].may_have_strays && !self.scanner.was_vacant(uid, since);
         self.attractor.is_connected
             && self.attractor.has_current_plan()
-            && self.assessor.release(&self.view.plan, has_strays)
+            && self.assessor.release(&self.view.plan)
     }
 
     fn derive_checks(&mut self) {
@@ -193,7 +189,7 @@ impl Node {
         outputs.extend(if_changed(&mut published.proxies, findings.proxies).map(Output::Proxies));
         outputs.extend(if_changed(&mut published.detours, findings.detours).map(Output::Detours));
         outputs.extend(if_changed(&mut published.votes, findings.votes).map(Output::Votes));
-        self.assessment = Arc::new(findings.assessment);
+        self.assessment = findings.assessment;
     }
 }
 

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_plan::SlotSet;
-
 use crate::assessment::{Assessment, BackendState, BalancerState, Proxy};
-use crate::scan::Idle;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
@@ -21,16 +18,16 @@ pub struct Report {
 pub struct BalancerReport {
     pub proxy_failure: String,
     pub proxy_is_absent: bool,
-    pub idle_slots: SlotSet,
-    pub idle_udp_slots: SlotSet,
+    pub has_tcp_strays: bool,
+    pub has_udp_strays: bool,
     pub is_checking: bool,
     pub silent: Vec<IpAddr>,
     pub bypassed: Vec<IpAddr>,
 }
 
 impl Report {
-    pub(crate) fn of(states: &Assessment, idle: &Idle) -> Report {
-        let reports = states.iter().map(|(uid, state)| (uid, BalancerReport::of(state, idle.get(uid))));
+    pub(crate) fn of(states: &Assessment) -> Report {
+        let reports = states.iter().map(|(uid, state)| (uid, BalancerReport::of(state)));
         let reports = reports.filter(|(_, report)| *report != BalancerReport::default());
         Report {
             balancers: reports.map(|(uid, report)| (uid.clone(), report)).collect(),
@@ -41,8 +38,7 @@ impl Report {
 }
 
 impl BalancerReport {
-    fn of(state: &BalancerState, idle: Option<&[SlotSet; 2]>) -> BalancerReport {
-        let [idle_slots, idle_udp_slots] = idle.cloned().unwrap_or_default();
+    fn of(state: &BalancerState) -> BalancerReport {
         let (proxy_failure, proxy_is_absent) = match (&state.proxy, state.own_backend) {
             (Proxy::Closed(reason), Some(_)) => (reason.clone(), false),
             (Proxy::Absent(reason), Some(_)) => (reason.clone(), true),
@@ -51,8 +47,8 @@ impl BalancerReport {
         BalancerReport {
             proxy_failure,
             proxy_is_absent,
-            idle_slots,
-            idle_udp_slots,
+            has_tcp_strays: state.has_tcp_strays,
+            has_udp_strays: state.has_udp_strays,
             is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),
             silent: state.silent.clone(),
             bypassed: state.bypassed.clone(),

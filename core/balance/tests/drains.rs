@@ -18,6 +18,9 @@ use sluice_policy::{
 };
 
 const TIMEOUT_MS: i64 = 100;
+/// The shortest drains of a Kubernetes Service.
+const TCP_DRAIN_MS: i64 = 8_192_000;
+const UDP_DRAIN_MS: i64 = 128_000;
 
 fn address(name: char) -> IpAddr {
     Ipv4Addr::from_bits(0x0a00_0000 | u32::from(name)).into()
@@ -59,10 +62,35 @@ impl Service {
         }
     }
 
+    fn of_kubernetes(protocol: u8, serving: &str) -> Service {
+        let mut service = Service::new(protocol);
+        service.balancer.options.service = Some("shop".to_owned());
+        service.live.serving = serving.chars().map(address).collect();
+        service
+    }
+
+    fn report_no_strays(&mut self, backends: &str) -> &mut Service {
+        let protocol = self.balancer.ports[0].protocol;
+        self.live.without_strays = backends.chars().map(|name| (address(name), protocol)).collect();
+        self
+    }
+
+    fn unsettled_slots(&self) -> usize {
+        self.drains.values().flatten().map(|drain| drain.slots.len()).sum()
+    }
+
     fn checked(mut self) -> Service {
         let (interval, timeout) = (Duration::from_secs(1), Duration::from_secs(1));
         self.balancer.health_check =
             Some(HealthCheck { port: 80, interval, timeout, rise: 1, fall: 1, probe: Probe::Tcp });
+        self
+    }
+
+    /// Moves all slots to each backend in turn, 10 ms apart.
+    fn moved_through(mut self, owners: &str) -> Service {
+        for (now, owner) in (0..).step_by(10).zip(owners.chars()) {
+            self.set(&owner.to_string(), now);
+        }
         self
     }
 
@@ -108,13 +136,8 @@ impl Service {
     }
 }
 
-/// Moves all slots to each backend in turn, 10 ms apart.
 fn moves(protocol: u8, owners: &str) -> Service {
-    let mut service = Service::new(protocol).checked();
-    for (now, owner) in (0..).step_by(10).zip(owners.chars()) {
-        service.set(&owner.to_string(), now);
-    }
-    service
+    Service::new(protocol).checked().moved_through(owners)
 }
 
 #[test]
@@ -148,41 +171,36 @@ fn expired_and_unhealthy_backends_leave_at_once() {
 }
 
 #[test]
-fn a_service_drains_a_slot_until_its_previous_node_has_no_connection_there() {
-    let mut service = Service::new(TCP);
-    service.balancer.options.service = Some("shop".to_owned());
-    service.set("A", 0).set("aB", 10);
-    assert_eq!(service.advance(5000).list(), "A110", "the node has not reported");
-    assert_eq!(next_deadline(&service.drains, 5000), None);
-    service.live.idle.all = [(address('A'), (1..256).collect())].into();
-    assert_eq!(service.advance(5001).list(), "A110");
-    assert_eq!(service.drains.values().flatten().map(|drain| drain.slots.len()).sum::<usize>(), 1);
-    service.live.idle.all = [(address('A'), (0..256).collect())].into();
-    assert!(service.advance(5002).drains.is_empty());
+fn a_service_drains_until_an_idle_flow_must_have_shown_itself_and_no_strays_are_left() {
+    for (protocol, shortest) in [(TCP, TCP_DRAIN_MS), (UDP, UDP_DRAIN_MS)] {
+        let mut service = Service::of_kubernetes(protocol, "AB");
+        service.set("A", 0).set("aB", 0);
+        assert_eq!(next_deadline(&service.drains, 0), Some(shortest));
+        assert_eq!(service.report_no_strays("AB").advance(shortest - 1).unsettled_slots(), 256);
+        assert_eq!(service.report_no_strays("B").advance(2 * shortest).unsettled_slots(), 256);
+        assert!(service.report_no_strays("AB").advance(2 * shortest).drains.is_empty());
+    }
 }
 
 #[test]
-fn a_slot_stays_unsettled_while_a_spare_has_a_connection_there() {
-    let mut service = Service::new(TCP);
-    service.balancer.options.service = Some("shop".to_owned());
-    service.live.serving = ['A', 'B', 'C'].map(address).into();
-    service.live.idle.all = [(address('A'), (0..256).collect()), (address('B'), (1..256).collect())].into();
-    service.set("Abc", 0).set("abC", 10);
-    assert_eq!(service.advance(5000).list(), "C110");
-    assert!(service.previous(1).is_empty());
-    service.live.serving.remove(&address('B'));
-    assert!(service.advance(5001).drains.is_empty(), "the spare has failed");
+fn beside_an_agent_of_release_0_7_0_a_services_drain_does_not_start_its_time() {
+    let mut service = Service::of_kubernetes(TCP, "AB");
+    service.live.unsearchable.has_old_agent = true;
+    service.report_no_strays("AB").set("A", 0).set("aB", 0);
+    assert_eq!(service.advance(2 * TCP_DRAIN_MS).unsettled_slots(), 256);
+    service.live.unsearchable.has_old_agent = false;
+    assert_eq!(service.advance(2 * TCP_DRAIN_MS).advance(3 * TCP_DRAIN_MS - 1).unsettled_slots(), 256);
+    assert!(service.advance(3 * TCP_DRAIN_MS).drains.is_empty());
 }
 
 #[test]
-fn the_slots_after_a_services_empty_ring_are_unsettled_if_another_node_could_serve() {
-    for (protocol, serving, list) in [(TCP, "BC", "C120"), (TCP, "C", ""), (UDP, "BC", "")] {
-        let mut service = Service::new(protocol);
-        service.balancer.options.service = Some("shop".to_owned());
-        service.live.serving = serving.chars().map(address).collect();
+fn only_without_pongs_does_the_leader_unsettle_the_slots_after_a_services_empty_ring() {
+    for (has_old_agent, serving, slots) in [(true, "BC", 256), (true, "C", 0), (false, "BC", 0)] {
+        let mut service = Service::of_kubernetes(TCP, serving);
+        service.live.unsearchable.has_old_agent = has_old_agent;
         service.set("Abc", 0).unhealthy = [address('A')].into();
         assert!(service.advance(10).ring().is_empty());
-        assert_eq!(service.set("abC", 20).list(), list, "{protocol} {serving}");
+        assert_eq!(service.set("abC", 20).unsettled_slots(), slots, "{has_old_agent} {serving}");
     }
 }
 
@@ -238,21 +256,33 @@ fn a_slot_with_a_full_list_does_not_move_while_another_can() {
 }
 
 #[test]
-fn a_udp_slot_stays_with_its_first_backend_until_the_first_deadline() {
-    assert_eq!(moves(UDP, "AB").list(), "A110");
-    assert_eq!(moves(UDP, "ABC").list(), "A110");
-    assert_eq!(moves(UDP, "ABA").list(), "");
-    assert_eq!(moves(UDP, "AB").set("C", 110).list(), "", "B has received no flows");
+fn udp_slots_drain_like_tcp_slots() {
+    for owners in ["AB", "ABC", "ABA", "ABCDE"] {
+        assert_eq!(moves(UDP, owners).list(), moves(TCP, owners).list(), "{owners}");
+    }
+}
+
+#[test]
+fn beside_a_backend_without_an_agent_a_udp_slot_stays_with_its_first_backend_until_the_first_deadline() {
+    let held = |owners| {
+        let mut service = Service::new(UDP).checked();
+        service.live.unsearchable.has_agentless_backend = true;
+        service.moved_through(owners)
+    };
+    assert_eq!(held("AB").list(), "A110");
+    assert_eq!(held("ABC").list(), "A110");
+    assert_eq!(held("ABA").list(), "");
+    assert_eq!(held("AB").set("C", 110).list(), "", "B has received no flows");
 }
 
 #[test]
 fn a_udp_slot_moves_at_once_unless_its_backend_is_known_to_serve() {
     assert_eq!(Service::new(UDP).set("A", 0).set("aB", 10).list(), "A110");
-    assert_eq!(Service::new(UDP).set("A", 0).set("B", 10).list(), "", "nothing checks A");
+    let mut unchecked = Service::new(UDP);
+    unchecked.set("A", 0).set("B", 10);
+    assert!(!held_backends(&unchecked.rings, &unchecked.drains).contains(&address('A')));
     for (backends, drains) in [("AB", true), ("aB", true), ("B", true), ("aB", false), ("B", false)] {
-        let mut service = Service::new(UDP).checked();
-        service.live.serving.extend(drains.then(|| address('A')));
-        service.balancer.options.service = Some("dns".to_owned());
+        let mut service = Service::of_kubernetes(UDP, if drains { "A" } else { "" });
         assert_eq!(!service.set("A", 0).set(backends, 10).drains.is_empty(), drains, "{backends}");
     }
 }
@@ -335,19 +365,18 @@ fn the_ports_of_a_kubernetes_service_have_equal_rings() {
 }
 
 #[test]
-fn a_bypassed_backends_slots_settle_once_all_others_report_them_idle() {
-    let mut service = Service::new(TCP);
-    (service.balancer.options.service, service.live.bypassed) =
-        (Some("web".to_owned()), [address('A')].into());
-    let unsettled =
-        |service: &Service| service.drains.values().flatten().map(|drain| drain.slots.len()).sum::<usize>();
-    service.live.idle.all = ['B', 'C'].map(|name| (address(name), (0..256).collect())).into();
-    assert_eq!(unsettled(service.set("ABCD", 0).advance(1).advance(5_000)), 64);
-    assert_eq!(next_deadline(&service.drains, 5_000), None);
-    service.live.bypassed.clear();
-    assert_eq!(unsettled(service.advance(6_000).advance(7_000)), 64, "D has not reported");
-    service.live.idle.all.insert(address('D'), (0..256).collect());
-    assert_eq!(unsettled(service.advance(7_001)), 0);
+fn a_detour_becomes_a_drain_only_without_pongs() {
+    let mut pinged = Service::of_kubernetes(TCP, "ABCD");
+    pinged.live.bypassed = [address('A')].into();
+    assert!(pinged.set("ABCD", 0).advance(1).drains.is_empty());
+
+    let mut checked = Service::new(TCP).checked();
+    checked.live.bypassed = [address('A')].into();
+    assert_eq!(checked.set("ABCD", 0).advance(1).advance(5_000).unsettled_slots(), 64);
+    assert_eq!(next_deadline(&checked.drains, 5_000), None);
+    checked.live.bypassed.clear();
+    assert_eq!(checked.advance(6_000).advance(6_099).unsettled_slots(), 64);
+    assert!(checked.advance(6_100).drains.is_empty());
 }
 
 #[test]
@@ -367,20 +396,9 @@ fn an_unhealthy_backend_keeps_its_connections_while_some_node_reaches_it() {
 }
 
 fn udp_service(backends: &str) -> Service {
-    let mut service = Service::new(UDP);
-    service.balancer.options =
-        BalancerOptions { service: Some("game".to_owned()), ..BalancerOptions::default() };
-    service.live.serving = backends.chars().map(address).collect();
+    let mut service = Service::of_kubernetes(UDP, backends);
     service.set(backends, 0);
     service
-}
-
-#[test]
-fn a_udp_slot_of_a_kubernetes_service_moves_once_it_is_idle() {
-    let mut service = udp_service("A");
-    assert!(!service.set("AB", 10).advance(100_000).drains.is_empty());
-    service.live.idle.udp.insert(address('A'), (0..256).collect());
-    assert!(service.advance(100_000).drains.is_empty());
 }
 
 #[test]
@@ -390,14 +408,6 @@ fn a_udp_session_keeps_its_node_despite_an_objection_until_that_node_cannot_reac
     assert_eq!(held_backends(&service.advance(10).advance(100_000).rings.clone(), &service.drains).len(), 2);
     service.live.serving.remove(&address('A'));
     assert!(service.advance(100_001).drains.is_empty());
-}
-
-#[test]
-fn a_silent_node_keeps_its_udp_sessions_for_three_seconds() {
-    let mut service = udp_service("AB");
-    (service.live.closed, service.live.silent) = ([address('A')].into(), [address('A')].into());
-    assert!(!service.advance(0).advance(2_999).drains.is_empty());
-    assert!(service.advance(3_000).drains.is_empty());
 }
 
 #[test]

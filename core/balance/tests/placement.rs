@@ -171,8 +171,9 @@ fn a_new_port_and_a_larger_ring_keep_each_client_on_its_node() {
 }
 
 #[test]
-fn a_detour_stays_unsettled_while_a_node_without_slots_may_hold_its_connections() {
+fn without_pongs_a_detour_stays_unsettled_while_a_node_without_slots_may_hold_its_connections() {
     let mut service = Service::new(Placement::KeptTogether);
+    service.live.unsearchable.has_old_agent = true;
     service.live.serving = ['A', 'B'].map(address).into();
     service.with_pods("A");
     service.live.bypassed.insert(address('A'));

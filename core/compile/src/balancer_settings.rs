@@ -29,9 +29,7 @@ pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
 /// Returns the settings of the part that has these VIPs and targets.
 pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -> BalancerSettings {
     let balancer = input.balancer;
-    // A Service's backend reports whether it still has connections in its draining slots.
-    let drains =
-        if input.balances || balancer.options.service.is_some() { tcp_drains(input) } else { Vec::new() };
+    let drains = if input.balances { listed_drains(input) } else { Vec::new() };
     // A node also asks checked backends during its own detours.
     let is_asked = !drains.is_empty() || balancer.is_checked();
     let backends = targets.iter().map(|target| target.backend);
@@ -55,13 +53,11 @@ pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -
 
 pub fn service_settings(input: &BalancerInput) -> ServiceSettings {
     let balancer = input.balancer;
-    let needs_size = !input.balances && balancer.options.service.is_some() && !input.drains.is_empty();
     ServiceSettings {
         without_tunnel: balancer.options.tunnel == Tunnel::None,
         health_port: input.health_port,
         is_empty: input.is_empty,
-        drains_udp: balancer.options.service.is_some() && input.drains.keys().any(|vip| vip.is_udp()),
-        slots: if needs_size { balancer.slots } else { 0 },
+        ..ServiceSettings::default()
     }
 }
 
@@ -106,9 +102,9 @@ fn probe(balancer: &Balancer) -> Probe {
 }
 
 /// Plans carry no deadlines, so drains that differ only in those are merged.
-fn tcp_drains(input: &BalancerInput) -> Vec<Drain> {
+fn listed_drains(input: &BalancerInput) -> Vec<Drain> {
     let mut merged = BTreeMap::<(u32, Vec<IpAddr>), Vec<u32>>::new();
-    for (position, vip) in (0..).zip(vips(input.balancer)).filter(|(_, vip)| !vip.is_udp()) {
+    for (position, vip) in (0..).zip(vips(input.balancer)).filter(|(_, vip)| !input.holds_slots_of(*vip)) {
         let named = draining_backends(input.drains_of(vip).iter().filter(|drain| !drain.slots.is_empty()));
         let adds_backend =
             |previous: &[Previous]| previous.iter().any(|entry| !named.contains(&entry.backend));

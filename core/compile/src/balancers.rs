@@ -95,8 +95,7 @@ impl Tables {
         }
         let size = ring.map_or(input.balancer.slots as usize, Ring::len);
         self.ring.resize(start + size, NO_TARGET);
-        // A draining UDP slot stays with its previous backend, which needs no support in the eBPF program.
-        for drain in input.drains_of(vip).iter().filter(|_| vip.is_udp()) {
+        for drain in input.drains_of(vip).iter().filter(|_| input.holds_slots_of(vip)) {
             let Some(target) = drain.previous.first().map(|entry| number(&entry.backend)) else { continue };
             for &slot in &drain.slots {
                 if let Some(entry) = self.ring.get_mut(start + slot as usize) {

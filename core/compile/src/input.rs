@@ -32,6 +32,8 @@ pub struct BalancerInput<'a> {
     pub unhealthy: BTreeSet<IpAddr>,
     /// Backends whose agent returns the packets of connections that they do not have.
     pub agents: BTreeSet<IpAddr>,
+    /// See [`Unsearchable::holds_udp_slots`](sluice_balance::rings::Unsearchable::holds_udp_slots).
+    pub holds_udp_slots: bool,
     /// See [`ServiceSettings::health_port`](sluice_plan::ServiceSettings::health_port).
     pub health_port: u16,
     /// The Service has no endpoint that takes new connections.
@@ -54,11 +56,17 @@ impl<'a> BalancerInput<'a> {
             drains: &NO_DRAINS,
             unhealthy,
             agents,
+            holds_udp_slots: false,
             health_port: 0,
             is_empty: false,
             cluster_ip: None,
             pools: &[],
         }
+    }
+
+    /// Whether the plan's ring gives the VIP's draining slots to their previous backends, instead of listing the drains.
+    pub(crate) fn holds_slots_of(&self, vip: Vip) -> bool {
+        self.holds_udp_slots && vip.is_udp()
     }
 
     pub(crate) fn drains_of(&self, vip: Vip) -> &'a [Drain] {

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use bytemuck::pod_read_unaligned;
 use sluice_abi::{Address, NO_TARGET, Vip as VipEntry, VipKey};
-use sluice_balance::rings::{Drains, Rings, advance, repair_all};
+use sluice_balance::rings::{Drains, LiveBackends, Rings, advance, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, CompileError, balancer_hash, compile};
 use sluice_plan::{Balancers, Drain, FlowLimit, NodePlan, Probe, Schema, Sections};
 use sluice_policy::{Backend, Balancer, Filter, Interfaces, NodeSelector, ObjectRef, Tunnel, VipPort};
@@ -144,41 +144,43 @@ fn the_options_of_a_service_reach_its_settings() {
 }
 
 /// Replaces the only backend, 192.0.2.1, with `backends`.
-fn draining(backends: &[(&str, u16)], balances: bool) -> Balancers {
+fn draining(backends: &[(&str, u16)], balances: bool, holds_udp_slots: bool) -> Balancers {
     let (before, none) = (balancer("web", &["203.0.113.10"], &[("192.0.2.1", 1)]), BTreeSet::new());
     let after = balancer("web", &["203.0.113.10"], backends);
-    let (rings, drains) = advance(
-        &repair_all(&Rings::new(), &before, &none),
-        &Drains::new(),
-        &after,
-        &none,
-        &Default::default(),
-        0,
-    );
+    let mut live = LiveBackends::default();
+    live.unsearchable.has_agentless_backend = holds_udp_slots;
+    let first_rings = repair_all(&Rings::new(), &before, &none);
+    let (rings, drains) = advance(&first_rings, &Drains::new(), &after, &none, &live, 0);
     let agents = [ip("192.0.2.1"), ip("198.51.100.1")].into();
-    let input = BalancerInput { drains: &drains, agents, ..BalancerInput::steady(&after, balances, &rings) };
+    let input = BalancerInput {
+        drains: &drains,
+        agents,
+        holds_udp_slots,
+        ..BalancerInput::steady(&after, balances, &rings)
+    };
     compile(&ClassInput { balancers: vec![input], ..ClassInput::default() }).unwrap().balancers
 }
 
 #[test]
-fn tcp_drains_are_in_the_section_and_udp_drains_in_the_ring() {
-    let balancers = draining(&[("192.0.2.1", 0), ("192.0.2.2", 1)], true);
-    let settings = &balancers.parts[0].settings;
-    assert_eq!(
-        settings.drains,
-        [Drain { vip: 0, previous: vec![ip("192.0.2.1")], slots: (0..256).collect() }]
-    );
-    assert_eq!(settings.agents, [ip("192.0.2.1")]);
-    for (port, protocol, owner) in [(80, 6, "192.0.2.2"), (443, 17, "192.0.2.1")] {
-        let vip = vips(&balancers)[&(ip("203.0.113.10"), port, protocol)];
-        assert_eq!(shares(&balancers, &vip), BTreeMap::from([(Some(ip(owner)), 256)]));
+fn drains_are_in_the_section_and_held_udp_slots_in_the_ring() {
+    for (holds_udp_slots, ports, udp_owner) in [(false, &[0, 1][..], "192.0.2.2"), (true, &[0], "192.0.2.1")]
+    {
+        let balancers = draining(&[("192.0.2.1", 0), ("192.0.2.2", 1)], true, holds_udp_slots);
+        let settings = &balancers.parts[0].settings;
+        let drain = |&vip| Drain { vip, previous: vec![ip("192.0.2.1")], slots: (0..256).collect() };
+        assert_eq!(settings.drains, Vec::from_iter(ports.iter().map(drain)));
+        assert_eq!(settings.agents, [ip("192.0.2.1")]);
+        for (port, protocol, owner) in [(80, 6, "192.0.2.2"), (443, 17, udp_owner)] {
+            let vip = vips(&balancers)[&(ip("203.0.113.10"), port, protocol)];
+            assert_eq!(shares(&balancers, &vip), BTreeMap::from([(Some(ip(owner)), 256)]));
+        }
     }
 }
 
 #[test]
 fn a_removed_backend_is_a_target_in_every_class_while_it_drains() {
     for balances in [true, false] {
-        let part = draining(&[("192.0.2.2", 1)], balances).parts.remove(0);
+        let part = draining(&[("192.0.2.2", 1)], balances, true).parts.remove(0);
         let targets: Vec<_> =
             part.targets.iter().map(|target| (target.vip, target.backend, target.healthy)).collect();
         assert_eq!(

@@ -8,9 +8,8 @@ use rand::rngs::StdRng;
 use sluice_abi::{HopState, NextHop};
 use sluice_balance::attraction::{Attraction, revision};
 use sluice_balance::checks::{
-    Cause, Check, CheckId, CheckState, Checks, Failure, Health, Path, Route, to_abi,
+    Cause, Check, CheckId, CheckState, Checks, Failure, Health, Path, Pong, Route, to_abi,
 };
-use sluice_balance::scan::{Edits, Scanned};
 use sluice_balance::{Input, Node, Programs, Report, View};
 use sluice_election::{Announcements, Announcer, Binding};
 
@@ -24,8 +23,8 @@ const STREAM_TIMEOUT: Time = 30 * SECOND;
 /// The result of one attempt of a check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
-    /// A pong carries the backend's proxy flags.
-    Passed(Option<u16>),
+    /// Only a ping gets a pong with contents.
+    Passed(Pong),
     Failed(Cause),
     TimedOut,
 }
@@ -36,7 +35,7 @@ struct RunningCheck {
     due: Time,
     /// The start of an attempt that is waiting for its timeout.
     started: Option<Time>,
-    proxies: Option<u16>,
+    pong: Pong,
 }
 
 pub struct Agent {
@@ -45,11 +44,11 @@ pub struct Agent {
     checks: Vec<(CheckId, RunningCheck)>,
     pub is_behind: bool,
     pub is_connected: bool,
+    has_router: bool,
     blocked_since: Option<Time>,
     /// The end of TCP's backoff, or of the wait between two attempts to connect.
     resumes_at: Time,
-    /// The running scans, each with its end.
-    pub scans: Vec<(Time, Edits, Scanned)>,
+    pub reads_strays_at: Time,
     pub attraction: Attraction,
     pub votes: Vec<Health>,
     pub report: Report,
@@ -71,21 +70,19 @@ impl Agent {
                 if other == host { Path::Local } else { Path::Resolved { hop, other_source: None } },
             )
         };
-        node.handle(clock.node(), Input::Paths(BTreeMap::from_iter((0..hosts).map(path)).into()));
-        node.handle(
-            clock.node(),
-            Input::Programs(Programs { interfaces: [IFINDEX].into(), has_cni_program: false }),
-        );
-        let (announcer, checks, scans, attraction, votes, report) = Default::default();
+        node.handle(Input::Paths(BTreeMap::from_iter((0..hosts).map(path)).into()));
+        node.handle(Input::Programs(Programs { interfaces: [IFINDEX].into(), has_cni_program: false }));
+        let (announcer, checks, attraction, votes, report) = Default::default();
         Agent {
             node,
             announcer,
             checks,
             is_behind: false,
             is_connected: false,
+            has_router: false,
             blocked_since: None,
             resumes_at: clock.now + 200,
-            scans,
+            reads_strays_at: clock.now,
             attraction,
             votes,
             report,
@@ -93,11 +90,24 @@ impl Agent {
         }
     }
 
+    pub fn set_router(&mut self, is_established: bool) {
+        if self.has_router != is_established {
+            self.has_router = is_established;
+            self.node.handle(Input::Router(is_established));
+        }
+    }
+
     /// The first attempts of new checks are spread out.
     pub fn set_checks(&mut self, wanted: Checks, now: Time) {
         let mut known = BTreeMap::from_iter(std::mem::take(&mut self.checks));
         for ((id, check), due) in wanted.into_iter().zip((now..now + 100).step_by(25).cycle()) {
-            let new = RunningCheck { check, state: CheckState::default(), due, started: None, proxies: None };
+            let new = RunningCheck {
+                check,
+                state: CheckState::default(),
+                due,
+                started: None,
+                pong: Pong::default(),
+            };
             let running = known.remove(&id).unwrap_or(new);
             self.checks.push((id, running));
         }
@@ -108,7 +118,7 @@ impl Agent {
         let mut has_changed = false;
         for (_, running) in self.checks.iter_mut().filter(|(_, running)| running.due <= clock.now) {
             let summary = |one: &RunningCheck| {
-                (one.state.health().map(|health| health.map_err(|failure| failure.cause)), one.proxies)
+                (one.state.health().map(|health| health.map_err(|failure| failure.cause)), one.pong)
             };
             let before = summary(running);
             running.advance(clock, &mut attempt);
@@ -116,8 +126,8 @@ impl Agent {
         }
         if has_changed {
             let results =
-                self.checks.iter().filter_map(|(id, running)| running.state.result(id, running.proxies));
-            self.node.handle(clock.node(), Input::Results(results.collect()));
+                self.checks.iter().filter_map(|(id, running)| running.state.result(id, running.pong));
+            self.node.handle(Input::Results(results.collect()));
         }
     }
 
@@ -140,7 +150,7 @@ impl Agent {
         let is_flowing = self.blocked_since.is_none() && now >= self.resumes_at;
         self.is_connected |= is_flowing;
         if self.is_connected != was_connected {
-            self.node.handle(clock.node(), Input::Connected(self.is_connected));
+            self.node.handle(Input::Connected(self.is_connected));
             self.has_news = true;
         }
         is_flowing
@@ -181,8 +191,8 @@ impl RunningCheck {
             .started
             .map_or_else(|| attempt(&check.route), |_| Attempt::Failed(Cause::NoConnection))
         {
-            Attempt::Passed(proxies) => {
-                self.proxies = proxies;
+            Attempt::Passed(pong) => {
+                self.pong = pong;
                 Ok(())
             }
             Attempt::Failed(cause) => Err(Failure { cause, message: String::new() }),

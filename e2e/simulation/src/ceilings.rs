@@ -8,12 +8,12 @@ use crate::suite::{Ceilings, Suite};
 pub const SHORT: Suite = Suite {
     first_seeds: &[1],
     histories_per_seed: 34,
-    ceilings: Ceilings { unanswered: 0, unanswered_without_agent: 0, broken_tcp: 9, broken_udp: 226 },
+    ceilings: Ceilings { unanswered: 0, unanswered_without_agent: 0, broken_tcp: 0, broken_udp: 5 },
 };
 
 /// `make test-simulation` runs this suite.
 pub const RELEASE: Suite = Suite {
     first_seeds: &[7_000_000, 8_000_000],
     histories_per_seed: 5_000,
-    ceilings: Ceilings { unanswered: 4, unanswered_without_agent: 5, broken_tcp: 5_578, broken_udp: 60_835 },
+    ceilings: Ceilings { unanswered: 4, unanswered_without_agent: 4, broken_tcp: 3_734, broken_udp: 3_004 },
 };

@@ -10,7 +10,13 @@ use crate::network::{Flag, HostId, SECOND, Segment, Time};
 
 /// The clients with higher ports use UDP.
 const TCP_CLIENTS: u16 = 64;
-pub const CLIENTS: u16 = 80;
+/// The clients with higher ports get no answers, like the senders of syslog.
+const ANSWERED_CLIENTS: u16 = 80;
+pub const CLIENTS: u16 = 84;
+
+pub fn is_one_way(port: u16) -> bool {
+    (ANSWERED_CLIENTS..CLIENTS).contains(&port)
+}
 
 /// The first answer of a connection. It names the pod, and the node from which the pod has received the packet.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sluice_balance::Input;
-use sluice_balance::checks::{Cause, Route};
+use sluice_balance::checks::{Cause, Pong, Route};
 use sluice_election::frames::{self, Message};
 
 use crate::agent::Attempt;
@@ -76,6 +76,7 @@ impl Cluster {
         for id in 0..self.hosts.len() {
             self.hosts[id].stack.tick(id, &self.faults, clock.now);
             if let Some(mut agent) = self.hosts[id].agent.take() {
+                agent.set_router(self.router.has_session(id));
                 agent.run_checks(&clock, |route| self.attempt(id, route));
                 self.hosts[id].agent = Some(agent);
             }
@@ -101,11 +102,12 @@ impl Cluster {
             Route::Ping(tunnel) | Route::Tunnel(tunnel) => (host_at(tunnel.backend), tunnel.vip.port()),
             Route::Direct(to) if to.ip() == CLUSTER_IP => {
                 let pod = self.hosts[from].stack.pick(from, 0, &self.faults, self.clock.now);
-                return pod.map_or(Attempt::Failed(Cause::NoConnection), |_| Attempt::Passed(None));
+                return pod
+                    .map_or(Attempt::Failed(Cause::NoConnection), |_| Attempt::Passed(Pong::default()));
             }
             Route::Direct(to) if to.ip().is_loopback() || to.ip() == VIP => (from, to.port()),
             Route::Direct(to) => (host_at(to.ip()), to.port()),
-            _ => return Attempt::Passed(None),
+            _ => return Attempt::Passed(Pong::default()),
         };
         if !self.faults.are_linked(from, to) || (from != to && self.loses_packet()) {
             return Attempt::TimedOut;
@@ -113,9 +115,10 @@ impl Cluster {
         let Host { program, stack, .. } = &self.hosts[to];
         let program = program.as_ref().filter(|program| program.part().is_some());
         match (route, port) {
-            (Route::Ping(_), _) => {
-                program.map_or(Attempt::TimedOut, |program| Attempt::Passed(Some(program.proxies)))
-            }
+            (Route::Ping(_), _) => program.map_or(Attempt::TimedOut, |program| {
+                let strays = program.flows.strays(self.clock.now);
+                Attempt::Passed(Pong { proxies: Some(program.proxies), strays: Some(strays) })
+            }),
             (Route::Tunnel(_), _)
                 if to < self.faults.setup.nodes
                     && !program.is_some_and(|program| program.has_backend(to)) =>
@@ -123,7 +126,7 @@ impl Cluster {
                 Attempt::TimedOut
             }
             (_, HEALTH_PORT) if stack.is_running && !stack.has_pod() => Attempt::Failed(Cause::Other),
-            (_, 80 | KUBE_PROXY_PORT | HEALTH_PORT) if stack.is_running => Attempt::Passed(None),
+            (_, 80 | KUBE_PROXY_PORT | HEALTH_PORT) if stack.is_running => Attempt::Passed(Pong::default()),
             _ => Attempt::Failed(Cause::NoConnection),
         }
     }
@@ -149,7 +152,7 @@ impl Cluster {
         let frames = agent.announcer.poll(now, START_TIME + (self.clock.now / SECOND) as u32);
         if agent.announcer.ran_elections_at(now) && agent.announcer.outcome().is_behind != agent.is_behind {
             agent.is_behind = !agent.is_behind;
-            agent.node.handle(self.clock.node(), Input::Behind(agent.is_behind));
+            agent.node.handle(Input::Behind(agent.is_behind));
         }
         frames.iter().for_each(|(_, frame)| self.broadcast(Some(id), frame));
     }

@@ -55,8 +55,6 @@ pub struct Setup {
     pub lan_delay: Time,
     /// Each node has records for only some of its connections.
     pub has_small_tables: bool,
-    /// The CPU time of a scan of conntrack.
-    pub scan_time: Time,
     /// A new node with an empty disk takes the place of one that reboots. It needs the operator, which therefore never stops.
     pub replaces_nodes: bool,
 }
@@ -128,7 +126,7 @@ impl Setup {
             Backends::Cluster | Backends::Local if random.random() => 1 << random.random_range(0..nodes),
             _ => several,
         };
-        Setup {
+        let setup = Setup {
             nodes,
             backends,
             pods,
@@ -137,9 +135,11 @@ impl Setup {
             round_trip: random.random_range(1..=300),
             lan_delay: random.random_range(1..=5),
             has_small_tables: random.random_ratio(1, 10),
-            scan_time: pick(random, &[(8, 1), (1, 300)]),
-            replaces_nodes: random.random_ratio(1, 8),
-        }
+            replaces_nodes: false,
+        };
+        // The published seeds draw one more number here.
+        pick(random, &[(8, ()), (1, ())]);
+        Setup { replaces_nodes: random.random_ratio(1, 8), ..setup }
     }
 
     pub fn is_service(&self) -> bool {

@@ -12,10 +12,11 @@ use sluice_balance::leader::{
     needing_first_report, unhealthy,
 };
 use sluice_balance::rings::{
-    Drains, IdleSlots, LiveBackends, Rings, advance_with, draining_backends, held_backends, next_deadline,
+    Drains, LiveBackends, Rings, Unsearchable, advance_with, draining_backends, held_backends, next_deadline,
 };
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_plan::NodePlan;
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{AddressPool, AddressRange, Balancer};
 
 use crate::faults::Faults;
@@ -137,6 +138,7 @@ impl Leader {
             drains: &self.drains,
             unhealthy: &unhealthy | &backends.closed,
             agents: (0..setup.nodes).map(address).collect(),
+            holds_udp_slots: backends.unsearchable.holds_udp_slots(),
             health_port: if setup.backends == Backends::Local { HEALTH_PORT } else { 0 },
             is_empty: setup.is_service() && faults.ready_pods().next().is_none(),
             cluster_ip: Some(CLUSTER_IP),
@@ -209,14 +211,18 @@ impl Leader {
         faults: &Faults,
         now: i64,
     ) -> LiveBackends {
-        let (mut sightings, mut idle) = (Sightings::default(), IdleSlots::default());
+        let mut sightings = Sightings::default();
+        let mut without_strays = BTreeSet::new();
         for (host, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_connected) {
             sightings.voters += 1;
-            let Some(report) = node.report.balancers.get(UID) else { continue };
+            let report = node.report.balancers.get(UID).cloned().unwrap_or_default();
             report.silent.iter().for_each(|backend| sightings.add_silent(*backend));
             report.bypassed.iter().for_each(|backend| sightings.add_bypassed(*backend));
-            idle.all.insert(address(host), report.idle_slots.clone());
-            idle.udp.insert(address(host), report.idle_udp_slots.clone());
+            for (protocol, has_strays) in [(TCP, report.has_tcp_strays), (UDP, report.has_udp_strays)] {
+                if !has_strays {
+                    without_strays.insert((address(host), protocol));
+                }
+            }
         }
         let weighted =
             BTreeSet::from_iter(balancer.backends.iter().filter(|one| one.weight > 0).map(|one| one.address));
@@ -234,7 +240,11 @@ impl Leader {
                 spec::placement(balancer, &faults.setup).heeds_cordon(evidence.is_in_use);
             (backend, Evidence { is_silent, is_spare, is_leaving, ..evidence })
         });
-        LiveBackends::of(evidence.collect(), unhealthy, disputed, &sightings, idle)
+        let has_agentless_backend = faults.setup.backends == Backends::External;
+        LiveBackends {
+            unsearchable: Unsearchable { has_agentless_backend, has_old_agent: false },
+            ..LiveBackends::of(evidence.collect(), unhealthy, disputed, &sightings, without_strays)
+        }
     }
 
     fn evidence(&self, backend: IpAddr, faults: &Faults, now: i64) -> Evidence {

@@ -41,6 +41,8 @@ pub struct Outcome {
     pub failures: Vec<Failure>,
     pub tcp: Counts,
     pub udp: Counts,
+    /// UDP senders that get no answers. The second rule does not cover them.
+    pub one_way: Counts,
     /// The new connections to which the first rule has applied.
     pub judged_attempts: u64,
     /// The backends that still had a connection when another host reset it. The second rule allows some such resets.

@@ -1,5 +1,6 @@
 //! Models the load balancer stage of the eBPF program. A test of `sluice-datapath` compares it with the real one.
 
+mod flows;
 mod records;
 
 use std::cell::OnceCell;
@@ -13,6 +14,7 @@ use sluice_balance::forwarding::{Detours, SlotTable, ports};
 use sluice_plan::{BalancerPart, NodePlan};
 
 use crate::network::{Flag, HostId, Segment, Time, address, host_at};
+pub use flows::Flows;
 pub use records::Records;
 
 /// The budget for searches is so small that the simulated ACK flood exhausts it. Both times are in microseconds.
@@ -44,7 +46,8 @@ pub struct Program {
     pub(crate) detours: Option<Detours>,
     /// For TCP and UDP. Most nodes get no packet between two changes.
     tables: [OnceCell<Rc<SlotTable>>; 2],
-    pub(crate) records: Records,
+    records: Records,
+    pub flows: Flows,
     pub(crate) proxies: u16,
     /// The time of the first search that found nothing with the current table.
     unclaimed_at: Option<Time>,
@@ -53,7 +56,7 @@ pub struct Program {
 }
 
 impl Program {
-    pub fn new(host: HostId, records: Records) -> Program {
+    pub fn new(host: HostId, records: Records, flows: Flows) -> Program {
         let (plan, tables) = Default::default();
         Program {
             host,
@@ -61,6 +64,7 @@ impl Program {
             detours: None,
             tables,
             records,
+            flows,
             proxies: 0,
             unclaimed_at: None,
             budget_full_at: 0,
@@ -96,7 +100,7 @@ impl Program {
         socket: Socket,
         now: Time,
     ) -> Action {
-        self.records.claim = None;
+        self.flows.claim = None;
         let is_served =
             self.part().is_some_and(|part| part.settings.is_service) || self.has_backend(self.host);
         let action = match tunnel {
@@ -105,9 +109,11 @@ impl Program {
                 self.balance(segment, Some(sender), socket, now)
             }
             Some((_, signal)) if signal == signal::RETURNED || !is_served => Action::Drop,
-            Some((sender, signal::ASK)) => self
-                .look_up(segment, self.host, socket, now)
-                .unwrap_or(Action::Send(sender, signal::RETURNED)),
+            Some((sender, signal))
+                if signal::without_flag(signal) == signal::ASK && !self.has_flow(segment, socket, now) =>
+            {
+                Action::Send(sender, signal::RETURNED)
+            }
             Some((_, signal)) => Action::Send(self.host, signal),
         };
         match action {
@@ -133,32 +139,35 @@ impl Program {
             (number != NO_BACKEND)
                 .then(|| targets().nth(number.into()).map_or(own, |target| host_at(target.backend)))
         };
-        let list = table.previous[slot as usize >> 16];
+        let list = table.previous[slot.position() as usize];
         let Some(last) = host(list as u16) else {
-            return match host(slot as u16) {
-                // The fast path closes no record.
-                Some(owner) if owner == own && sender.is_none() => Action::Deliver,
-                Some(owner) => Action::Send(owner, signal::NONE),
-                None => Action::Drop,
-            };
+            return host(slot.first()).map_or(Action::Drop, |owner| Action::Send(owner, signal::NONE));
         };
         let listed = (0..4).filter_map(|place| host((list >> (16 * place)) as u16));
         for backend in
             listed.filter(|one| segment.flag == Flag::Syn && !part.settings.agents.contains(&address(*one)))
         {
-            self.records.forget_for(segment, backend);
+            self.records.forget(segment, backend);
         }
         let holders = &table.holders;
         let this_node = holders.first().map_or(NO_BACKEND, |header| Header(*header).own());
-        let named =
-            [slot as u16, (list >> 16) as u16, (list >> 32) as u16, (list >> 48) as u16, this_node].map(host);
-        for receiver in named.into_iter().flatten() {
+        let named = [slot.first(), (list >> 16) as u16, (list >> 32) as u16, (list >> 48) as u16, this_node]
+            .map(host);
+        for (place, receiver) in named.into_iter().enumerate() {
+            let Some(receiver) = receiver else { continue };
+            let flag = if place > 0 || slot.has_substitute() { signal::STRAY } else { 0 };
             if sender.is_some() {
                 sender.take_if(|sender| *sender == receiver);
-            } else if receiver != own && part.settings.agents.contains(&address(receiver)) {
-                return Action::Send(receiver, signal::ASK);
-            } else if let Some(action) = self.look_up(segment, receiver, socket, now) {
-                return action;
+            } else if receiver == own {
+                if self.has_flow(segment, socket, now) {
+                    return Action::Send(own, flag);
+                }
+            } else if part.settings.agents.contains(&address(receiver)) {
+                return Action::Send(receiver, signal::ASK | flag);
+            } else if segment.flag != Flag::Datagram && self.records.look_up(segment, receiver, now) {
+                return Action::Send(receiver, signal::NONE);
+            } else if segment.flag == Flag::Syn {
+                return Action::Drop;
             }
         }
         let others = || holders.iter().skip(1).filter_map(|entry| host(*entry as u16));
@@ -167,12 +176,16 @@ impl Program {
         };
         let is_complete = match others().find(is_next) {
             Some(next) if sender.is_some() || self.take_budget(others().count(), now) => {
-                return Action::Send(next, signal::ASK);
+                return Action::Send(next, signal::ASK | signal::STRAY);
             }
             Some(_) => false,
             None if holders.is_empty() => !table.is_incomplete,
             None => now > *self.unclaimed_at.get_or_insert(now) + CHANGE_TIME && !table.is_incomplete,
         };
+        if let (Flag::Datagram, Some(first)) = (segment.flag, named[0]) {
+            let signal = if slot.has_substitute() { signal::QUIET | signal::STRAY } else { signal::NONE };
+            return Action::Send(first, signal);
+        }
         Action::Send(last, if is_complete { signal::NONE } else { signal::QUIET })
     }
 
@@ -189,14 +202,8 @@ impl Program {
         }))
     }
 
-    /// Returns `None` if the search continues.
-    fn look_up(&mut self, segment: &Segment, backend: HostId, socket: Socket, now: Time) -> Option<Action> {
-        let (is_local, is_syn) = (backend == self.host, segment.flag == Flag::Syn);
-        let has_socket = is_local && (socket == Socket::Connected || (is_syn && socket == Socket::Listening));
-        if self.records.look_up(segment, (!is_local).then_some(backend), now) || has_socket {
-            return Some(Action::Send(backend, signal::NONE));
-        }
-        is_syn.then_some(Action::Drop)
+    fn has_flow(&mut self, segment: &Segment, socket: Socket, now: Time) -> bool {
+        segment.flag == Flag::Syn || self.flows.claims(segment, now) || socket == Socket::Connected
     }
 
     fn take_budget(&mut self, asks: usize, now: Time) -> bool {
@@ -206,10 +213,10 @@ impl Program {
 
     fn deliver(&mut self, segment: &Segment, signal: u32, now: Time) -> Action {
         if signal == signal::QUIET {
-            self.records.claim = Some(0);
+            self.flows.claim = Some(0);
         }
-        if segment.flag == Flag::Fin {
-            self.records.close(segment, None, now);
+        if signal & signal::STRAY != 0 {
+            self.flows.note_stray(segment, now);
         }
         Action::Deliver
     }

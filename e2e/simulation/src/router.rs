@@ -32,6 +32,7 @@ struct Session {
     /// A session that has ended is established again at this time.
     connects_at: Time,
     is_restarting: bool,
+    is_established: bool,
 }
 
 impl Router {
@@ -48,6 +49,10 @@ impl Router {
             self.next_hops = next_hops.collect();
         }
         has_changed
+    }
+
+    pub fn has_session(&self, host: HostId) -> bool {
+        self.sessions.get(&host).is_some_and(|session| session.is_established)
     }
 
     /// Applies the last update of an exiting agent.
@@ -78,12 +83,15 @@ impl Session {
     fn follow(&mut self, host: &Host, faults: &Faults, now: Time) {
         match (&host.agent, faults.is_online(host.id)) {
             (Some(agent), true) if now >= self.connects_at => {
-                (self.heard_at, self.is_restarting) = (now, false);
+                self.heard_at = now;
+                self.is_restarting = false;
+                self.is_established = true;
                 self.route =
                     agent.attraction.routes.as_ref().map_or(self.route, |routes| routes.get(&VIP).copied());
             }
             (Some(_), true) => {}
             (_, is_online) => {
+                self.is_established &= !is_online && now < self.heard_at + BFD_TIME;
                 self.is_restarting |= is_online && faults.setup.routing == Routing::BgpGraceful;
                 if now >= self.heard_at + if self.is_restarting { RESTART_TIME } else { BFD_TIME } {
                     (self.route, self.connects_at) = (None, now + CONNECT_TIME);

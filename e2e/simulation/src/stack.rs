@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sluice_balance::rings::Flow;
-
 use crate::faults::{Faults, Pod};
 use crate::history::{Backends, Event, Setup};
 use crate::network::{Flag, HostId, SECOND, Segment, Time};
@@ -13,8 +11,6 @@ use crate::program::Socket;
 const SHUTDOWN_TIME: Time = 3 * SECOND;
 /// Conntrack forgets a UDP session after this time without a packet.
 const SESSION_TIME: Time = 120 * SECOND;
-/// Conntrack marks a UDP session as assured with its first packet after this time.
-const ASSURED_TIME: Time = 2 * SECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
@@ -30,7 +26,6 @@ struct Tracked {
     segment: Segment,
     pod: Pod,
     at: Time,
-    began_at: Time,
 }
 
 #[derive(Default)]
@@ -102,19 +97,6 @@ impl Stack {
         self.connections.get(&segment.port).is_some_and(|known| known.segment.sequence == segment.sequence)
     }
 
-    /// Returns the connections that conntrack calls assured.
-    pub fn established(&self) -> impl Iterator<Item = Flow> {
-        let connections = self.connections.values().filter(|known| known.segment.flag != Flag::Syn);
-        let sessions = self.sessions.values().filter(|known| known.at > known.began_at + ASSURED_TIME);
-        connections.chain(sessions).map(|known| known.segment.flow())
-    }
-
-    /// Returns the UDP sessions that are not assured.
-    pub fn new_sessions(&self) -> impl Iterator<Item = Flow> {
-        let sessions = self.sessions.values().filter(|known| known.at <= known.began_at + ASSURED_TIME);
-        sessions.map(|known| known.segment.flow())
-    }
-
     pub fn receive(&mut self, host: HostId, segment: &Segment, faults: &Faults, now: Time) -> Reply {
         let pick = || self.pick(host, segment.sequence, faults, now);
         let pod = match segment.flag {
@@ -125,8 +107,7 @@ impl Stack {
             _ => return Reply::RoutedBack,
         };
         let Some(pod) = pod else { return Reply::None };
-        let began_at = self.sessions.get(&segment.sequence).map_or(now, |known| known.began_at);
-        let tracked = Tracked { segment: *segment, pod, at: now, began_at };
+        let tracked = Tracked { segment: *segment, pod, at: now };
         match segment.flag {
             Flag::Datagram => self.sessions.insert(segment.sequence, tracked),
             _ => self.connections.insert(segment.port, tracked),

@@ -12,6 +12,7 @@ pub struct Totals {
     judged_attempts: u64,
     pub tcp: Counts,
     pub udp: Counts,
+    one_way: Counts,
 }
 
 impl Totals {
@@ -21,6 +22,7 @@ impl Totals {
         self.judged_attempts += outcome.judged_attempts;
         self.tcp.add(outcome.tcp);
         self.udp.add(outcome.udp);
+        self.one_way.add(outcome.one_way);
     }
 
     pub fn histories_with(&self, symptom: Symptom) -> u64 {
@@ -41,6 +43,7 @@ impl fmt::Display for Totals {
         )?;
         let mut both = self.tcp;
         both.add(self.udp);
-        write!(f, "  rule 2: {both}\n     TCP: {}\n     UDP: {}", self.tcp, self.udp)
+        writeln!(f, "  rule 2: {both}\n     TCP: {}\n     UDP: {}", self.tcp, self.udp)?;
+        write!(f, "  UDP without answers: {}", self.one_way)
     }
 }

@@ -6,13 +6,13 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sluice_abi::signal;
 
-use crate::client::{CLIENTS, Client, Opening};
+use crate::client::{CLIENTS, Client, Opening, is_one_way};
 use crate::cluster::Cluster;
 use crate::contract;
 use crate::history::{Event, History, START};
 use crate::network::{Flag, HostId, SECOND, Segment, Time};
 use crate::outcome::{Outcome, Symptom};
-use crate::program::Action;
+use crate::program::{Action, Program};
 use crate::stack::Reply;
 
 struct Packet {
@@ -118,9 +118,12 @@ impl<'a> Traffic<'a> {
             }
             Action::Deliver | Action::Drop => Reply::None,
         };
-        let is_withheld = matches!(reply, Reply::Reset | Reply::RoutedBack)
-            && host.program.as_mut().is_some_and(|program| program.records.refute_claim());
-        self.finish(cluster, &packet, if is_withheld { Reply::None } else { reply });
+        let reply = match &mut host.program {
+            // For a one-way sender, the reply only tells the checker which pod got the datagram.
+            Some(program) if !is_one_way(segment.port) => leave(program, &segment, reply, now),
+            _ => reply,
+        };
+        self.finish(cluster, &packet, reply);
     }
 
     /// Lets the client react to the reply.
@@ -179,8 +182,9 @@ impl<'a> Traffic<'a> {
             return;
         };
         let (counts, symptom) = match segment.flag {
-            Flag::Datagram => (&mut self.outcome.udp, Symptom::BrokenUdp),
-            _ => (&mut self.outcome.tcp, Symptom::BrokenTcp),
+            Flag::Datagram if is_one_way(segment.port) => (&mut self.outcome.one_way, None),
+            Flag::Datagram => (&mut self.outcome.udp, Some(Symptom::BrokenUdp)),
+            _ => (&mut self.outcome.tcp, Some(Symptom::BrokenTcp)),
         };
         let is_protected = contract::protects(self.history, pod, at, now);
         counts.opened += 1;
@@ -188,9 +192,22 @@ impl<'a> Traffic<'a> {
         match breakage {
             Some(description) if is_protected => {
                 counts.broken += 1;
-                self.outcome.fail(symptom, description);
+                if let Some(symptom) = symptom {
+                    self.outcome.fail(symptom, description);
+                }
             }
             breakage => counts.unprotected_broken += u64::from(breakage.is_some()),
         }
     }
+}
+
+/// Passes a host's reply through its programs at egress.
+fn leave(program: &mut Program, segment: &Segment, reply: Reply, now: Time) -> Reply {
+    match reply {
+        Reply::Reset | Reply::RoutedBack if program.flows.refute_claim() => return Reply::None,
+        Reply::Reset => program.flows.record_reset(segment, now),
+        Reply::Answer(_) => program.flows.record_answer(segment, now),
+        Reply::RoutedBack | Reply::None => {}
+    }
+    reply
 }

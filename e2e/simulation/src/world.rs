@@ -1,5 +1,6 @@
 //! Runs one history.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use crate::cluster::Cluster;
@@ -22,16 +23,15 @@ pub fn run(history: &History, wants_trace: bool) -> Outcome {
         (Cluster::new(history, clock, Trace(wants_trace.then(String::new))), Traffic::new(history));
     while cluster.clock.now < history.end {
         let (before, now) = (cluster.clock.now, cluster.clock.now + TICK);
+        let changes = history.steps.iter().flat_map(|step| [step.from, step.from + NODE_TIMEOUT, step.until]);
+        // A host must not answer between the loss of its power and the next tick.
+        for at in BTreeSet::from_iter(changes.filter(|at| before < *at && *at <= now)) {
+            traffic.advance(&mut cluster, at);
+            cluster.clock.now = at;
+            cluster.set_faults(Faults::at(history, at));
+        }
         traffic.advance(&mut cluster, now);
         cluster.clock.now = now;
-        if history
-            .steps
-            .iter()
-            .flat_map(|step| [step.from, step.from + NODE_TIMEOUT, step.until])
-            .any(|at| before < at && at <= now)
-        {
-            cluster.set_faults(Faults::at(history, now));
-        }
         for event in &cluster.faults.running {
             if let Event::Pause { minutes } = event {
                 cluster.clock.skipped += minutes * MINUTE * TICK / PAUSE_LENGTH;
@@ -51,6 +51,9 @@ fn settles(cluster: &mut Cluster) -> bool {
     (0..SETTLING_TICKS).any(|_| {
         (cluster.clock.now, cluster.clock.skipped) =
             (cluster.clock.now + 4 * TICK, cluster.clock.skipped + 5 * SECOND);
+        for program in cluster.hosts.iter_mut().filter_map(|host| host.program.as_mut()) {
+            program.flows.skip(5 * SECOND);
+        }
         cluster.tick();
         let mut programs = cluster.hosts.iter().filter_map(|host| host.program.as_ref());
         cluster.leader.drains.is_empty() && programs.all(|program| program.is_settled())

@@ -16,7 +16,6 @@ const SETUP: Setup = Setup {
     round_trip: 200,
     lan_delay: 2,
     has_small_tables: false,
-    scan_time: 1,
     replaces_nodes: false,
 };
 /// Two nodes and one pod.
@@ -118,8 +117,13 @@ fn a_server_that_was_down_when_the_operator_failed_takes_over() {
 #[test]
 fn the_vip_follows_a_local_pod_after_a_power_cut_while_a_node_and_the_operator_stay_off() {
     for (routing, node) in [Routing::Arp, Routing::Bgp].into_iter().flat_map(|one| [(one, 1), (one, 2)]) {
-        let events =
-            [(20, 30, PowerCut), (20, END, StopOperator), (20, END, Reboot(0)), (35, END, MoveTo(node))];
+        let events = [
+            (20, 30, PowerCut),
+            (20, END, StopOperator),
+            (20, END, Reboot(0)),
+            (35, END, MoveTo(node)),
+            (70, 71, Reroute),
+        ];
         served(Setup { nodes: 3, backends: Backends::Local, pods: 0b111, routing, ..SETUP }, &events);
     }
 }
@@ -298,10 +302,10 @@ fn an_agent_that_starts_during_a_partition_does_not_take_the_vip_on_its_return()
         (40, 50, StopOperator),
         (55, 57, Reweight(0)),
     ];
-    assert_no_reset(
-        Setup { nodes: 4, backends: Backends::Static, pods: 0b1101, routing: Routing::Arp, ..SETUP },
-        &events,
-    );
+    let outcome = served(Setup { nodes: 4, backends: Backends::Static, pods: 0b1101, ..SETUP }, &events);
+    assert!(outcome.reset_holders.iter().all(|host| *host == 2), "{outcome:?}");
+    // The clients reuse the ports of the connections that the node has lost. Each of its stale claims costs one segment.
+    assert_eq!(outcome.tcp.broken, 9, "{outcome:?}");
 }
 
 #[test]
@@ -416,4 +420,25 @@ fn a_static_backend_that_was_cut_off_resets_no_connection_of_its_substitutes() {
         Setup { nodes: 6, backends: Backends::Static, pods: 0b101101, routing: Routing::Arp, ..SETUP },
         &events,
     );
+}
+
+#[test]
+fn the_only_backend_returns_from_a_partition_without_taking_the_flows_of_its_successor() {
+    let setup = Setup { backends: Backends::Local, routing: Routing::Bgp, ..HOME };
+    let outcome = served(setup, &[(20, 50, Partition(0)), (22, END, Scale(1))]);
+    assert_eq!([outcome.tcp.broken, outcome.udp.broken], [0, 0], "{:?}", outcome.failures);
+}
+
+#[test]
+fn udp_sessions_stay_through_a_new_pod_and_a_long_absence_of_kube_proxy() {
+    for backends in [Backends::Local, Backends::Cluster] {
+        let setup = Setup { nodes: 3, pods: 0b11, backends, ..SETUP };
+        assert_nothing_breaks(setup, &[(20, END, Scale(2)), (40, 60, StopProxy(0))]);
+    }
+}
+
+#[test]
+fn a_node_that_is_no_backend_gives_its_flows_to_a_spare() {
+    let outcome = served(Setup { nodes: 13, pods: 1 << 8, ..SETUP }, &[(55, 74, Reboot(8))]);
+    assert_eq!([outcome.tcp.broken, outcome.udp.broken], [0, 0], "{:?}", outcome.failures);
 }

@@ -120,8 +120,7 @@ pub struct Service {
     pub slot: u16,
     /// Bits of [`role`].
     pub roles: u32,
-    /// Offset of the ring. A slot is a `u32` with a target number, or [`NO_BACKEND`], in its low half. The high half is 0 in a
-    /// settled slot, and otherwise a position in `previous`.
+    /// Offset of the ring, an array of [`Slot`].
     pub ring: u32,
     /// The number of slots, a power of two, less one.
     pub mask: u32,
@@ -132,6 +131,50 @@ pub struct Service {
     pub targets: u32,
     /// Offset of the [list](crate::search) of all backends to ask, or 0.
     pub holders: u32,
+}
+
+/// One slot of a ring.
+#[repr(transparent)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
+pub struct Slot(u32);
+
+impl Slot {
+    pub const MAX_POSITION: u16 = 0x7fff;
+    const SUBSTITUTE: u32 = 1 << 31;
+
+    pub const fn settled(target: u16) -> Slot {
+        Slot(target as u32)
+    }
+
+    /// `position` is 1 to [`Slot::MAX_POSITION`].
+    pub const fn unsettled(first: u16, position: u16, has_substitute: bool) -> Slot {
+        let flag = if has_substitute { Slot::SUBSTITUTE } else { 0 };
+        Slot(flag | (position as u32) << 16 | first as u32)
+    }
+
+    /// Returns the number of the target that gets the slot's new flows, or [`NO_BACKEND`].
+    #[inline(always)]
+    pub const fn first(self) -> u16 {
+        self.0 as u16
+    }
+
+    #[inline(always)]
+    pub const fn is_settled(self) -> bool {
+        self.0 >> 16 == 0
+    }
+
+    /// Returns the position of an unsettled slot's list in [`Service::previous`].
+    #[inline(always)]
+    pub const fn position(self) -> u32 {
+        self.0 >> 16 & Slot::MAX_POSITION as u32
+    }
+
+    /// Whether the first target runs Sluice and does not own the slot, so that its flows there are [strays](crate::strays).
+    #[inline(always)]
+    pub const fn has_substitute(self) -> bool {
+        self.0 & Slot::SUBSTITUTE != 0
+    }
 }
 
 /// One backend of one service.
@@ -154,7 +197,7 @@ pub mod target {
     pub const IPV6: u32 = 1;
     /// A UDP header follows the outer header.
     pub const GUE: u32 = 2;
-    /// The backend returns the packets of connections that it does not have.
+    /// The backend returns the packets of flows that it does not have.
     pub const RETURNS: u32 = 4;
 }
 

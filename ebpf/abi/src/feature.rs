@@ -62,7 +62,7 @@ features! {
 
     Failsafe: Node 1 << 0, Handled, [NodeAddresses, Peers, PeerPorts, FailsafeBuckets];
     /// The program has a balancer image: it balances, or its node is a backend.
-    Balancer: Node 1 << 1, Handled, [Connections, Handshakes, Claims, Fragments, Probes];
+    Balancer: Node 1 << 1, Handled, [Connections, Handshakes, Claims, Fragments, Probes, Strays, Flows, FlowSummary, Proofs, Defence];
     /// The program is loaded for a packet capture.
     Capture: Node 1 << 2, Handled, [];
     /// Packets leave by the interface, so this node's end is their source.
@@ -81,8 +81,8 @@ features! {
     Challenge: Node 1 << 9, Handled, [Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
     /// Another program may translate the node's ports, so the flow table also identifies flows by their remote end alone.
     RemoteEnds: Node 1 << 10, Handled, [Flows, FlowSummary, Proofs];
-    /// Another program may translate VIPs without conntrack, so the balancer records what it delivers to this node.
-    Deliveries: Node 1 << 11, Handled, [ActiveSlots, VipSyns];
+    /// Another program may translate VIPs after the MSS clamp has run, so the balancer records the SYNs that it delivers to this node.
+    Deliveries: Node 1 << 11, Handled, [VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
     Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Usage, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.

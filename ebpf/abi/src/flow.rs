@@ -81,6 +81,8 @@ const LIFETIMES: u64 = 3 << (4 * REJECTED)
     | 7 << (4 * CLOSING);
 /// A new entry must keep its time for a few seconds, so that a second datagram makes it `CONVERSING`.
 const RENEW_BELOW: u64 = 27;
+/// The load balancer stops finding a closing connection this many seconds after the node's last segment, because clients reuse ports.
+const CLOSING_CLAIM: u64 = 8;
 /// The ranks of [`FlowEntry::retention`] are this far apart.
 const RANK: u64 = 1 << 14;
 /// A rejection may replace only entries whose retention is below this.
@@ -109,6 +111,12 @@ impl FlowKey {
     #[inline(always)]
     pub const fn from_hash(hash: u64) -> FlowKey {
         FlowKey(hash >> (u64::BITS - KEY_BITS))
+    }
+
+    /// The inverse of [`FlowKey::from_hash`].
+    #[inline(always)]
+    pub const fn to_hash(self) -> u64 {
+        self.0 << (u64::BITS - KEY_BITS)
     }
 
     #[inline(always)]
@@ -188,6 +196,20 @@ impl FlowEntry {
         let least = ACKNOWLEDGED - ((request / flow_request::OR_FORWARDED) & 1) as u64;
         let is_refused = (self.0 / ONE_SIDED) & (request / flow_request::TWO_SIDED) as u64 & 1 != 0;
         self.state_at(now) >= if request & flow_request::SYN != 0 { SENT } else { least } && !is_refused
+    }
+
+    /// Whether the flow belongs to this node, when a load balancer searches for it. `or_forwarded` also accepts a flow whose answers
+    /// may leave from another host.
+    #[inline(always)]
+    pub const fn is_claimed(self, or_forwarded: bool, now: u64) -> bool {
+        let age = (now + CLOCK_SLACK).wrapping_sub(self.time()) & TIME_MASK;
+        match self.state_at(now) {
+            EMPTY | REJECTED => false,
+            FORWARDED => or_forwarded,
+            CONVERSING => age < crate::strays::UDP_LIFETIME as u64,
+            CLOSING => age < CLOSING_CLAIM + CLOCK_SLACK,
+            _ => true,
+        }
     }
 
     /// Whether the node has sent on the flow, but not in this second or the last.

@@ -1,4 +1,4 @@
-//! A group of the map `HANDSHAKES`, which records the connections that open or close in unsettled ring slots.
+//! A group of the map `HANDSHAKES`, which records the opening and closing connections of backends without an agent.
 //!
 //! An entry is a connection's key with the time of its last use. Bits 32 to 47 of the key select the group, so the entry of a closing
 //! connection reuses them for the client's last sequence number. That tells the connection from the next one with the same ports.

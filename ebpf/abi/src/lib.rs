@@ -13,7 +13,6 @@ mod classify;
 mod config;
 mod count;
 mod defence;
-mod delivery;
 mod exception;
 mod failsafe;
 pub mod fast_path;
@@ -39,6 +38,7 @@ mod shared_map;
 mod standby;
 mod steering;
 mod straight;
+pub mod strays;
 pub mod table;
 mod trace;
 pub mod trie;
@@ -47,7 +47,7 @@ mod tunnel;
 pub use attempt_log::{LOG_BUCKETS, LOG_WAYS, LogBucket, LogEntry, SEGMENT_BUCKETS};
 pub use balance::{
     AddressEntry, AddressTable, HopState, IMAGE_SLACK, ImageHeader, MAX_BALANCERS, MAX_RING_SLOTS,
-    MAX_SERVICES, NO_BACKEND, NextHop, Service, Target, role, target,
+    MAX_SERVICES, NO_BACKEND, NextHop, Service, Slot, Target, role, target,
 };
 pub use capture::{
     CAPTURE_RING, CAPTURE_SLOT_WORDS, CaptureSettings, CapturedHeader, MAX_CAPTURE_RATE, MAX_SNAP_LENGTH,
@@ -65,7 +65,6 @@ pub use defence::{
     SYNS_PER_HANDSHAKE, SYNS_PER_TRUSTED_SOURCE, SipHash, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
     defence_result, defence_word,
 };
-pub use delivery::{ClientEnd, DELIVERY_TIME_SHIFT, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 pub use exception::{
     ERRNOS, EXCEPTION_ACTIONS, EXCEPTION_FORWARD, EXCEPTION_REDIRECT, EXCEPTION_TRANSMIT, EXCEPTIONS,
 };
@@ -111,8 +110,9 @@ pub use steering::{ANY_QUEUE, MAX_REDIRECTS, MAX_SOCKETS, MAX_TARGETS, Redirect,
 pub use straight::{MAX_STRAIGHT, Straight, tests};
 pub use trace::{Stage, Trace};
 pub use tunnel::{
-    Claim, Diverted, FIRST_GUE_SOURCE_PORT, FIRST_PROBE_PORT, FRAGMENT_ETHER_TYPE, GUE_PORT, MAX_CLAIMS,
-    MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, PROBE_ETHER_TYPE, ProbeKey, proxy, signal,
+    Claim, ClientEnd, Diverted, FIRST_GUE_SOURCE_PORT, FIRST_PROBE_PORT, FRAGMENT_ETHER_TYPE, GUE_PORT,
+    MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, MAX_VIP_SYNS, PROBE_ETHER_TYPE, ProbeKey, proxy,
+    signal,
 };
 
 /// An IP address as 16 bytes in network order; an IPv4 address is `::ffff:a.b.c.d`, so that one key serves both.

@@ -8,7 +8,6 @@ use crate::armed_index::ArmedIndex;
 use crate::attempt_log::{LOG_BUCKETS, LogBucket, SEGMENT_BUCKETS};
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::defence::{Budget, CLIENT_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
-use crate::delivery::{ClientEnd, MAX_ACTIVE_SLOTS, MAX_VIP_SYNS, SlotOfVip};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
 use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
 use crate::handshake;
@@ -18,8 +17,10 @@ use crate::sample::{SAMPLE_RING, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
 use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
-use crate::tunnel::{Claim, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, ProbeKey};
-use crate::{ban, limiter, proof, reply};
+use crate::tunnel::{
+    Claim, ClientEnd, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, MAX_VIP_SYNS, ProbeKey,
+};
+use crate::{ban, limiter, proof, reply, strays};
 
 macro_rules! shared_maps {
     ($($(#[$doc:meta])* $map:ident: $name:literal, $pin:literal, $pinning:ident, $shape:expr, $private:expr;)*) => {
@@ -77,12 +78,12 @@ shared_maps! {
     SetLargeFronts: "LARGE_FRONTS", "set_large_fronts", Always, of_maps(2 * SET_PLACES, &SET_LARGE_FRONT_MAP), Full;
     Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
     Replies: "REPLIES", "replies", Always, array::<reply::Row>(reply::ROWS), Full;
-    /// The balancer's four maps take about 15 MiB.
+    /// The balancer's own maps take about 15 MiB.
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
     Handshakes: "HANDSHAKES", "handshake_groups", OnDemand, array::<handshake::Group>(handshake::GROUPS), Full;
     Claims: "CLAIMS", "claims", OnDemand, array::<Claim>(MAX_CLAIMS), Full;
     Fragments: "FRAGMENTS", "fragments", OnDemand, array::<u64>(MAX_FRAGMENTED), Full;
-    ActiveSlots: "ACTIVE_SLOTS", "active_slots", OnDemand, lru::<SlotOfVip, u64>(MAX_ACTIVE_SLOTS), Entries(4096);
+    Strays: "STRAYS", "strays", OnDemand, array::<strays::Deadlines>(1), Full;
     VipSyns: "VIP_SYNS", "vip_syns", OnDemand, lru::<ClientEnd, Address>(MAX_VIP_SYNS), Entries(4096);
     RedirectTargets: "TARGETS", "redirect_targets", OnDemand, hash::<TargetKey, u32>(MAX_TARGETS), Full;
     /// A kernel without AF_XDP cannot create this map.

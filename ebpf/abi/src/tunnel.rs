@@ -11,9 +11,9 @@ pub const FIRST_GUE_SOURCE_PORT: u16 = 0xc000;
 /// bytes, and a backend without an agent ignores them. Nodes of different releases exchange them, so the values never change.
 pub mod signal {
     pub const NONE: u32 = 0;
-    /// To a backend: return the packet unless it belongs to one of your connections or opens one.
+    /// To a backend: return the packet unless it belongs to one of your flows or opens a TCP connection.
     pub const ASK: u32 = 0x5c10;
-    /// To a balancer: the connection is not the sender's, so ask the next backend.
+    /// To a balancer: the flow is not the sender's, so ask the next backend.
     pub const RETURNED: u32 = 0x5c11;
     /// To a backend: return the packet at once.
     pub const PING: u32 = 0x5c12;
@@ -22,6 +22,9 @@ pub mod signal {
     /// To a backend: keep the packet, but send no reset, because a backend that was not asked may have the connection. Releases
     /// before 0.6.0 see no signal.
     pub const QUIET: u32 = 0x5c20;
+    /// A flag beside [`ASK`] or [`QUIET`]: the slot is not yours, so a flow that you keep is a [stray](crate::strays). Only the outer
+    /// TTL or hop limit carries it, where releases before 0.8.0 do not see it.
+    pub const STRAY: u32 = 1 << 16;
     /// The TCP window of a [`PING`] that asks for a SYN-ACK from the VIP, outside the tunnel. Releases before 0.6.0 send a pong.
     pub const WANTS_REPLY: u16 = 0x5c14;
     /// The high bits of a flow label that holds a signal. Other flow labels have this bit clear.
@@ -36,12 +39,30 @@ pub mod signal {
     /// counts the identification up. Release 0.3.0 reads only the identification.
     #[inline(always)]
     pub const fn time_to_live(signal: u32) -> u32 {
-        match signal {
+        let full = match without_flag(signal) {
             ASK => 255,
             RETURNED => 192,
             QUIET => 128,
             _ => 64,
-        }
+        };
+        full - (signal & STRAY) / STRAY * 32
+    }
+
+    /// Returns the hop limit of an outer IPv6 header.
+    #[inline(always)]
+    pub const fn hop_limit(signal: u32) -> u32 {
+        if signal & STRAY == 0 { 64 } else { time_to_live(signal) }
+    }
+
+    /// Returns [`STRAY`] if the outer TTL or hop limit has that flag, after fewer than 31 hops. Otherwise it returns 0.
+    #[inline(always)]
+    pub const fn flag_of(time_to_live: u32) -> u32 {
+        if matches!(time_to_live, 193..=223 | 65..=96) { STRAY } else { 0 }
+    }
+
+    #[inline(always)]
+    pub const fn without_flag(signal: u32) -> u32 {
+        signal & !STRAY
     }
 
     /// Returns the field that holds the signal of an outer IPv4 header, after fewer than 63 hops.
@@ -119,10 +140,18 @@ pub struct Diverted {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct Claim {
-    /// The key of the record that has kept the segment, or 0.
+    /// The hash of the flow whose entry has kept the segment, or 0.
     pub key: u64,
     pub acknowledgment: u32,
     pub time: u32,
+}
+
+/// The client's end of a TCP connection, which a Service proxy never translates on the wire. Its value is the VIP.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ClientEnd {
+    pub address: Address,
+    pub port: u64,
 }
 
 /// Capacities of the balancer's state. The arrays' are powers of two.
@@ -130,3 +159,5 @@ pub const MAX_CONNECTIONS: u32 = 1 << 17;
 pub const MAX_CLAIMS: u32 = 1 << 14;
 pub const MAX_FRAGMENTED: u32 = 1 << 14;
 pub const MAX_PROBES: u32 = 1 << 14;
+/// A SYN's record only has to last until the SYN-ACK leaves.
+pub const MAX_VIP_SYNS: u32 = 1 << 14;

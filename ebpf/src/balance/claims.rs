@@ -1,4 +1,4 @@
-//! Recognises the resets that this node must not send: those after an incomplete search, and those that a stale record has caused.
+//! Recognises the resets that this node must not send: those after an incomplete search, and those of a segment that the node has claimed by mistake.
 //!
 //! TCP answers a segment of an unknown connection with a reset that has no ACK flag, and whose sequence number is the segment's
 //! acknowledgment number (RFC 9293, section 3.10.7). That number therefore links the reset to the segment, whatever a Service proxy does
@@ -16,7 +16,7 @@ const NETWORK: usize = 14;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 
-/// Notes that the record with this key has kept a segment on this node. The key is 0 if there is no record.
+/// Notes that the flow with this hash has kept a segment on this node. The hash is 0 after an incomplete search.
 #[inline(always)]
 pub fn note(key: u64, acknowledgment: u32) {
     if let Some(claim) = CLAIMS.get_ptr_mut(acknowledgment % MAX_CLAIMS) {

@@ -4,7 +4,7 @@ use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
 use sluice_abi::{Counted, Feature, HopState, NO_BACKEND, Stat, Target, role, signal, target};
 
-use super::connections;
+use super::agentless;
 use super::hash::Flow;
 use crate::constants::enabled;
 use crate::count::{count_live, count_live_stat};
@@ -53,19 +53,27 @@ fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
     let flow =
         Flow { source: packet.address(shape.source()), destination, source_port, destination_port, protocol };
     let hash = flow.ring_hash(service);
-    let (current, previous) = image.slot(service, hash);
-    let (mut target, mut signal) =
-        (image.target(service, Some(current).filter(|number| *number != NO_BACKEND)?), signal::NONE);
-    if previous != 0 {
-        (target.hop.state != HopState::Local as u8 && protocol == protocol::TCP).then_some(())?;
+    let slot = image.slot(service, hash);
+    if slot.first() == NO_BACKEND {
+        return None;
+    }
+    let mut target = image.target(service, slot.first());
+    let mut signal = signal::NONE;
+    if !slot.is_settled() {
+        if target.hop.state == HopState::Local as u8 || slot.has_substitute() {
+            return None;
+        }
         if target.flags & target::RETURNS != 0 {
             signal = signal::ASK;
-        } else if !connections::is_recorded(&flow, tcp_flags(frame, packet)?, connections::id(target))? {
+        } else if protocol != protocol::TCP {
+            return None;
+        } else if !agentless::is_recorded(&flow, tcp_flags(frame, packet)?, agentless::id(target))? {
+            let older = image.previous(service, slot.position());
             // The pipeline asks any further backends.
-            (service.holders | service.roles & role::INCOMPLETE == 0).then_some(())?;
-            let older = image.previous(service, previous);
-            target =
-                image.target(service, Some(older as u16).filter(|_| (older >> 16) as u16 == NO_BACKEND)?);
+            if service.holders | service.roles & role::INCOMPLETE != 0 || (older >> 16) as u16 != NO_BACKEND {
+                return None;
+            }
+            target = image.target(service, older as u16);
         }
     }
     let (size, hop) = (packet.size(), &target.hop);

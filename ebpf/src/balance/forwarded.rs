@@ -3,10 +3,10 @@
 //! The defences leave such a packet alone, because this node cannot know its flow. They judge it on the node where its search ends.
 
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{Feature, HopState, NO_BACKEND, Service, kind, role, signal, target};
+use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Slot, kind, role, signal, target};
 
-use super::connections::is_syn;
 use super::hash::Flow;
+use super::segment::is_syn;
 use super::{is_delivered, search};
 use crate::constants::enabled;
 use crate::image::Image;
@@ -21,8 +21,7 @@ pub enum Way {
     Searched {
         image: Image,
         service: &'static Service,
-        first: u16,
-        position: u32,
+        slot: Slot,
     },
 }
 
@@ -40,9 +39,8 @@ pub extern "C" fn note_forwarding(context: *mut xdp_md, packet: *mut Packet) -> 
     match way_of(packet) {
         Way::Stays => {}
         Way::Forwarded => packet.connection |= FORWARDED,
-        Way::Searched { image, service, first, position } => {
-            let list = image.previous(service, position);
-            let (number, signal) = search::next_receiver(context, packet, image, service, first, list);
+        Way::Searched { image, service, slot } => {
+            let (number, signal) = search::next_receiver(context, packet, image, service, slot);
             search::remember(image, number, signal);
             packet.connection |= SEARCHED;
             if is_remote(image, service, number) {
@@ -58,8 +56,10 @@ pub fn way_of(packet: &Packet) -> Way {
     let Some(image) = Image::current() else { return Way::Stays };
     let Some(vip) = image.vip(packet.destination) else { return Way::Stays };
     if is_delivered(packet) {
-        // The backend returns such a packet if another one has its connection.
-        return Way::forwarded_if(packet.decapsulated == signal::ASK && !is_syn(packet));
+        // The backend returns such a packet if another one has its flow.
+        return Way::forwarded_if(
+            signal::without_flag(packet.decapsulated) == signal::ASK && !is_syn(packet),
+        );
     }
     // The stage sends a later fragment or an ICMP error after its flow, and drops it if it finds none.
     if packet.fragment >= kind::LATER || packet.destination_port & SPECIAL != 0 {
@@ -71,14 +71,14 @@ pub fn way_of(packet: &Packet) -> Way {
     if service.roles & role::BALANCED == 0 {
         return Way::Stays;
     }
-    let (first, position) = image.slot(service, Flow::of(packet).ring_hash(service));
-    if position == 0 || is_syn(packet) {
-        return Way::forwarded_if(is_remote(image, service, first));
+    let slot = image.slot(service, Flow::of(packet).ring_hash(service));
+    if slot.is_settled() || is_syn(packet) {
+        return Way::forwarded_if(is_remote(image, service, slot.first()));
     }
-    if packet.decapsulated == 0 && is_asked(image, service, first) {
+    if packet.decapsulated == 0 && is_asked(image, service, slot.first()) {
         return Way::Forwarded;
     }
-    Way::Searched { image, service, first, position }
+    Way::Searched { image, service, slot }
 }
 
 impl Way {

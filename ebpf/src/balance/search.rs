@@ -1,4 +1,4 @@
-//! Searches the backends for the connection of a packet in an unsettled ring slot.
+//! Searches the backends for the flow of a packet in an unsettled ring slot.
 //!
 //! The balancer asks the backends that the slot names, then itself, and then all others. It keeps no state: a returned packet continues
 //! behind the backend that returned it.
@@ -6,16 +6,18 @@
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::handshake::TICK_SHIFT;
 use sluice_abi::search::{self, ASKS_PER_SECOND, BURST, Header, MAX_BITS, NAMED};
-use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Target, role, signal, target};
+use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Slot, Target, role, signal, target};
 
-use super::connections::{self, Answer, THIS_NODE, has_connection, is_syn};
+use super::agentless::{self, Answer};
+use super::own_flows::has_own_flow;
+use super::segment::is_syn;
 use crate::balancer_scratch::Step;
 use crate::barrier::{opaque, rolled};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::image::Image;
-use crate::packet::Packet;
 use crate::packet::connection::SEARCHED;
+use crate::packet::{Packet, protocol};
 use crate::scratch;
 use crate::tunnel::headers::words;
 
@@ -26,38 +28,48 @@ pub fn next_receiver(
     packet: &Packet,
     image: Image,
     service: &Service,
-    first: u16,
-    list: u64,
+    slot: Slot,
 ) -> (u16, u32) {
+    let list = image.previous(service, slot.position());
     if is_syn(packet) {
-        forget_earlier(packet, service, list);
+        agentless::forget_earlier(packet, service, list);
     }
     let mut skips = packet.decapsulated == signal::RETURNED;
-    let (mut number, mut rest) = (first, list >> 16 | (NO_BACKEND as u64) << 48);
-    if service.holders != 0 {
-        rest = list >> 16 | (Header(image.holder(service, 0)).own() as u64) << 48;
-    }
+    let own = if service.holders == 0 { NO_BACKEND } else { Header(image.holder(service, 0)).own() };
+    let mut number = slot.first();
+    let mut rest = list >> 16 | (own as u64) << 48;
+    let mut flag = if slot.has_substitute() { signal::STRAY } else { 0 };
     for _ in 0..=NAMED {
         let target = image.target(service, number);
-        let is_local = target.hop.state == HopState::Local as u8;
         match number {
             NO_BACKEND => {}
             _ if skips => skips = !is_sender(target),
-            _ if !is_local && target.flags & target::RETURNS != 0 => return (number, signal::ASK),
-            _ => match has_connection(
-                context,
-                packet,
-                if is_local { THIS_NODE } else { connections::id(target) },
-            ) {
+            _ if target.hop.state == HopState::Local as u8 => {
+                if has_own_flow(context, packet) != 0 {
+                    return (number, flag);
+                }
+            }
+            _ if target.flags & target::RETURNS != 0 => return (number, signal::ASK | flag),
+            _ => match agentless::has_connection(context, packet, agentless::id(target)) {
                 Answer::NO => {}
                 Answer::YES => return (number, signal::NONE),
                 _ => return (NO_BACKEND, signal::NONE),
             },
         }
-        (number, rest) = (rest as u16, rest >> 16);
+        number = rest as u16;
+        rest >>= 16;
+        flag = signal::STRAY;
     }
-    let found = among_all(service, image.header().version, list, first as u32, skips as u32);
-    (found as u16, found >> 16)
+    let found = among_all(service, image.header().version, list, slot.first() as u32, skips as u32);
+    match found >> 16 {
+        signal::ASK => (found as u16, signal::ASK | signal::STRAY),
+        // A datagram that no backend claims begins a new flow.
+        _ if packet.protocol == protocol::UDP && slot.has_substitute() => {
+            (slot.first(), signal::QUIET | signal::STRAY)
+        }
+        _ if packet.protocol == protocol::UDP => (slot.first(), signal::NONE),
+        signal => (found as u16, signal),
+    }
 }
 
 /// Stores the result of a search that ran before the rules, so that the packet is not searched for twice.
@@ -78,26 +90,6 @@ pub fn remembered(packet: &Packet, image: Image) -> Option<(u16, u32)> {
     // SAFETY: the element is this CPU's own while the program runs.
     let step = unsafe { &(*scratch::balancer()?).step };
     (step.version == image.header().version).then_some((step.target as u16, step.signal))
-}
-
-/// Removes this node's records of an earlier connection with the SYN's ports, for the listed backends that have no agent. Nothing
-/// else would refute them. The result is unused.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn forget_earlier(packet: *const Packet, service: *const Service, list: u64) -> u32 {
-    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
-    let (Some(packet), Some(service)) = (unsafe { (packet.as_ref(), service.as_ref()) }) else { return 0 };
-    let Some(image) = enabled(Feature::Balancer).then(Image::current).flatten() else { return 0 };
-    for number in rolled(NAMED as u32)
-        .map(|place| (list >> (16 * place)) as u16)
-        .take_while(|number| *number != NO_BACKEND)
-    {
-        let target = image.target(service, number);
-        if target.flags & target::RETURNS == 0 {
-            connections::forget(connections::packet_key(packet, connections::id(target)));
-        }
-    }
-    1
 }
 
 #[inline(always)]

@@ -66,7 +66,8 @@ fn open(frame: Frame, packet: &Packet) -> Option<u32> {
     }
     strip(frame, network, (inner - network) as u32, headers::ether_type_of(is_v6))?;
     count_stat(packet, Stat::Decapsulated);
-    Some(signal)
+    let may_be_stray = matches!(signal, signal::ASK | signal::QUIET);
+    Some(if may_be_stray { signal | signal::flag_of(packet.hop_limit) } else { signal })
 }
 
 /// Returns whether the inner packet is IPv6, and its destination.

@@ -50,10 +50,13 @@ impl Inner {
         let label = if self.signal == signal::NONE {
             self.entropy % signal::LABEL
         } else {
-            signal::LABEL | self.signal
+            signal::LABEL | signal::without_flag(self.signal)
         };
-        let first =
-            ipv6_start(self.class << 20 | label, self.size + target.overhead() - 40, self.protocol(target));
+        let first = ipv6_start_with_hop_limit(
+            self.class << 20 | label,
+            self.size + target.overhead() - 40,
+            self.protocol(target) << 8 | signal::hop_limit(self.signal),
+        );
         let (source, destination) = (words(&target.hop.source), words(&target.address));
         [first, source[0], source[1], destination[0], destination[1]]
     }
@@ -100,8 +103,14 @@ fn ipv4_with_ttl(first: u32, second: u32, third: u32, [source, destination]: [u3
 /// Returns the first eight bytes of an IPv6 header.
 #[inline(always)]
 pub fn ipv6_start(class_and_label: u32, payload: u32, next_header: u32) -> u64 {
+    ipv6_start_with_hop_limit(class_and_label, payload, next_header << 8 | HOP_LIMIT)
+}
+
+/// `last` has the next header and the hop limit.
+#[inline(always)]
+fn ipv6_start_with_hop_limit(class_and_label: u32, payload: u32, last: u32) -> u64 {
     let high = (6 << 28 | class_and_label) as u64;
-    (high << 32 | (payload << 16 | next_header << 8 | HOP_LIMIT) as u64).to_be()
+    (high << 32 | (payload << 16 | last) as u64).to_be()
 }
 
 /// Folds a sum of words into an Internet checksum (RFC 1071), in the byte order of the words.

@@ -5,10 +5,11 @@
 
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_PASS};
 use aya_ebpf::bindings::xdp_md;
-use sluice_abi::{FIRST_PROBE_PORT, Feature, PROBE_ETHER_TYPE, ProbeKey, proxy, signal};
+use sluice_abi::{FIRST_PROBE_PORT, Feature, PROBE_ETHER_TYPE, ProbeKey, proxy, signal, strays};
 
 use super::encapsulate::encapsulate;
 use super::vip_reply::reply_from_vip;
+use crate::balance::strays::stray_groups;
 use crate::constants::enabled;
 use crate::frame::{Access, Frame, OFFSET_MASK};
 use crate::image::Image;
@@ -20,6 +21,8 @@ use crate::scratch;
 pub const NO_PROBE: u32 = XDP_ABORTED;
 /// The offset of the acknowledgment number in a TCP header.
 const ACKNOWLEDGMENT: usize = 8;
+/// A ping has no TCP options.
+const TCP_HEADER: usize = 20;
 
 #[inline(always)]
 pub fn may_be_probe(packet: &Packet) -> bool {
@@ -52,7 +55,7 @@ pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u
     written.map_or(XDP_DROP, |()| XDP_PASS)
 }
 
-/// Returns a ping to its sender, with the state of this node's Service proxies.
+/// Returns a ping to its sender, with the state of this node's Service proxies and its strays.
 #[inline(always)]
 fn answer(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
     let sender = scratch::tunnel_sender().filter(|_| packet.malformed == 0)?;
@@ -60,6 +63,10 @@ fn answer(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
         let proxies = proxy::encode(Image::current()?.header().proxies as u16);
         let offset = (packet.transport as usize + ACKNOWLEDGMENT) & OFFSET_MASK;
         Frame::new(context).by(Access::Helper).write(offset, proxies.to_be())?;
+        let payload = (packet.transport as usize + TCP_HEADER) & OFFSET_MASK;
+        if packet.end as usize == payload + strays::PAYLOAD {
+            Frame::new(context).by(Access::Helper).write(payload, strays::encode(stray_groups()))?;
+        }
     }
     Some(encapsulate(context, packet, sender, packet.source_port, signal::PONG))
         .filter(|verdict| *verdict != XDP_ABORTED)

@@ -58,7 +58,8 @@ pub(crate) use elements::{entries_with_slots, with_slots};
 use fast_path::FastPath;
 use instruction::{Code, MAX_JUMP};
 pub(crate) use link::{
-    TracePrograms, load_flow_program, load_mark_program, load_mss_clamp, load_trace_programs,
+    TracePrograms, load_flow_program, load_mark_program, load_mss_clamp, load_private_mss_clamp,
+    load_trace_programs,
 };
 pub use loaded::Loaded;
 pub(crate) use maps::open_shared;

@@ -21,6 +21,9 @@ use crate::rate_limits::Buckets;
 use crate::redirect_maps::RedirectMaps;
 use crate::sets::SetSlots;
 
+/// Releases up to 0.7.0 noted the ring slots in use here. The flow table has replaced that.
+const FORMER_ACTIVE_SLOTS: &str = "active_slots";
+
 pub struct PinnedMaps {
     pub counters: CounterArrays,
     pub stats: OwnedFd,
@@ -112,6 +115,7 @@ impl PinnedMaps {
 
     /// Takes over the records of an older release's program, once that program has been replaced.
     pub fn migrate(&self) -> Result<()> {
+        pin::remove(&self.root.join(FORMER_ACTIVE_SLOTS))?;
         let path = self.root.join(FORMER_HANDSHAKES);
         let Ok(former) = bpf::get(&path, Kind::Map) else { return Ok(()) };
         if let Some(groups) = self.on_demand(SharedMap::Handshakes) {

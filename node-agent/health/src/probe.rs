@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sluice_balance::checks::Failure;
+use sluice_balance::checks::{Failure, Pong};
 use sluice_tunnel::{Ports, Session, Sessions, Tunnel};
 use tokio::sync::Semaphore;
 
@@ -25,14 +25,14 @@ impl Prober {
         Prober { sessions, sockets: Arc::new(Semaphore::new(MAX_SOCKETS)) }
     }
 
-    /// Returns `None` if the check cannot run. The timeout starts when a socket or a session is available. A ping also
-    /// returns the flags of the backend's Service proxies.
+    /// Returns `None` if the check cannot run. The timeout starts when a socket or a session is available. Only a ping
+    /// returns a pong with contents.
     pub async fn probe(
         &self,
         check: &Check,
         ports: &mut Ports,
         proof: &mut Proof,
-    ) -> Option<Result<Option<u16>, Failure>> {
+    ) -> Option<Result<Pong, Failure>> {
         if check.route == Route::Unknown {
             return None;
         }
@@ -40,12 +40,7 @@ impl Prober {
         Some(Box::pin(self.attempt(check, ports, proof)).await)
     }
 
-    async fn attempt(
-        &self,
-        check: &Check,
-        ports: &mut Ports,
-        proof: &mut Proof,
-    ) -> Result<Option<u16>, Failure> {
+    async fn attempt(&self, check: &Check, ports: &mut Ports, proof: &mut Proof) -> Result<Pong, Failure> {
         let deadline = || Deadline::after(check.timeout);
         let outcome = match &check.route {
             Route::Unknown | Route::Pass => Ok(()),
@@ -58,8 +53,8 @@ impl Prober {
                 Ok(tunnel::probe(&check.probe, self.session(way, ports).await?, deadline()).await?)
             }
             Route::Ping(way) => {
-                let proxies = tunnel::expect_pong(self.session(way, ports).await?, deadline()).await?;
-                return self.asker(check, ports)?.prove_after_pong(*way, proof).await.map(|()| proxies);
+                let pong = tunnel::expect_pong(self.session(way, ports).await?, deadline()).await?;
+                return self.asker(check, ports)?.prove_after_pong(*way, proof).await.map(|()| pong);
             }
             Route::Exchange { ways, has_tcp } => {
                 self.asker(check, ports)?.prove(ways, *has_tcp, proof, &self.sockets).await
@@ -77,7 +72,7 @@ impl Prober {
                 tokio::try_join!(biased; direct, tunnelled).map(drop)
             }
         };
-        outcome.map(|()| None)
+        outcome.map(|()| Pong::default())
     }
 
     fn sessions(&self) -> Outcome<&Sessions> {

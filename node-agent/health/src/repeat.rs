@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sluice_balance::checks::CheckState;
+use sluice_balance::checks::{CheckState, Pong};
 use sluice_tunnel::Ports;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -19,7 +19,8 @@ pub(crate) async fn repeat(
     delay: Duration,
     report: impl Fn(Option<Health>),
 ) {
-    let (mut state, mut proxies) = (CheckState::default(), None);
+    let mut state = CheckState::default();
+    let mut last_pong = Pong::default();
     let (mut ports, mut proof) = (Ports::starting_at(rand::random()), Proof::default());
     sleep(delay).await;
     loop {
@@ -32,8 +33,8 @@ pub(crate) async fn repeat(
             }
             continue;
         };
-        state.record(&check, started.into_std(), result.map(|flags| proxies = flags));
-        report(state.result(&id, proxies));
+        state.record(&check, started.into_std(), result.map(|pong| last_pong = pong));
+        report(state.result(&id, last_pong));
         loop {
             let next = started + state.pause(state.paced(&settings.borrow_and_update()).interval);
             match timeout_at(next, settings.changed()).await {

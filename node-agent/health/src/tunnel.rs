@@ -8,6 +8,7 @@ mod stream;
 use std::io;
 
 use sluice_abi::signal;
+use sluice_balance::checks::Pong;
 use sluice_plan::Probe;
 use sluice_tunnel::{Reply, Session, Tunnel};
 use tokio::time::timeout_at;
@@ -35,11 +36,11 @@ pub(crate) async fn expect_answer(mut session: Session, deadline: Deadline) -> O
     explain(deadline.limit(ask(&mut session, Question::Ping)).await, session.tunnel(), deadline).map(drop)
 }
 
-/// Passes only if the backend's XDP program answers a ping. Returns the flags of the backend's Service proxies.
-pub(crate) async fn expect_pong(mut session: Session, deadline: Deadline) -> Outcome<Option<u16>> {
+/// Passes only if the backend's XDP program answers a ping.
+pub(crate) async fn expect_pong(mut session: Session, deadline: Deadline) -> Outcome<Pong> {
     let tunnel = *session.tunnel();
-    match deadline.limit(ask(&mut session, Question::Ping)).await {
-        Some(Ok(Answer::Pong(proxies))) => Ok(proxies),
+    match deadline.limit(ask(&mut session, Question::Strays)).await {
+        Some(Ok(Answer::Pong(pong))) => Ok(pong),
         Some(Ok(_)) => Err(format!(
             "{tunnel} works, but no XDP program answered there: run an agent on the interface that receives the tunnel"
         )),

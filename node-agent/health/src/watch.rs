@@ -86,8 +86,8 @@ impl Running {
         let changed = self.changed.clone();
         let report = move |now: Option<Health>| {
             if *latest.borrow() != now {
-                if let Some(Health { address, healthy, detail, proxies, .. }) = &now {
-                    tracing::info!(backend = %address, healthy, detail, proxies, "backend health changed");
+                if let Some(Health { address, healthy, detail, proxies, strays, .. }) = &now {
+                    tracing::info!(backend = %address, healthy, detail, proxies, strays, "backend health changed");
                 }
                 latest.send_replace(now);
                 changed.notify_one();

@@ -39,6 +39,8 @@ pub struct Bgp {
     /// `None` until the node knows which VIPs it serves.
     pub routes: watch::Receiver<Option<Arc<Routes>>>,
     pub attraction: watch::Receiver<Arc<Attraction>>,
+    /// Some session is established.
+    pub has_router: watch::Sender<bool>,
     pub telemetry: watch::Sender<Telemetry>,
 }
 
@@ -67,6 +69,8 @@ impl Bgp {
             if *speaker.borrow() != wanted {
                 speaker.send_replace(wanted);
             }
+            let has_router = known.values().any(|status| status.is_established);
+            self.has_router.send_if_modified(|before| std::mem::replace(before, has_router) != has_router);
             let peers = &view.plan.bgp_peers;
             let sessions: Vec<_> = peers
                 .iter()

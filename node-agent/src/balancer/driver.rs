@@ -2,7 +2,6 @@
 
 mod exchanges;
 mod report;
-mod scan;
 mod tunnels;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +18,11 @@ use sluice_tunnel::ProbeSocket;
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 
+use super::last_failure::LastFailure;
 use super::node_view::NodeView;
 use crate::datapath_thread::DatapathHandle;
 use crate::storage::keys::DETOURS;
 use crate::store::Store;
-use scan::Scans;
 pub use tunnels::Tunnels;
 
 pub struct Driver {
@@ -36,6 +35,8 @@ pub struct Driver {
     pub link: watch::Receiver<LinkState>,
     /// A neighbour has newer load balancers.
     pub is_behind: watch::Receiver<bool>,
+    /// Some BGP session is established.
+    pub has_router: watch::Receiver<bool>,
     /// The health of each load balancer's backends, for the operator.
     pub votes: watch::Sender<Vec<Health>>,
     pub telemetry: watch::Sender<Telemetry>,
@@ -47,7 +48,7 @@ pub struct Driver {
 #[derive(Default)]
 struct Work {
     checks: watch::Sender<Checks>,
-    scans: Scans,
+    strays_failure: LastFailure,
     votes: Vec<Health>,
     /// The outputs that the kernel has not accepted yet.
     proxies: Option<u16>,
@@ -77,15 +78,17 @@ impl Driver {
         mut work: Work,
         mut results: watch::Receiver<Vec<Health>>,
     ) -> anyhow::Result<()> {
-        let detours = self.store.get(DETOURS).unwrap_or_default().unwrap_or_default();
-        let mut node =
-            Node::new(self.view.borrow_and_update().summary(), detours, self.has_booted, Instant::now());
+        let view = self.view.borrow_and_update().summary();
+        let stored = self.store.get(DETOURS).unwrap_or_default().unwrap_or_default();
+        let detours = Detours::at_start(&view.plan, stored);
+        let mut node = Node::new(view, detours, self.has_booted, Instant::now());
         self.link.mark_changed();
         loop {
             // A program can be attached or detached without a new plan.
-            let programs = self.programs().await?;
+            let (programs, strays) = self.read_kernel().await?;
             let now = Instant::now();
-            node.handle(now, Input::Programs(programs.clone()));
+            node.handle(Input::Programs(programs.clone()));
+            work.strays_failure.note(strays.map(|strays| node.handle(Input::Strays(strays))));
             self.install(&mut work).await?;
             while let Some(output) = node.poll_output(now) {
                 self.apply(output, &programs, &mut work).await?;
@@ -101,20 +104,24 @@ impl Driver {
                     Ok(Input::Connected(matches!(*self.link.borrow(), LinkState::Connected(_))))
                 }
                 Ok(()) = self.is_behind.changed() => Ok(Input::Behind(*self.is_behind.borrow())),
-                Some(scanned) = work.scans.next() => Ok(scanned?),
+                Ok(()) = self.has_router.changed() => Ok(Input::Router(*self.has_router.borrow())),
                 () = sleep_until(timeout.unwrap_or(now).into()), if timeout.is_some() => continue,
             };
             let Ok(input) = input else { return Ok(()) };
-            node.handle(Instant::now(), input);
+            node.handle(input);
         }
     }
 
-    async fn programs(&self) -> anyhow::Result<Programs> {
+    /// Returns the attached programs, and the strays that they have noted.
+    async fn read_kernel(&self) -> anyhow::Result<(Programs, anyhow::Result<u64>)> {
         let can_tunnel = self.tunnels.borrow().sessions.is_some();
         self.kernel
-            .call(move |datapath| Programs {
-                interfaces: if can_tunnel { datapath.attached_interfaces() } else { BTreeSet::new() },
-                has_cni_program: datapath.active_slots().is_some(),
+            .call(move |datapath| {
+                let programs = Programs {
+                    interfaces: if can_tunnel { datapath.attached_interfaces() } else { BTreeSet::new() },
+                    has_cni_program: datapath.has_cni_program(),
+                };
+                (programs, datapath.strays().map_err(anyhow::Error::from))
             })
             .await
     }
@@ -135,7 +142,6 @@ impl Driver {
                 self.telemetry.send_modify(|telemetry| telemetry.services = report::encode(states))
             }
             Output::Attraction(attraction) => _ = self.attraction.send_replace(Arc::new(attraction)),
-            Output::Scan(scan) => work.scans.start(scan, &self.kernel).await?,
         }
         self.install(work).await
     }
@@ -154,7 +160,10 @@ impl Driver {
         let wanted = detours.clone();
         match self.kernel.call(move |datapath| datapath.set_detours(wanted)).await? {
             Ok(()) => {
-                tracing::info!(balancers = detours.len(), "changed the detours around failed backends");
+                tracing::info!(
+                    balancers = detours.len(),
+                    "changed the detours and the searches for stray flows"
+                );
                 if let Err(error) = self.store.put(DETOURS, detours) {
                     tracing::warn!(%error, "cannot store the detours");
                 }

@@ -57,6 +57,7 @@ impl BalancerTasks {
         let (decided, attraction) = watch::channel(Arc::default());
         let (bgp_routes, routes) = watch::channel(None);
         let (behind_sender, is_behind) = watch::channel(false);
+        let (router_sender, has_router) = watch::channel(false);
         let (node, passwords) = (config.node.clone(), config.bgp_passwords.clone());
         let speaker = tokio::spawn(
             Bgp {
@@ -65,6 +66,7 @@ impl BalancerTasks {
                 view: view.clone(),
                 routes,
                 attraction: attraction.clone(),
+                has_router: router_sender,
                 telemetry: telemetry.clone(),
             }
             .run(),
@@ -96,6 +98,7 @@ impl BalancerTasks {
                 votes: health,
                 tunnels,
                 is_behind,
+                has_router,
                 telemetry: telemetry.clone(),
                 attraction: decided,
             }

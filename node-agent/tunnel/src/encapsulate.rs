@@ -5,7 +5,6 @@ use sluice_abi::{FIRST_GUE_SOURCE_PORT, GUE_PORT, Target, signal, target};
 
 use crate::fragment::set_checksum;
 
-const HOP_LIMIT: u8 = 64;
 const DONT_FRAGMENT: u8 = 0x40;
 const IPV6_HEADER: u16 = 40;
 const UDP_HEADER: u16 = 8;
@@ -33,11 +32,15 @@ pub fn encapsulate(packet: &[u8], target: &Target, entropy: u32, signal: u32) ->
         frame.extend(target.hop.tag.to_be_bytes());
     }
     if target.flags & target::IPV6 != 0 {
-        let label = if signal == signal::NONE { entropy % signal::LABEL } else { signal::LABEL | signal };
+        let label = if signal == signal::NONE {
+            entropy % signal::LABEL
+        } else {
+            signal::LABEL | signal::without_flag(signal)
+        };
         frame.extend(EtherType::IPV6.0.to_be_bytes());
         frame.extend((6 << 28 | u32::from(class) << 20 | label).to_be_bytes());
         frame.extend((size - IPV6_HEADER).to_be_bytes());
-        frame.extend([protocol, HOP_LIMIT]);
+        frame.extend([protocol, signal::hop_limit(signal) as u8]);
         frame.extend(target.hop.source);
         frame.extend(target.address);
     } else {

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_balance::leader::{Evidence, PodLosses, Sightings};
-use sluice_balance::rings::{IdleSlots, LiveBackends};
+use sluice_balance::rings::LiveBackends;
 use sluice_index::Snapshot;
-use sluice_plan::SlotSet;
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Balancer, Tunnel};
-use sluice_proto::v1::ServiceState;
 use sluice_status::{NodeRegistry, NodeState};
 
 use super::backend_health::{HealthVotes, all_backends};
@@ -57,19 +56,15 @@ impl<'a> ServiceReports<'a> {
         let (none, unreported) = Default::default();
         let states = self.snapshot.balancers.iter().map(|balancer| {
             let uid = balancer.object.uid.as_str();
-            let reports = all_backends(self.snapshot, balancer)
-                .filter_map(|backend| Some((backend, self.report(uid, backend)?)));
-            let reports: Vec<_> = reports.collect();
-            let idle = |field: fn(&ServiceState) -> &Vec<u8>| {
-                let listed = reports.iter().filter(|(_, state)| !field(state).is_empty());
-                listed.map(|(backend, state)| (*backend, SlotSet(field(state).clone()))).collect()
-            };
-            let idle =
-                IdleSlots { all: idle(|state| &state.idle_slots), udp: idle(|state| &state.idle_udp_slots) };
             let (unhealthy, sightings) =
                 (votes.unhealthy.get(uid).unwrap_or(&none), self.sightings.get(uid).unwrap_or(&unreported));
-            let mut live =
-                LiveBackends::of(self.evidence(balancer), unhealthy, votes.disputed(uid), sightings, idle);
+            let mut live = LiveBackends::of(
+                self.evidence(balancer),
+                unhealthy,
+                votes.disputed(uid),
+                sightings,
+                self.without_strays(balancer),
+            );
             live.serving.extend(self.snapshot.facts_of(balancer).terminating_nodes.difference(unhealthy));
             (uid.to_owned(), live)
         });
@@ -123,8 +118,21 @@ impl<'a> ServiceReports<'a> {
             .max_by_key(|(_, node)| node.connected)
     }
 
-    fn report(&self, uid: &str, backend: IpAddr) -> Option<&'a ServiceState> {
-        self.node(backend).filter(|(_, node)| node.connected)?.1.services.get(uid)
+    /// Returns the backends of a Service whose node reports no flows outside its own slots, each with a protocol.
+    fn without_strays(&self, balancer: &Balancer) -> BTreeSet<(IpAddr, u8)> {
+        let mut found = BTreeSet::new();
+        for backend in all_backends(self.snapshot, balancer).filter(|_| balancer.options.service.is_some()) {
+            let has_reported = |node: &NodeState| node.connected && node.has_kube_proxy.is_some();
+            let Some((_, node)) = self.node(backend).filter(|(_, node)| has_reported(node)) else { continue };
+            let state = node.services.get(&balancer.object.uid);
+            if !state.is_some_and(|state| state.has_tcp_strays) {
+                found.insert((backend, TCP));
+            }
+            if !state.is_some_and(|state| state.has_udp_strays) {
+                found.insert((backend, UDP));
+            }
+        }
+        found
     }
 
     fn proxy(&self, node: &NodeState, uid: &str) -> Option<Result<(), String>> {
@@ -207,7 +215,7 @@ fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool
 #[cfg(test)]
 mod tests {
     use sluice_index::ServiceFacts;
-    use sluice_proto::v1::{Hello, Report, ServiceStates};
+    use sluice_proto::v1::{Hello, Report, ServiceState, ServiceStates};
 
     use super::*;
     use crate::fleet_status::backend_health::tests::balancer;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sluice_balance::rings::Unsearchable;
 use sluice_compile::{BalancerInput, ClassInput, CompileError, compile, inline_sets, restrict_ports};
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
@@ -26,6 +27,8 @@ pub struct Planner<'a> {
     pub backends: &'a BackendStates,
     pub rings: &'a AllRings,
     pub drains: &'a AllDrains,
+    /// By balancer uid.
+    pub unsearchable: &'a BTreeMap<String, Unsearchable>,
     pub sampling: NodeSampling,
     pub fleet_plan: FleetPlan,
 }
@@ -340,6 +343,7 @@ impl Planner<'_> {
             rings: self.rings.get(uid).expect("rings were made for every balancer of the snapshot"),
             drains,
             unhealthy: self.backends.unusable(uid),
+            holds_udp_slots: self.unsearchable.get(uid).is_some_and(|nodes| nodes.holds_udp_slots()),
             health_port: facts.health_port,
             is_empty: facts.is_empty,
             cluster_ip: facts.cluster_ip,

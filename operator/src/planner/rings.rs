@@ -5,13 +5,15 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use sluice_balance::rings::{
-    Drains, LiveBackends, Placement, Rings, advance_with, draining_backends, next_deadline, vips,
+    Drains, LiveBackends, Placement, Rings, Unsearchable, advance_with, draining_backends, next_deadline,
+    restart_drains, vips,
 };
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
 
 use super::FleetPlan;
+use super::unsearchable::DrainsEndByStrays;
 
 /// The rings of every balancer, by uid.
 pub type AllRings = BTreeMap<String, Rings>;
@@ -101,6 +103,7 @@ pub(super) fn advance_all(
     snapshot: &Snapshot,
     committed: &State,
     states: &BackendStates,
+    unsearchable: &BTreeMap<String, Unsearchable>,
 ) -> (AllRings, AllDrains) {
     let (mut rings, AllDrains(mut drains)) = (rings_of(committed), AllDrains::of(committed));
     let balancers: BTreeMap<&String, &Balancer> = snapshot
@@ -117,7 +120,7 @@ pub(super) fn advance_all(
         orphaned_rings.extend(of_balancer);
         orphaned_drains.extend(drains.remove(&uid).unwrap_or_default());
     }
-    let (none, unreported) = (BTreeSet::new(), LiveBackends::default());
+    let none = BTreeSet::new();
     for (uid, balancer) in balancers {
         let (rings, drains) = (rings.entry(uid.clone()).or_default(), drains.entry(uid.clone()).or_default());
         // A renamed balancer continues the rings of its VIPs.
@@ -125,11 +128,16 @@ pub(super) fn advance_all(
             rings.extend(orphaned_rings.get(&vip).map(|ring| (vip, ring.clone())));
             drains.extend(orphaned_drains.remove_entry(&vip));
         }
-        let (backends, unhealthy) =
-            (states.services.get(uid).unwrap_or(&unreported), states.unhealthy.get(uid).unwrap_or(&none));
+        if balancer.options.service.is_some() && !committed.blobs.contains_key(DrainsEndByStrays::KEY) {
+            restart_drains(drains);
+        }
+        let live = LiveBackends {
+            unsearchable: unsearchable[uid],
+            ..states.services.get(uid).cloned().unwrap_or_default()
+        };
+        let unhealthy = states.unhealthy.get(uid).unwrap_or(&none);
         let placement = placement(snapshot, balancer);
-        (*rings, *drains) =
-            advance_with(placement, rings, drains, balancer, unhealthy, backends, snapshot.now);
+        (*rings, *drains) = advance_with(placement, rings, drains, balancer, unhealthy, &live, snapshot.now);
     }
     drains.retain(|uid, drains| !drains.is_empty() && rings.contains_key(uid));
     (rings, AllDrains(drains))

@@ -18,7 +18,7 @@ pub struct BalancerSettings {
     pub probe: Probe,
     /// The port ranges: a position in the part's VIPs, and the last port.
     pub end_ports: Vec<(u32, u16)>,
-    /// TCP ring slots whose earlier backends still have connections.
+    /// Ring slots whose earlier backends may still have flows. Agents before release 0.8.0 use only those of TCP ports.
     pub drains: Vec<Drain>,
     /// The backends whose agent returns packets of unknown connections, sorted. Empty without `drains`.
     pub agents: Vec<IpAddr>,
@@ -31,11 +31,11 @@ pub struct ServiceSettings {
     pub without_tunnel: bool,
     /// `spec.healthCheckNodePort`, which only a Service with the policy Local has. Otherwise 0.
     pub health_port: u16,
-    /// The size of the rings, on a node that is only a backend and has drains. Otherwise 0.
+    /// Only operators before release 0.8.0 set this, and only their agents read it.
     pub slots: u32,
     /// No endpoint takes new connections, so kube-proxy refuses them.
     pub is_empty: bool,
-    /// Some UDP slots are still with their previous backend, which must report those without a session.
+    /// Only operators before release 0.8.0 set this, and only their agents read it.
     pub drains_udp: bool,
 }
 

@@ -48,6 +48,8 @@ pub enum Section {
     Fallback,
     /// Each [`Standby::limits`](crate::Standby::limits) that is not the default, with the protection's position.
     StandbyLimits,
+    /// It never has contents. An agent that lists it finds UDP sessions in its flow table, and announces its strays in its pongs.
+    Strays,
 }
 
 impl Section {
@@ -70,6 +72,7 @@ impl Section {
             Section::Bans => ("bans", 1),
             Section::Fallback => ("fallback", 1),
             Section::StandbyLimits => ("standby-limits", 1),
+            Section::Strays => ("strays", 1),
         }
     }
 
@@ -93,6 +96,7 @@ impl Section {
             Section::StandbyLimits => "the node limits no requests, and ignores the limits of other nodes",
             Section::Bans => "rules with banFor limit the rate, but ban no source",
             Section::Fallback => "a backend that recovers gets no traffic without the operator",
+            Section::Strays => "new UDP sessions stay with a draining backend",
         }
     }
 
@@ -107,9 +111,11 @@ impl Section {
             Section::Sampling | Section::Standby | Section::StandbyGuard | Section::StandbyLimits => {
                 part == Part::Protection
             }
-            Section::Balancing | Section::Services | Section::Advertising | Section::Fallback => {
-                part == Part::Balancer
-            }
+            Section::Balancing
+            | Section::Services
+            | Section::Advertising
+            | Section::Fallback
+            | Section::Strays => part == Part::Balancer,
             Section::Bgp | Section::BgpOptions => part == Part::BgpPeer,
         }
     }
@@ -127,7 +133,7 @@ impl Section {
                 let steering = &plan.filters.tables.steering;
                 (!steering.is_empty()).then(|| encode(steering))
             }
-            Section::Defences => None,
+            Section::Defences | Section::Strays => None,
             Section::Bans => {
                 (!plan.filters.tables.bans.is_empty()).then(|| encode(&plan.filters.tables.bans))
             }
@@ -150,7 +156,7 @@ impl Section {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
-            Section::Defences => {}
+            Section::Defences | Section::Strays => {}
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Standby => plan.standby = decode(bytes)?,
             Section::StandbyGuard => decode_used(bytes, &mut plan.standby, |standby| &mut standby.guard)?,

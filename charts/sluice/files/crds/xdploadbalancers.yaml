@@ -168,7 +168,7 @@ spec:
                 nullable: true
                 properties:
                   tcpTimeout:
-                    description: "The time for which established TCP connections stay on their backend, 0s to 24h. 0s moves them at once. Default: 15m."
+                    description: "The time for which established TCP connections stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's connections stay until they end. Default: 15m."
                     maxLength: 16
                     nullable: true
                     type: string
@@ -178,7 +178,7 @@ spec:
                         self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') && duration(self) <=
                         duration('24h')
                   udpTimeout:
-                    description: "The time for which UDP flows stay on their backend, 0s to 24h. 0s moves them at once. Default: 30s."
+                    description: "The time for which UDP flows stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's answered sessions stay until they end. Default: 30s."
                     maxLength: 16
                     nullable: true
                     type: string

@@ -10,7 +10,7 @@ use sluice_plan::{BalancerPart, Probe};
 use super::troubles::{Trouble, follow};
 use super::{Assessor, BackendState, Proxy, Round, has_refused};
 use crate::checks::kube_proxy::pod_check_id;
-use crate::checks::routes::check_id;
+use crate::checks::routes::{check_id, sends_pings};
 use crate::checks::{CheckId, Health, Route};
 
 /// If other backends answer pings, one that is in use counts as silent after this time without its first answer.
@@ -54,7 +54,7 @@ impl Planned<'_> {
     }
 
     fn sends_pings(&self) -> bool {
-        self.part.settings.probe == Probe::Tunnel && !self.part.service.without_tunnel
+        sends_pings(self.part)
     }
 }
 
@@ -69,7 +69,7 @@ pub struct Observed {
     pub is_silent: bool,
     /// The backend passes its check.
     pub answers: bool,
-    is_own: bool,
+    pub is_own: bool,
     has_connections: bool,
 }
 
@@ -92,7 +92,7 @@ impl Assessor {
         // The backend failed before this agent started, and other nodes have sent it connections.
         let is_missed = owes_pong && round.working_tunnels.contains(&check.policy);
         let state = match round.results.get(&check) {
-            None if is_missed && self.is_overdue(&check, round) => BackendState::Dead,
+            None if is_missed && self.has_waited(&check, FIRST_PONG_WAIT, round) => BackendState::Dead,
             None => BackendState::Unknown,
             Some(health) if !health.healthy => BackendState::Dead,
             Some(_) if is_own && matches!(proxy, Proxy::Closed(_)) => BackendState::Closed,
@@ -115,11 +115,11 @@ impl Assessor {
         })
     }
 
-    /// Whether the wait for a backend's first pong has timed out.
-    fn is_overdue(&mut self, id: &CheckId, round: &Round) -> bool {
+    /// Whether every round for at least this long has asked about the check.
+    pub(super) fn has_waited(&mut self, id: &CheckId, wait: Duration, round: &Round) -> bool {
         let since = round.awaited.get(id).copied().unwrap_or(round.now);
         self.awaited.insert(id.clone(), since);
-        round.now >= since + FIRST_PONG_WAIT
+        round.now >= since + wait
     }
 
     /// Returns the state of another node that passes its check.
@@ -143,11 +143,12 @@ impl Assessor {
     ) -> Option<Trouble> {
         let (uid, address, now) = (&planned.part.policy.uid, backend.check.backend, round.now);
         let key = (uid.clone(), address);
-        // The other nodes may have routed around this one.
+        // The other nodes may have routed around this one. Only pongs would show that.
         let is_returning = backend.is_own
             && planned.has_slots(address)
             && (round.was_absent || planned.fails_elsewhere(round))
-            && !planned.part.service.without_tunnel;
+            && !planned.part.service.without_tunnel
+            && !planned.sends_pings();
         let trouble = round.troubles.get(&key).copied().or(is_returning.then(|| Trouble::recovered(now)));
         if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {
             let is_cut_off =
@@ -158,6 +159,9 @@ impl Assessor {
             backend.state == BackendState::Open && self.has_fresher_peer(planned, backend, round);
         let state = if is_catching_up { BackendState::Closed } else { backend.state };
         let trouble = follow(trouble, state, backend.has_connections, now)?;
+        if planned.sends_pings() && trouble.has_expired(now) {
+            return None;
+        }
         self.troubles.insert(key, trouble);
         Some(trouble)
     }

@@ -1,21 +1,22 @@
-//! Hands ended detours over to the leader.
+//! Hands ended detours over to the leader. Only load balancers whose backends get no pings need this, such as those without an agent.
+//!
+//! Their nodes do not learn of each other's strays. A node therefore reports its detours, and the leader unsettles those slots everywhere.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use sluice_plan::NodePlan;
 
 use super::troubles::Trouble;
 use super::{Assessor, Key};
+use crate::checks::routes::sends_pings;
 use crate::forwarding::TcpRing;
 
 impl Assessor {
     /// Forgets each ended detour once the plan has unsettled the backend's slots. Returns true if there was any.
-    ///
-    /// `has_strays` tells whether a load balancer may still have connections here from before a time, which only this node would find.
-    pub fn release(&mut self, plan: &NodePlan, has_strays: impl Fn(&str, Instant) -> bool) -> bool {
-        let may_go =
-            |(uid, _): &Key, trouble: &Trouble| trouble.detour.is_over && !has_strays(uid, trouble.since);
+    pub fn release(&mut self, plan: &NodePlan) -> bool {
+        let is_pinged =
+            |uid: &str| plan.balancers.parts.iter().any(|part| part.policy.uid == uid && sends_pings(part));
+        let may_go = |(uid, _): &Key, trouble: &Trouble| trouble.detour.is_over && !is_pinged(uid);
         let uids = BTreeSet::from_iter(
             self.troubles.iter().filter(|(key, trouble)| may_go(key, trouble)).map(|(key, _)| key.0.as_str()),
         );

@@ -59,7 +59,15 @@ impl Findings {
 
 fn result(id: CheckId, healthy: bool) -> Health {
     let cause = if healthy { Cause::Other } else { Cause::NoConnection };
-    Health { policy: id.policy, address: id.backend, healthy, detail: String::new(), cause, proxies: None }
+    Health {
+        policy: id.policy,
+        address: id.backend,
+        healthy,
+        detail: String::new(),
+        cause,
+        proxies: None,
+        strays: Some(0),
+    }
 }
 
 fn ping(backend: &str, healthy: bool) -> Health {
@@ -238,32 +246,50 @@ fn a_node_requires_only_the_proxies_that_other_nodes_have() {
 }
 
 #[test]
-fn a_node_that_was_off_or_cut_off_unsettles_its_own_slots() {
-    for (has_booted, answers, expected) in
-        [(false, [true; 3], false), (true, [true; 3], true), (false, [true, false, true], true)]
-    {
-        let mut node = Node { own: vec![ip(BACKEND)], ..Node::new(0) };
-        node.assessor.has_booted = has_booted;
-        let [.., findings] =
-            answers.map(|answers| node.assess(0, &[ping(BACKEND, true), ping(OTHER, answers)]));
-        assert_eq!(findings.detour().map(|detour| detour.is_over), expected.then_some(true));
-        assert_eq!(findings.assessment[""].bypassed.contains(&ip(BACKEND)), expected);
+fn a_backend_may_have_strays_until_its_pong_denies_it() {
+    let mut node = Node::new(0);
+    let tcp = crate::strays::bits_of(&node.plan.balancers.parts[0], TCP);
+    let answer = |strays| vec![Health { strays, ..ping(BACKEND, true) }];
+    for (case, found, expected) in [
+        ("no pong yet", Vec::new(), Some(tcp)),
+        ("no strays", answer(Some(0)), None),
+        ("strays", answer(Some(u64::MAX)), Some(tcp)),
+        ("strays of other load balancers", answer(Some(!tcp)), None),
+        ("release 0.7.0", answer(None), Some(tcp)),
+        ("silent", vec![ping(BACKEND, false)], Some(tcp)),
+    ] {
+        let findings = node.assess(0, &found);
+        assert_eq!(findings.detours[""].strays.get(&ip(BACKEND)).copied(), expected, "{case}");
     }
 }
 
 #[test]
-fn an_ended_detour_lasts_until_the_plan_has_unsettled_the_slots_and_no_stray_is_left() {
+fn an_ended_detour_lasts_until_the_pongs_can_show_its_strays() {
     let mut node = Node::new(0);
-    node.assess(0, &[ping(BACKEND, false), ping(OTHER, true)]);
-    node.assess(0, &[ping(BACKEND, true), ping(OTHER, true)]);
+    for (second, answers, has_detour) in
+        [(0, true, false), (1, false, true), (1, true, true), (3, true, true), (4, true, false)]
+    {
+        let findings = node.assess(second, &[ping(BACKEND, answers), ping(OTHER, true)]);
+        assert_eq!(findings.detour().is_some(), has_detour, "{second}");
+    }
+}
+
+#[test]
+fn without_pings_an_ended_detour_lasts_until_the_plan_has_unsettled_the_slots() {
+    let mut node = Node::new(0);
+    let part = &mut std::sync::Arc::make_mut(&mut node.plan).balancers.parts[0];
+    part.settings.is_service = false;
+    part.settings.probe = Probe::Tcp;
+    let check = check_id(part, ip(BACKEND));
+    node.checks = routes::checks(&node.plan, &Paths::default(), &BTreeSet::new());
+    node.assess(0, &[result(check.clone(), false)]);
+    node.assess(0, &[result(check.clone(), true)]);
+    assert!(node.assess(60, &[result(check, true)]).detour().is_some());
     let mut plan = NodePlan::clone(&node.plan);
     plan.balancers.tables = crate::fixtures::one_slot();
-    assert!(!node.assessor.release(&plan, |_, _| false));
+    assert!(!node.assessor.release(&plan));
     plan.balancers.parts[0].settings.drains.push(Drain { vip: 0, previous: vec![ip(OTHER)], slots: vec![0] });
-    assert_eq!(
-        [true, false].map(|has_strays| node.assessor.release(&plan, |_, _| has_strays)),
-        [false, true]
-    );
+    assert!(node.assessor.release(&plan));
 }
 
 #[test]

@@ -7,6 +7,8 @@ use crate::forwarding::Detour;
 
 /// An unreachable backend keeps its connections for this long. After a partition of 30 s, TCP retransmits within about 30 s more.
 const SILENCE_LIMIT: Duration = Duration::from_secs(45);
+/// The slots of an ended detour stay unsettled for this long, until the pongs show the strays that it has left.
+const STRAYS_WAIT: Duration = Duration::from_secs(3);
 
 /// A backend that fails or has recently failed.
 #[derive(Clone, Copy)]
@@ -19,6 +21,10 @@ pub struct Trouble {
 impl Trouble {
     pub fn recovered(now: Instant) -> Trouble {
         Trouble { since: now, detour: Detour { is_over: true, has_connections: true } }
+    }
+
+    pub fn has_expired(&self, now: Instant) -> bool {
+        self.detour.is_over && now >= self.since + STRAYS_WAIT
     }
 
     pub fn may_return(&self, now: Instant) -> bool {

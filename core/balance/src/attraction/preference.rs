@@ -42,7 +42,8 @@ pub fn pinned_vips(plan: &Balancers, assessment: &Assessment) -> BTreeSet<IpAddr
         let Some(state) = assessment.get(&part.policy.uid) else { return false };
         let has_cluster_policy = part.settings.is_service && part.service.health_port == 0;
         let has_detour = !state.bypassed.is_empty() || !state.silent.is_empty();
-        has_cluster_policy && has_detour && state.own_backend.is_none()
+        let has_strays = state.has_tcp_strays || state.has_udp_strays;
+        has_cluster_policy && (has_detour || has_strays) && state.own_backend.is_none()
     };
     plan.parts.iter().filter(may_hide_connections).flat_map(BalancerPart::addresses).collect()
 }
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_is_no_backend_pins_a_vip_after_a_detour() {
+    fn only_a_node_that_is_no_backend_pins_a_vip_during_a_detour_or_for_its_strays() {
         let is_pinned = |node: &Node| pinned_vips(&node.plan, &node.assessment).contains(&ip(VIP));
         let mut node = Node::with_rings(&[[ELSEWHERE, ELSEWHERE]]);
         node.state().bypassed.push(ip(OTHER_BACKEND));
@@ -165,6 +166,8 @@ mod tests {
         assert!(is_pinned(&node));
         node.state().bypassed.clear();
         assert!(!is_pinned(&node));
+        node.state().has_udp_strays = true;
+        assert!(is_pinned(&node));
     }
 
     #[test]

@@ -13,8 +13,7 @@ use sluice_plan::{BalancerPart, Epoch, NodePlan, TargetRef};
 use crate::assessment::{Assessment, BackendState, BalancerState};
 use crate::view::View;
 
-/// A node waits this long on a new connection. The operator sends nothing if the stored plan is current. If the operator has just
-/// started, its first plan lacks the detours of the nodes that have not reconnected yet.
+/// A node waits this long for a plan on a new connection. The operator sends nothing if the stored plan is current.
 const UPDATE_WAIT: Duration = Duration::from_secs(5);
 /// A node waits this long for the operator and for the backends' first answers. An agent reconnects in half of this time.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -34,11 +33,18 @@ pub struct Standing {
     connected_at: Option<Instant>,
     /// The time since which no other backend has answered.
     isolated_at: Option<Instant>,
+    epoch_before_isolation: Epoch,
     has_current_plan: bool,
     has_joined: bool,
     /// Several backends have stopped answering, and no other one answered. The fault was then most likely this node's.
     was_cut_off: bool,
     has_decided: bool,
+    /// Whether a BGP session is established. `None` until the first one is.
+    has_router: Option<bool>,
+    /// The last BGP session has ended or returned since the previous decision.
+    has_router_changed: bool,
+    /// A node without another backend to ping has noticed an outage by its BGP sessions.
+    had_router_outage: bool,
 }
 
 impl Standing {
@@ -52,10 +58,14 @@ impl Standing {
             tunnels_have_worked: false,
             connected_at: None,
             isolated_at: None,
+            epoch_before_isolation: stored.epoch,
             has_current_plan: false,
             has_joined: false,
             was_cut_off: false,
             has_decided: false,
+            has_router: None,
+            has_router_changed: false,
+            had_router_outage: false,
         }
     }
 
@@ -66,6 +76,24 @@ impl Standing {
     /// Whether other nodes have probably taken this node's VIPs over, and should keep them.
     pub fn was_cut_off(&self) -> bool {
         self.was_cut_off
+    }
+
+    pub fn set_router(&mut self, is_established: bool) {
+        if self.has_router.is_none() && !is_established {
+            return;
+        }
+        self.has_router_changed |= self.has_router == Some(!is_established);
+        self.has_router = Some(is_established);
+    }
+
+    /// Starts to wait for a current plan again.
+    fn note_outage(&mut self, view: &View, now: Instant) {
+        self.since = now;
+        self.stored_epoch = view.epoch;
+        self.connected_at = None;
+        self.has_current_plan = false;
+        self.has_joined = false;
+        self.is_backed_off = true;
     }
 
     /// Returns the VIPs that other nodes should attract, or `None` until the node knows whether the tunnel works.
@@ -92,28 +120,41 @@ impl Standing {
                 state.silent.iter().chain(&state.bypassed).any(|backend| Some(*backend) != state.own_backend)
             });
         let is_isolated = self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead);
+        if self.isolated_at.is_none() {
+            self.epoch_before_isolation = view.epoch;
+        }
         self.isolated_at = is_isolated.then(|| self.isolated_at.unwrap_or(now));
         if is_isolated {
-            (self.since, self.stored_epoch, self.connected_at) = (now, view.epoch, None);
-            (self.has_current_plan, self.has_joined, self.is_backed_off) = (false, false, true);
             let backends = states.iter().flatten().flat_map(|state| &state.backends);
             let dead =
                 backends.filter(|(_, state)| **state == BackendState::Dead).map(|(backend, _)| backend);
-            self.was_cut_off |= BTreeSet::from_iter(dead).len() > 1;
+            let has_lost_several = BTreeSet::from_iter(dead).len() > 1;
+            self.was_cut_off |= has_lost_several;
+            // If only one backend is silent, a new plan shows that the fault is that backend's.
+            if has_lost_several || view.epoch == self.epoch_before_isolation {
+                self.note_outage(view, now);
+            }
         }
+        let has_other_backend =
+            any(&|state| state.backends.keys().any(|backend| Some(*backend) != state.own_backend));
+        if std::mem::take(&mut self.has_router_changed) && !has_other_backend {
+            self.had_router_outage = true;
+            self.note_outage(view, now);
+        }
+        let may_hold_back = self.tunnels_have_worked || self.had_router_outage;
         let is_patient = now < self.since + PATIENCE;
         self.is_backed_off &= is_connected;
         self.connected_at = (is_connected && !self.is_backed_off).then(|| self.connected_at.unwrap_or(now));
-        let has_waited = self.connected_at.map(|since| now >= since + UPDATE_WAIT);
-        self.has_current_plan |= view.epoch != self.stored_epoch || has_waited == Some(true) || !is_patient;
-        let expects_more = is_patient && (lacks_answers || has_waited == Some(false));
-        self.has_joined |= self.tunnels_have_worked && self.has_current_plan && !expects_more;
+        let has_waited = self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT);
+        self.has_current_plan |= view.epoch != self.stored_epoch || has_waited || !is_patient;
+        let expects_more = is_patient && lacks_answers;
+        self.has_joined |= may_hold_back && self.has_current_plan && !expects_more;
         // A node that is cut off learns of no new pod. If it has one, the others have failed.
         let has_new_pod = any(&|state| state.has_pod == Some(true) && !state.is_admitted);
         self.was_cut_off &= !self.has_joined && !has_new_pod && now < self.since + SETTLING_TIME;
         let is_waiting = self.is_new == Some(true) && is_patient && lacks_answers;
         let is_last = self.isolated_at.is_some_and(|since| now >= since + PATIENCE);
-        let holds_back = !self.has_joined && !is_last && (self.tunnels_have_worked || is_waiting);
+        let holds_back = !self.has_joined && !is_last && (may_hold_back || is_waiting);
         let is_checking = states.contains(&None) || has_backend(BackendState::Unknown);
         self.has_decided |= self.has_current_plan || holds_back || !is_checking;
         self.has_decided.then(|| if holds_back { tunnelled_vips(&view.plan) } else { BTreeSet::new() })
@@ -191,15 +232,14 @@ mod tests {
 
     #[test]
     fn a_started_node_holds_back_until_its_plan_is_current() {
-        for (operator, last) in [('u', (6, "++", 'u')), ('c', (6, "++", 'c')), ('-', (60, "++", '-'))] {
+        for (operator, last) in [('c', (2, "++", 'u')), ('c', (6, "++", 'c')), ('-', (60, "++", '-'))] {
             assert_eq!(standings(false, &[(0, "??", '-'), (1, "++", operator), last]), "?H.");
         }
     }
 
     #[test]
-    fn the_first_plan_on_a_new_connection_does_not_end_the_wait() {
-        let steps = [(0, "++", '-'), (3, "++", 'u'), (7, "++", 'u'), (8, "++", 'u')];
-        assert_eq!(standings(false, &steps), "HHH.");
+    fn the_first_plan_on_a_new_connection_ends_the_wait() {
+        assert_eq!(standings(false, &[(0, "++", '-'), (2, "++", 'c'), (3, "++", 'u')]), "HH.");
     }
 
     #[test]
@@ -235,6 +275,50 @@ mod tests {
     fn without_the_operator_a_node_stops_giving_way_soon_after_a_partition_and_still_holds_back() {
         let steps = [(0, "++"), (90, "--"), (120, "--"), (121, "++"), (124, "++"), (126, "++"), (181, "++")];
         assert_eq!(standings(false, &steps.map(|(second, backends)| (second, backends, '-'))), "HCCCCH.");
+    }
+
+    #[test]
+    fn a_new_plan_shows_that_the_only_other_backend_was_cut_off() {
+        let mut view = view(|part| part.settings.is_service = true);
+        let start = Instant::now();
+        let mut standing = Standing::new(&view, start);
+        for (second, other, epoch, holds_back) in [
+            (0, BackendState::Open, 1, false),
+            (10, BackendState::Dead, 1, true),
+            (11, BackendState::Dead, 2, false),
+            (20, BackendState::Open, 2, false),
+        ] {
+            view.epoch.index = epoch;
+            let state = BalancerState { backends: [(ip("192.0.2.8"), other)].into(), ..Default::default() };
+            let assessment = Assessment::from([(String::new(), state)]);
+            let held = standing.held_back(&view, &assessment, true, start + Duration::from_secs(second));
+            assert_eq!(held.is_some_and(|vips| !vips.is_empty()), holds_back, "{second}");
+        }
+    }
+
+    #[test]
+    fn the_only_backend_holds_back_after_it_has_lost_its_router() {
+        let mut view = view(|part| part.settings.is_service = true);
+        let start = Instant::now();
+        let mut standing = Standing::new(&view, start);
+        let own = ip("192.0.2.7");
+        let backends = [(own, BackendState::Open)].into();
+        let state = BalancerState { backends, own_backend: Some(own), ..Default::default() };
+        let assessment = Assessment::from([(String::new(), state)]);
+        for (second, has_router, epoch, holds_back) in [
+            (0, false, 0, false),
+            (10, true, 0, false),
+            (20, false, 0, true),
+            (80, false, 0, false),
+            (200, true, 0, true),
+            (210, true, 0, true),
+            (211, true, 1, false),
+        ] {
+            view.epoch.index = epoch;
+            standing.set_router(has_router);
+            let held = standing.held_back(&view, &assessment, true, start + Duration::from_secs(second));
+            assert_eq!(held.is_some_and(|vips| !vips.is_empty()), holds_back, "{second}");
+        }
     }
 
     #[test]

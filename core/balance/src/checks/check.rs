@@ -65,6 +65,15 @@ pub struct Health {
     pub cause: Cause,
     /// The [`proxy`](sluice_abi::proxy) flags of the backend's last pong.
     pub proxies: Option<u16>,
+    /// The [`strays`](crate::strays) of that pong.
+    pub strays: Option<u64>,
+}
+
+/// The contents of a backend's pong. A field is `None` if the backend's release does not send it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pong {
+    pub proxies: Option<u16>,
+    pub strays: Option<u64>,
 }
 
 impl Health {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use sluice_plan::protocol::TCP;
-use sluice_plan::{BalancerPart, NodePlan, Probe};
+use sluice_plan::protocol::{TCP, UDP};
+use sluice_plan::{BalancerPart, NodePlan, Probe, TargetRef};
 
 use super::check::{Check, CheckId, Checks, Route};
 use super::path::Path;
@@ -52,7 +52,7 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own: &[IpAddr]) -
         addresses.extend(own_address(part, paths, own).map(|own| (pod_check_id(part, THIS_NODE), at(own))));
         let asks_backends = part.balances && !part.service.without_tunnel;
         let with_pods =
-            part.targets.iter().filter(|target| target.healthy || part.fallback.excludes(target.backend));
+            part.targets.iter().filter(|target| has_weight(part, target) || drains_udp(part, target));
         let remote =
             with_pods.map(|target| target.backend).filter(|backend| asks_backends && !own.contains(backend));
         addresses.extend(remote.map(|backend| (pod_check_id(part, backend), at(backend))));
@@ -77,6 +77,17 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own: &[IpAddr]) -
         checks.extend([(healthz_id(), healthz(HEALTHZ)), (cilium_id(), healthz(CILIUM_HEALTHZ))]);
     }
     checks
+}
+
+/// Whether the plan gives a Service with the policy Local a pod on this backend for new flows.
+pub(crate) fn has_weight(part: &BalancerPart, target: &TargetRef) -> bool {
+    target.healthy || part.fallback.excludes(target.backend)
+}
+
+fn drains_udp(part: &BalancerPart, target: &TargetRef) -> bool {
+    let is_udp = part.vips.get(target.vip as usize).is_some_and(|vip| vip.protocol == UDP);
+    let mut drains = part.settings.drains.iter().filter(|drain| drain.vip == target.vip);
+    is_udp && drains.any(|drain| drain.previous.contains(&target.backend))
 }
 
 /// kube-proxy may serve health check ports only on the node's primary address.

@@ -23,6 +23,11 @@ pub fn is_ping(id: &CheckId) -> bool {
     [IPIP, GUE].contains(&id.policy.as_str())
 }
 
+/// Whether the nodes check the load balancer's backends with pings, so that they learn of each other's strays.
+pub fn sends_pings(part: &BalancerPart) -> bool {
+    part.settings.probe == Probe::Tunnel && !part.service.without_tunnel
+}
+
 /// Returns the id of a backend's check. Services share the default check, because it tests only the path to the node.
 pub fn check_id(part: &BalancerPart, backend: IpAddr) -> CheckId {
     let policy = match (&part.settings.probe, part.service.without_tunnel, part.settings.is_gue) {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::check::{Check, CheckId, Failure, Health};
+use super::check::{Check, CheckId, Failure, Health, Pong};
 
 /// A new backend gets no traffic until it passes, so it is retried after a pause that doubles between these limits.
 const FIRST_RETRY: Duration = Duration::from_millis(20);
@@ -57,8 +57,8 @@ impl CheckState {
         self.healthy.map(|healthy| if healthy { Ok(()) } else { Err(&self.last_failure) })
     }
 
-    /// Like [`CheckState::health`], as the input of a node. `proxies` are the flags of the last pong.
-    pub fn result(&self, id: &CheckId, proxies: Option<u16>) -> Option<Health> {
+    /// Like [`CheckState::health`], as the input of a node.
+    pub fn result(&self, id: &CheckId, last_pong: Pong) -> Option<Health> {
         let health = self.health()?;
         let Failure { cause, message } = health.err().cloned().unwrap_or_default();
         Some(Health {
@@ -67,7 +67,8 @@ impl CheckState {
             healthy: health.is_ok(),
             detail: message,
             cause,
-            proxies,
+            proxies: last_pong.proxies,
+            strays: last_pong.strays,
         })
     }
 

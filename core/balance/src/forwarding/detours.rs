@@ -1,10 +1,14 @@
-//! A node's local changes to the planned rings, which bypass the backends that fail its health checks.
+//! A node's local changes to the planned rings, which bypass the backends that fail its health checks and find stray flows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sluice_plan::{BalancerPart, VipRef};
+use sluice_plan::{BalancerPart, NodePlan, VipRef};
+
+use crate::checks::kube_proxy::THIS_NODE;
+use crate::checks::routes::sends_pings;
+use crate::strays;
 
 /// The detours of one load balancer. The agent stores them by field position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,9 +22,13 @@ pub struct Detours {
     /// The backends that the leader has taken out, although they pass this node's checks now.
     #[serde(skip)]
     pub recovered: BTreeSet<IpAddr>,
-    /// The node has the operator, which moves the UDP slots of a Service's backend when its last pod stops serving.
+    /// The nodes that have flows outside their own slots, each with its [`strays`](crate::strays) in this load balancer.
+    /// [`THIS_NODE`] stands for this node.
     #[serde(skip)]
-    pub has_operator: bool,
+    pub strays: BTreeMap<IpAddr, u64>,
+    /// The nodes whose last pod has stopped without the leader noticing. Their UDP sessions must move.
+    #[serde(skip)]
+    pub without_pods: BTreeSet<IpAddr>,
     /// They identify the load balancer after it has been created again under another name.
     #[serde(skip)]
     pub vips: Vec<VipRef>,
@@ -35,6 +43,16 @@ pub struct Detour {
 }
 
 impl Detours {
+    /// Completes the stored detours for an agent that starts. Until the first pongs arrive, any node may have strays.
+    pub fn at_start(plan: &NodePlan, mut stored: BTreeMap<String, Detours>) -> BTreeMap<String, Detours> {
+        for part in plan.balancers.parts.iter().filter(|part| part.balances && sends_pings(part)) {
+            let nodes = part.targets.iter().map(|target| target.backend).chain([THIS_NODE]);
+            let detours = stored.entry(part.policy.uid.clone()).or_default();
+            detours.strays = nodes.map(|node| (node, strays::UNKNOWN)).collect();
+        }
+        stored
+    }
+
     /// Finds the detours of a load balancer, or of the one that it replaces. `all` is keyed by uid.
     pub fn find<'a>(all: &'a BTreeMap<String, Detours>, part: &BalancerPart) -> Option<&'a Detours> {
         let is_former = |detours: &&Detours| detours.vips.iter().any(|vip| part.vips.contains(vip));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_abi::{Vip, VipKey};
-use sluice_plan::protocol::TCP;
-use sluice_plan::{BalancerPart, Balancers, Drain, SlotSet, TargetRef};
+use sluice_plan::protocol::{TCP, UDP};
+use sluice_plan::{BalancerPart, Balancers, Drain, SlotSet, TargetRef, VipRef};
 
 use crate::checks::from_abi;
 
@@ -19,11 +19,19 @@ pub struct Port<'a> {
 }
 
 impl Port<'_> {
+    pub(super) fn vip(&self) -> &VipRef {
+        &self.part.vips[self.position.0 as usize]
+    }
+
+    pub(super) fn is_udp(&self) -> bool {
+        self.vip().protocol == UDP
+    }
+
     pub(super) fn drains(&self) -> impl Iterator<Item = &Drain> {
         self.part.settings.drains.iter().filter(|drain| drain.vip == self.position.0)
     }
 
-    /// Whether the backend returns the packets of connections that it does not have.
+    /// Whether the backend returns the packets of flows that it does not have.
     pub(super) fn has_agent(&self, backend: IpAddr) -> bool {
         self.part.settings.agents.binary_search(&backend).is_ok()
     }

@@ -1,6 +1,7 @@
-//! Decides who gets an unsettled slot's new connections, and who is asked for its old ones.
+//! Decides who gets an unsettled slot's new flows, and who is asked for its old ones.
 //!
-//! Nobody remembers where each connection went. A slot names the likely holders, and every other backend in use is asked after them.
+//! No balancer remembers where each flow went. A slot names the likely holders, and every other backend in use is asked after them.
+//! Each new UDP flow is searched for too, so UDP asks only the backends that drain or have strays, and only while they have a pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,6 +11,8 @@ use sluice_plan::substitute;
 
 use super::detours::Detours;
 use super::ports::Port;
+use crate::checks::kube_proxy::{THIS_NODE, has_weight};
+use crate::strays;
 
 /// The backends of one port. Numbers are positions among the port's targets.
 pub struct Receivers<'a> {
@@ -20,13 +23,19 @@ pub struct Receivers<'a> {
     usable: Vec<IpAddr>,
     /// Those of them that have had no detour.
     untroubled: Vec<IpAddr>,
+    /// The spares that pass this node's checks, unless this node is a backend itself.
+    spares: Vec<IpAddr>,
     /// The backends that have slots and no agent. A search finds their connections only in the slots that name them.
     agentless: Vec<IpAddr>,
-    /// This node, if it can hold connections. Its number follows the targets if it is not one of them.
+    /// The targets that have flows of this port outside their own slots.
+    with_strays: Vec<u16>,
+    /// The targets that cannot serve this port's UDP sessions, whatever their flow table says.
+    without_pods: BTreeSet<u16>,
+    /// This node, if it can hold flows. Its number follows the targets if it is not one of them.
     pub own: Option<u16>,
-    /// The other backends that may hold connections and can be asked.
+    /// The other backends that may hold flows and can be asked.
     pub holders: Vec<IpAddr>,
-    /// A backend that may hold connections cannot be asked.
+    /// A backend that may hold flows cannot be asked.
     pub is_incomplete: bool,
 }
 
@@ -35,62 +44,118 @@ impl<'a> Receivers<'a> {
         let targets = || port.targets.iter().map(|(target, _)| *target);
         let numbers: BTreeMap<IpAddr, u16> = targets().map(|target| target.backend).zip(0..).collect();
         let with_slots = || targets().filter(|target| target.healthy).map(|target| target.backend);
-        // Without a check, a removed backend may be off, and would end every search.
-        let draining = port.drains().flat_map(|drain| &drain.previous).filter(|_| port.part.check.is_some());
-        // A substitute or a node's own kube-proxy may have taken connections that the leader does not know of.
-        let spare = numbers.keys().copied().filter(|backend| {
-            (port.part.settings.is_service || port.part.fallback.excludes(*backend))
-                && !detours.is_silent(*backend)
-        });
-        let mut in_use: BTreeSet<IpAddr> = with_slots().chain(draining.copied()).chain(spare).collect();
-        in_use.retain(|backend| {
-            Some(*backend) != own
-                && numbers.contains_key(backend)
-                && port.has_agent(*backend)
-                && !detours.is_unreached(*backend)
-        });
-        let (silent, holders): (Vec<_>, _) =
-            in_use.into_iter().partition(|backend| detours.is_silent(*backend));
         let kube_proxy = port.part.settings.is_service.then_some(port.targets.len() as u16);
-        Receivers {
+        let needs_spares =
+            port.part.settings.is_service && port.part.service.health_port == 0 && own.is_none();
+        let spares = targets().filter(|target| needs_spares && !has_weight(port.part, target));
+        let mut receivers = Receivers {
             port,
             detours,
             usable: with_slots().filter(|backend| !detours.avoids(*backend)).collect(),
             untroubled: with_slots().filter(|backend| !detours.backends.contains_key(backend)).collect(),
+            spares: spares.map(|spare| spare.backend).filter(|spare| !detours.avoids(*spare)).collect(),
             agentless: with_slots().filter(|backend| !port.has_agent(*backend)).collect(),
             own: own.map(|own| numbers[&own]).or(kube_proxy),
             numbers,
-            holders,
-            is_incomplete: !silent.is_empty(),
+            with_strays: Vec::new(),
+            without_pods: BTreeSet::new(),
+            holders: Vec::new(),
+            is_incomplete: false,
+        };
+        receivers.without_pods = receivers.find_without_pods();
+        receivers.with_strays = receivers.find_with_strays();
+        let in_use = receivers.find_in_use().into_iter();
+        let silent: Vec<IpAddr>;
+        (silent, receivers.holders) = in_use.partition(|backend| detours.is_silent(*backend));
+        receivers.is_incomplete = !silent.is_empty();
+        receivers
+    }
+
+    /// Under the policy Local, a node that has lost its pods would claim its UDP sessions and then drop them.
+    fn find_without_pods(&self) -> BTreeSet<u16> {
+        let part = self.port.part;
+        if !self.port.is_udp() || part.service.health_port == 0 {
+            return BTreeSet::new();
         }
+        let draining: BTreeSet<&IpAddr> = self.port.drains().flat_map(|drain| &drain.previous).collect();
+        let mut without_pods = BTreeSet::from([self.port.targets.len() as u16]);
+        for (number, (target, _)) in (0..).zip(&self.port.targets) {
+            let is_planned = has_weight(part, target) || draining.contains(&target.backend);
+            if !is_planned || self.detours.without_pods.contains(&target.backend) {
+                without_pods.insert(number);
+            }
+        }
+        // This node sees a pod of its own, also one that the plan lacks.
+        without_pods.retain(|number| !(self.detours.may_hand_off && Some(*number) == self.own));
+        without_pods
+    }
+
+    fn find_with_strays(&self) -> Vec<u16> {
+        let bit = strays::bit(self.port.vip().address, self.port.vip().protocol);
+        let nodes = self.detours.strays.iter().filter(|(_, groups)| *groups & bit != 0);
+        let number =
+            |node: &IpAddr| if *node == THIS_NODE { self.own } else { self.numbers.get(node).copied() };
+        nodes.filter_map(|(node, _)| number(node)).filter(|number| self.may_claim(*number)).collect()
+    }
+
+    /// Returns the other backends with an agent that may hold flows.
+    fn find_in_use(&self) -> BTreeSet<IpAddr> {
+        let part = self.port.part;
+        let mut in_use: BTreeSet<IpAddr> =
+            self.with_strays.iter().filter_map(|number| self.address(*number)).collect();
+        // Without a check, a removed backend may be off, and would end every search.
+        if part.check.is_some() {
+            in_use.extend(self.port.drains().flat_map(|drain| &drain.previous));
+        }
+        for (target, _) in self.port.targets.iter().filter(|_| !self.port.is_udp()) {
+            // A substitute or a node's own kube-proxy may have taken connections that this node has not heard of.
+            let is_spare = part.settings.is_service || part.fallback.excludes(target.backend);
+            if target.healthy || (is_spare && !self.detours.is_silent(target.backend)) {
+                in_use.insert(target.backend);
+            }
+        }
+        in_use.retain(|backend| {
+            let is_other = |number: &u16| Some(*number) != self.own && self.may_claim(*number);
+            self.numbers.get(backend).is_some_and(is_other)
+                && self.port.has_agent(*backend)
+                && !self.detours.is_unreached(*backend)
+        });
+        in_use
+    }
+
+    /// Whether the target may keep the packets of a flow that it has. A balancer records no UDP sessions for a backend without an agent.
+    pub fn may_claim(&self, number: u16) -> bool {
+        !self.port.is_udp() || (self.runs_sluice(number) && !self.without_pods.contains(&number))
+    }
+
+    pub fn runs_sluice(&self, number: u16) -> bool {
+        Some(number) == self.own || self.returns_packets(number)
+    }
+
+    /// Whether another node may have flows in this owner's slots, without any drain or detour that shows it.
+    pub fn has_strays_beside(&self, owner: u16) -> bool {
+        self.with_strays.iter().any(|number| *number != owner)
     }
 
     pub fn has_detour(&self, number: u16) -> bool {
         self.address(number).is_some_and(|backend| self.detours.backends.contains_key(&backend))
     }
 
-    /// Returns the receiver of a slot's new connections.
+    /// Returns the receiver of a slot's new flows.
     pub fn first(&self, slot: u32, owner: u16) -> u16 {
         let is_avoided = self.address(owner).is_none_or(|owner| self.detours.avoids(owner));
         is_avoided.then(|| self.substitute(slot, owner, &self.usable)).flatten().unwrap_or(owner)
     }
 
-    /// Returns the receiver of a UDP slot. A backend that only takes no new connections keeps its sessions.
-    pub fn of_datagrams(&self, slot: u32, owner: u16) -> u16 {
-        let answers = self.address(owner).is_some_and(|owner| self.detours.answering.contains(&owner));
-        if answers && self.detours.has_operator { owner } else { self.first(slot, owner) }
-    }
-
-    /// Returns the backends that a TCP slot names, starting with the [first](Self::first), and its last receiver.
+    /// Returns the backends that a slot names, starting with the [first](Self::first), and its last receiver.
     ///
-    /// The last receiver owned the slot while it was settled. It has no records from that time, so it takes the unclaimed packets.
+    /// The last receiver owned the slot while it was settled. It takes the unclaimed TCP segments, in case it has no record of them.
     pub fn named(&self, slot: u32, owner: u16, previous: &[u16]) -> (Vec<u16>, u16) {
         let (first, last) = (self.first(slot, owner), previous.last().copied().unwrap_or(owner));
         let is_unreached =
             |number| self.address(number).is_some_and(|backend| self.detours.is_unreached(backend));
-        // Asking the last receiver only saves a search.
-        let is_needless =
-            |number| number == last && (self.holders.is_empty() || !self.returns_packets(number));
+        // A backend without an agent has no records of the connections that it gets as the last receiver.
+        let is_needless = |number| number == last && !self.runs_sluice(number);
         // The present substitute may have been failing at the same time as the owner.
         let substitutes = [&self.usable, &self.untroubled].into_iter().filter(|_| self.has_detour(owner));
         let substitutes = substitutes.filter_map(|among| self.substitute(slot, owner, among));
@@ -106,6 +171,7 @@ impl<'a> Receivers<'a> {
                 && !named.contains(&number)
                 && !self.is_silent(number)
                 && !is_needless(number)
+                && self.may_claim(number)
             {
                 named.push(number);
             }
@@ -113,6 +179,7 @@ impl<'a> Receivers<'a> {
         // A slot that is unsettled without a move has had a detour. Its substitute may have failed too.
         while named.len() < NAMED
             && last == owner
+            && !self.port.is_udp()
             && let Some(next) = self.next_agentless(slot, owner, &named)
         {
             named.push(next);
@@ -134,7 +201,9 @@ impl<'a> Receivers<'a> {
             && self.address(number).is_some_and(|backend| self.detours.is_silent(backend))
     }
 
-    /// All nodes choose the same backend. If there is none, this node's kube-proxy or a recovered backend takes its place.
+    /// All nodes choose the same backend. If there is none, a spare, this node's kube-proxy or a recovered backend takes its place.
+    ///
+    /// No other node finds the flows in the kube-proxy of a node that is no backend, so such a node prefers a spare.
     fn substitute(&self, slot: u32, owner: u16, among: &[IpAddr]) -> Option<u16> {
         let choose = |among: &mut dyn Iterator<Item = &IpAddr>| {
             let others = among
@@ -143,6 +212,7 @@ impl<'a> Receivers<'a> {
             substitute(slot, others).map(|backend| self.numbers[&backend])
         };
         choose(&mut among.iter())
+            .or_else(|| choose(&mut self.spares.iter()))
             .or(self.own.filter(|_| self.detours.may_hand_off))
             .or_else(|| choose(&mut self.detours.recovered.iter()))
     }
@@ -161,13 +231,14 @@ mod tests {
     use sluice_plan::{BalancerPart, TargetRef};
 
     use super::*;
+    use crate::fixtures::view;
     use crate::forwarding::Detour;
 
     /// Backends are letters, of which only A and B have slots. A is `o` after a detour, `c` if closed, `s` if silent and `u` if unreached.
     /// Returns the named backends and the last receiver.
     fn receivers(state: char, planned: &str) -> String {
         let address = |letter: u8| IpAddr::from([10, 0, 0, letter]);
-        let mut part = BalancerPart::default();
+        let mut part = BalancerPart::clone(&view(|part| part.targets.clear()).plan.balancers.parts[0]);
         part.targets.extend((b'A'..=b'E').map(|letter| TargetRef {
             vip: 0,
             backend: address(letter),

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_abi::NO_BACKEND;
 use sluice_abi::search::{self, Header};
-use sluice_plan::protocol::UDP;
+use sluice_abi::{NO_BACKEND, Slot};
 
 use super::detours::Detours;
 use super::ports::Port;
@@ -15,7 +14,7 @@ use crate::checks::to_abi;
 /// [`Service`](sluice_abi::Service) describes the encoding.
 #[derive(Default)]
 pub struct SlotTable {
-    pub slots: Vec<u32>,
+    pub slots: Vec<Slot>,
     pub previous: Vec<u64>,
     /// The position of each list in `previous`.
     positions: BTreeMap<u64, u16>,
@@ -37,42 +36,51 @@ impl SlotTable {
         let this_node = port.targets.len() as u16;
         let mut table = SlotTable { previous: vec![u64::MAX], ..SlotTable::default() };
         if port.part.service.without_tunnel {
-            return SlotTable { slots: vec![this_node.into()], hands_off: true, ..table };
+            return SlotTable { slots: vec![Slot::settled(this_node)], hands_off: true, ..table };
         }
         // Without a backend, kube-proxy refuses the connection.
         let fallback = if port.part.settings.is_service { this_node } else { NO_BACKEND };
-        table.slots = planned.iter().map(|slot| port.number_of(*slot).unwrap_or(fallback).into()).collect();
-        table.hands_off = table.slots.contains(&this_node.into());
+        table.slots =
+            planned.iter().map(|slot| Slot::settled(port.number_of(*slot).unwrap_or(fallback))).collect();
+        table.hands_off = table.slots.contains(&Slot::settled(this_node));
         if detours.is_some() || port.drains().next().is_some() {
             table.unsettle(port, &Receivers::of(port, detours.unwrap_or(&Detours::default()), own));
         }
         table
     }
 
-    /// A slot is unsettled if the plan says so, or if its owner has a detour. A UDP slot only gets a receiver.
+    /// A slot is unsettled if the plan says so, if its owner has a detour, or if another node has strays.
     ///
-    /// So does a static load balancer's slot without an owner. A Service's is unsettled, so that the next owner finds its connections.
+    /// A Service's slot without an owner is unsettled too, so that the next owner finds its flows. A static one only gets a receiver.
     fn unsettle(&mut self, port: &Port, receivers: &Receivers) {
-        let (size, is_udp) = (self.slots.len(), port.part.vips[port.position.0 as usize].protocol == UDP);
+        let size = self.slots.len();
         let numbers = |backends: &[IpAddr]| {
-            Vec::from_iter(backends.iter().filter_map(|one| receivers.numbers.get(one).copied()))
+            Vec::from_iter(backends.iter().filter_map(|backend| receivers.numbers.get(backend).copied()))
         };
         let drains: Vec<_> = port.drains().map(|drain| (&drain.slots, numbers(&drain.previous))).collect();
         let mut lists = vec![&[][..]; size];
         for (slots, previous) in &drains {
             slots.iter().for_each(|slot| lists[*slot as usize % size] = previous);
         }
-        for (slot, previous) in lists.into_iter().enumerate() {
-            let owner = self.slots[slot] as u16;
-            let has_owner = usize::from(owner) < port.targets.len();
-            if is_udp {
-                self.slots[slot] = receivers.of_datagrams(slot as u32, owner).into();
-            } else if !has_owner && !port.part.settings.is_service {
-                self.slots[slot] = receivers.first(slot as u32, owner).into();
-            } else if !has_owner || !previous.is_empty() || receivers.has_detour(owner) {
-                let owner = if has_owner { owner } else { receivers.first(slot as u32, owner) };
-                let (named, last) = receivers.named(slot as u32, owner, previous);
-                self.slots[slot] = self.position_of(&named[1..], last) << 16 | u32::from(named[0]);
+        let has_agents = receivers.own.is_some() || !port.part.settings.agents.is_empty();
+        let can_search = has_agents || !port.is_udp();
+        for (slot, previous) in (0..).zip(lists) {
+            let planned = self.slots[slot as usize].first();
+            let has_owner = usize::from(planned) < port.targets.len();
+            let first = receivers.first(slot, planned);
+            let needs_search = !has_owner
+                || !previous.is_empty()
+                || receivers.has_detour(planned)
+                || receivers.has_strays_beside(planned);
+            if !can_search || (!has_owner && !port.part.settings.is_service) {
+                self.slots[slot as usize] = Slot::settled(first);
+            } else if needs_search {
+                let (named, last) = receivers.named(slot, if has_owner { planned } else { first }, previous);
+                let has_substitute = receivers.runs_sluice(named[0]) && (!has_owner || named[0] != planned);
+                self.slots[slot as usize] = match self.position_of(&named[1..], last) {
+                    Some(position) => Slot::unsettled(named[0], position, has_substitute),
+                    None => Slot::settled(named[0]),
+                };
             }
         }
         self.hands_off |= receivers.own == Some(port.targets.len() as u16);
@@ -82,22 +90,23 @@ impl SlotTable {
         }
     }
 
-    /// Returns 0 if there are too many lists.
-    fn position_of(&mut self, asked: &[u16], last: u16) -> u32 {
+    /// Returns `None` if there are too many lists.
+    fn position_of(&mut self, asked: &[u16], last: u16) -> Option<u16> {
         let list = asked.iter().rfold(u64::MAX, |later, number| later << 16 | u64::from(*number)) << 16
             | u64::from(last);
         if let Some(position) = self.positions.get(&list) {
-            return u32::from(*position);
+            return Some(*position);
         }
-        let Ok(position) = u16::try_from(self.previous.len()) else { return 0 };
+        let position = u16::try_from(self.previous.len()).ok().filter(|next| *next <= Slot::MAX_POSITION)?;
         self.previous.push(list);
         self.positions.insert(list, position);
-        position.into()
+        Some(position)
     }
 }
 
 fn holders(receivers: &Receivers) -> Vec<u64> {
-    let header = Header::new(receivers.holders.len() as u16, receivers.own.unwrap_or(NO_BACKEND));
+    let own = receivers.own.filter(|own| receivers.may_claim(*own));
+    let header = Header::new(receivers.holders.len() as u16, own.unwrap_or(NO_BACKEND));
     let entry =
         |backend: &IpAddr| search::entry(bytemuck::cast(to_abi(*backend)), receivers.numbers[backend]);
     let mut list = Vec::from_iter([header.0].into_iter().chain(receivers.holders.iter().map(entry)));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::eligibility::{Evidence, excluded};
-use crate::rings::{IdleSlots, LiveBackends};
+use crate::rings::LiveBackends;
 
 /// The connected nodes' reports about the backends of one load balancer.
 #[derive(Default)]
@@ -39,14 +39,17 @@ impl LiveBackends {
         unhealthy: &BTreeSet<IpAddr>,
         disputed: BTreeSet<IpAddr>,
         sightings: &Sightings,
-        idle: IdleSlots,
+        without_strays: BTreeSet<(IpAddr, u8)>,
     ) -> LiveBackends {
         evidence.retain(|backend, _| !unhealthy.contains(backend));
-        let with = |holds: fn(&Evidence) -> bool| {
-            evidence.iter().filter(|(_, one)| holds(one)).map(|(backend, _)| *backend).collect()
-        };
-        let (serving, silent) = (with(Evidence::may_hold_sessions), with(|one| one.is_silent));
-        let (closed, bypassed) = (excluded(&evidence).collect(), sightings.bypassed.clone());
-        LiveBackends { closed, bypassed, disputed, serving, silent, idle }
+        let serving = evidence.iter().filter(|(_, evidence)| evidence.may_hold_sessions());
+        LiveBackends {
+            closed: excluded(&evidence).collect(),
+            bypassed: sightings.bypassed.clone(),
+            disputed,
+            serving: serving.map(|(backend, _)| *backend).collect(),
+            without_strays,
+            ..LiveBackends::default()
+        }
     }
 }

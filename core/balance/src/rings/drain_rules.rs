@@ -1,28 +1,23 @@
 //! Determines which ring slots are unsettled, and which backends each of them names.
 //!
-//! A TCP slot is unsettled once it moves or a node bypasses its owner. Balancers then ask every backend in use for its connections, so
-//! the slot's list only says whom to ask first. Its last entry is different: that backend has the connections from the time when the
-//! slot was settled, which have no records. The slot settles at its deadline. For a Service, all other backends must also report it idle.
+//! A slot is unsettled once it moves. Balancers then ask the backends for its flows, so the slot's list only says whom to ask first.
+//! Its last entry owned the slot when it was last settled, and takes the TCP segments that no backend claims.
 //!
-//! For UDP, the one previous backend keeps the whole slot, also for new sessions, until its drain ends in the same way.
+//! A drain ends at its deadline. That of a Service lasts until even an idle flow must have sent a packet, and then while any backend
+//! reports strays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use sluice_abi::strays::{TCP_LIFETIME, UDP_LIFETIME};
 use sluice_plan::substitute;
 use sluice_policy::{Balancer, Draining, Tunnel};
 
-use super::drains::{
-    Drain, LiveBackends, MAX_PREVIOUS, MAX_REPORT_AGE, OPEN_ENDED, Previous, draining_backends,
-};
+use super::drains::{Drain, LiveBackends, MAX_PREVIOUS, OPEN_ENDED, Previous, draining_backends};
 use super::ring::Ring;
+use super::unsearchable::held_by;
 use super::vip::Vip;
-
-/// A Service's UDP slot waits this long for a fresh report of its sessions. One that begins after the report moves with the slot.
-const REPORT_WAIT: Duration = Duration::from_millis(500);
-/// It waits this long for a silent backend. A node that was cut off reports the others as silent for less time after its return.
-const SILENCE_WAIT: Duration = Duration::from_secs(3);
 
 /// The drain rules for one VIP at a given time.
 pub(crate) struct DrainRules<'a> {
@@ -32,13 +27,15 @@ pub(crate) struct DrainRules<'a> {
     drains: &'a [Drain],
     unhealthy: &'a BTreeSet<IpAddr>,
     live: &'a LiveBackends,
-    is_udp: bool,
-    /// The backends that may have connections, and may keep them.
+    vip: Vip,
+    /// The backends that may have flows, and may keep them.
     holders: BTreeSet<IpAddr>,
     /// The nodes of a Service that have no weight. They take connections while the other backends fail, without the leader's knowledge.
     spares: Vec<IpAddr>,
-    /// Drains outlast their deadline in the slots that are not idle.
-    waits_until_idle: bool,
+    /// Drains outlast their deadline while a backend has strays.
+    waits_for_strays: bool,
+    /// The nodes find the flows of their detours without the leader.
+    has_pongs: bool,
     timeout: Duration,
     now: i64,
 }
@@ -53,15 +50,13 @@ impl<'a> DrainRules<'a> {
         (unhealthy, live): (&'a BTreeSet<IpAddr>, &'a LiveBackends),
         now: i64,
     ) -> DrainRules<'a> {
-        let (is_udp, is_service) = (vip.is_udp(), balancer.options.service.is_some());
-        let Draining { tcp, udp } = balancer.options.draining;
-        let udp = if is_service { udp.min(SILENCE_WAIT) } else { udp };
-        let timeout = if is_udp { udp } else { tcp };
+        let is_service = balancer.options.service.is_some();
+        let timeout = timeout(balancer, vip);
         let mut holders = draining_backends(drains);
         holders.extend(before.backends());
-        // A draining UDP slot also sends new flows to the old backend, so that backend must be known to serve them.
+        // New UDP flows pass a draining backend too, and no reset ends its claims. It must therefore be known to serve.
         let is_listed = |address: IpAddr| balancer.backends.iter().any(|backend| backend.address == address);
-        holders.retain(|backend| match (is_udp, is_service) {
+        holders.retain(|backend| match (vip.is_udp(), is_service) {
             (false, _) => !unhealthy.contains(backend) || live.disputed.contains(backend),
             (true, true) => live.serving.contains(backend),
             (true, false) => {
@@ -70,7 +65,6 @@ impl<'a> DrainRules<'a> {
         });
         let spares = balancer.backends_of(vip.address).filter(|backend| backend.weight == 0);
         let spares = spares.map(|spare| spare.address).filter(|spare| live.serving.contains(spare)).collect();
-        let waits_until_idle = is_service && !timeout.is_zero();
         DrainRules {
             balancer,
             before,
@@ -78,10 +72,11 @@ impl<'a> DrainRules<'a> {
             drains,
             unhealthy,
             live,
-            is_udp,
+            vip,
             holders,
             spares,
-            waits_until_idle,
+            waits_for_strays: is_service && !timeout.is_zero(),
+            has_pongs: live.unsearchable.has_pongs(balancer),
             timeout,
             now,
         }
@@ -103,8 +98,8 @@ impl<'a> DrainRules<'a> {
             let owners =
                 self.before.owner(slot as usize % self.before.len()).zip(self.after.owner(slot as usize));
             let Some((former, owner)) = owners else { continue };
-            if list.is_some() || former != owner || self.live.bypassed.contains(&owner) {
-                let rule = if self.is_udp { Self::udp } else { Self::tcp };
+            if list.is_some() || former != owner || self.is_bypassed(owner) {
+                let rule = if self.is_held() { Self::held } else { Self::searched };
                 groups
                     .entry(rule(self, slot, former, owner, list.unwrap_or_default()))
                     .or_default()
@@ -114,7 +109,7 @@ impl<'a> DrainRules<'a> {
         groups.remove(&Vec::new());
         let mut drains: Vec<Drain> =
             groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect();
-        if !self.is_udp {
+        if !self.is_held() {
             drains.extend(self.departed(&drains));
         }
         drains
@@ -122,7 +117,7 @@ impl<'a> DrainRules<'a> {
 
     /// While a Service's ring is empty, each node hands new connections to its own kube-proxy. Any of them may therefore hold some.
     fn after_empty_ring(&self) -> Vec<Drain> {
-        if self.is_udp || !self.waits_until_idle || self.live.serving.len() < 2 {
+        if self.has_pongs || self.is_held() || !self.waits_for_strays || self.live.serving.len() < 2 {
             return Vec::new();
         }
         let mut owned = BTreeMap::<IpAddr, Vec<u32>>::new();
@@ -143,29 +138,28 @@ impl<'a> DrainRules<'a> {
                 && self.holders.contains(&entry.backend)
         };
         self.before == self.after
-            && !self.after.backends().iter().any(|backend| self.live.bypassed.contains(backend))
+            && !self.after.backends().iter().any(|backend| self.is_bypassed(*backend))
             && self.drains.iter().flat_map(|drain| &drain.previous).all(is_running)
     }
 
-    /// The owner of a draining slot has received no flows, even if that drain ends now. Those of a failed backend are on its substitute.
-    fn udp(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
-        let entry = list.first().map_or_else(|| self.starting(former), |entry| self.updated(*entry));
-        let has_failed = self.unhealthy.contains(&entry.backend)
-            || (self.live.silent.contains(&entry.backend) && entry.deadline <= self.now);
-        let entry = if has_failed && self.waits_until_idle {
-            self.substitute(slot, entry.backend).map(|backend| self.starting(backend))
-        } else {
-            Some(entry)
-        };
-        entry.into_iter().filter(|entry| entry.backend != owner && self.lasts(entry, slot)).collect()
+    fn is_held(&self) -> bool {
+        self.vip.is_udp() && self.live.unsearchable.holds_udp_slots()
     }
 
-    fn tcp(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
-        let (bypassed, unhealthy) = (&self.live.bypassed, self.unhealthy);
+    fn is_bypassed(&self, backend: IpAddr) -> bool {
+        !self.has_pongs && self.live.bypassed.contains(&backend)
+    }
+
+    fn held(&self, _: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+        let running = list.first().map(|entry| self.updated(*entry));
+        held_by(owner, running, self.starting(former)).into_iter().filter(|entry| self.lasts(entry)).collect()
+    }
+
+    fn searched(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
         let substitute = |of| self.substitute(slot, of).unwrap_or(owner);
-        let has_failed = bypassed.contains(&former) || unhealthy.contains(&former);
+        let has_failed = self.is_bypassed(former) || (!self.has_pongs && self.unhealthy.contains(&former));
         let new = [
-            bypassed.contains(&owner).then(|| Previous { backend: substitute(owner), deadline: OPEN_ENDED }),
+            self.is_bypassed(owner).then(|| Previous { backend: substitute(owner), deadline: OPEN_ENDED }),
             (former != owner).then(|| self.starting(former)),
             (former != owner && has_failed).then(|| self.starting(substitute(former))),
         ];
@@ -178,21 +172,23 @@ impl<'a> DrainRules<'a> {
         }
         let deadline = entries.iter().map(|entry| entry.deadline).max().unwrap_or(self.now);
         let mut others = self.holders.iter().chain(&self.spares).filter(|other| **other != owner);
-        if deadline <= self.now && !others.any(|other| self.is_busy(*other, slot)) {
+        if deadline <= self.now && !others.any(|other| self.may_have_strays(*other)) {
             return Vec::new();
         }
-        entries.retain(|entry| entry.backend != owner && self.lasts(entry, slot));
+        entries.retain(|entry| entry.backend != owner && self.lasts(entry));
+        if entries.is_empty() && self.has_pongs {
+            return entries;
+        }
         let oldest = list.last().map_or(former, |entry| entry.backend);
         let last = entries.extract_if(.., |entry| entry.backend == oldest).next();
         if entries.len() >= MAX_PREVIOUS {
-            entries[1..].sort_by_key(|entry| self.live.idle.contains(entry.backend, slot, false));
             entries.truncate(MAX_PREVIOUS - 1);
         }
         entries.push(last.unwrap_or(Previous { backend: owner, deadline }));
         entries
     }
 
-    /// Returns a drain without slots for each backend that has left the ring and may have a connection in an `unsettled` slot.
+    /// Returns a drain without slots for each backend that has left the ring and may have a flow in an `unsettled` slot.
     fn departed(&self, unsettled: &[Drain]) -> Vec<Drain> {
         let known =
             self.drains.iter().filter(|drain| drain.slots.is_empty()).flat_map(|drain| &drain.previous);
@@ -201,9 +197,7 @@ impl<'a> DrainRules<'a> {
             .chain(self.before.backends().iter().map(|one| self.starting(*one)));
         entries
             .filter(|entry| self.after.backends().binary_search(&entry.backend).is_err())
-            .filter(|entry| {
-                unsettled.iter().flat_map(|drain| &drain.slots).any(|slot| self.lasts(entry, *slot))
-            })
+            .filter(|entry| !unsettled.is_empty() && self.lasts(entry))
             .map(|entry| Drain { previous: vec![entry], slots: Vec::new() })
             .collect()
     }
@@ -220,27 +214,37 @@ impl<'a> DrainRules<'a> {
     }
 
     fn starting(&self, backend: IpAddr) -> Previous {
-        let is_brief = self.is_udp && self.waits_until_idle && !self.live.silent.contains(&backend);
-        Previous { backend, deadline: self.after_now(if is_brief { REPORT_WAIT } else { self.timeout }) }
+        self.updated(Previous { backend, deadline: OPEN_ENDED })
     }
 
-    /// Applies a shortened timeout, and starts the time after a detour. A Service then only waits for fresh reports.
+    /// Applies a shortened timeout, and starts the time of an open-ended entry.
     fn updated(&self, entry: Previous) -> Previous {
-        let limit =
-            if entry.deadline == OPEN_ENDED && self.waits_until_idle { MAX_REPORT_AGE } else { self.timeout };
-        Previous { deadline: entry.deadline.min(self.after_now(limit.min(self.timeout))), ..entry }
+        if self.waits_for_strays && self.live.unsearchable.has_old_agent {
+            return Previous { deadline: OPEN_ENDED, ..entry };
+        }
+        Previous { deadline: entry.deadline.min(self.after_now(self.timeout)), ..entry }
     }
 
-    fn lasts(&self, entry: &Previous, slot: u32) -> bool {
+    fn lasts(&self, entry: &Previous) -> bool {
         self.holders.contains(&entry.backend)
-            && (self.now < entry.deadline || self.is_busy(entry.backend, slot))
+            && (self.now < entry.deadline || self.may_have_strays(entry.backend))
     }
 
-    fn is_busy(&self, backend: IpAddr, slot: u32) -> bool {
-        self.waits_until_idle && !self.live.idle.contains(backend, slot, self.is_udp)
+    fn may_have_strays(&self, backend: IpAddr) -> bool {
+        self.waits_for_strays && !self.live.without_strays.contains(&(backend, self.vip.protocol))
     }
 
     fn after_now(&self, time: Duration) -> i64 {
         self.now.saturating_add(i64::try_from(time.as_millis()).unwrap_or(i64::MAX))
     }
+}
+
+/// A backend notices a stray only by its next packet, so a Service's drain lasts at least as long as a flow may be idle.
+fn timeout(balancer: &Balancer, vip: Vip) -> Duration {
+    let Draining { tcp, udp } = balancer.options.draining;
+    let (timeout, lifetime) = if vip.is_udp() { (udp, UDP_LIFETIME) } else { (tcp, TCP_LIFETIME) };
+    if balancer.options.service.is_none() || timeout.is_zero() {
+        return timeout;
+    }
+    timeout.max(Duration::from_secs(lifetime.into()))
 }

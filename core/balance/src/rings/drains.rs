@@ -1,19 +1,16 @@
-//! The record of unsettled ring slots, whose connections may be on other backends than their owner.
+//! The record of unsettled ring slots, whose flows may be on other backends than their owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sluice_plan::SlotSet;
 
+use super::unsearchable::Unsearchable;
 use super::vip::Vip;
 
 /// Maximum number of previous backends of one slot. Agents of release 0.5.0 read no more.
 pub const MAX_PREVIOUS: usize = 3;
-/// A node's report of its idle slots reflects every connection that is older than this.
-pub const MAX_REPORT_AGE: Duration = Duration::from_mins(2);
-/// The deadline of an entry for a detour that some node still reports.
+/// The deadline of an entry whose time has not started: for a detour that some node still reports, or beside agents of release 0.7.0.
 pub(super) const OPEN_ENDED: i64 = i64::MAX;
 
 /// The drains of a balancer. A VIP whose slots are all settled has no entry.
@@ -24,38 +21,21 @@ pub type Drains = BTreeMap<Vip, Vec<Drain>>;
 pub struct LiveBackends {
     /// They get no new connections, and keep their open ones.
     pub closed: BTreeSet<IpAddr>,
-    /// Some node has given their new connections to other backends.
+    /// Some node has given their new connections to other backends, and pongs do not show that to all nodes.
     pub bypassed: BTreeSet<IpAddr>,
     /// They are voted out, but keep their connections because some node still reaches them.
     pub disputed: BTreeSet<IpAddr>,
     /// The backends of a Service that can reach its pods. Only they keep their UDP sessions.
     pub serving: BTreeSet<IpAddr>,
-    /// Half of the nodes get no answer from them.
-    pub silent: BTreeSet<IpAddr>,
-    pub idle: IdleSlots,
-}
-
-/// The slots in which each backend has reported that it has no connection. A Service's backend keeps its other slots past their deadline.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IdleSlots {
-    pub all: BTreeMap<IpAddr, SlotSet>,
-    /// The slots without a UDP session. Older agents do not report them.
-    pub udp: BTreeMap<IpAddr, SlotSet>,
-}
-
-impl IdleSlots {
-    pub(crate) fn contains(&self, backend: IpAddr, slot: u32, is_udp: bool) -> bool {
-        let has = |reports: &BTreeMap<IpAddr, SlotSet>| {
-            reports.get(&backend).is_some_and(|slots| slots.contains(slot))
-        };
-        has(&self.all) || (is_udp && has(&self.udp))
-    }
+    /// The backends of a Service that report no flows outside their own slots, each with a protocol.
+    pub without_strays: BTreeSet<(IpAddr, u8)>,
+    pub unsearchable: Unsearchable,
 }
 
 /// The slots of one ring that share a list of previous backends. Raft stores this type by field position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// One to [`MAX_PREVIOUS`] backends, the newest first. A UDP slot has one.
+    /// One to [`MAX_PREVIOUS`] backends, the newest first.
     pub previous: Vec<Previous>,
     /// Sorted. A drain without slots keeps a backend that has left the ring among those that every unsettled slot asks.
     pub slots: Vec<u32>,

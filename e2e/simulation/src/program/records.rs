@@ -1,9 +1,8 @@
-//! Models the program's records of connections.
+//! Models a balancer's records of the connections of backends without an agent.
 
 use std::collections::BTreeMap;
 
 use sluice_abi::handshake::{self, Group};
-use sluice_balance::scan::{self, Edits};
 
 use crate::network::{Flag, HostId, Segment, Time};
 
@@ -12,17 +11,15 @@ pub struct Records {
     /// The last use of each open connection's record.
     open: BTreeMap<u64, Time>,
     handshakes: Vec<Group>,
-    /// The record that has kept the current packet, or 0 after an incomplete search.
-    pub(super) claim: Option<u64>,
 }
 
 impl Records {
     pub fn new(capacity: usize, groups: usize) -> Records {
-        Records { capacity, open: BTreeMap::new(), handshakes: vec![Group::default(); groups], claim: None }
+        Records { capacity, open: BTreeMap::new(), handshakes: vec![Group::default(); groups] }
     }
 
-    /// Updates the record of a connection on this node, or on a `backend` without an agent. Returns whether there is one.
-    pub(super) fn look_up(&mut self, segment: &Segment, backend: Option<HostId>, now: Time) -> bool {
+    /// Updates the record of a connection. Returns whether there is one.
+    pub(super) fn look_up(&mut self, segment: &Segment, backend: HostId, now: Time) -> bool {
         let key = key(segment, backend);
         if segment.flag == Flag::Syn {
             return self.store(key, key, now);
@@ -43,11 +40,10 @@ impl Records {
         if segment.flag == Flag::Fin {
             self.close(segment, backend, now);
         }
-        self.claim = Some(key);
         true
     }
 
-    pub(super) fn close(&mut self, segment: &Segment, backend: Option<HostId>, now: Time) {
+    fn close(&mut self, segment: &Segment, backend: HostId, now: Time) {
         let key = key(segment, backend);
         if self.open.contains_key(&key)
             && self.store(key, handshake::closing(key, segment.sequence.wrapping_add(1)), now)
@@ -81,36 +77,17 @@ impl Records {
         }
     }
 
-    /// Removes the record that has kept the current packet. Returns true if the program at egress drops a reset for that packet.
-    pub(crate) fn refute_claim(&mut self) -> bool {
-        self.claim.take().map(|key| self.forget(key)).is_some()
-    }
-
-    pub(super) fn forget_for(&mut self, segment: &Segment, backend: HostId) {
-        self.forget(key(segment, Some(backend)));
-    }
-
-    fn forget(&mut self, key: u64) {
+    pub(super) fn forget(&mut self, segment: &Segment, backend: HostId) {
+        let key = key(segment, backend);
         self.open.remove(&key);
-        self.entry(key).into_iter().for_each(|entry| *entry = 0);
-    }
-
-    pub(crate) fn read(&self) -> scan::Records {
-        scan::Records { seed: 0, capacity: self.capacity, fingerprints: self.open.keys().copied().collect() }
-    }
-
-    pub(crate) fn edit(&mut self, edits: Edits, now: Time) {
-        for key in edits.remove {
-            if !self.entry(key).is_some_and(|entry| handshake::is_opening(*entry, ticks(now))) {
-                self.open.remove(&key);
-            }
+        if let Some(entry) = self.entry(key) {
+            *entry = 0;
         }
-        edits.add.into_iter().for_each(|key| self.insert(key, now));
     }
 }
 
-fn key(segment: &Segment, backend: Option<HostId>) -> u64 {
-    segment.flow().fingerprint(backend.map_or(0, |host| (host as u64 + 1) << 56))
+fn key(segment: &Segment, backend: HostId) -> u64 {
+    segment.flow().fingerprint((backend as u64 + 1) << 56)
 }
 
 fn ticks(now: Time) -> u16 {

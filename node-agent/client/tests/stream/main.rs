@@ -51,7 +51,8 @@ async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
             "standby-guard/1",
             "bans/1",
             "fallback/1",
-            "standby-limits/1"
+            "standby-limits/1",
+            "strays/1"
         ]
     );
     assert_eq!(hello.signer, Hash::of(b"a certificate").0);

@@ -1,4 +1,4 @@
-//! Reads and migrates the records of opening and closing connections (`ebpf/abi/src/handshake.rs`).
+//! Migrates the records of opening and closing connections (`ebpf/abi/src/handshake.rs`).
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -24,12 +24,6 @@ pub fn migrate_handshakes(former: BorrowedFd<'_>, groups: BorrowedFd<'_>) -> io:
         }
     }
     Ok(())
-}
-
-/// Whether the program has just recorded a SYN with this key.
-pub fn is_opening(groups: BorrowedFd<'_>, key: u64) -> io::Result<bool> {
-    let (group, now) = (read(groups, handshake::index(key))?, now()?);
-    Ok(handshake::find(group, key).is_some_and(|position| handshake::is_opening(group[position], now)))
 }
 
 fn read(groups: BorrowedFd<'_>, index: u32) -> io::Result<Group> {

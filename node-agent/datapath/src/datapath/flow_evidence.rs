@@ -10,7 +10,8 @@ use sluice_plan::{FilterPart, NodePlan, PolicyRef};
 
 use super::Datapath;
 use super::flow_recording::{
-    answering_interfaces, egress_filter, matches_connection, matches_flows, parts_reading_flows, parts_with,
+    answering_interfaces, egress_filter, matches_connection, matches_flows, may_answer_clients,
+    parts_reading_flows, parts_with,
 };
 use crate::egress_hook::has_other_program;
 use crate::error::{Problem, reason};
@@ -39,7 +40,7 @@ impl Datapath {
         let parts: Vec<&FilterPart> = protections.chain(parts_reading_flows(plan)).collect();
         let is_selected = |interface: &LocalInterface| {
             parts.iter().any(|part| selects(&part.interfaces, interface))
-                || (!plan.balancers.parts.is_empty() && (interface.default_route || interface.has_subnet))
+                || (!plan.balancers.parts.is_empty() && may_answer_clients(interface))
         };
         let own = [self.recorders.hook(), self.clamp.hook()];
         let later = answering_interfaces(interfaces, is_selected).into_iter().filter(|interface| {

@@ -34,12 +34,25 @@ impl Datapath {
     pub(super) fn attach_recorders(&mut self) -> Result<()> {
         let mut selected = self.sampled_interfaces();
         selected.extend(self.interfaces_matching_connections());
-        let wanted =
-            answering_interfaces(&self.interfaces, |interface| selected.contains(&interface.ifindex));
+        let has_flows = self.has_balanced_flows();
+        let is_selected = |interface: &LocalInterface| {
+            selected.contains(&interface.ifindex) || (has_flows && may_answer_clients(interface))
+        };
+        let wanted = answering_interfaces(&self.interfaces, is_selected);
         let audited: Vec<u32> = self.later_programs().iter().map(|later| later.ifindex).collect();
         self.recorders.attach_to(&wanted, &audited, self.state.limit_seed, egress_filter(&self.links))?;
         self.pinned.open_new()?;
         Ok(())
+    }
+
+    /// Whether a load balancer may ask this node about its flows. Any node's kube-proxy can take those of a Service.
+    fn has_balanced_flows(&self) -> bool {
+        let own = &self.node_maps.site.addresses;
+        let mut parts = self.current.iter().flat_map(|current| &current.plan.balancers.parts);
+        parts.any(|part| {
+            let is_backend = part.targets.iter().any(|target| own.contains(&target.backend));
+            !part.service.without_tunnel && (part.settings.is_service || is_backend)
+        })
     }
 
     fn interfaces_matching_connections(&self) -> Vec<u32> {
@@ -80,6 +93,11 @@ pub(super) fn answering_interfaces(
         may_answer && !interface.without_ethernet && interface.ifindex != 1 && is_there(interface.ifindex)
     };
     interfaces.iter().filter(is_wanted).collect()
+}
+
+/// Whether a backend's answers may leave by the interface.
+pub(super) fn may_answer_clients(interface: &LocalInterface) -> bool {
+    interface.default_route || interface.has_subnet || !interface.backend_addresses.is_empty()
 }
 
 pub(super) fn parts_reading_flows(plan: &NodePlan) -> Vec<&FilterPart> {

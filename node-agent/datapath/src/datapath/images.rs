@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use sluice_abi::{NextHop, SharedMap};
@@ -10,7 +11,7 @@ use sluice_plan::{Hash, Hook, NodePlan};
 
 use super::loaded_program::{LoadedProgram, Serving};
 use super::{Datapath, Staged};
-use crate::balancer::{ActiveSlots, BalancerMask, BalancerSlots, ConnectionRecords, Image, KernelImage};
+use crate::balancer::{BalancerMask, BalancerSlots, Image, KernelImage, read_strays};
 use crate::counter_names::CounterNames;
 use crate::error::{Context, Result};
 use crate::probes::ProbeRegistry;
@@ -72,19 +73,15 @@ impl Datapath {
             .collect()
     }
 
-    /// Returns `None` if no load balancer has run on this node.
-    pub fn connection_records(&self) -> Option<ConnectionRecords> {
-        Some(ConnectionRecords {
-            seed: self.state.limit_seed,
-            connections: self.pinned.on_demand(SharedMap::Connections)?,
-            handshakes: self.pinned.on_demand(SharedMap::Handshakes)?,
-        })
+    /// Returns the [groups](sluice_abi::strays::group) in which this node has flows outside its own ring slots.
+    pub fn strays(&self) -> Result<u64> {
+        let Some(map) = self.pinned.on_demand(SharedMap::Strays) else { return Ok(0) };
+        read_strays(map.as_fd()).context(|| "reading the deadlines of stray flows".into())
     }
 
-    /// Returns the program's own record of the slots in use, if another program may forward connections without conntrack.
-    pub fn active_slots(&self) -> Option<ActiveSlots> {
-        self.later_programs().first()?;
-        self.pinned.on_demand(SharedMap::ActiveSlots).map(ActiveSlots)
+    /// Whether another program, such as a CNI's, runs at the egress of an interface by which the node answers.
+    pub fn has_cni_program(&self) -> bool {
+        !self.later_programs().is_empty()
     }
 
     /// Fails on a kernel without AF_XDP.

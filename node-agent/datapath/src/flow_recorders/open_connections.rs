@@ -1,8 +1,7 @@
-//! Lists the established TCP connections of the node's sockets and of conntrack, which has those of pods behind NAT.
+//! Lists the established TCP connections of the node's sockets, and the connections and UDP sessions of pods behind NAT from conntrack.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::ops::RangeInclusive;
 
 use netlink_packet_netfilter::conntrack::{
     ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Status, Tuple,
@@ -19,14 +18,13 @@ use crate::netlink;
 
 /// `TCP_CONNTRACK_ESTABLISHED`.
 const ESTABLISHED: u8 = 3;
-/// `TCP_CONNTRACK_CLOSE_WAIT`, which follows `FIN_WAIT`.
-const CLOSE_WAIT: u8 = 5;
 
 /// A connection as the node's packets show it on the wire.
 pub struct Connection {
     pub remote: IpAddr,
     pub remote_port: u16,
     pub local_port: u16,
+    pub protocol: u8,
 }
 
 pub fn of_sockets(mut each: impl FnMut(Connection)) -> io::Result<()> {
@@ -38,7 +36,12 @@ pub fn of_sockets(mut each: impl FnMut(Connection)) -> io::Result<()> {
                 let id = socket.header.socket_id;
                 // An IPv6 socket shows an IPv4 peer as a mapped address.
                 let remote = id.destination_address.to_canonical();
-                each(Connection { remote, remote_port: id.destination_port, local_port: id.source_port });
+                each(Connection {
+                    remote,
+                    remote_port: id.destination_port,
+                    local_port: id.source_port,
+                    protocol: IPPROTO_TCP,
+                });
             }
         })?;
     }
@@ -54,51 +57,34 @@ pub struct TrackedConnection {
 
 /// Yields both sides of each connection, because either can face the network.
 pub fn of_conntrack(mut each: impl FnMut(Connection)) -> io::Result<()> {
-    entries(ESTABLISHED..=ESTABLISHED, Status::Assured, |entry| {
+    established_entries(|entry| {
         for attribute in entry {
             if let ConntrackAttribute::CtaTupleOrig(tuple) | ConntrackAttribute::CtaTupleReply(tuple) =
                 attribute
-                && let Some(TrackedConnection { client, server, protocol: IPPROTO_TCP }) = ends(tuple)
+                && let Some(TrackedConnection { client, server, protocol }) = ends(tuple)
+                && matches!(protocol, IPPROTO_TCP | IPPROTO_UDP)
             {
                 each(Connection {
                     remote: client.ip(),
                     remote_port: client.port(),
                     local_port: server.port(),
+                    protocol,
                 });
             }
         }
     })
 }
 
-/// Yields the TCP connections in conntrack that are open in at least one direction, and the UDP flows that have a reply.
-/// The flag is set for a UDP flow that is not assured: so far, it may be only a request and its reply.
-pub fn tracked_connections(mut each: impl FnMut(TrackedConnection, bool)) -> io::Result<()> {
-    entries(ESTABLISHED..=CLOSE_WAIT, Status::SeenReply, |entry| {
-        let original = entry.iter().find_map(|attribute| match attribute {
-            ConntrackAttribute::CtaTupleOrig(tuple) => ends(tuple),
-            _ => None,
-        });
-        let is_new = !has_status(entry, Status::Assured);
-        if let Some(connection) = original.filter(|one| !is_new || one.protocol == IPPROTO_UDP) {
-            each(connection, is_new);
-        }
-    })
-}
-
-/// Yields the entries with this status. A TCP connection that is not assured may come from a single forged segment. `states` concern only TCP.
-fn entries(
-    states: RangeInclusive<u8>,
-    status: Status,
-    mut each: impl FnMut(&[ConntrackAttribute]),
-) -> io::Result<()> {
+/// An entry that is not assured may come from a single forged packet.
+fn established_entries(mut each: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     netlink::dump(
         NETLINK_NETFILTER,
         NetfilterMessage::new(header, ConntrackMessage::Get(Vec::new())),
         |reply| {
             if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = reply.inner
-                && entry.iter().all(|attribute| has_state(attribute, &states))
-                && has_status(&entry, status)
+                && entry.iter().all(is_established)
+                && has_status(&entry, Status::Assured)
             {
                 each(&entry);
             }
@@ -106,9 +92,9 @@ fn entries(
     )
 }
 
-fn has_state(attribute: &ConntrackAttribute, states: &RangeInclusive<u8>) -> bool {
-    let is_wanted =
-        |field: &ProtoInfoTCP| matches!(field, ProtoInfoTCP::State(state) if states.contains(state));
+/// Returns false only for the attribute that has another TCP state.
+fn is_established(attribute: &ConntrackAttribute) -> bool {
+    let is_wanted = |field: &ProtoInfoTCP| matches!(field, ProtoInfoTCP::State(ESTABLISHED));
     let has_state = |info: &ProtoInfo| matches!(info, ProtoInfo::TCP(tcp) if tcp.iter().any(is_wanted));
     let ConntrackAttribute::CtaProtoInfo(infos) = attribute else { return true };
     infos.iter().any(has_state)

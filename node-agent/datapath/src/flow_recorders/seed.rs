@@ -1,13 +1,11 @@
-//! Adds idle TCP connections to the flow table. The recorder has never seen those that are older than it, and forgets the others
+//! Adds idle TCP connections and UDP sessions to the flow table. The recorder has never seen those that are older than it, and forgets the others
 //! after some hours.
 //!
-//! Each connection becomes an ACK that the recorder gets in a test run, so the table keeps one writer.
+//! Each connection becomes an ACK or a datagram that the recorder gets in a test run, so the table keeps one writer.
 
 use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
-
-use sluice_plan::protocol::TCP;
 
 use super::open_connections::{self, Connection};
 use crate::load::test_run;
@@ -23,7 +21,7 @@ pub fn seed(recorder: &OwnedFd) {
     let mut recorded = 0;
     let mut record = |connection: Connection| {
         recorded +=
-            u64::from(test_run(recorder.as_fd(), &acknowledgment(&connection), &mut [], 1, None).is_ok());
+            u64::from(test_run(recorder.as_fd(), &outgoing_packet(&connection), &mut [], 1, None).is_ok());
     };
     if let Err(error) = open_connections::of_sockets(&mut record) {
         tracing::warn!(%error, "cannot list the node's sockets, so mitigations do not spare their idle connections");
@@ -36,17 +34,17 @@ pub fn seed(recorder: &OwnedFd) {
 }
 
 /// Returns a frame with only the fields that the recorder reads.
-fn acknowledgment(connection: &Connection) -> [u8; NETWORK + 60] {
+fn outgoing_packet(connection: &Connection) -> [u8; NETWORK + 60] {
     let mut frame = [0; NETWORK + 60];
     let mut put = |at: usize, bytes: &[u8]| frame[at..at + bytes.len()].copy_from_slice(bytes);
     let transport = match connection.remote {
         IpAddr::V4(remote) => {
-            put(NETWORK - 2, &[0x08, 0x00, 0x45, 0, 0, 40, 0, 0, 0, 0, 64, TCP]);
+            put(NETWORK - 2, &[0x08, 0x00, 0x45, 0, 0, 40, 0, 0, 0, 0, 64, connection.protocol]);
             put(NETWORK + 16, &remote.octets());
             NETWORK + 20
         }
         IpAddr::V6(remote) => {
-            put(NETWORK - 2, &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 20, TCP, 64]);
+            put(NETWORK - 2, &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 20, connection.protocol, 64]);
             put(NETWORK + 24, &remote.octets());
             NETWORK + 40
         }

@@ -124,7 +124,8 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::Standby => has_flow_table && !plan.standby.is_empty(),
         Feature::Connections => has_connections,
         Feature::RemoteEnds => {
-            spec.has_later_program && (has_flow_table || has_connections || has_replies || has_bans)
+            let reads_flows = has_flow_table || has_connections || has_replies || has_bans;
+            spec.has_later_program && (reads_flows || image(spec).is_some())
         }
         Feature::Bans => has_bans,
         Feature::Deliveries => spec.has_later_program && image(spec).is_some(),

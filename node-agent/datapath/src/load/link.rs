@@ -142,9 +142,24 @@ pub fn load_trace_programs() -> Result<TracePrograms, LoadError> {
 
 /// Returns the program and its empty map of sizes. The maps that it shares with the XDP program are pinned in `pins`.
 pub fn load_mss_clamp(pins: &Path) -> Result<(OwnedFd, MapData), LoadError> {
+    link_mss_clamp(|map| open_shared(pins, map))
+}
+
+/// Returns the program with maps of its own, for benchmarks.
+pub fn load_private_mss_clamp() -> Result<OwnedFd, LoadError> {
+    let private = |map: SharedMap| {
+        let failed = |source| LoadError::Map { name: map.name().into(), action: "open", source };
+        own_map(map.name())?.fd().as_fd().try_clone_to_owned().map_err(failed)
+    };
+    link_mss_clamp(private).map(|(program, _)| program)
+}
+
+fn link_mss_clamp(
+    open: impl Fn(SharedMap) -> Result<OwnedFd, LoadError>,
+) -> Result<(OwnedFd, MapData), LoadError> {
     let sizes = own_map(MSS_MAP)?;
-    let shared = [SharedMap::VipSyns, SharedMap::Claims, SharedMap::Handshakes, SharedMap::Connections];
-    let shared = shared.into_iter().map(|map| Ok((map.name(), open_shared(pins, map)?)));
+    let shared = [SharedMap::VipSyns, SharedMap::Claims, SharedMap::Flows, SharedMap::FlowSummary];
+    let shared = shared.into_iter().map(|map| Ok((map.name(), open(map)?)));
     let shared = shared.collect::<Result<Vec<_>, LoadError>>()?;
     let mut maps = vec![(MSS_MAP, sizes.fd().as_fd())];
     maps.extend(shared.iter().map(|(name, map)| (*name, map.as_fd())));

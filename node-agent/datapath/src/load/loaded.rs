@@ -108,7 +108,7 @@ impl Loaded {
         let record = |frame: &Vec<u8>| test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
         frames.iter().try_for_each(record).map_err(failed)?;
         flow_summary::rebuild(self.flow_program(FLOW_SUMMARISER)?.as_fd()).map_err(failed)?;
-        if ![Feature::Connections, Feature::Standby, Feature::Bans]
+        if ![Feature::Connections, Feature::Standby, Feature::Bans, Feature::Balancer]
             .into_iter()
             .any(|feature| self.config.has(feature))
         {

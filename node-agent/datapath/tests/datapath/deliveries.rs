@@ -60,12 +60,20 @@ fn connect_from(port: u16) {
     assert!(passes("eth0", &frame));
 }
 
-fn acknowledge_from(port: u16, is_last: bool) {
+/// Returns whether the node keeps the client's ACK.
+fn keeps_ack_from(port: u16) -> bool {
     let mut frame = Vec::new();
     let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(CLIENT, VIP.octets(), 64);
-    let header = header.tcp(port, 80, 2, 1000).ack(1);
-    (if is_last { header.fin() } else { header }).write(&mut frame, &[]).unwrap();
-    assert!(passes("eth0", &frame));
+    header.tcp(port, 80, 2, 1000).ack(1).write(&mut frame, &[]).unwrap();
+    passes("eth0", &frame)
+}
+
+/// Sends a segment of an open connection to the client, from the VIP or from a pod.
+fn answer_to(port: u16, source: [u8; 4], source_port: u16) {
+    let mut frame = Vec::new();
+    let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4(source, CLIENT, 64);
+    header.tcp(source_port, port, 1, 1000).ack(2).write(&mut frame, &[]).unwrap();
+    Wire::on("eth0").send(&frame);
 }
 
 /// Returns the MSS with which the pod's SYN-ACK leaves.
@@ -104,38 +112,34 @@ fn only_a_reset_that_answers_a_claimed_segment_is_dropped() {
     world::run(|world| {
         let eth = interface(world);
         let _cni = attach_last_at_egress(&eth[0]);
-        let datapath = node_after(world, &eth, Some([10, 9, 0, 2].into()));
-        let recorded = || datapath.connection_records().unwrap().read().unwrap().fingerprints.len();
-        connect_from(5000);
-        acknowledge_from(5000, false);
+        let _datapath = node_after(world, &eth, Some([10, 9, 0, 2].into()));
+        answer_to(5000, POD, 8080);
+        assert!(keeps_ack_from(5000));
         assert!(reset_leaves(1, true), "a server aborts its connection");
         assert!(reset_leaves(1 + sluice_abi::MAX_CLAIMS, false), "the answer to another segment");
-        assert_eq!(recorded(), 1);
         // A claim may expire while this thread waits for a CPU.
         world::eventually("a dropped reset", || {
-            acknowledge_from(5000, false);
+            answer_to(5000, POD, 8080);
+            assert!(keeps_ack_from(5000));
             !reset_leaves(1, false)
         });
-        assert_eq!(recorded(), 0);
+        assert!(!keeps_ack_from(5000));
         world::eventually("the claim's expiry", || reset_leaves(1, false));
     });
 }
 
 #[test]
-fn a_node_without_rules_for_the_vip_gives_up_its_record() {
+fn a_node_without_rules_for_the_vip_gives_up_its_claim() {
     world::run(|world| {
         let eth = interface(world);
-        let datapath = node_after(world, &eth, Some([10, 9, 0, 2].into()));
-        let recorded = || datapath.connection_records().unwrap().read().unwrap().fingerprints.len();
-        connect_from(5000);
-        acknowledge_from(5000, false);
-        assert_eq!(recorded(), 1);
+        let _datapath = node_after(world, &eth, Some([10, 9, 0, 2].into()));
+        answer_to(5000, VIP.octets(), 80);
+        assert!(keeps_ack_from(5000));
         world::ip(&["link", "set", "eth0", "address", "04:04:04:04:04:04", "arp", "off"]);
         world::ip(&["address", "add", "192.0.2.2/24", "dev", "eth0"]);
         world::ip(&["route", "add", &VIP.to_string(), "dev", "eth0"]);
         std::fs::write("/proc/sys/net/ipv4/conf/eth0/forwarding", "1").unwrap();
-        acknowledge_from(5000, false);
-        assert_eq!(recorded(), 0);
+        world::eventually("the end of the claim", || !keeps_ack_from(5000));
     });
 }
 
@@ -179,44 +183,33 @@ fn a_removed_egress_program_is_attached_again_or_reported() {
 }
 
 #[test]
-fn the_slots_in_use_are_recorded_only_beside_another_program() {
+fn beside_another_program_a_node_claims_the_flows_that_its_pods_answered_before_the_drain() {
     world::run(|world| {
         let eth = interface(world);
-        let mut datapath = node(world, &eth);
-        connect_from(5000);
-        assert!(datapath.active_slots().is_none());
         let _cni = attach_last_at_egress(&eth[0]);
-        assert_eq!(datapath.drift(&eth), [sluice_datapath::Drift::FlowEvidenceChanged]);
-        datapath.interfaces_changed(&eth).unwrap();
-        connect_from(5001);
-        let [active] = datapath.active_slots().unwrap().read().unwrap()[..] else { panic!("not one slot") };
-        let flow = Flow {
-            source: CLIENT.into(),
-            source_port: 5001,
-            destination: VIP.into(),
-            destination_port: 80,
-            protocol: 6,
-        };
-        assert_eq!(
-            (active.vip, active.protocol, active.port, active.slot),
-            (VIP.into(), 6, 80, flow.slot(256))
-        );
-        assert!(active.quiet_for.as_secs() < 60);
+        let mut datapath = node(world, &eth);
+        answer_to(5000, POD, 8080);
+        datapath.apply(&plan_after(Some([10, 9, 0, 2].into())), &eth).unwrap();
+        assert_eq!([5000, 5001].map(keeps_ack_from), [true, false]);
     });
 }
 
 #[test]
-fn beside_another_program_connections_are_recorded_in_slots_that_do_not_drain() {
+fn a_node_has_strays_once_it_keeps_a_packet_in_the_slot_of_another() {
     world::run(|world| {
-        let eth = interface(world);
-        let (_cni, datapath) = (attach_last_at_egress(&eth[0]), node(world, &eth));
-        let recorded_after = |is_last| {
-            acknowledge_from(5000, is_last);
-            datapath.connection_records().unwrap().read().unwrap().fingerprints.len()
-        };
-        assert_eq!(recorded_after(false), 0, "an ACK without a SYN");
-        connect_from(5000);
-        assert_eq!([false, true].map(recorded_after), [1, 0]);
+        let (eth, owner) = (interface(world), IpAddr::from([10, 9, 0, 2]));
+        let mut balancer = balancer();
+        balancer.ports = vec![VipPort { name: "http".into(), protocol: 6, port: 80, end_port: None }];
+        balancer.backends =
+            vec![Backend { address: BACKEND.into(), weight: 0 }, Backend { address: owner, weight: 1 }];
+        let mut plan = plan_of(balancer, true);
+        let drain = Drain { vip: 0, previous: vec![BACKEND.into()], slots: (0..256).collect() };
+        plan.balancers.parts[0].settings.drains.push(drain);
+        let datapath = node_with(world, &eth, &plan);
+        assert_eq!(datapath.strays().unwrap(), 0);
+        answer_to(5000, VIP.octets(), 80);
+        assert!(keeps_ack_from(5000));
+        assert_eq!(datapath.strays().unwrap(), sluice_balance::strays::bit(VIP.into(), 6));
     });
 }
 
@@ -234,10 +227,10 @@ fn no_reset_leaves_while_a_backend_cannot_be_asked() {
             let backends = [(silent, Detour { is_over: false, has_connections })].into();
             datapath.set_detours([(uid.clone(), Detours { backends, ..Detours::default() })].into()).unwrap();
             // The first search after a change is incomplete too.
-            acknowledge_from(5000, false);
+            assert!(keeps_ack_from(5000));
             world::eventually("the claim's expiry", || reset_leaves(1, false));
             world::eventually("the expected reply", || {
-                acknowledge_from(5000, false);
+                assert!(keeps_ack_from(5000));
                 reset_leaves(1, false) != has_connections
             });
         }
@@ -261,10 +254,7 @@ fn a_handshake_that_release_0_5_0_recorded_completes() {
         former.pin(&pin).unwrap();
         datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
         datapath.apply(&plan_after(Some([10, 9, 0, 2].into())), &eth).unwrap();
-        acknowledge_from(5000, false);
-        assert_eq!(
-            (datapath.connection_records().unwrap().read().unwrap().fingerprints, pin.exists()),
-            ([key].into(), false)
-        );
+        assert_eq!([5000, 5001].map(keeps_ack_from), [true, false]);
+        assert!(!pin.exists());
     });
 }

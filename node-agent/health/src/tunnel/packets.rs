@@ -4,7 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use etherparse::{IpHeaders, PacketBuilder, PacketBuilderStep, SlicedPacket, TransportSlice};
-use sluice_abi::{proxy, signal};
+use sluice_abi::{proxy, signal, strays};
+use sluice_balance::checks::Pong;
 use sluice_tunnel::{Reply, Session};
 
 const TTL: u8 = 64;
@@ -13,8 +14,7 @@ const WINDOW: u16 = 1024;
 /// The backend's answer to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// With the backend's [`proxy`] flags, unless its release sends none.
-    Pong(Option<u16>),
+    Pong(Pong),
     /// The backend's XDP program has sent a SYN-ACK from the VIP.
     VipReply,
     SynAck,
@@ -25,6 +25,8 @@ pub(crate) enum Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
     Ping,
+    /// A ping with room for the [`strays`] of the backend.
+    Strays,
     /// A ping that asks for [`Answer::VipReply`].
     VipReply,
     /// A ping that fills the tunnel's MTU.
@@ -58,7 +60,11 @@ impl Flow {
         let window = if question == Question::VipReply { signal::WANTS_REPLY } else { WINDOW };
         let mut packet = Vec::new();
         let tcp = self.ip()?.tcp(self.local.port(), self.vip.port(), self.sequence, window);
-        let payload = vec![0; if question == Question::FullSize { self.padding as usize } else { 0 }];
+        let payload = match question {
+            Question::FullSize => vec![0; self.padding as usize],
+            Question::Strays => vec![0; strays::PAYLOAD],
+            Question::Ping | Question::VipReply | Question::Server => Vec::new(),
+        };
         tcp.syn().write(&mut packet, &payload).map_err(io::Error::other)?;
         Ok(packet)
     }
@@ -85,10 +91,14 @@ impl Flow {
         let TransportSlice::Tcp(tcp) = SlicedPacket::from_ip(packet).ok()?.transport? else { return None };
         // A reset also acknowledges the payload.
         let acknowledged = tcp.acknowledgment_number().wrapping_sub(self.sequence);
-        let acknowledges = tcp.ack() && [1, 1 + self.padding].contains(&acknowledged);
+        let acknowledges =
+            tcp.ack() && [1, 1 + strays::PAYLOAD as u32, 1 + self.padding].contains(&acknowledged);
         match reply {
-            Reply::Pong(_) => (tcp.sequence_number() == self.sequence)
-                .then_some(Answer::Pong(proxy::decode(tcp.acknowledgment_number()))),
+            Reply::Pong(_) if tcp.sequence_number() != self.sequence => None,
+            Reply::Pong(_) => Some(Answer::Pong(Pong {
+                proxies: proxy::decode(tcp.acknowledgment_number()),
+                strays: strays::decode(tcp.payload()),
+            })),
             Reply::FromVip(_) if tcp.rst() => acknowledges.then_some(Answer::Reset),
             Reply::FromVip(_) if tcp.sequence_number() == 0 => acknowledges.then_some(Answer::VipReply),
             Reply::FromVip(_) => (acknowledges && tcp.syn()).then_some(Answer::SynAck),
@@ -146,7 +156,7 @@ mod tests {
             (Reply::Pong(flow(7).syn(Question::Ping).expect("a packet")), Reply::FromVip(syn_ack(8)));
         assert_eq!(
             [flow(7).answer(&pong), flow(7).answer(&accepted)],
-            [Some(Answer::Pong(None)), Some(Answer::SynAck)]
+            [Some(Answer::Pong(Pong::default())), Some(Answer::SynAck)]
         );
         assert_eq!([flow(9).answer(&pong), flow(9).answer(&accepted)], [None, None]);
     }

@@ -18,11 +18,11 @@ fn encode_balancer((policy_uid, report): (String, BalancerReport)) -> ServiceSta
         policy_uid,
         proxy_failure: report.proxy_failure,
         proxy_is_absent: report.proxy_is_absent,
-        idle_slots: report.idle_slots.0,
-        idle_udp_slots: report.idle_udp_slots.0,
+        has_tcp_strays: report.has_tcp_strays,
+        has_udp_strays: report.has_udp_strays,
         is_checking: report.is_checking,
         silent_backends: report.silent.iter().map(IpAddr::to_string).collect(),
         recovered_backends: report.bypassed.iter().map(IpAddr::to_string).collect(),
-        standby_sets: Vec::new(),
+        ..ServiceState::default()
     }
 }

@@ -1,6 +1,7 @@
 //! Follows packets between a balancer and its backends while ring slots drain.
 
 use sluice_abi::{handshake, signal};
+use sluice_datapath::bench::Repeatable;
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::{Drain, NodePlan};
 use sluice_policy::Tunnel;
@@ -20,16 +21,24 @@ struct Fleet {
     local: Option<usize>,
     balancer: Node,
     backends: Vec<Node>,
+    /// The flow recorder of each backend.
+    recorders: Vec<Repeatable>,
 }
 
 impl Fleet {
     fn new(addresses: [&'static str; 3], tunnel: Tunnel, has_agents: bool, local: Option<usize>) -> Fleet {
         let plan = plan_of(&balancer(&addresses.map(|address| (address, 1))));
-        let backends = addresses.iter().map(|own| Node::backend(&plan, &[own])).collect();
-        Fleet { addresses, tunnel, has_agents, local, balancer: Node::balancer(&plan, hop(), &[]), backends }
+        let backends = Vec::from_iter(addresses.iter().map(|own| Node::backend(&plan, &[own])));
+        let balancer = Node::balancer(&plan, hop(), &[]);
+        let recorder = |number: usize| {
+            let node = if local == Some(number) { &balancer } else { &backends[number] };
+            Repeatable::flow_recorder(&node.loaded).expect("a recorder")
+        };
+        let recorders = (0..backends.len()).map(recorder).collect();
+        Fleet { addresses, tunnel, has_agents, local, balancer, backends, recorders }
     }
 
-    /// Gives every slot of 80/TCP these backends, the current one first. Only the balancer needs to know.
+    /// Gives every slot of 80/TCP and 53/UDP these backends, the current one first. Only the balancer needs to know.
     fn set(&mut self, chain: &[usize]) {
         let own = Vec::from_iter(self.local.map(|local| self.addresses[local]));
         self.balancer.update(&self.plan(chain), hop(), &own);
@@ -40,15 +49,12 @@ impl Fleet {
             balancer(&[0, 1, 2].map(|number| (self.addresses[number], u16::from(number == chain[0]))));
         balancer.options.tunnel = self.tunnel;
         let mut plan = plan_of(&balancer);
-        let (settings, previous) = (
-            &mut plan.balancers.parts[0].settings,
-            chain[1..].iter().map(|number| ip(self.addresses[*number])),
-        );
-        settings.drains.extend((chain.len() > 1).then(|| Drain {
-            vip: 0,
-            previous: previous.collect(),
-            slots: (0..256).collect(),
-        }));
+        let settings = &mut plan.balancers.parts[0].settings;
+        let previous = Vec::from_iter(chain[1..].iter().map(|number| ip(self.addresses[*number])));
+        if !previous.is_empty() {
+            let drain = |vip| Drain { vip, previous: previous.clone(), slots: (0..256).collect() };
+            settings.drains = vec![drain(0), drain(1)];
+        }
         settings.agents.extend(self.addresses.map(ip).into_iter().filter(|_| self.has_agents));
         plan
     }
@@ -59,7 +65,15 @@ impl Fleet {
     }
 
     fn deliver_segment(&self, segment: &[u8]) -> usize {
-        let mut frame = to_vip().frame(segment);
+        self.deliver_packet(6, segment)
+    }
+
+    fn deliver_datagram(&self, port: u16) -> usize {
+        self.deliver_packet(17, &udp(port, 53, b"question"))
+    }
+
+    fn deliver_packet(&self, protocol: u8, segment: &[u8]) -> usize {
+        let mut frame = V4 { protocol, ..to_vip() }.frame(segment);
         for _ in 0..5 {
             let sent = run(&self.balancer.loaded, &frame);
             let backend = self.balancer.backend_of(sent.trace.target);
@@ -89,8 +103,15 @@ impl Fleet {
 
     fn connect(&self, port: u16) -> usize {
         let backend = self.deliver(port, SYN);
+        self.answer(backend, 6, &tcp(80, port, SYN | ACK));
         assert_eq!(self.deliver(port, ACK), backend);
+        self.answer(backend, 6, &tcp(80, port, ACK));
         backend
+    }
+
+    fn answer(&self, backend: usize, protocol: u8, segment: &[u8]) {
+        let frame = V4 { source: VIP_V4, destination: V4.source, protocol, ..V4 }.frame(segment);
+        self.recorders[backend].run(&frame, 1, 0).expect("a run");
     }
 }
 
@@ -131,6 +152,32 @@ fn connections_keep_their_backend_through_overlapping_changes() {
 }
 
 #[test]
+fn answered_udp_sessions_keep_their_backend_while_new_and_unanswered_ones_follow_the_ring() {
+    const UNANSWERED: u16 = 999;
+    for mut fleet in fleets().into_iter().filter(|fleet| fleet.has_agents) {
+        let mut held = Vec::new();
+        for (port, chain) in (1000..).zip([&[0][..], &[1, 0], &[2, 1, 0], &[0, 2, 1, 0], &[1, 2, 0]]) {
+            fleet.set(chain);
+            assert_eq!(fleet.deliver_datagram(UNANSWERED), chain[0]);
+            assert_eq!(fleet.deliver_datagram(port), chain[0]);
+            fleet.answer(chain[0], 17, &udp(53, port, b"answer"));
+            held.push((port, chain[0]));
+            for &(port, backend) in &held {
+                assert_eq!(fleet.deliver_datagram(port), backend, "{chain:?} {:?}", fleet.tunnel);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_syn_that_a_backend_has_not_answered_gives_it_no_claim() {
+    for mut fleet in fleets().into_iter().filter(|fleet| fleet.has_agents) {
+        fleet.set(&[1, 0]);
+        assert_eq!([fleet.deliver(1000, SYN), fleet.deliver(1000, ACK)], [1, 0]);
+    }
+}
+
+#[test]
 fn a_half_closed_connection_keeps_its_backend() {
     for mut fleet in fleets() {
         fleet.set(&[1, 0]);
@@ -147,25 +194,20 @@ fn a_half_closed_connection_keeps_its_backend() {
 
 /// Linux starts 65,537 after the end of a connection whose port it reuses from TIME_WAIT. Other starts are anywhere.
 #[test]
-fn a_backend_that_returns_does_not_claim_the_next_connection_from_a_port() {
+fn a_backend_without_an_agent_does_not_get_the_next_connection_from_a_port() {
     const END: u32 = 0x4321_0000;
-    for mut fleet in fleets() {
-        // Backend 1 is asked about the last packet as the current backend, and not asked as the oldest one.
-        let chains = if fleet.has_agents { vec![[1, 0], [2, 1]] } else { vec![[1, 0]] };
-        let mut ports = 1000..;
-        for (chain, close) in chains.iter().flat_map(|chain| [(chain, FIN | ACK), (chain, RST)]) {
-            for (start, port) in [END + 65_537, END + (1 << 30), END - (1 << 30)].into_iter().zip(&mut ports)
-            {
-                fleet.set(&[1, 0]);
-                assert_eq!(fleet.connect(port), 1);
-                fleet.set(chain);
-                assert_eq!(fleet.deliver_at(port, close, END - 1, 0), 1);
-                fleet.set(&[2, 1]);
-                assert_eq!(fleet.deliver_at(port, SYN, start, 0), 2);
-                assert_eq!(fleet.deliver_at(port, ACK, start + 1, 0), 2);
-                fleet.set(&[1, 2]);
-                assert_eq!(fleet.deliver_at(port, ACK, start + 1, 0), 2, "{chain:?} {close} {start:x}");
-            }
+    let mut fleet = Fleet::new(V4_BACKENDS, Tunnel::Ipip, false, None);
+    let mut ports = 1000..;
+    for close in [FIN | ACK, RST] {
+        for (start, port) in [END + 65_537, END + (1 << 30), END - (1 << 30)].into_iter().zip(&mut ports) {
+            fleet.set(&[1, 0]);
+            assert_eq!(fleet.connect(port), 1);
+            assert_eq!(fleet.deliver_at(port, close, END - 1, 0), 1);
+            fleet.set(&[2, 1]);
+            assert_eq!(fleet.deliver_at(port, SYN, start, 0), 2);
+            assert_eq!(fleet.deliver_at(port, ACK, start + 1, 0), 2);
+            fleet.set(&[1, 2]);
+            assert_eq!(fleet.deliver_at(port, ACK, start + 1, 0), 2, "{close} {start:x}");
         }
     }
 }

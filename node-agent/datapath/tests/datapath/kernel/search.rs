@@ -11,14 +11,15 @@ use sluice_abi::{NextHop, handshake, search, signal};
 use sluice_balance::checks::to_abi;
 use sluice_balance::forwarding::{Detour, Detours};
 use sluice_datapath::Site;
+use sluice_datapath::bench::Repeatable;
 use sluice_datapath::load::{LoadSpec, Loaded};
 use sluice_datapath::test_run::XdpAction;
 use sluice_plan::{Drain, NodePlan};
 use sluice_policy::Backend;
 use sluice_simulation::network::{Flag, HostId, Segment, address};
-use sluice_simulation::program::{Action, Program, Records, Socket};
+use sluice_simulation::program::{Action, Flows, Program, Records, Socket};
 
-use super::balancer_node::{balancer, hop, plan_of, to_vip};
+use super::balancer_node::{VIP_V4, balancer, hop, plan_of, to_vip};
 use super::frames::*;
 use super::loaded_with;
 use crate::world;
@@ -31,12 +32,16 @@ struct Kernel {
     interface: u32,
     spec: LoadSpec,
     loaded: Loaded,
+    recorder: Repeatable,
 }
 
 impl Kernel {
     fn new(host: HostId, interface: u32, plan: &NodePlan, without_fast_path: bool) -> Kernel {
         let spec = LoadSpec { has_test_clock: true, without_fast_path, ..LoadSpec::everything(plan) };
-        Kernel { host, interface, loaded: loaded_with(plan, spec.clone()), spec }
+        let loaded = loaded_with(plan, spec.clone());
+        loaded.record_sent(&[]).unwrap();
+        let recorder = Repeatable::flow_recorder(&loaded).unwrap();
+        Kernel { host, interface, spec, loaded, recorder }
     }
 
     /// Each `round` has another MTU, so that its image differs.
@@ -63,10 +68,23 @@ impl Kernel {
         match verdict {
             XdpAction::Pass => Action::Deliver,
             XdpAction::Tx => {
-                Action::Send(usize::from(frame[33]) - 1, u16::from_be_bytes([frame[18], frame[19]]).into())
+                let identification = u32::from(u16::from_be_bytes([frame[18], frame[19]]));
+                Action::Send(usize::from(frame[33]) - 1, identification | signal::flag_of(frame[22].into()))
             }
             _ => Action::Drop,
         }
+    }
+
+    /// Records the node's answer to the segment.
+    fn answer(&self, segment: &Segment) {
+        let header = |protocol| V4 { source: VIP_V4, destination: V4.source, protocol, ..V4 };
+        let frame = match segment.flag {
+            Flag::Syn => header(6).frame(&tcp(80, segment.port, SYN | ACK)),
+            Flag::Ack => header(6).frame(&tcp(80, segment.port, ACK)),
+            Flag::Fin => header(6).frame(&tcp(80, segment.port, FIN | ACK)),
+            Flag::Datagram => header(17).frame(&udp(80, segment.port, b"answer")),
+        };
+        self.recorder.run(&frame, 1, self.interface).unwrap();
     }
 }
 
@@ -78,11 +96,12 @@ fn with_interface(test: fn(u32)) {
     });
 }
 
-/// Returns a Service with one port, whose backends are the hosts from 1. The first `agents` hosts have an agent.
+/// Returns a Service with the port 80 for TCP and UDP, whose backends are the hosts from 1. The first `agents` hosts have an agent.
 fn service(weights: impl Iterator<Item = u16>, agents: usize, drains: Vec<Drain>) -> NodePlan {
     let mut service = balancer(&[]);
     service.addresses.truncate(1);
-    service.ports.truncate(1);
+    service.ports.truncate(2);
+    service.ports[1].port = 80;
     service.options.service = Some("shop".to_owned());
     service.backends =
         (1..).zip(weights).map(|(host, weight)| Backend { address: address(host), weight }).collect();
@@ -94,14 +113,14 @@ fn service(weights: impl Iterator<Item = u16>, agents: usize, drains: Vec<Drain>
 }
 
 fn random_plan(random: &mut StdRng) -> NodePlan {
-    let drain = |rest| Drain {
-        vip: 0,
+    let drain = |number: u32| Drain {
+        vip: number / 4,
         previous: (0..random.random_range(1..=3))
             .map(|_| address(random.random_range(1..NODES + 2)))
             .collect(),
-        slots: (0..256).filter(|slot| slot % 5 == rest).collect(),
+        slots: (0..256).filter(|slot| slot % 5 == number % 4).collect(),
     };
-    let (drains, agents) = ((0..4).map(drain).collect(), if random.random_ratio(1, 5) { 0 } else { NODES });
+    let (drains, agents) = ((0..8).map(drain).collect(), if random.random_ratio(1, 5) { 0 } else { NODES });
     let mut plan = service((1..NODES + 2).map(|_| random.random_range(0..3)), agents, drains);
     (plan.balancers.balancer_nodes, plan.balancers.parts[0].settings.is_service) =
         ((0..NODES).map(address).collect(), random.random());
@@ -119,10 +138,16 @@ fn random_detours(random: &mut StdRng, plan: &NodePlan) -> Option<Detours> {
         );
         detours.answering.extend(random.random_ratio(1, 3).then_some(backend));
     }
-    (!detours.backends.is_empty()).then_some(detours)
+    if random.random_ratio(1, 3) {
+        detours.strays.insert(address(random.random_range(1..NODES)), u64::MAX);
+    }
+    (!detours.backends.is_empty() || !detours.strays.is_empty()).then_some(detours)
 }
 
 fn frame_of(segment: &Segment) -> Vec<u8> {
+    if segment.flag == Flag::Datagram {
+        return V4 { protocol: 17, ..to_vip() }.frame(&udp(segment.port, 80, b"question"));
+    }
     let mut header = tcp(segment.port, 80, [SYN, ACK, FIN | ACK][segment.flag as usize]);
     header[4..8].copy_from_slice(&segment.sequence.to_be_bytes());
     to_vip().frame(&header)
@@ -136,7 +161,10 @@ fn the_simulations_model_forwards_as_the_program_does() {
             let plan = random_plan(random);
             let records = || Records::new(4096, handshake::GROUPS as usize);
             let mut nodes = Vec::from_iter((0..NODES).map(|host| {
-                (Kernel::new(host, interface, &plan, without_fast_path), Program::new(host, records()))
+                (
+                    Kernel::new(host, interface, &plan, without_fast_path),
+                    Program::new(host, records(), Flows::new(4096)),
+                )
             }));
             for round in 0..20 {
                 // The other nodes keep an outdated plan.
@@ -152,11 +180,9 @@ fn the_simulations_model_forwards_as_the_program_does() {
                 }
                 for _ in 0..400 {
                     now += random.random_range(10..60);
-                    // Only the full program closes a record in its own settled slots, which shows with another sequence number.
-                    let sequence =
-                        if without_fast_path || random.random_ratio(3, 4) { 1 << 30 } else { 1 << 31 };
-                    let flag =
-                        *[Flag::Syn, Flag::Ack, Flag::Ack, Flag::Ack, Flag::Fin].choose(random).unwrap();
+                    let sequence = if random.random_ratio(3, 4) { 1 << 30 } else { 1 << 31 };
+                    let flags = [Flag::Syn, Flag::Ack, Flag::Ack, Flag::Fin, Flag::Datagram, Flag::Datagram];
+                    let flag = *flags.choose(random).unwrap();
                     let segment = Segment {
                         client: V4.source.parse().unwrap(),
                         port: 1_000 + 8 * round + random.random_range(0..40),
@@ -172,6 +198,10 @@ fn the_simulations_model_forwards_as_the_program_does() {
                             model.receive(&segment, tunnel, Socket::None, now),
                             "round {round}, host {host}, {segment:?}, {tunnel:?}"
                         );
+                        if action == Action::Deliver && random.random_ratio(3, 4) {
+                            kernel.answer(&segment);
+                            model.flows.record_answer(&segment, now);
+                        }
                         let Action::Send(next, signal) = action else { break };
                         assert_eq!(frame[42], V4.ttl - 1, "a search counts as one hop");
                         *seen.entry(signal).or_default() += 1;
@@ -180,7 +210,7 @@ fn the_simulations_model_forwards_as_the_program_does() {
                 }
             }
         }
-        assert!(seen.len() == 4 && seen.values().all(|count| *count > 500), "{seen:?}");
+        assert!(seen.len() == 6 && seen.values().all(|count| *count > 100), "{seen:?}");
     });
 }
 
@@ -189,6 +219,7 @@ fn forged_packets_start_only_a_bounded_number_of_searches() {
     with_interface(|interface| {
         const BACKENDS: usize = 250;
         const PACKETS: u64 = 2_000;
+        const SEARCH: u32 = signal::ASK | signal::STRAY;
         let plan = service(std::iter::repeat_n(1, BACKENDS), BACKENDS + 1, Vec::new());
         // Host 1 balances. Its own slots are unsettled, and name no other backend.
         let own = plan.balancers.tables.ring.as_chunks().0.iter().position(|owner| *owner == [0; 4]).unwrap();
@@ -201,7 +232,7 @@ fn forged_packets_start_only_a_bounded_number_of_searches() {
         kernel.update(&plan, None, 0);
         let send = |port| kernel.receive(&mut to_vip().frame(&tcp(port, 80, ACK)), 0);
         let started = Instant::now();
-        let port = (1..u16::MAX).find(|port| matches!(send(*port), Action::Send(_, signal::ASK))).unwrap();
+        let port = (1..u16::MAX).find(|port| matches!(send(*port), Action::Send(_, SEARCH))).unwrap();
         let searches = (0..PACKETS).filter(|_| send(port) != Action::Deliver).count() as u64;
         let budget =
             search::BURST + search::ASKS_PER_SECOND * (started.elapsed().as_millis() as u64 + 1) / 1_000;
@@ -213,14 +244,16 @@ fn forged_packets_start_only_a_bounded_number_of_searches() {
 }
 
 #[test]
-fn a_syn_flood_displaces_no_young_handshake() {
+fn a_syn_flood_displaces_no_young_handshake_of_a_backend_without_an_agent() {
     with_interface(|interface| {
+        const OWNER: Action = Action::Send(1, signal::NONE);
         let drains = vec![Drain { vip: 0, previous: vec![address(2)], slots: (0..256).collect() }];
-        let plan = service([1, 0].into_iter(), 0, drains);
-        let mut kernel = Kernel::new(1, interface, &plan, false);
+        let mut plan = service([1, 0].into_iter(), 0, drains);
+        plan.balancers.parts[0].settings.is_service = false;
+        let mut kernel = Kernel::new(0, interface, &plan, false);
         kernel.update(&plan, None, 0);
         let send = |port, flags, now| kernel.receive(&mut to_vip().frame(&tcp(port, 80, flags)), now);
-        (1_000..1_200).for_each(|port| assert_eq!(send(port, SYN, 1_000), Action::Deliver));
+        (1_000..1_200).for_each(|port| assert_eq!(send(port, SYN, 1_000), OWNER));
         kernel.loaded.set_clock(Duration::from_millis(1_900)).unwrap();
         let mut syn = to_vip().frame(&tcp(1, 80, SYN));
         let dropped = (0..5 * handshake::GROUPS).filter(|source| {
@@ -228,7 +261,7 @@ fn a_syn_flood_displaces_no_young_handshake() {
             kernel.loaded.run_live(&syn, interface).unwrap().0 == XdpAction::Drop
         });
         assert!(dropped.count() > 1_000, "the flood must fill some groups");
-        (1_000..1_199).for_each(|port| assert_eq!(send(port, ACK, 2_000), Action::Deliver));
+        (1_000..1_199).for_each(|port| assert_eq!(send(port, ACK, 2_000), OWNER));
         assert!(
             matches!(send(1_199, ACK, 6_000), Action::Send(2, _)),
             "a SYN without a second packet expires"

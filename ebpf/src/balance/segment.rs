@@ -1,0 +1,43 @@
+//! Reads the flags and the sequence numbers of a TCP segment.
+
+use aya_ebpf::bindings::xdp_md;
+
+use crate::frame::{Access, Frame};
+use crate::packet::{Packet, SPECIAL};
+
+pub const FIN: u32 = 0x01;
+pub const SYN: u32 = 0x02;
+pub const RST: u32 = 0x04;
+pub const ACK: u32 = 0x10;
+
+/// Datagrams, ICMP errors and later fragments have no flags.
+#[inline(always)]
+pub fn flags(packet: &Packet) -> u32 {
+    if packet.tcp_flags & SPECIAL == 0 { packet.tcp_flags } else { 0 }
+}
+
+#[inline(always)]
+pub fn is_syn(packet: &Packet) -> bool {
+    flags(packet) & (SYN | ACK) == SYN
+}
+
+pub struct Segment {
+    pub first: u32,
+    /// The number after the segment's data.
+    pub end: u32,
+    pub acknowledgment: u32,
+}
+
+impl Segment {
+    #[inline(always)]
+    pub fn of(context: *mut xdp_md, packet: &Packet) -> Option<Segment> {
+        if packet.tcp_flags & SPECIAL != 0 {
+            return None;
+        }
+        let frame = Frame::new(context).by(Access::Helper);
+        let [first, acknowledgment, offset] =
+            frame.read::<[u32; 3]>(packet.transport as usize + 4)?.map(u32::from_be);
+        let length = packet.end.wrapping_sub(packet.transport + (offset >> 28) * 4);
+        Some(Segment { first, end: first.wrapping_add(length), acknowledgment })
+    }
+}
