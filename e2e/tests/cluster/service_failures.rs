@@ -6,6 +6,7 @@ mod bgp;
 mod chaos;
 mod cni;
 mod floods;
+mod flows;
 mod outdated_endpoints;
 mod partition;
 mod placement;
@@ -100,6 +101,13 @@ impl Lan {
     }
 
     fn expose(&self, name: &str, policy: &str, annotations: Value) -> SocketAddr {
+        let vip = self.create_service(name, policy, annotations);
+        self.wait("the VIP answers", || self.client.open(vip, 1).is_ok());
+        vip
+    }
+
+    /// Like [`Self::expose`], but sends nothing to the VIP.
+    fn create_service(&self, name: &str, policy: &str, annotations: Value) -> SocketAddr {
         let spec = json!({
             "type": "LoadBalancer", "externalTrafficPolicy": policy, "selector": {"app": "web"},
             "ports": [{"port": 80, "targetPort": 8080}],
@@ -110,9 +118,7 @@ impl Lan {
         self.kubectl(&format!("wait service/{name} --for=condition=sluice.dev/Ready --timeout=60s"));
         let address =
             self.kubectl(&format!("get service/{name} -o=jsonpath={{.status.loadBalancer.ingress[0].ip}}"));
-        let vip = SocketAddr::new(address.parse().unwrap(), 80);
-        self.wait("the VIP answers", || self.client.open(vip, 1).is_ok());
-        vip
+        SocketAddr::new(address.parse().unwrap(), 80)
     }
 
     #[track_caller]
@@ -199,7 +205,7 @@ impl Lan {
         self.set_ready(pod, true);
         self.wait("the pod gets connections", reaches_pod);
         self.client.reuse_ports(100);
-        // After 12 s the agent has removed the node's records. Without a pause they are still there.
+        // After 12 s the node's claims have expired. Without a pause it still has them.
         for pause in [12, 0] {
             self.open(&[vip], 80);
             self.set_ready(pod, false);
@@ -225,7 +231,7 @@ fn a_thousand_connections_live_as_long_as_their_pods(lan: &Lan) {
     let with_operator = lan.operator_node();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != with_operator).collect();
     lan.add_pod("first", &with_operator);
-    // The default drain timeout is too long for a test, so one Service has its own load balancer.
+    // A Service's connections must outlast its load balancer's drain timeout.
     let own = "{apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {name: own, namespace: lan}, spec: {
         addresses: [172.30.0.245], ports: [{name: http, protocol: TCP, port: 80}], interfaces: {defaultRoute: true},
         backends: {service: {name: local}}, hashing: {slots: 4096}, draining: {tcpTimeout: 2s}, forwarding: {mode: GUE}}}";
@@ -233,12 +239,11 @@ fn a_thousand_connections_live_as_long_as_their_pods(lan: &Lan) {
     let vips = [lan.expose("cluster", "Cluster", json!({})), lan.expose("local", "Local", json!({}))];
     lan.an_unready_pod_keeps_its_connections("first", &vips);
     let mut held = lan.open(&vips, 500);
-    // The timeout passes, and nodes report their idle slots twice.
-    let outlast_the_drain = || sleep(Duration::from_secs(23));
+    let outlast_the_timeout = || sleep(Duration::from_secs(10));
 
     lan.add_pod("second", others[0]);
     lan.add_pod("third", others[1]);
-    outlast_the_drain();
+    outlast_the_timeout();
     held.extend(lan.open(&vips, 100));
     lan.check(&mut held, "scaling up");
     lan.kubectl("delete pod second");
@@ -251,7 +256,7 @@ fn a_thousand_connections_live_as_long_as_their_pods(lan: &Lan) {
     sleep(Duration::from_secs(10));
     lan.check(&mut held, "the operator stopped");
     lan.run_operator(true);
-    outlast_the_drain();
+    outlast_the_timeout();
     lan.check(&mut held, "the operator returned");
     assert!(held.len() >= 1000, "{}", held.len());
 
@@ -259,7 +264,6 @@ fn a_thousand_connections_live_as_long_as_their_pods(lan: &Lan) {
     let is_draining = || lan.kubectl("get xlb own -o=jsonpath={.status.backends}").contains("draining");
     lan.wait("the node of the first pod drains", is_draining);
     drop(held);
-    lan.wait("the drain ends with the last connection", || !is_draining());
     lan.connections_from_reused_ports_survive_a_scale_up("first", vips[1]);
 }
 
@@ -336,6 +340,8 @@ mod slow {
             ("port-range", port_range::a_service_grows_to_a_thousand_ports_and_keeps_its_connections),
             ("kept-state", placement::a_cordon_or_a_new_pod_moves_no_bound_client_and_no_udp_sender),
             ("full-datagrams", placement::full_datagrams_arrive_after_the_only_pod_has_moved),
+            ("udp-sessions", flows::udp_sessions_stay_on_their_pod_while_new_ones_follow_the_weights),
+            ("ack-flood", flows::an_ack_flood_is_dropped_after_a_scale_up),
             ("security-group", security_group::a_service_works_without_its_tunnel_behind_a_stateful_firewall),
             ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),
         ]);

@@ -7,12 +7,15 @@ use std::time::Duration;
 use etherparse::PacketBuilder;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use serde_json::{Value, json};
 use sluice_datapath::PacketSocket;
 use sluice_testkit::netns::{Netns, mac};
 
 use super::Lan;
 use crate::cluster::NODES;
 
+/// The protection's threshold, in packets per second.
+pub const THRESHOLD: u32 = 500;
 /// About 2,000 packets per second, for at most 90 s.
 const BATCH: (u32, Duration) = (20, Duration::from_millis(10));
 const MAX_BATCHES: u32 = 9_000;
@@ -25,6 +28,22 @@ pub enum Packets {
 }
 
 impl Lan {
+    /// Creates the XdpProtection `all`.
+    pub(super) fn protect(&self) {
+        self.cluster.netns("cp").ip(&["route", "replace", "blackhole", "100.64.0.0/10"]).unwrap();
+        let spec = json!({"interfaces": {"names": ["eth0"]}, "threshold": {"packetsPerSecond": THRESHOLD}});
+        let protection = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": "XdpProtection", "metadata": {"name": "all"}, "spec": spec});
+        self.cluster.apply(&protection.to_string()).unwrap();
+        self.kubectl("wait xdpprotection/all --for=condition=Ready --timeout=60s");
+    }
+
+    /// Returns the number of packets that all mitigations have dropped.
+    pub(super) fn dropped(&self) -> u64 {
+        let list: Value = serde_json::from_str(&self.kubectl("get xdpmitigations -o=json")).unwrap();
+        let records = list["items"].as_array().unwrap().iter();
+        records.filter_map(|record| record["status"]["dropped"]["packets"].as_u64()).sum()
+    }
+
     /// Sends packets from random sources to the first node for as long as `work` runs.
     pub(super) fn while_sending(&self, packets: Packets, target: SocketAddr, work: impl FnOnce()) {
         self.while_sending_from(&self.client.0, "eth0", packets, target, work);

@@ -76,10 +76,6 @@ mod slow {
         let is_served_by_node = |connection: &Connection| connection.pod == "unattended";
         let open_local = || Vec::from_iter(lan.open(&[local_vip], 30).into_iter().filter(is_served_by_node));
         lan.wait("the node forwards connections", || !open_cluster().is_empty() && !open_local().is_empty());
-        // A node records the connections of draining slots anyway.
-        lan.wait("no slot drains", || {
-            !lan.kubectl("get xlb -o=jsonpath={.items[*].status.backends}").contains("draining")
-        });
         let mut held = open_cluster();
         held.extend(open_local());
 

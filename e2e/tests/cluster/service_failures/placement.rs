@@ -11,9 +11,8 @@ use super::Lan;
 use crate::cluster::NODES;
 use crate::cluster::lan_client::Session;
 
-/// Long enough for a plan to reach the nodes, and for an idle slot to move.
+/// Long enough for a plan to reach the nodes.
 const SETTLING_TIME: Duration = Duration::from_secs(6);
-/// Above 32, sessions with a single datagram do not delay a drain. They then stand for one-way senders.
 const SESSIONS: usize = 100;
 /// The payload of a datagram that fills an MTU of 1,500 bytes.
 const FULL_PAYLOAD: usize = 1472;
@@ -83,7 +82,7 @@ pub(super) fn full_datagrams_arrive_after_the_only_pod_has_moved(lan: &Lan) {
 }
 
 impl Lan {
-    fn expose_with_udp(&self, name: &str, policy: &str) -> SocketAddr {
+    pub(super) fn expose_with_udp(&self, name: &str, policy: &str) -> SocketAddr {
         let vip = self.expose(name, policy, json!({}));
         let port = |protocol: &str| json!({"name": protocol.to_lowercase(), "protocol": protocol, "port": 80, "targetPort": 8080});
         let patch = json!({"spec": {"ports": [port("TCP"), port("UDP")]}});

@@ -4,20 +4,12 @@ use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use super::super::Lan;
-use super::super::floods::Packets;
-
-const THRESHOLD: u32 = 500;
+use super::super::floods::{Packets, THRESHOLD};
 
 impl Lan {
     pub(super) fn protection_spares_crowds_and_stops_floods(&self, vip: SocketAddr, node_port: SocketAddr) {
-        self.cluster.netns("cp").ip(&["route", "add", "blackhole", "100.64.0.0/10"]).unwrap();
-        let spec = json!({"interfaces": {"names": ["eth0"]}, "threshold": {"packetsPerSecond": THRESHOLD}});
-        let protection = json!({"apiVersion": "sluice.dev/v1alpha1", "kind": "XdpProtection", "metadata": {"name": "all"}, "spec": spec});
-        self.cluster.apply(&protection.to_string()).unwrap();
-        self.kubectl("wait xdpprotection/all --for=condition=Ready --timeout=60s");
+        self.protect();
         let mut held = self.open(&[vip, node_port], 100);
         let mut use_service = |during: &str| {
             self.check(&mut held, during);
@@ -84,11 +76,5 @@ impl Lan {
                 self.dropped() > before + 5_000
             });
         });
-    }
-
-    fn dropped(&self) -> u64 {
-        let list: Value = serde_json::from_str(&self.kubectl("get xdpmitigations -o=json")).unwrap();
-        let records = list["items"].as_array().unwrap().iter();
-        records.filter_map(|record| record["status"]["dropped"]["packets"].as_u64()).sum()
     }
 }

@@ -1,0 +1,93 @@
+//! Tests that a flow stays on the node that has answered it, and that forged flows get no such place.
+
+use std::net::SocketAddr;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use sluice_e2e::harness::cluster::output;
+
+use super::Lan;
+use super::floods::Packets;
+use crate::cluster::NODES;
+use crate::cluster::lan_client::Session;
+
+/// Selects the forged sources of a flood.
+const FORGED: &str = "-s 100.64.0.0/10";
+
+pub(super) fn udp_sessions_stay_on_their_pod_while_new_ones_follow_the_weights(lan: &Lan) {
+    lan.add_pod("first", NODES[0]);
+    let vip = lan.expose_with_udp("game", "Local");
+    let mut sessions = lan.client.open_sessions(vip, 300).unwrap();
+    lan.add_pod("second", NODES[1]);
+    lan.add_pod("third", NODES[2]);
+    assert_stay(&sessions, Duration::from_secs(8), "a scale-up");
+    let newcomers = lan.client.open_sessions(vip, 90).unwrap();
+    let at_new_pods = newcomers.iter().filter(|session| session.pod != "first").count();
+    assert!(at_new_pods >= 42, "the new pods got {at_new_pods} of 90 new sessions");
+    sessions.extend(newcomers);
+
+    let stop = "touch /run/hold-kube-proxy; kill $(cat /run/kube-proxy.pid)";
+    lan.cluster.on_node(NODES[1], &["/usr/bin/sh", "-c", stop]).unwrap();
+    assert_stay(&sessions, Duration::from_secs(20), "kube-proxy's absence");
+    lan.cluster.on_node(NODES[1], &["/usr/bin/rm", "/run/hold-kube-proxy"]).unwrap();
+    assert_stay(&sessions, Duration::from_secs(8), "kube-proxy's return");
+
+    // The pod serves for three seconds after SIGTERM.
+    lan.kubectl("delete pod first --wait=false");
+    assert_stay(&sessions, Duration::from_secs(2), "a pod's termination");
+    lan.kubectl("delete pod first --ignore-not-found");
+    lan.wait("the other pods take the sessions over", || {
+        sessions.iter().all(|session| session.request().is_ok_and(|pod| pod != "first"))
+    });
+}
+
+#[track_caller]
+fn assert_stay(sessions: &[Session], duration: Duration, during: &str) {
+    let end = Instant::now() + duration;
+    for session in sessions.iter().cycle().take_while(|_| Instant::now() < end) {
+        assert_eq!(session.request().ok().as_ref(), Some(&session.pod), "during {during}");
+        sleep(Duration::from_millis(1));
+    }
+}
+
+pub(super) fn an_ack_flood_is_dropped_after_a_scale_up(lan: &Lan) {
+    lan.protect();
+    lan.add_pod("first", NODES[0]);
+    let used = lan.expose("used", "Local", json!({}));
+    let unused = lan.create_service("unused", "Local", json!({}));
+    let mut held = lan.open(&[used], 20);
+    lan.add_pod("second", NODES[1]);
+    let reaches_second = || lan.open(&[used], 10).iter().any(|connection| connection.pod == "second");
+    lan.wait("the second pod gets connections", reaches_second);
+    lan.on_all_nodes(&format!("-t raw -I PREROUTING {FORGED}"));
+    for vip in [used, unused] {
+        lan.assert_acks_are_dropped(vip);
+        lan.check(&mut held, "an ACK flood");
+    }
+    lan.on_all_nodes(&format!("-t raw -D PREROUTING {FORGED}"));
+    lan.kubectl("delete xdpprotection all");
+}
+
+impl Lan {
+    /// Runs iptables on each node, and returns the outputs.
+    fn on_all_nodes(&self, arguments: &str) -> Vec<String> {
+        let run = |node| output(self.cluster.netns(node).command("iptables").args(arguments.split(' ')));
+        NODES.into_iter().map(|node| run(node).unwrap()).collect()
+    }
+
+    fn assert_acks_are_dropped(&self, vip: SocketAddr) {
+        let packets = |rule: &String| rule.split_whitespace().next().unwrap().parse::<u64>().unwrap();
+        let arrived = || self.on_all_nodes("-t raw -nvxL PREROUTING 1").iter().map(packets).sum::<u64>();
+        let at_start = arrived();
+        self.while_sending(Packets::Acks, vip, || {
+            self.wait("the flood reaches a kernel", || arrived() > at_start);
+            // The flood has 4,000 packets in this time.
+            self.wait(&format!("nine tenths of the flood at {vip} are dropped"), || {
+                let before = arrived();
+                sleep(Duration::from_secs(2));
+                arrived() - before < 400
+            });
+        });
+    }
+}
