@@ -116,6 +116,11 @@ struct Subject {
 enum Program {
     /// The program that an agent would load for this node.
     Plan(Box<Node>),
+    /// Like `Plan`, on a node that has sent these frames.
+    Backend {
+        node: Box<Node>,
+        sent: Vec<Vec<u8>>,
+    },
     /// Like `Plan`, on an interface that an XdpProtection selects.
     Sampled {
         node: Box<Node>,
@@ -168,6 +173,7 @@ pub fn all() -> anyhow::Result<All> {
     armed::add_rows(&mut all)?;
     all.rows.push(sluice::behind_root(ingress)?);
     all.rows.extend(protection::outgoing(false)?.into_iter().chain(protection::outgoing(true)?));
+    all.rows.push(balancer::outgoing()?);
     all.facts.extend(at_tcx()?);
     Ok(all)
 }
@@ -190,7 +196,7 @@ impl Subject {
 
     fn load(self, ingress: u32, all: &mut All) -> anyhow::Result<()> {
         let Subject { name, program, packets } = self;
-        let ours = matches!(program, Program::Plan(_) | Program::Sampled { .. });
+        let ours = matches!(program, Program::Plan(_) | Program::Backend { .. } | Program::Sampled { .. });
         let mut sampler = None;
         let program = match program {
             Program::Plan(node) => {
@@ -199,6 +205,11 @@ impl Subject {
                     loaded.record_sent(&[])?;
                 }
                 all.facts.push(Facts::of(&name, &loaded.facts()?));
+                loaded.program_fd().try_clone_to_owned()?
+            }
+            Program::Backend { node, sent } => {
+                let loaded = loaded(&node, ingress)?;
+                loaded.record_sent(&sent)?;
                 loaded.program_fd().try_clone_to_owned()?
             }
             Program::Sampled { mut node, watches_drops, sent } => {
@@ -273,8 +284,11 @@ fn loaded_with(node: &Node, spec: LoadSpec, ingress: u32) -> anyhow::Result<Load
     };
     if spec.image.is_some() {
         let targets = node.plan.balancers.parts.iter().flat_map(|part| &part.targets);
-        let site =
-            Site { next_hops: targets.map(|target| (target.backend, hop)).collect(), ..Site::default() };
+        let site = Site {
+            addresses: node.world.node_addresses.iter().copied().collect(),
+            next_hops: targets.map(|target| (target.backend, hop)).collect(),
+            ..Site::default()
+        };
         loaded.put_balancers(&node.plan, &spec, &site)?;
     }
     Ok(loaded)

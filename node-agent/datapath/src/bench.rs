@@ -15,7 +15,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::bpf;
-use crate::load::{LoadError, Loaded, test_run};
+use crate::load::{LoadError, Loaded, load_private_mss_clamp, test_run};
 use crate::root::Root;
 use crate::test_run::{RunError, XdpAction};
 use kernel::{PROG_ARRAY, load, new_array, new_map, repeat_run};
@@ -50,6 +50,11 @@ impl Repeatable {
     /// The flow recorder for this program's table. It changes no frame, so it needs no wrapper. Its action is always Pass.
     pub fn flow_recorder(loaded: &Loaded) -> Result<Repeatable, LoadError> {
         Ok(Repeatable { program: loaded.flow_recorder()?, _chain: None, _root: None, is_tc: true })
+    }
+
+    /// A load balancer backend's program at tc egress. It changes only SYN-ACKs, so other frames need no wrapper.
+    pub fn backend_egress() -> Result<Repeatable, LoadError> {
+        Ok(Repeatable { program: load_private_mss_clamp()?, _chain: None, _root: None, is_tc: true })
     }
 
     pub fn program_fd(&self) -> BorrowedFd<'_> {
