@@ -417,3 +417,22 @@ fn a_spare_gets_slots_only_while_all_other_backends_are_closed() {
     service.live.closed.insert(address('A'));
     assert_eq!(service.advance(20).ring().backends(), [address('B')]);
 }
+
+#[test]
+fn both_parts_of_a_split_port_range_keep_its_ring_and_its_drains() {
+    let mut service = Service::of_kubernetes(TCP, "ABC");
+    service.balancer.ports[0].end_port = Some(90);
+    service.set("A", 0).set("AB", 10).set("ABC", 20);
+    let ring = service.ring().clone();
+    let drains = service.drains.values().next().unwrap().clone();
+    service.balancer.ports[0].end_port = Some(84);
+    service.balancer.ports.push(VipPort {
+        name: "two".to_owned(),
+        protocol: TCP,
+        port: 86,
+        end_port: Some(90),
+    });
+    service.advance(30);
+    assert_eq!(Vec::from_iter(service.rings.values()), [&ring; 2]);
+    assert_eq!(Vec::from_iter(service.drains.values()), [&drains; 2]);
+}

@@ -59,22 +59,38 @@ pub fn advance_with(
         if backends.iter().all(|(_, weight)| *weight == 0) {
             backends.iter_mut().for_each(|(spare, weight)| *weight = live.serving.contains(spare).into());
         }
-        let (before, drains) = (rings.get(&vip), drains.get(&vip).map_or(&[][..], Vec::as_slice));
+        let predecessor = predecessor(rings, balancer, vip);
+        let before = rings.get(&predecessor);
+        // The port of another protocol has none of this one's flows.
+        let has_flows = predecessor.protocol == vip.protocol;
+        let drains = drains.get(&predecessor).filter(|_| has_flows).map_or(&[][..], Vec::as_slice);
         let seed = seed(balancer, vip);
         let slots = balancer.slots;
         let ring = if placement == Placement::ByWeight {
             repair(before, drains, seed, &backends, unhealthy, slots)
         } else {
             let bypassed = &live.bypassed;
-            KeptRing { placement, backends: &backends, unhealthy, bypassed, seed, slots }.next(rings, vip)
+            KeptRing { placement, backends: &backends, unhealthy, bypassed, seed, slots }.next(before)
         };
         let balancer = &placement.with_spares(balancer, &ring);
         let rules = before
+            .filter(|_| has_flows)
             .map(|before| DrainRules::new(balancer, vip, [before, &ring], drains, (unhealthy, live), now));
         next_drains.extend(rules.map(|rules| (vip, rules.next())).filter(|(_, drains)| !drains.is_empty()));
         next_rings.insert(vip, ring);
     }
     (next_rings, next_drains)
+}
+
+/// Returns the VIP whose ring this one continues. A Service's new entry may have been part of a port range, so it continues the closest
+/// lower one. That also keeps all ports of an address on the same nodes.
+fn predecessor(rings: &Rings, balancer: &Balancer, vip: Vip) -> Vip {
+    if balancer.options.service.is_none() || rings.contains_key(&vip) {
+        return vip;
+    }
+    let siblings = rings.keys().copied().filter(|other| other.address == vip.address);
+    let closeness = |other: &Vip| (other.protocol == vip.protocol, other.port < vip.port, other.port);
+    siblings.max_by_key(closeness).unwrap_or(vip)
 }
 
 /// Returns the backends that may have connections: those that own a slot and those that are draining.

@@ -11,11 +11,9 @@ use sluice_plan::protocol::UDP;
 use sluice_plan::substitute;
 use sluice_policy::{Balancer, Tunnel};
 
-use super::balancer::Rings;
 use super::hash;
 use super::rebalance::{Weighted, scaled};
 use super::ring::Ring;
-use super::vip::Vip;
 
 /// The rule that assigns a load balancer's slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,9 +77,9 @@ pub(super) struct KeptRing<'a> {
 }
 
 impl KeptRing<'_> {
-    /// Returns the VIP's next ring. Only the slots of an owner that cannot serve move.
-    pub fn next(&self, rings: &Rings, vip: Vip) -> Ring {
-        let mut owners = scaled(previous_ring(rings, vip), self.slots as usize);
+    /// Returns the next ring. Only the slots of an owner that cannot serve move.
+    pub fn next(&self, before: Option<&Ring>) -> Ring {
+        let mut owners = scaled(before, self.slots as usize);
         let usable = self.usable_backends(&owners);
         let successor = self.successor(&owners, &usable);
         for (slot, owner) in (0..).zip(&mut owners) {
@@ -123,10 +121,4 @@ impl KeptRing<'_> {
         let rank = |backend: &IpAddr| (counts.get(backend), hash::address(self.seed, *backend));
         usable.iter().copied().max_by_key(rank)
     }
-}
-
-/// A new port continues the ring of another port, so that all ports of an address stay on the same nodes.
-fn previous_ring(rings: &Rings, vip: Vip) -> Option<&Ring> {
-    let other_port = || rings.iter().find(|(other, _)| other.address == vip.address).map(|(_, ring)| ring);
-    rings.get(&vip).or_else(other_port)
 }
