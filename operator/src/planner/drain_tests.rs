@@ -140,3 +140,21 @@ fn a_node_that_keeps_its_filters_gets_the_drains_if_it_can_read_them() {
         assert_eq!(operator.planned.omitted_for(node).contains(Section::Balancing), drains == 0);
     }
 }
+
+#[test]
+fn a_draining_udp_slot_is_searched_only_if_every_node_and_backend_can_take_part() {
+    let without_strays = Sections::ALL.filter(|section| section != Section::Strays);
+    let release_0_7 = Capabilities { sections: without_strays, ..ALL };
+    for (edge, next, is_searched) in [(ALL, TWO, true), (release_0_7, TWO, false), (ALL, "192.0.2.99", false)]
+    {
+        let mut operator = operator(&[("edge", edge)], ALL);
+        for backend in [ONE, next] {
+            let mut game = web(backend);
+            game["spec"]["ports"][0]["protocol"] = json!("UDP");
+            game["spec"]["healthCheck"] = json!({"tcp": {"port": 80}});
+            operator.save(&[game]);
+        }
+        assert!(!operator.planned.drains.is_empty());
+        assert_eq!(!part(&operator, "edge").unwrap().settings.drains.is_empty(), is_searched, "{next}");
+    }
+}
