@@ -127,7 +127,9 @@ fn explain(evidence: &Evidence) -> Option<String> {
         (Objection::ProxyFailed, Some(Err(failure))) => failure,
         (Objection::ProxyFailed | Objection::ProxyUnknown, _) => "kube-proxy or Cilium has not answered yet",
         (Objection::PodsReplaced, _) => "kube-proxy or Cilium may not have loaded the node's new pod yet",
-        (Objection::Cordoned, _) => "the node is cordoned",
+        (Objection::Cordoned, _) => {
+            "the node is cordoned, and switching it off ends any connections that still pass through it"
+        }
         (Objection::AgentUnreachable, _) => "the node's agent is not responding",
         (Objection::Unready, _) => "the node is not Ready",
         (Objection::NoPodNetwork, _) => "the node's pod network is unavailable",
