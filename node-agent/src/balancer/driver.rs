@@ -50,6 +50,8 @@ struct Work {
     checks: watch::Sender<Checks>,
     strays_failure: LastFailure,
     votes: Vec<Health>,
+    /// The number of load balancers with a detour.
+    bypassing: usize,
     /// The outputs that the kernel has not accepted yet.
     proxies: Option<u16>,
     detours: Option<BTreeMap<String, Detours>>,
@@ -160,10 +162,10 @@ impl Driver {
         let wanted = detours.clone();
         match self.kernel.call(move |datapath| datapath.set_detours(wanted)).await? {
             Ok(()) => {
-                tracing::info!(
-                    balancers = detours.len(),
-                    "changed the detours and the searches for stray flows"
-                );
+                let bypassing = detours.values().filter(|detours| !detours.backends.is_empty()).count();
+                if std::mem::replace(&mut work.bypassing, bypassing) != bypassing {
+                    tracing::info!(balancers = bypassing, "changed the detours around failed backends");
+                }
                 if let Err(error) = self.store.put(DETOURS, detours) {
                     tracing::warn!(%error, "cannot store the detours");
                 }
