@@ -337,10 +337,11 @@ mod slow {
                 "outdated-endpoints",
                 outdated_endpoints::a_node_whose_endpoints_are_outdated_gets_no_new_connections,
             ),
+            // The nodes would still claim the client's ports for the UDP sessions of an earlier scenario.
+            ("udp-sessions", flows::udp_sessions_stay_on_their_pod_while_new_ones_follow_the_weights),
             ("port-range", port_range::a_service_grows_to_a_thousand_ports_and_keeps_its_connections),
             ("kept-state", placement::a_cordon_or_a_new_pod_moves_no_bound_client_and_no_udp_sender),
             ("full-datagrams", placement::full_datagrams_arrive_after_the_only_pod_has_moved),
-            ("udp-sessions", flows::udp_sessions_stay_on_their_pod_while_new_ones_follow_the_weights),
             ("ack-flood", flows::an_ack_flood_is_dropped_after_a_scale_up),
             ("security-group", security_group::a_service_works_without_its_tunnel_behind_a_stateful_firewall),
             ("thousand-connections", a_thousand_connections_live_as_long_as_their_pods),

@@ -10,8 +10,12 @@ use super::{NAMESPACE, NODES, checks, default_drop, install, services};
 /// Installs one operator replica and lets it create the CA. The long test covers three replicas and an existing CA.
 pub fn install_with_defaults(cluster: &Cluster, has_volume: bool) {
     install::prepare_nodes(cluster, &NODES);
-    let chart = install::chart();
-    let command = ["install", "sluice", &chart, "--namespace", NAMESPACE, "--create-namespace"];
+    helm_with_defaults(cluster, "install", &install::chart(), has_volume);
+}
+
+/// `verb` is `install` or `upgrade`.
+pub fn helm_with_defaults(cluster: &Cluster, verb: &str, chart: &str, has_volume: bool) {
+    let command = [verb, "sluice", chart, "--namespace", NAMESPACE, "--create-namespace"];
     let wait = ["--wait", "--timeout", install::PATIENT_HELM];
     let values = [
         ["--set", "image.pullPolicy=Never"],

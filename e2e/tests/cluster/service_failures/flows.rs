@@ -5,12 +5,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use sluice_e2e::harness::cluster::output;
+use sluice_e2e::harness::cluster::{Cluster, Release, output};
 
 use super::Lan;
 use super::floods::Packets;
-use crate::cluster::NODES;
-use crate::cluster::lan_client::Session;
+use crate::cluster::lan_client::{Client, Session};
+use crate::cluster::{NAMESPACE, NODES, install, smoke, upgrades};
 
 /// Selects the forged sources of a flood.
 const FORGED: &str = "-s 100.64.0.0/10";
@@ -89,5 +89,58 @@ impl Lan {
                 arrived() - before < 400
             });
         });
+    }
+}
+
+mod slow {
+    mod upgrade {
+        use super::super::*;
+
+        fn lan_of_the_previous_release() -> Lan {
+            let releases = [Release::this().unwrap(), upgrades::previous_release().unwrap()];
+            let cluster = Cluster::with_nodes("slg", &NODES, &releases).unwrap();
+            let client = Client::join_lan(&cluster);
+            Client::enable_tunnels(&cluster, &NODES);
+            install::prepare_nodes(&cluster, &NODES);
+            smoke::helm_with_defaults(&cluster, "install", &upgrades::previous_chart(), true);
+            let lan = Lan { client, image: cluster.load_web_image().unwrap(), cluster };
+            lan.kubectl("create namespace lan");
+            lan
+        }
+
+        #[test]
+        fn connections_and_sessions_survive_an_upgrade_during_a_drain() {
+            let lan = lan_of_the_previous_release();
+            lan.add_pod("first", NODES[0]);
+            let vips = [lan.expose_with_udp("local", "Local"), lan.expose_with_udp("cluster", "Cluster")];
+            let open_sessions =
+                || vips.map(|vip| lan.client.open_sessions(vip, 30).unwrap()).into_iter().flatten();
+            let mut idle = lan.open(&vips, 30);
+            let mut sessions = Vec::from_iter(open_sessions());
+            assert_stay(&sessions, Duration::from_secs(4), "a quiet time");
+            lan.add_pod("second", NODES[1]);
+            assert_stay(&sessions, Duration::from_secs(8), "a scale-up");
+            idle.extend(lan.open(&vips, 30));
+            let mut busy = lan.open(&vips, 10);
+            sessions.extend(open_sessions());
+
+            std::thread::scope(|scope| {
+                let upgrade = scope.spawn(|| {
+                    smoke::helm_with_defaults(&lan.cluster, "upgrade", &install::chart(), true);
+                    lan.kubectl(&format!(
+                        "--namespace={NAMESPACE} rollout status daemonset/sluice-agent --timeout=120s"
+                    ));
+                });
+                while !upgrade.is_finished() {
+                    assert_stay(&sessions, Duration::from_secs(1), "the upgrade");
+                    lan.check(&mut busy, "a part of the upgrade");
+                }
+            });
+            assert_stay(&sessions, Duration::from_secs(10), "the time after the upgrade");
+            lan.add_pod("third", NODES[2]);
+            assert_stay(&sessions, Duration::from_secs(8), "a scale-up after the upgrade");
+            lan.check(&mut busy, "the upgrade");
+            lan.check(&mut idle, "the upgrade");
+        }
     }
 }
