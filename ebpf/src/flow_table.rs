@@ -2,6 +2,7 @@
 
 #[cfg(not(feature = "tc"))]
 pub mod answered;
+pub mod closing;
 pub mod handshake;
 mod lookup;
 #[cfg(not(feature = "tc"))]
@@ -17,9 +18,10 @@ pub mod unknown;
 #[cfg(not(feature = "tc"))]
 pub mod wanted;
 
-use sluice_abi::{FLOW_TIME_SHIFT, FLOW_WAYS, FlowEntry, FlowKey, kind};
+use sluice_abi::{FLOW_TIME_SHIFT, FLOW_WAYS, Feature, FlowEntry, FlowKey, kind};
 
 use crate::clock::jiffies_ns;
+use crate::constants::enabled;
 use crate::hash::{mix, sum_of_words};
 use crate::maps::FLOWS;
 use crate::packet::{Packet, protocol};
@@ -63,6 +65,13 @@ impl Flow {
         let sum = sum_of_words(self.remote);
         let peer = mix(sum >> 32, sum);
         [mix(peer, (self.protocol as u64) << 32 | self.ports as u64), peer].map(FlowKey::from_hash)
+    }
+
+    /// Returns the key under which the load balancer finds the flow. A CNI's program may translate the local port.
+    #[inline(always)]
+    fn claim_key(&self) -> FlowKey {
+        let [own, peer] = self.keys();
+        if enabled(Feature::RemoteEnds) { remote_end(peer, self.protocol, self.ports) } else { own }
     }
 }
 

@@ -6,7 +6,8 @@ use core::ptr::read_volatile;
 
 use aya_ebpf::bindings::{BPF_TCP_LISTEN, BPF_TCP_TIME_WAIT, bpf_sock, xdp_md};
 use aya_ebpf::helpers::generated::bpf_tcp_check_syncookie;
-use sluice_abi::Feature;
+use sluice_abi::flow_state::CLOSING;
+use sluice_abi::{Feature, FlowKey};
 
 use super::agentless::{self, Answer};
 use super::claims;
@@ -14,6 +15,7 @@ use super::segment::{ACK, Segment, flags, is_syn};
 use crate::constants::enabled;
 use crate::established::Connection;
 use crate::flow_table::answered::claiming_entry;
+use crate::flow_table::closing::is_ruled_out_by_fin;
 use crate::flow_table::unknown::is_complete;
 use crate::frame::Frame;
 use crate::packet::{Packet, protocol};
@@ -32,7 +34,9 @@ pub extern "C" fn has_own_flow(context: *mut xdp_md, packet: *const Packet) -> u
     if is_syn(packet) {
         return 1;
     }
-    if let Some(key) = claiming_entry(packet) {
+    if let Some((key, entry)) = claiming_entry(packet)
+        && (entry.state() != CLOSING || is_of_later_connection(context, packet, key.to_hash()) == 0)
+    {
         withhold_reset(context, packet, key.to_hash());
         return 1;
     }
@@ -43,6 +47,19 @@ pub extern "C" fn has_own_flow(context: *mut xdp_md, packet: *const Packet) -> u
         return 1;
     }
     has_socket(context, packet) as u32
+}
+
+/// Returns 1 if the segment cannot belong to the closing connection with this hash.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_of_later_connection(context: *mut xdp_md, packet: *const Packet, hash: u64) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    if !enabled(Feature::Balancer) || flags(packet) & ACK == 0 {
+        return 0;
+    }
+    let Some(segment) = Segment::of(context, packet) else { return 0 };
+    is_ruled_out_by_fin(FlowKey::from_hash(hash), segment.acknowledgment) as u32
 }
 
 /// Makes the program at egress drop a reset that answers this packet, and remove the flow with this hash. The result is unused.

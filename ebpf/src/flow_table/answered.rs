@@ -1,23 +1,20 @@
 //! Tells the load balancer whether this node has answered a flow.
 
-use sluice_abi::{Feature, FlowKey};
+use sluice_abi::{Feature, FlowEntry, FlowKey};
 
 use super::lookup::find;
-use super::{Flow, now, remote_end};
+use super::{Flow, now};
 use crate::constants::enabled;
 use crate::packet::Packet;
 
-/// Returns the key of the entry that claims the packet's flow. The load balancer has set the ports of a fragment or an ICMP error.
+/// Returns the entry that claims the packet's flow, with its key. The load balancer has set the ports of a fragment or an ICMP error.
 #[inline(always)]
-pub fn claiming_entry(packet: &Packet) -> Option<FlowKey> {
+pub fn claiming_entry(packet: &Packet) -> Option<(FlowKey, FlowEntry)> {
     let ports = [packet.source_port as u16, packet.destination_port as u16];
-    let flow = Flow::of_parsed(packet.family, packet.source, packet.protocol, ports);
-    let [own, peer] = flow.keys();
-    // A CNI's program may translate the local port, and may let another node answer.
-    let has_cni_program = enabled(Feature::RemoteEnds);
-    let key = if has_cni_program { remote_end(peer, flow.protocol, flow.ports) } else { own };
+    let key = Flow::of_parsed(packet.family, packet.source, packet.protocol, ports).claim_key();
     let (_, entry) = find(key.flow_bucket(), key)?;
-    entry.is_claimed(has_cni_program, now()).then_some(key)
+    // A CNI's program may let another node answer.
+    entry.is_claimed(enabled(Feature::RemoteEnds), now()).then_some((key, entry))
 }
 
 /// Removes a flow that the node's stack has turned out not to have.

@@ -10,6 +10,7 @@ use sluice_abi::flow_state::{
 };
 use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, FlowKey, REJECTION_REPLACES, kind};
 
+use super::closing::note_fin;
 use super::handshake::note_syn_ack;
 use super::lookup::is_ruled_out;
 use super::served::note_served;
@@ -45,7 +46,7 @@ pub fn sluice_record(context: TcContext) -> i32 {
         record_forwarded(context);
     }
     match plain(Frame::new(context).by(Access::FirstBuffer)) {
-        Some((flow, state)) if state != ACKNOWLEDGED => record(flow, state),
+        Some((flow, state)) if state != ACKNOWLEDGED && state != CLOSING => record(flow, state),
         _ => _ = record_parsed(context),
     }
     CONTINUE
@@ -128,7 +129,7 @@ fn state_of_segment(flags: u32) -> u64 {
     }
 }
 
-/// Records a SYN-ACK or any other packet. The result is unused.
+/// Records a SYN-ACK, a FIN or any other packet. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
@@ -141,6 +142,11 @@ pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
             && let Some(sequence) = sequence()
         {
             note_syn_ack(flow, sequence);
+        }
+        if state == CLOSING
+            && let Some(sequence) = sequence()
+        {
+            note_fin(flow.claim_key(), u32::from_be(sequence));
         }
         record(flow, state);
     }

@@ -213,6 +213,28 @@ fn a_backend_without_an_agent_does_not_get_the_next_connection_from_a_port() {
 }
 
 #[test]
+fn a_backend_that_has_closed_a_connection_does_not_claim_the_next_one_from_its_port() {
+    const END: u32 = 0x4321_0000;
+    let numbered = |mut segment: Vec<u8>, offset: usize, number: u32| {
+        segment[offset..offset + 4].copy_from_slice(&number.to_be_bytes());
+        segment
+    };
+    let acknowledging = |number| numbered(tcp(1000, 80, ACK), 8, number);
+    for mut fleet in fleets().into_iter().filter(|fleet| fleet.has_agents) {
+        fleet.set(&[1, 0]);
+        assert_eq!(fleet.connect(1000), 1);
+        fleet.answer(1, 6, &numbered(tcp(80, 1000, FIN | ACK), 4, END));
+        for number in [END - 4_000_000, END + 1] {
+            assert_eq!(fleet.deliver_segment(&acknowledging(number)), 1, "{number:x}");
+        }
+        fleet.set(&[2, 1]);
+        assert_eq!(fleet.connect(1000), 2);
+        fleet.set(&[1, 2, 0]);
+        assert_eq!(fleet.deliver_segment(&acknowledging(END + (1 << 30))), 2);
+    }
+}
+
+#[test]
 fn a_new_balancer_node_finds_the_connections_of_backends_with_agents() {
     let mut fleet = Fleet::new(V4_BACKENDS, Tunnel::Ipip, true, None);
     fleet.set(&[1, 0]);
