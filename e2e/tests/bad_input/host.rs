@@ -80,9 +80,17 @@ fn a_wrong_certificate_is_reported_and_enforcement_continues() {
     let other = directory.path().join("other");
     let operator = program("sluice-operator").unwrap().display().to_string();
     run(&operator, &["token", "edge-1", "--data", &other.display().to_string()]).unwrap();
-    let mut command = fleet.agent_command(0, &[]).unwrap();
-    command.env("SLUICE_CA", other.join("pki/ca.crt"));
-    let agent = sluice_testkit::process::Process::start("stranger", directory.path(), command).unwrap();
+    let start_stranger = || {
+        let mut command = fleet.agent_command(0, &[]).unwrap();
+        command.env("SLUICE_CA", other.join("pki/ca.crt"));
+        sluice_testkit::process::Process::start("stranger", directory.path(), command).unwrap()
+    };
+    // The plan has been verified since the boot. A reboot removes the note that says so.
+    let agent = start_stranger();
+    eventually(PATIENCE, || Ok(agent.log().contains("restored the stored plan").then_some(()))).unwrap();
+    drop(agent);
+    fs::remove_dir_all(fleet.bpffs(0).join("verified")).unwrap();
+    let agent = start_stranger();
     let said = eventually(PATIENCE, || {
         Ok(agent.log().lines().find(|line| line.contains("invalid peer certificate")).map(str::to_owned))
     });

@@ -326,6 +326,13 @@ impl Datapath {
         }
     }
 
+    /// See [`is_verified_plan`](crate::is_verified_plan). A failure matters only if the CA changes, so it is only logged.
+    pub fn note_verified_plan(&self, digest: sluice_plan::Hash) {
+        if let Err(error) = crate::verified_plan::note(&self.root, digest) {
+            tracing::warn!(%error, "cannot note the verified plan beside the pins");
+        }
+    }
+
     /// Uninstalls the data plane by detaching all programs and removing all pins. Returns the indexes of the
     /// affected interfaces.
     pub fn detach_all(mut self) -> Result<Vec<u32>> {
@@ -341,6 +348,7 @@ impl Datapath {
             "programs",
             "marks",
             "excluded",
+            crate::verified_plan::DIRECTORY,
             flow_recorders::ROLE.directory,
             mss_clamp::ROLE.directory,
         ] {

@@ -20,6 +20,7 @@ use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
 use crate::plan::lost_interfaces;
 use crate::plan::manifests::{self, Manifests};
+use crate::plan::persisted;
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets;
 use crate::steering::Node;
@@ -246,6 +247,8 @@ impl Engine {
                 return Ok(());
             }
         }
+        let digest = persisted::digest(&schedule, &manifests);
+        self.datapath.call(move |datapath| datapath.note_verified_plan(digest)).await?;
         self.applied.confirm(provenance, schedule, manifests, applied);
         Ok(())
     }
@@ -274,7 +277,10 @@ impl ApplyJob {
         sets::offer(datapath, &self.store, plan, &self.manifests, &self.previous_manifests)?;
         let applied = datapath.apply(plan, &self.interfaces).map_err(|error| Problem::from(&error))?;
         let kept = tracing::info_span!("persist").in_scope(|| self.persist(datapath));
-        let Err(error) = kept else { return Ok((applied, true)) };
+        let Err(error) = kept else {
+            datapath.note_verified_plan(persisted::digest(&self.schedule, &self.manifests));
+            return Ok((applied, true));
+        };
         if matches!(self.confirmation, Some(Confirmation::RolledBack { .. })) {
             // The store still has the pending confirmation, so a restarted agent rolls the plan back again.
             tracing::warn!(%error, "cannot record the rollback on disk");

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use sluice_plan::{Hash, fleet_hash};
+use sluice_datapath::is_verified_plan;
+use sluice_plan::{Hash, Schema, encode, fleet_hash};
 use sluice_proto::{PLAN as PLAN_KEY, set_key, successor_key};
 use sluice_seal::{SignedPayload, TrustAnchors};
 
@@ -43,11 +44,21 @@ pub fn read(config: &Config, store: &Store) -> crate::store::Result<Option<Persi
     }
 }
 
+/// Identifies a plan with its successors and sets, for [`is_verified_plan`].
+pub fn digest(schedule: &PlanSchedule, manifests: &Manifests) -> Hash {
+    let first = schedule.first();
+    digest_of(signed_hash(first.hash, &schedule.stored(), manifests), first.plan.schema)
+}
+
+fn digest_of(fleet_hash: Hash, schema: Schema) -> Hash {
+    Hash::of(&encode(&(fleet_hash, schema.number())))
+}
+
 /// Returns the plan and its successors, decoded with the signed schema. Also tries without the successors, because a
 /// release that does not support them may have left those of an earlier plan.
 ///
 /// # Errors
-/// The CA file is unusable, or the plan does not decode or does not match the operator's signature.
+/// The CA file is unusable, the plan does not decode, or it neither matches the operator's signature nor has been verified since the boot.
 pub fn verify_signature(
     config: &Config,
     provenance: &Provenance,
@@ -61,7 +72,7 @@ pub fn verify_signature(
         TrustAnchors::from_pem(&ca).map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;
     let mut reason = "another release wrote it".to_owned();
     for successors in [successors, &StoredSuccessors::default()] {
-        let fleet_hash = signed_hash(stored, successors, manifests);
+        let fleet_hash = signed_hash(stored.hash, successors, manifests);
         for plan in stored.plans() {
             let statement = SignedPayload {
                 cluster_id: &provenance.cluster,
@@ -70,21 +81,22 @@ pub fn verify_signature(
                 fleet_hash,
                 schema: plan.schema.number(),
             };
-            match trust.verify_persisted(&statement, &provenance.signature) {
-                Ok(()) => {
-                    let first = HashedPlan { hash: stored.hash, plan: Arc::new(plan) };
-                    return PlanSchedule::read(first, successors).map_err(|error| error.to_string());
-                }
-                Err(refused) => reason = refused.to_string(),
+            if let Err(refused) = trust.verify_persisted(&statement, &provenance.signature)
+                && !is_verified_plan(&config.bpffs, digest_of(fleet_hash, plan.schema))
+            {
+                reason = refused.to_string();
+                continue;
             }
+            let first = HashedPlan { hash: stored.hash, plan: Arc::new(plan) };
+            return PlanSchedule::read(first, successors).map_err(|error| error.to_string());
         }
     }
     Err(reason)
 }
 
-fn signed_hash(stored: &StoredPlan, successors: &StoredSuccessors, manifests: &Manifests) -> Hash {
+fn signed_hash(plan: Hash, successors: &StoredSuccessors, manifests: &Manifests) -> Hash {
     let sets = manifests.iter().map(|(name, bytes)| (set_key(name), Hash::of(bytes)));
     let next = successors.next.iter().map(|(at, bytes)| (successor_key(*at), Hash::of(bytes)));
-    let resources: Vec<_> = sets.chain(next).chain([(PLAN_KEY.to_owned(), stored.hash)]).collect();
+    let resources: Vec<_> = sets.chain(next).chain([(PLAN_KEY.to_owned(), plan)]).collect();
     fleet_hash(resources.iter().map(|(key, hash)| (key.as_str(), *hash)))
 }
