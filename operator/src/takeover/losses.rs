@@ -95,7 +95,9 @@ impl<'a> Comparison<'a> {
         let planned = plan.unwrap_or(&nothing);
 
         let mut losses = BTreeSet::new();
-        for path in &enforced.objects {
+        // The block list's filter is in no repository, and stays after its last block.
+        let is_empty_list = |path: &String| *path == filter_path(BLOCK_LIST) && has_no_blocks(enforced);
+        for path in enforced.objects.iter().filter(|path| !is_empty_list(path)) {
             losses.extend(self.lost_policy(node, path, enforced, planned));
         }
         losses.extend(self.unloaded_sets(node, enforced));
@@ -180,6 +182,11 @@ impl<'a> Comparison<'a> {
         let first = lost.iter().next()?;
         Some(Loss::Blocks { first, count: lost.len() })
     }
+}
+
+fn has_no_blocks(enforced: &PlanSummary) -> bool {
+    let listed = enforced.blocks.as_ref().and_then(|blocks| blocks.prefixes.as_deref());
+    listed.is_some_and(|bytes| decode::<Vec<IpNet>>(bytes).is_ok_and(|prefixes| prefixes.is_empty()))
 }
 
 /// Whether a protection that arms no defence on the node would arm them.

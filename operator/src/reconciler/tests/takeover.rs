@@ -208,6 +208,22 @@ async fn a_node_keeps_the_blocks_that_an_older_list_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_does_not_wait_for_an_empty_block_list() {
+    let spec = drop_spec(&json!({"sources": {"sets": ["sluice-blocked"]}}));
+    let block_list = [
+        object(Kind::XdpAddressSet, "sluice-blocked", &json!({"entries": []})),
+        object(Kind::XdpFilter, "sluice-blocked", &spec),
+    ];
+    let mut plan = lost_plan(&block_list).await;
+    assert!(plan.objects.contains(&"XdpFilter/sluice-blocked".to_owned()));
+    plan.blocks = Some(BlockList { hash: vec![1; 32], prefixes: Some(encode(&Vec::<IpNet>::new())) });
+    let mut leader = Leader::start().await;
+    leader.report_all(&plan);
+    leader.apply(&[]).await;
+    assert!(leader.serves("a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_keeps_its_pause() {
     let protection = [object(Kind::XdpProtection, "edge", &json!({"interfaces": {"names": ["eth0"]}}))];
     let paused = PlanSummary { disarmed: vec!["edge".to_owned()], ..lost_plan(&protection).await };
