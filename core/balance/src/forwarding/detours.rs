@@ -23,7 +23,7 @@ pub struct Detours {
     #[serde(skip)]
     pub recovered: BTreeSet<IpAddr>,
     /// The nodes that have flows outside their own slots, each with its [`strays`](crate::strays) in this load balancer.
-    /// [`THIS_NODE`] stands for this node.
+    /// `THIS_NODE` stands for this node.
     #[serde(skip)]
     pub strays: BTreeMap<IpAddr, u64>,
     /// The nodes whose last pod has stopped without the leader noticing. Their UDP sessions must move.
