@@ -115,14 +115,18 @@ impl Fleet {
     }
 }
 
-fn fleets() -> Vec<Fleet> {
-    vec![
-        Fleet::new(V4_BACKENDS, Tunnel::Ipip, true, None),
-        Fleet::new(V6_BACKENDS, Tunnel::Ipip, true, None),
-        Fleet::new(V4_BACKENDS, Tunnel::Gue, true, Some(1)),
-        Fleet::new(V6_BACKENDS, Tunnel::Gue, true, Some(2)),
-        Fleet::new(V4_BACKENDS, Tunnel::Ipip, false, None),
-    ]
+/// Loads one fleet at a time, because its tables take 170 MiB.
+fn fleets() -> impl Iterator<Item = Fleet> {
+    let setups = [
+        (V4_BACKENDS, Tunnel::Ipip, true, None),
+        (V6_BACKENDS, Tunnel::Ipip, true, None),
+        (V4_BACKENDS, Tunnel::Gue, true, Some(1)),
+        (V6_BACKENDS, Tunnel::Gue, true, Some(2)),
+        (V4_BACKENDS, Tunnel::Ipip, false, None),
+    ];
+    setups
+        .into_iter()
+        .map(|(addresses, tunnel, has_agents, local)| Fleet::new(addresses, tunnel, has_agents, local))
 }
 
 #[test]
@@ -154,7 +158,7 @@ fn connections_keep_their_backend_through_overlapping_changes() {
 #[test]
 fn answered_udp_sessions_keep_their_backend_while_new_and_unanswered_ones_follow_the_ring() {
     const UNANSWERED: u16 = 999;
-    for mut fleet in fleets().into_iter().filter(|fleet| fleet.has_agents) {
+    for mut fleet in fleets().filter(|fleet| fleet.has_agents) {
         let mut held = Vec::new();
         for (port, chain) in (1000..).zip([&[0][..], &[1, 0], &[2, 1, 0], &[0, 2, 1, 0], &[1, 2, 0]]) {
             fleet.set(chain);
@@ -171,7 +175,7 @@ fn answered_udp_sessions_keep_their_backend_while_new_and_unanswered_ones_follow
 
 #[test]
 fn a_syn_that_a_backend_has_not_answered_gives_it_no_claim() {
-    for mut fleet in fleets().into_iter().filter(|fleet| fleet.has_agents) {
+    for mut fleet in fleets().filter(|fleet| fleet.has_agents) {
         fleet.set(&[1, 0]);
         assert_eq!([fleet.deliver(1000, SYN), fleet.deliver(1000, ACK)], [1, 0]);
     }
@@ -220,7 +224,7 @@ fn a_backend_that_has_closed_a_connection_does_not_claim_the_next_one_from_its_p
         segment
     };
     let acknowledging = |number| numbered(tcp(1000, 80, ACK), 8, number);
-    for mut fleet in fleets().into_iter().filter(|fleet| fleet.has_agents) {
+    for mut fleet in fleets().filter(|fleet| fleet.has_agents) {
         fleet.set(&[1, 0]);
         assert_eq!(fleet.connect(1000), 1);
         fleet.answer(1, 6, &numbered(tcp(80, 1000, FIN | ACK), 4, END));
