@@ -247,7 +247,7 @@ impl Engine {
                 return Ok(());
             }
         }
-        let digest = persisted::digest(&schedule, &manifests);
+        let digest = persisted::digest(&provenance, &schedule, &manifests);
         self.datapath.call(move |datapath| datapath.note_verified_plan(digest)).await?;
         self.applied.confirm(provenance, schedule, manifests, applied);
         Ok(())
@@ -278,7 +278,8 @@ impl ApplyJob {
         let applied = datapath.apply(plan, &self.interfaces).map_err(|error| Problem::from(&error))?;
         let kept = tracing::info_span!("persist").in_scope(|| self.persist(datapath));
         let Err(error) = kept else {
-            datapath.note_verified_plan(persisted::digest(&self.schedule, &self.manifests));
+            let digest = persisted::digest(&self.provenance, &self.schedule, &self.manifests);
+            datapath.note_verified_plan(digest);
             return Ok((applied, true));
         };
         if matches!(self.confirmation, Some(Confirmation::RolledBack { .. })) {

@@ -44,14 +44,15 @@ pub fn read(config: &Config, store: &Store) -> crate::store::Result<Option<Persi
     }
 }
 
-/// Identifies a plan with its successors and sets, for [`is_verified_plan`].
-pub fn digest(schedule: &PlanSchedule, manifests: &Manifests) -> Hash {
+/// Identifies a plan with its successors, its sets and its signature, for [`is_verified_plan`].
+pub fn digest(provenance: &Provenance, schedule: &PlanSchedule, manifests: &Manifests) -> Hash {
     let first = schedule.first();
-    digest_of(signed_hash(first.hash, &schedule.stored(), manifests), first.plan.schema)
+    digest_of(provenance, signed_hash(first.hash, &schedule.stored(), manifests), first.plan.schema)
 }
 
-fn digest_of(fleet_hash: Hash, schema: Schema) -> Hash {
-    Hash::of(&encode(&(fleet_hash, schema.number())))
+fn digest_of(provenance: &Provenance, fleet_hash: Hash, schema: Schema) -> Hash {
+    let Provenance { cluster, epoch, signature } = provenance;
+    Hash::of(&encode(&(cluster, epoch, signature, fleet_hash, schema.number())))
 }
 
 /// Returns the plan and its successors, decoded with the signed schema. Also tries without the successors, because a
@@ -82,7 +83,7 @@ pub fn verify_signature(
                 schema: plan.schema.number(),
             };
             if let Err(refused) = trust.verify_persisted(&statement, &provenance.signature)
-                && !is_verified_plan(&config.bpffs, digest_of(fleet_hash, plan.schema))
+                && !is_verified_plan(&config.bpffs, digest_of(provenance, fleet_hash, plan.schema))
             {
                 reason = refused.to_string();
                 continue;
