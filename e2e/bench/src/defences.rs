@@ -6,22 +6,23 @@
 mod node;
 mod packets;
 mod peer;
+mod timing;
+pub mod worst_case;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use nix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 use sluice_datapath::bench::{Flows, Repeatable};
 
+use crate::median;
 use crate::report::Table;
-use crate::{median, uninterrupted};
 use node::{Node, Setup};
 use packets::{Kind, Packet};
 use peer::Peer;
+use timing::{Ratio, judged, time};
 
-const WARM_UP: u32 = 750_000;
 const TIMED: u32 = 1_500_000;
 /// No round of a pass begins after this time.
 const PASS_TIME: Duration = Duration::from_secs(28);
@@ -54,13 +55,6 @@ pub struct Row {
     pub ipv6_to_ipv4: f64,
     /// The node with the firewall, as a share of its copy.
     pub to_copy: f64,
-}
-
-/// The median of the rounds' ratios, and half of their interquartile range.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Ratio {
-    pub median: f64,
-    pub error: f64,
 }
 
 #[derive(Debug, Serialize)]
@@ -123,58 +117,35 @@ impl Samples {
             reference_ns: median(self.0[&(Subject::Reference, v4)].iter().copied()),
             alone: of_reference(alone),
             with_firewall: of_reference(firewall),
-            target: if kind.has_peer() { 0.5 } else { 2.5 },
+            target: if kind.has_peer() { 0.4 } else { 2.5 },
             ipv6_to_ipv4: of_v4(alone).max(of_v4(firewall)),
             to_copy: self.ratio((firewall, v4), (copy, v4)).median,
         }
     }
 
     fn ratio(&self, one: (Subject, Packet), other: (Subject, Packet)) -> Ratio {
-        let mut ratios =
-            Vec::from_iter(self.0[&one].iter().zip(&self.0[&other]).map(|(one, other)| one / other));
-        ratios.sort_by(f64::total_cmp);
-        let (last, quarter) = (ratios.len() - 1, ratios.len() / 4);
-        let median = f64::midpoint(ratios[last / 2], ratios[ratios.len() / 2]);
-        Ratio { median, error: (ratios[last - quarter] - ratios[quarter]) / 2.0 }
+        Ratio::of(&self.0[&one], &self.0[&other])
     }
 }
 
 fn reference(peer: &Peer, packet: Packet, ingress: u32) -> anyhow::Result<f64> {
     let frame = packet.frame();
     if !packet.kind.has_peer() {
-        return time(&Repeatable::wrapped_empty(&frame, &Flows::Valid)?, &frame, ingress, || ());
+        return time(&Repeatable::wrapped_empty(&frame, &Flows::Valid)?, &frame, ingress, TIMED, || ());
     }
     let program = Repeatable::wrapped(peer.program.program_fd(), &frame, &Flows::Valid)?;
     ensure!(packet.has_verdict(&program, ingress)?, "xdp_synproxy does not handle {packet:?}");
-    time(&program, &frame, ingress, || ())
-}
-
-/// Returns the thread's CPU time for one packet, in nanoseconds. `prepare` runs before each run.
-fn time(program: &Repeatable, frame: &[u8], ingress: u32, mut prepare: impl FnMut()) -> anyhow::Result<f64> {
-    let mut run = |packets| {
-        uninterrupted(|| {
-            prepare();
-            let start = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)?;
-            program.run(frame, packets, ingress)?;
-            Ok(Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)? - start))
-        })
-    };
-    run(WARM_UP)?;
-    Ok(run(TIMED)?.as_nanos() as f64 / f64::from(TIMED))
+    time(&program, &frame, ingress, TIMED, || ())
 }
 
 impl Results {
     pub fn tables(&self) -> [Table; 2] {
-        let judged = |figure: String, is_missed| if is_missed { format!("{figure} missed") } else { figure };
-        let against = |ratio: Ratio, target: f64| {
-            judged(format!("{:.2} ±{:.2}", ratio.median, ratio.error), ratio.median - ratio.error > target)
-        };
         let cost = |row: &Row| {
             let name = format!("{} / {}", row.packet, row.reference);
             vec![
                 name,
-                against(row.alone, row.target),
-                against(row.with_firewall, row.target),
+                row.alone.against(Some(row.target)),
+                row.with_firewall.against(Some(row.target)),
                 row.target.to_string(),
             ]
         };

@@ -112,6 +112,13 @@ impl Fleet {
         Ok(std::fs::rename(temporary, self.policies().join(file))?)
     }
 
+    /// Returns a command that runs the CLI against this fleet's operator.
+    pub fn cli(&self) -> anyhow::Result<Command> {
+        let mut command = self.hub.command(self.program("kubectl-sluice")?);
+        command.env_remove("KUBECONFIG").arg("--data").arg(self.data());
+        Ok(command)
+    }
+
     pub fn start_operator(&mut self) -> anyhow::Result<()> {
         let command = self.operator_command(&self.hub, &self.data())?;
         let mut operator = Process::start("operator", &self.options.directory, command)?;

@@ -112,7 +112,7 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
     let table = match flows {
         Flows::Some(flows) => Some(new_array("flows", bytemuck::cast_slice(flows), size_of::<Flow>())?),
         Flows::SomeV6(sources) => Some(new_array("flows", sources.as_flattened(), size_of::<[u8; 16]>())?),
-        Flows::Forged | Flows::Valid => {
+        Flows::Forged | Flows::Valid | Flows::Chosen { .. } => {
             // Two wrappers of one program must not repeat each other's packets.
             static FIRST: AtomicU64 = AtomicU64::new(0);
             Some(new_array("number", &FIRST.fetch_add(1 << 25, Ordering::Relaxed).to_ne_bytes(), 8)?)

@@ -2,12 +2,11 @@
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use aya::maps::{Map, MapData, RingBuf};
-use sluice_datapath::bench::{Flows, Foreign, Repeatable};
+use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::packets::typical::MAC;
 use sluice_e2e::protection::{PATIENCE, PROTECTION, protection_above};
@@ -15,6 +14,7 @@ use sluice_testkit::netns::index;
 use tempfile::TempDir;
 
 use super::packets::{FLOODED_PORT, Kind, NODE4, NODE6, OTHER_PORT, Packet};
+use super::timing::{time, wrap_attached};
 use crate::uninterrupted;
 
 /// The policies of the guides on firewalls, blocking addresses and countries, and a load balancer.
@@ -90,23 +90,15 @@ impl Node {
         self.inside(|ingress| {
             // A full ring would lower the sampling rate, and with it the cost.
             let mut ring = RingBuf::try_from(Map::from_map_data(MapData::from_pin(samples)?)?)?;
-            let cost = super::time(&program, &packet.frame(), ingress, || while ring.next().is_some() {})?;
+            let drain_ring = || while ring.next().is_some() {};
+            let cost = time(&program, &packet.frame(), ingress, super::TIMED, drain_ring)?;
             ensure!(packet.has_verdict(&program, ingress)?, "{setup:?} does not handle {packet:?}");
             Ok(cost)
         })
     }
 
-    /// Wraps the attached root program.
     fn wrapped(&self, packet: Packet) -> anyhow::Result<Repeatable> {
-        let is_root =
-            |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("root-"));
-        let pins = std::fs::read_dir(self.fleet.bpffs(0).join("programs"))?;
-        let root = pins.filter_map(|pin| Some(pin.ok()?.path())).find(is_root).context("no root program")?;
-        Ok(Repeatable::wrapped(
-            Foreign::pinned(&root.join("program"))?.program_fd(),
-            &packet.frame(),
-            &Flows::Valid,
-        )?)
+        wrap_attached(&self.fleet, &packet.frame(), &Flows::Valid)
     }
 
     /// Sends a burst of each flood. Returns those that the node does not defend against yet.

@@ -13,9 +13,7 @@ pub struct TrafficReport(pub Vec<Value>);
 
 impl Fleet {
     pub fn check_traffic(&self, arguments: &[&str]) -> anyhow::Result<TrafficReport> {
-        let mut command = self.hub.command(self.program("kubectl-sluice")?);
-        command.env_remove("KUBECONFIG").arg("--data").arg(self.data());
-        TrafficReport::of(&mut command, arguments)
+        TrafficReport::of(&mut self.cli()?, arguments)
     }
 }
 

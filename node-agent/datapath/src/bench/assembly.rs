@@ -4,6 +4,8 @@
 
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 
+use sluice_plan::protocol::{TCP, UDP};
+
 use super::flows::{Flows, RESTORED, SHORTEST};
 use crate::load::assembler::Operand::{self, Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
@@ -26,6 +28,7 @@ const IDENTIFICATION: i16 = 14 + 4;
 const SOURCE: i16 = 14 + 12;
 const SOURCE_V6: i16 = 14 + 8;
 const SOURCE_PORT: i16 = 14 + 20;
+const VLAN_TAG: [u8; 2] = [0x81, 0x00];
 /// Offsets in the TCP header.
 const SEQUENCE: i16 = 4;
 const ACKNOWLEDGMENT: i16 = 8;
@@ -85,7 +88,7 @@ pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Assembler
 pub fn wrapper(frame: &[u8], flows: &Flows, chain: RawFd, table: RawFd) -> Assembler {
     // The flags of TCP and DNS lie behind the usual bytes in IPv6. These flows keep no counter there.
     let length = match flows {
-        Flows::Valid => frame.len(),
+        Flows::Valid | Flows::Chosen { .. } => frame.len(),
         Flows::Forged if is_v6(frame) => RESTORED + 4,
         _ => RESTORED,
     };
@@ -145,12 +148,21 @@ fn restore_length(code: &mut Assembler, frame: &[u8]) {
     code.bind(done);
 }
 
+/// Returns the offset of the IP header.
+fn network(frame: &[u8]) -> usize {
+    if frame[12..14] == VLAN_TAG { 18 } else { 14 }
+}
+
 fn is_v6(frame: &[u8]) -> bool {
-    frame[14] >> 4 == 6
+    frame[network(frame)] >> 4 == 6
+}
+
+fn protocol(frame: &[u8]) -> u8 {
+    frame[network(frame) + if is_v6(frame) { 6 } else { 9 }]
 }
 
 fn is_tcp(frame: &[u8]) -> bool {
-    frame[14 + if is_v6(frame) { 6 } else { 9 }] == sluice_plan::protocol::TCP
+    protocol(frame) == TCP
 }
 
 /// The number of bytes must be even.
@@ -179,6 +191,10 @@ fn next_number(code: &mut Assembler, map: RawFd) {
 fn next_random(code: &mut Assembler, map: RawFd, rounds: usize) {
     code.load_map_value(SPARE, map);
     count(code, 8, SPARE, 0);
+    hash_number(code, rounds);
+}
+
+fn hash_number(code: &mut Assembler, rounds: usize) {
     code.load_constant(SUM, 0x9e37_79b1_7f4a_7c15);
     for _ in 0..rounds {
         code.compute(op::MUL, NUMBER, Register(SUM));
@@ -227,10 +243,39 @@ fn vary(code: &mut Assembler, frame: &[u8], flows: &Flows, table: RawFd) {
             vary_sequence(code);
         }
         Flows::Valid => vary_with_checksums(code, frame, table, (source, port)),
+        Flows::Chosen { source_bytes, is_repeated } => {
+            code.load_map_value(SPARE, table);
+            count(code, 8, SPARE, 0);
+            code.compute(op::RSH, NUMBER, Constant(u32::from(*is_repeated)));
+            hash_number(code, 2);
+            vary_chosen(code, frame, *source_bytes);
+        }
         Flows::Some(flows) => copy_flow(code, flows.len(), table, [source, port]),
         Flows::SomeV6(sources) => {
             copy_flow(code, sources.len(), table, [0, 4, 8, 12].map(|word| SOURCE_V6 + word))
         }
+    }
+}
+
+fn vary_chosen(code: &mut Assembler, frame: &[u8], source_bytes: usize) {
+    let network = network(frame);
+    let (source_end, transport) = if is_v6(frame) {
+        (network + 14, network + 40)
+    } else {
+        (network + 16, network + usize::from(frame[network] & 0x0f) * 4)
+    };
+    if source_bytes == 4 {
+        make_unicast(code);
+    }
+    if source_bytes > 0 {
+        code.store(source_bytes, FRAME, (source_end - source_bytes) as i16, Register(NUMBER));
+    }
+    code.compute(op::RSH, NUMBER, Constant(32));
+    if matches!(protocol(frame), TCP | UDP) {
+        code.store(2, FRAME, transport as i16, Register(NUMBER));
+    }
+    if is_tcp(frame) {
+        code.store(4, FRAME, transport as i16 + SEQUENCE, Register(NUMBER));
     }
 }
 

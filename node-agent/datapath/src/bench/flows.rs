@@ -23,6 +23,13 @@ pub enum Flows {
         /// Otherwise the source port is random too.
         keeps_port: bool,
     },
+    /// An attacker's choice. The frame may be IPv6, and may have a VLAN tag or IPv4 options.
+    Chosen {
+        /// This many bytes at the end of the source address are random: 0, 1, 2 or 4. So are the source port and the sequence number.
+        source_bytes: usize,
+        /// Each packet is sent twice.
+        is_repeated: bool,
+    },
     /// Each run picks one of these flows pseudo-randomly. The frame must be as for `Many`.
     Some(Vec<Flow>),
     /// Each run picks one of these IPv6 source addresses pseudo-randomly.

@@ -1,21 +1,41 @@
-//! Command that measures the defences beside the kernel's SYN proxy; see `docs/performance/benchmarks.md`.
+//! Command that measures the defences beside the kernel's SYN proxy, and their worst case; see `docs/performance/benchmarks.md`.
 //!
 //! Needs root.
 
 use clap::Args;
+use serde_json::json;
+use sluice_bench::defences::{self, worst_case};
 
 use crate::page;
 
 #[derive(Args)]
 pub struct Arguments {
     /// Passes of a few rounds, each with new nodes. By default, passes are added until a node and its copy agree within 5 %.
+    /// 0 skips the usual packets.
     #[arg(long, conflicts_with = "write")]
     passes: Option<usize>,
+    /// Rounds of the worst case. 0 skips it.
+    #[arg(long, conflicts_with = "write", default_value_t = worst_case::ROUNDS)]
+    rounds: usize,
+    /// Measure only the rows of the worst case whose name has this word.
+    #[arg(long, conflicts_with = "write", default_value = "")]
+    rows: String,
     #[command(flatten)]
     page: page::Arguments,
 }
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let results = sluice_bench::defences::measure(arguments.passes)?;
-    arguments.page.publish("bench-defences", &results.tables(), serde_json::to_value(&results)?)
+    let mut tables = Vec::new();
+    let mut report = json!({});
+    if arguments.passes != Some(0) {
+        let results = defences::measure(arguments.passes)?;
+        tables.extend(results.tables());
+        report = serde_json::to_value(&results)?;
+    }
+    if arguments.rounds != 0 {
+        let rows = worst_case::measure(arguments.rounds, &arguments.rows)?;
+        tables.push(worst_case::table(&rows));
+        report["worst_case"] = serde_json::to_value(&rows)?;
+    }
+    arguments.page.publish("bench-defences", &tables, report)
 }

@@ -1,0 +1,276 @@
+//! Starts an operator with two nodes, whose first has servers and a client, and sends the packets of a case to that node.
+
+use std::fmt::Write;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use serde_json::Value;
+use sluice_datapath::bench::Repeatable;
+use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::packets::typical::MAC;
+use sluice_e2e::protection::{PATIENCE, PROTECTION, protection_above};
+use sluice_testkit::netns::index;
+use sluice_testkit::process::{Process, eventually};
+use socket2::{Domain, Socket, Type};
+use tempfile::TempDir;
+
+use super::cases::{
+    CLIENT, CLIENT_PORT, Case, DRAINING_VIP, LIMITED_PORT, MANY_RULES, SETTLED_VIP, SSH_PORT, UDP_PORTS,
+    VERY_MANY_RULES,
+};
+use crate::defences::packets::{FLOODED_PORT, NODE4};
+use crate::defences::timing::{time, wrap_attached};
+use crate::uninterrupted;
+
+const SERVICES: &str = include_str!("services.yaml");
+/// The frames of a case are all alike, unlike an attacker's. The leader gets too few samples to mine a pattern from them.
+const FLEET: &str = "addressPools:\n- {name: public, prefixes: [203.0.113.0/24], namespaces: [default]}\n\
+                     sampling: {maxFleetSamplesPerSecond: 2}\n";
+/// The rules outlast the other cases of a round.
+const HOLD_DOWN: &str = "holdDown: 10m";
+const RULES_PER_FILTER: u16 = 1_000;
+const BURST: u32 = 300_000;
+/// Half as many must make the program queue its attempts.
+const TIMED: u32 = 1_200_000;
+/// The agent must sample several of them.
+const CONNECTIONS: usize = 30;
+const SINGLE_RUNS: usize = 200;
+/// A defence lets a trickle through, and a capacity or a regular gets its rate.
+const MAX_WRONG_RUNS: usize = 80;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Variant {
+    /// The number of filter rules.
+    pub rules: u16,
+    /// `kubectl sluice top` runs.
+    pub is_watched: bool,
+}
+
+impl Variant {
+    pub const ALL: [Variant; 4] = [
+        Variant { rules: 0, is_watched: false },
+        Variant { rules: 0, is_watched: true },
+        Variant { rules: MANY_RULES, is_watched: false },
+        Variant { rules: VERY_MANY_RULES, is_watched: false },
+    ];
+}
+
+pub struct Site {
+    pub variant: Variant,
+    top: Option<Process>,
+    /// The UDP client stops when this is dropped.
+    _is_running: Arc<()>,
+    _connections: Vec<TcpStream>,
+    _listeners: Vec<TcpListener>,
+    fleet: Fleet,
+    _directory: TempDir,
+}
+
+impl Site {
+    pub fn start(variant: Variant) -> anyhow::Result<Site> {
+        let directory = tempfile::tempdir()?;
+        let prefix = format!("bw{}{}-", variant.rules, u8::from(variant.is_watched));
+        let mut fleet = Fleet::build(Options::unique(&prefix, 2, directory.path()))?;
+        // The node challenges only the frames for its own MAC address.
+        let mac = MAC.map(|byte| format!("{byte:02x}")).join(":");
+        fleet.edges[0].netns.ip(&["link", "set", "eth0", "address", &mac])?;
+        fleet.route_between_edges()?;
+        enforce_policies(&mut fleet, variant.rules)?;
+
+        let listen = |port| Ok(TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))?);
+        let ports = [FLOODED_PORT, SSH_PORT, LIMITED_PORT];
+        let listeners = fleet.edges[0].netns.inside(|| ports.into_iter().map(listen).collect())?;
+        let connections = connect_client(&fleet)?;
+        let is_running = Arc::new(());
+        start_udp_service(&fleet, Arc::downgrade(&is_running))?;
+
+        let mut top = None;
+        if variant.is_watched {
+            let mut command = fleet.cli()?;
+            command.args(["top", "--watch", "-o", "json"]);
+            top = Some(Process::start("top", directory.path(), command)?);
+        }
+        Ok(Site {
+            variant,
+            top,
+            _is_running: is_running,
+            _connections: connections,
+            _listeners: listeners,
+            fleet,
+            _directory: directory,
+        })
+    }
+
+    /// Sends a burst. Returns what is wrong if the node does not defend itself against it yet.
+    pub fn flood(&self, case: &Case) -> anyhow::Result<Option<String>> {
+        self.with_program(case, |program, ingress| {
+            uninterrupted(|| Ok(program.run(&case.frame, BURST, ingress)?))?;
+            self.wrong_verdicts(case, program, ingress)
+        })
+    }
+
+    /// Returns the nanoseconds for one packet.
+    pub fn cost(&self, case: &Case) -> anyhow::Result<f64> {
+        self.with_program(case, |program, ingress| {
+            let cost = time(program, &case.frame, ingress, TIMED, || ())?;
+            if let Some(problem) = self.wrong_verdicts(case, program, ingress)? {
+                bail!(problem);
+            }
+            Ok(cost)
+        })
+    }
+
+    /// A cheap drop stream is worthless if it has no samples.
+    pub fn check_that_top_shows_sources(&self) -> anyhow::Result<()> {
+        let Some(top) = &self.top else { return Ok(()) };
+        let has_sources = |line: &str| {
+            let view: Value = serde_json::from_str(line).unwrap_or_default();
+            view["sources"]["addresses"].as_array().is_some_and(|sources| !sources.is_empty())
+        };
+        ensure!(top.log().lines().any(has_sources), "`top` has shown no sources");
+        Ok(())
+    }
+
+    fn with_program<T: Send>(
+        &self,
+        case: &Case,
+        work: impl FnOnce(&Repeatable, u32) -> anyhow::Result<T> + Send,
+    ) -> anyhow::Result<T> {
+        let program = wrap_attached(&self.fleet, &case.frame, &case.flows)?;
+        self.fleet.edges[0].netns.inside(|| work(&program, index("eth0")?))
+    }
+
+    /// Runs single packets, and describes the result if too few get a verdict of the case.
+    fn wrong_verdicts(
+        &self,
+        case: &Case,
+        program: &Repeatable,
+        ingress: u32,
+    ) -> anyhow::Result<Option<String>> {
+        let mut wrong = Vec::new();
+        for _ in 0..SINGLE_RUNS {
+            let verdict = program.run(&case.frame, 1, ingress)?;
+            if !case.verdicts.contains(&verdict) {
+                wrong.push(verdict);
+            }
+        }
+        if wrong.len() <= MAX_WRONG_RUNS {
+            return Ok(None);
+        }
+        let (count, example) = (wrong.len(), wrong[0]);
+        Ok(Some(format!(
+            "{}, {:?}: {count} of {SINGLE_RUNS} packets get a verdict like {example:?}",
+            case.name, self.variant
+        )))
+    }
+}
+
+/// Starts the fleet, and then moves the slots of [`DRAINING_VIP`] to the first node.
+fn enforce_policies(fleet: &mut Fleet, rules: u16) -> anyhow::Result<()> {
+    let services =
+        |own: &str, other: &str| SERVICES.replace("OWN_WEIGHT", own).replace("OTHER_WEIGHT", other);
+    let capacity = format!(
+        "services: [{{protocol: TCP, port: {LIMITED_PORT}, capacity: {{newFlowsPerSecond: 2000, requestsPerSecond: 2000}}}}]"
+    );
+    fleet.write_policy("fleet.yaml", FLEET)?;
+    fleet.write_policy("protection.yaml", &protection_above("{}", &[&capacity, HOLD_DOWN]))?;
+    fleet.write_policy("services.yaml", &services("0", "1"))?;
+    let mut names = Vec::from([PROTECTION, "settled", "draining"].map(str::to_owned));
+    for first in (0..rules).step_by(RULES_PER_FILTER.into()) {
+        let name = format!("rules-{first}");
+        fleet.write_policy(
+            &format!("{name}.yaml"),
+            &filter(&name, first..rules.min(first + RULES_PER_FILTER))?,
+        )?;
+        names.push(name);
+    }
+    fleet.start()?;
+    for name in &names {
+        fleet.wait_ready(name, 2, "", PATIENCE)?;
+    }
+    let before = fleet.wait_ready("draining", 2, "", PATIENCE)?;
+    fleet.write_policy("services.yaml", &services("1", "0"))?;
+    fleet.wait_ready("draining", 2, &before.hash, PATIENCE)?;
+    Ok(())
+}
+
+/// Each rule drops TCP from its own /24 to its own port, so none matches a case.
+fn filter(name: &str, numbers: std::ops::Range<u16>) -> anyhow::Result<String> {
+    let mut text = format!(
+        "apiVersion: sluice.dev/v1alpha1\nkind: XdpFilter\nmetadata: {{name: {name}}}\nspec:\n  interfaces: {{defaultRoute: true}}\n  rules:\n"
+    );
+    for number in numbers {
+        let [high, low] = number.to_be_bytes();
+        let port = 10_000 + number;
+        let matched = format!(
+            "protocols: [TCP], sources: {{cidrs: [100.{high}.{low}.0/24]}}, destinationPorts: [\"{port}\"]"
+        );
+        writeln!(text, "  - {{name: rule-{number}, action: Drop, match: {{{matched}}}}}")?;
+    }
+    Ok(text)
+}
+
+/// Connects to each address, because a node defends TCP only at an address from which it has sent. Returns the open connections.
+fn connect_client(fleet: &Fleet) -> anyhow::Result<Vec<TcpStream>> {
+    let client = CLIENT.to_string();
+    fleet.hub.ip(&["address", "add", &client, "dev", "lo"])?;
+    for destination in [NODE4, SETTLED_VIP, DRAINING_VIP] {
+        fleet.hub.ip(&[
+            "route",
+            "add",
+            &destination.to_string(),
+            "via",
+            &NODE4.to_string(),
+            "src",
+            &client,
+        ])?;
+    }
+    fleet.hub.inside(|| {
+        let mut connections = Vec::new();
+        for address in [NODE4, SETTLED_VIP, DRAINING_VIP].repeat(CONNECTIONS) {
+            // The slots move a moment after the policy is Ready.
+            let connect = || Ok(TcpStream::connect_timeout(&(address, FLOODED_PORT).into(), PATIENCE).ok());
+            connections.push(eventually(PATIENCE, connect)?);
+            std::thread::sleep(REQUEST_INTERVAL / 10);
+        }
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from((CLIENT, CLIENT_PORT)).into())?;
+        socket.connect_timeout(&SocketAddr::from((NODE4, LIMITED_PORT)).into(), PATIENCE)?;
+        connections.push(socket.into());
+        Ok(connections)
+    })
+}
+
+/// Lets the client use the UDP server at both ports, for as long as `is_running` has its value.
+fn start_udp_service(fleet: &Fleet, is_running: Weak<()>) -> anyhow::Result<()> {
+    let bind = |port| -> anyhow::Result<UdpSocket> {
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
+        socket.set_read_timeout(Some(REQUEST_INTERVAL))?;
+        Ok(socket)
+    };
+    let client = fleet.hub.inside(|| bind(0))?;
+    let servers: Vec<UdpSocket> =
+        fleet.edges[0].netns.inside(|| UDP_PORTS.into_iter().map(bind).collect())?;
+    std::thread::spawn(move || {
+        while is_running.strong_count() > 0 {
+            for (server, port) in servers.iter().zip(UDP_PORTS) {
+                // A lost request is repeated in the next turn.
+                let _ = exchange(&client, server, port);
+            }
+            std::thread::sleep(REQUEST_INTERVAL);
+        }
+    });
+    Ok(())
+}
+
+fn exchange(client: &UdpSocket, server: &UdpSocket, port: u16) -> std::io::Result<()> {
+    let mut message = [0; 200];
+    client.send_to(&message, (NODE4, port))?;
+    let (_, sender) = server.recv_from(&mut message)?;
+    server.send_to(&message, sender)?;
+    client.recv(&mut message)?;
+    Ok(())
+}
