@@ -2,13 +2,12 @@
 //!
 //! A settled ring slot needs no state, so every node chooses the same backend. `docs/design/balancer.md` describes the search in the others.
 
-mod agentless;
+pub mod agentless;
 pub mod choice;
 pub mod claims;
 mod delivery;
-pub mod fast;
 pub mod forwarded;
-mod hash;
+pub mod hash;
 mod identify;
 mod oversize;
 mod own_flows;

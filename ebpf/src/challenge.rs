@@ -1,13 +1,12 @@
 //! The SYN challenge: a source gets its SYNs through once it has shown that it receives packets at its address.
 //!
-//! `docs/design/defences.md` explains the method. This file has the pipeline's stages, and `fast.rs` the fast path's.
+//! `docs/design/defences.md` explains the method. This file has the pipeline's stages, and `fast_path/reply.rs` the fast path's.
 
-pub mod fast;
-mod permit;
+pub mod permit;
 pub mod reply;
 pub mod segment;
 pub mod truncation;
-mod trust;
+pub mod trust;
 
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Budget, Counted, Feature, kind, proof};

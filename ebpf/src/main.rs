@@ -39,6 +39,8 @@ mod clock;
 mod constants;
 #[cfg(target_arch = "bpf")]
 mod count;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod direct_value;
 #[cfg(target_arch = "bpf")]
 mod established;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]

@@ -3,7 +3,7 @@
 pub mod capacity;
 mod check;
 mod datagrams;
-pub mod fast;
+pub mod index;
 mod usage;
 
 use aya_ebpf::bindings::xdp_md;

@@ -68,6 +68,10 @@ impl Shape {
         Shape { is_v6: number >= Shape::KINDS.len(), transport, fragment, number }
     }
 
+    pub fn all() -> impl Iterator<Item = Shape> {
+        (0..Shape::COUNT).map(Shape::numbered)
+    }
+
     /// Returns the first shape of the same family.
     pub const fn family(self) -> Shape {
         Shape::numbered(if self.is_v6 { Shape::KINDS.len() } else { 0 })

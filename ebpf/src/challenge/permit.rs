@@ -6,7 +6,7 @@ use sluice_abi::{NETWORK_BUCKETS, REPLIES_PER_NETWORK, UNITS_PER_NS};
 use super::segment::Segment;
 use crate::barrier::{opaque, prefetch};
 use crate::clock::jiffies_ns;
-use crate::fast_path::direct_value;
+use crate::direct_value::direct_value;
 use crate::frame::{Frame, interface};
 use crate::maps::{REPLIES, REPLY_TOKENS};
 use crate::token_bucket::{debt, take};

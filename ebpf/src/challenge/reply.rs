@@ -11,7 +11,7 @@ use crate::frame::{Access, Frame};
 use crate::packet::{Packet, protocol};
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
-pub(super) const TCP_HEADER: u32 = 20;
+pub const TCP_HEADER: u32 = 20;
 /// The first two words of the IPv4 header: no options, 40 bytes in all, and the flag Don't Fragment.
 const IPV4_START: [u32; 2] = [0x4500_0028u32.to_be(), 0x0000_4000u32.to_be()];
 
@@ -44,20 +44,20 @@ fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
 
 /// Turns the frame around, and removes the `excess` bytes behind the new headers. Checksum offload would add them to the checksum.
 #[inline(always)]
-pub(super) fn finish(frame: Frame, excess: i32) -> Option<()> {
+pub fn finish(frame: Frame, excess: i32) -> Option<()> {
     frame.swap_macs()?;
     // SAFETY: the kernel provides a valid context, and no pointer into the frame is used afterwards.
     (excess <= 0 || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
 }
 
 #[inline(always)]
-pub(super) fn ipv4_header(syn: &Segment) -> [u32; 5] {
+pub fn ipv4_header(syn: &Segment) -> [u32; 5] {
     let addresses = [syn.destination[1], syn.source[1]].map(|low| (low as u32).to_be());
     ipv4(IPV4_START[0], IPV4_START[1], protocol::TCP, addresses)
 }
 
 #[inline(always)]
-pub(super) fn ipv6_header(syn: &Segment) -> [u64; 5] {
+pub fn ipv6_header(syn: &Segment) -> [u64; 5] {
     let (from, to) = (syn.destination.map(u64::to_be), syn.source.map(u64::to_be));
     [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]]
 }
@@ -65,7 +65,7 @@ pub(super) fn ipv6_header(syn: &Segment) -> [u64; 5] {
 /// In generic mode, the reply inherits a SYN's request for checksum offload. The NIC then expects the sum of the pseudo-header in the
 /// checksum field. The window is chosen so that this sum is also the final checksum, which makes the reply valid with and without offload.
 #[inline(always)]
-pub(super) fn tcp_header(syn: &Segment) -> [u32; 5] {
+pub fn tcp_header(syn: &Segment) -> [u32; 5] {
     let (acknowledged, ports, flags) = (syn.cookie(period()), syn.ports.rotate_left(16), 5 << 28 | ACK << 16);
     let partial = checksum(address_sum(syn) + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
     let window = checksum(2 * partial as u64 + ports as u64 + acknowledged as u64 + flags as u64);
@@ -74,7 +74,7 @@ pub(super) fn tcp_header(syn: &Segment) -> [u32; 5] {
 
 /// The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
 #[inline(always)]
-pub(super) fn address_sum(Segment { source, destination, .. }: &Segment) -> u64 {
+pub fn address_sum(Segment { source, destination, .. }: &Segment) -> u64 {
     let halves = |word: u64| (word >> 32) + (word as u32 as u64);
     halves(source[0]) + halves(source[1]) + halves(destination[0]) + halves(destination[1])
 }

@@ -18,7 +18,7 @@ pub const DNS_PORT: u32 = 53;
 /// Offsets from the UDP header.
 const FLAGS: usize = 10;
 const ADDITIONAL: usize = 18;
-pub(super) const QUESTION: usize = 20;
+pub const QUESTION: usize = 20;
 const MAX_NAME: usize = u8::MAX as usize;
 const MAX_LABEL: u8 = 63;
 /// The name of an IPv6 address has 34. A query with more gets the retry test.
@@ -41,7 +41,7 @@ pub extern "C" fn question_end(context: *mut xdp_md, packet: *const Packet) -> u
 }
 
 #[inline(always)]
-pub(super) fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
+pub fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
     let (udp, ip_header) = (packet.transport as usize, if packet.is_v6() { 40 } else { 20 });
     (packet.fragment == kind::WHOLE
         && packet.malformed == 0
@@ -91,7 +91,7 @@ pub extern "C" fn send_truncated(context: *mut xdp_md, packet: *const Packet) ->
 
 /// Writes the answer from the IP header on, and returns the number of bytes behind it. `sum` runs [`sum_answer`].
 #[inline(always)]
-pub(super) fn rewrite(
+pub fn rewrite(
     frame: Frame,
     packet: &Packet,
     question_end: u32,
@@ -153,7 +153,7 @@ pub extern "C" fn checksum_of(context: *mut xdp_md, start: u32, length: u32) -> 
 
 /// Returns the Internet checksum of a truncated answer, in network byte order.
 #[inline(always)]
-pub(super) fn sum_answer(frame: Frame, start: u32, length: u32) -> u32 {
+pub fn sum_answer(frame: Frame, start: u32, length: u32) -> u32 {
     let halves = |word: u64| (word >> 32) + (word as u32 as u64);
     // The last eight bytes overlap with the whole words.
     let last: u64 = frame.read((start + length - 8) as usize).unwrap_or(0);

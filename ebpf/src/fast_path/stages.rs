@@ -1,19 +1,18 @@
 //! The stages of the fast path that every program has.
 
-use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
+use aya_ebpf::bindings::xdp_action::XDP_DROP;
 use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::{Counted, Feature, Stat, failsafe_bit, handover, sample_origin};
 
-use super::{Passage, defer, direct_value, is_test_run};
+use super::passage::{Passage, defer, is_test_run};
 use crate::challenge::segment::{ACK, RST, SYN};
-use crate::constants::{enabled, may_challenge, slots};
+use crate::constants::{enabled, slots};
 use crate::count::count_live;
-use crate::flow_table::handshake::is_expected;
+use crate::direct_value::direct_value;
 use crate::frame::Context;
 use crate::headers::{self, Headers};
-use crate::image::Image;
 use crate::maps::{PEER_PORTS, STATISTICS};
-use crate::standby::fast::{excluded_rules, is_armed, may_answer_challenge};
+use crate::standby::index::{excluded_rules, is_armed, may_answer_challenge};
 use crate::tap::{capture, drops, flows};
 
 /// The first stage. It defers the packets that a capture or the flow sampler takes, before any rule has counted them.
@@ -73,22 +72,6 @@ pub fn passed(passage: Passage, chosen: Decision) -> u32 {
         }
     }
     passage.leave()
-}
-
-impl Passage {
-    /// Passes the packet, unless its destination may be a VIP. The pipeline takes the ACK that completes a handshake, and trusts its source.
-    #[inline(always)]
-    pub fn leave(self) -> u32 {
-        let shape = self.headers.shape;
-        if shape.is_tcp() && may_challenge() && is_expected(self.headers.read(shape.transport() + 8)) {
-            return self.resume();
-        }
-        match Image::with_vip_like(self.headers) {
-            Some(image) if shape.is_ordinary() => self.jump(Stage::Balance, image.address()),
-            Some(_) => self.resume(),
-            None => self.finish(self.length(), XDP_PASS),
-        }
-    }
 }
 
 #[inline(always)]

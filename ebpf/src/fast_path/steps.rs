@@ -4,7 +4,8 @@
 use sluice_abi::defence_result::{KNOWN as NO_MATCH, UNDECIDED, UNKNOWN as MATCH};
 use sluice_abi::{Counted, NO_FRONT, limit_request};
 
-use super::{is_test_run, programs};
+use super::passage::is_test_run;
+use super::programs::programs;
 use crate::challenge::segment::{ACK, SYN};
 use crate::classify::checks::match_program;
 use crate::classify::limit::{charge, is_over_limit};

@@ -1,4 +1,4 @@
-//! Puts any packet into a tunnel. `balance/fast.rs` has a shortcut for the common ones.
+//! Puts any packet into a tunnel. `fast_path/balance.rs` has a shortcut for the common ones.
 
 use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_TX};
 use aya_ebpf::bindings::xdp_md;

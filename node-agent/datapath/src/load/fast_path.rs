@@ -48,7 +48,7 @@ impl FastPath {
         }
         let taken = Taken::of(config)?;
         let rules = |shape| Some((shape, select::rules(plan, spec, config, &taken, shape)?));
-        let shapes: Vec<_> = all_shapes().filter_map(rules).collect();
+        let shapes: Vec<_> = Shape::all().filter_map(rules).collect();
         (!shapes.is_empty()).then_some(FastPath { slots: config.slots, shapes })
     }
 
@@ -71,7 +71,7 @@ impl FastPath {
             emitter.stage(Stage::Reply, *shape, "reply")?;
         }
         let first = Shape::numbered(0);
-        for family in all_shapes().filter(|shape| *shape == shape.family()) {
+        for family in Shape::all().filter(|shape| *shape == shape.family()) {
             emitter.stage(Stage::Balance, family, "balance")?;
         }
         emitter.stage(Stage::Drop, first, "drop")?;
@@ -87,8 +87,4 @@ impl FastPath {
         emitter.bind_missing(Stage::Pipeline);
         emitter.code.finish()
     }
-}
-
-fn all_shapes() -> impl Iterator<Item = Shape> {
-    (0..Shape::COUNT).map(Shape::numbered)
 }

@@ -84,7 +84,7 @@ impl<'a> Emitter<'a> {
 
     /// Lets the jumps to a stage that has no code so far continue here.
     pub fn bind_missing(&mut self, stage: Stage) {
-        for shape in super::all_shapes() {
+        for shape in Shape::all() {
             let label = self.label_of(stage, shape);
             self.code.bind(label);
         }

@@ -3,7 +3,6 @@
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::armed_flags::{CLOSED_PORTS, DIFFERENT_PORTS, SPARES_REGULARS};
 use sluice_abi::armed_index::{ArmedIndex, IndexedRule, network, position, step};
-use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED, SYN};
 use sluice_abi::shape::Transport;
 use sluice_abi::{ArmedRules, Feature, defence_result};
@@ -12,8 +11,8 @@ use crate::balance::forwarded::{Way, way_of};
 use crate::barrier::opaque;
 use crate::clock::jiffies_ns;
 use crate::constants::enabled;
+use crate::direct_value::direct_value;
 use crate::established::udp_ports;
-use crate::fast_path::{Passage, direct_value};
 use crate::flow_table::Flow;
 use crate::flow_table::unknown::{is_complete, test_connection};
 use crate::flow_table::wanted::request_of;
@@ -65,25 +64,9 @@ pub fn excluded_rules(headers: Headers) -> Option<u64> {
     add(excluded, index.by_address[headers.last_byte(shape.destination())])
 }
 
-/// The stage for a packet that some rules may match.
-#[inline(always)]
-pub fn apply(passage: Passage, excluded: u64) -> u32 {
-    let next = next_step(passage.context, passage.headers, !excluded);
-    let decision = Decision::new(passage.decision.entry(), next >> step::SLOT_SHIFT);
-    match next & step::MASK {
-        step::PASS => passage.leave(),
-        step::DROP => {
-            passage.count_decision(passage.length());
-            passage.decided(decision).jump(Stage::Drop, 0)
-        }
-        step::REPLY if passage.headers.shape.is_ordinary() => passage.jump(Stage::Reply, decision.0.into()),
-        _ => passage.resume(),
-    }
-}
-
 /// Returns a [`step`] by the first of the rules `left` that matches.
 #[inline(always)]
-fn next_step(context: *mut Context, headers: Headers, mut left: u64) -> u32 {
+pub fn next_step(context: *mut Context, headers: Headers, mut left: u64) -> u32 {
     if !is_valid() {
         return step::DEFER;
     }

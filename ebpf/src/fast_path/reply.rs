@@ -8,13 +8,13 @@ use sluice_abi::defence_result::UNDECIDED;
 use sluice_abi::fast_path::Decision;
 use sluice_abi::shape::Transport;
 
-use super::permit::{NetworkBucket, has_budget, take_permit};
-use super::reply::{TCP_HEADER, finish, ipv4_header, ipv6_header, tcp_header};
-use super::segment::Segment;
-use super::truncation::{QUESTION, find_question_end, is_of_stub, rewrite, sum_answer};
-use super::trust::Trust;
+use super::passage::Passage;
+use crate::challenge::permit::{NetworkBucket, has_budget, take_permit};
+use crate::challenge::reply::{TCP_HEADER, finish, ipv4_header, ipv6_header, tcp_header};
+use crate::challenge::segment::Segment;
+use crate::challenge::truncation::{QUESTION, find_question_end, is_of_stub, rewrite, sum_answer};
+use crate::challenge::trust::Trust;
 use crate::count::count_live;
-use crate::fast_path::Passage;
 use crate::flow_table::served::may_be_served;
 use crate::flow_table::unknown::attempt_of;
 use crate::frame::{Access, Frame};
@@ -22,7 +22,7 @@ use crate::headers::Headers;
 use crate::packet::Packet;
 use crate::packet::connection::MAY_BE_OFFLOADED;
 use crate::retry::queue::FastAttempt;
-use crate::standby::fast::index;
+use crate::standby::index::index;
 use crate::tap::drops;
 
 /// The options of macOS, which has the longest.

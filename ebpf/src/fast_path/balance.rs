@@ -4,11 +4,11 @@ use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS, XDP_TX};
 use aya_ebpf::helpers::{bpf_redirect, bpf_xdp_adjust_head};
 use sluice_abi::{Counted, Feature, HopState, NO_BACKEND, Stat, Target, role, signal, target};
 
-use super::agentless;
-use super::hash::Flow;
+use super::passage::Passage;
+use crate::balance::agentless;
+use crate::balance::hash::Flow;
 use crate::constants::enabled;
 use crate::count::{count_live, count_live_stat};
-use crate::fast_path::Passage;
 use crate::frame::{Frame, interface};
 use crate::headers::Headers;
 use crate::image::Image;

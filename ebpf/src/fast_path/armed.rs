@@ -1,0 +1,23 @@
+//! The fast path's stage for the armed rules.
+
+use sluice_abi::armed_index::step;
+use sluice_abi::fast_path::{Decision, Stage};
+
+use super::passage::Passage;
+use crate::standby::index::next_step;
+
+/// The stage for a packet that some rules may match.
+#[inline(always)]
+pub fn apply(passage: Passage, excluded: u64) -> u32 {
+    let next = next_step(passage.context, passage.headers, !excluded);
+    let decision = Decision::new(passage.decision.entry(), next >> step::SLOT_SHIFT);
+    match next & step::MASK {
+        step::PASS => passage.leave(),
+        step::DROP => {
+            passage.count_decision(passage.length());
+            passage.decided(decision).jump(Stage::Drop, 0)
+        }
+        step::REPLY if passage.headers.shape.is_ordinary() => passage.jump(Stage::Reply, decision.0.into()),
+        _ => passage.resume(),
+    }
+}
