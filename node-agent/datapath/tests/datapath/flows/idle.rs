@@ -21,6 +21,8 @@ fn sockets_and_conntrack_supply_the_idle_connections() {
         world::ip(&["link", "set", "lo", "up"]);
         world::ip(&["address", "add", "192.0.2.7/32", "dev", "lo"]);
         world::ip(&["address", "add", "2001:db8::7/128", "dev", "lo", "nodad"]);
+        // The kernel adds the address's own route in the background.
+        world::ip(&["route", "add", "local", "2001:db8::7", "dev", "lo", "table", "main"]);
         let listener = TcpListener::bind("[::]:8080").unwrap();
         let connect = |server: &str| (TcpStream::connect(server).unwrap(), listener.accept().unwrap());
         // Conntrack starts with the first NAT rule, and so does not know these two.
