@@ -1,8 +1,13 @@
 //! Compiles the kernel program (`ebpf/`) and puts its object where `object.rs` embeds it.
 
 use std::env;
+use std::error::Error;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use object::build::elf::{Builder, SectionData};
+use object::elf::SHT_STRTAB;
 
 const TARGET: &str = "bpfel-unknown-none";
 
@@ -30,7 +35,7 @@ fn main() {
     let shared = out.ancestors().nth(3).unwrap_or(&out).join("bpf");
     for (features, name) in [("", "sluice.o"), ("tc", "sluice_tc.o")] {
         let object = build(&toolchain, &ebpf, &shared, features);
-        if let Err(error) = std::fs::copy(&object, out.join(name)) {
+        if let Err(error) = copy_stripped(&object, &out.join(name)) {
             fail(&format!("{}: {error}", object.display()));
         }
     }
@@ -99,6 +104,30 @@ fn build(toolchain: &Toolchain, ebpf: &Path, target_dir: &Path, features: &str) 
         Ok(status) => fail(&format!("building the kernel program with {} failed: {status}", toolchain.cargo)),
         Err(error) => fail(&format!("{}: {error}. Run `./setup.sh build`.", toolchain.cargo)),
     }
+}
+
+/// Copies the object without its DWARF and its line info. The kernel needs neither, and they would take most of the agent's memory,
+/// because the parser copies the line info of a section for each of its functions.
+fn copy_stripped(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
+    /// The field `line_info_len` of `struct btf_ext_header`.
+    const LINE_INFO_LENGTH: Range<usize> = 20..24;
+    let bytes = std::fs::read(from)?;
+    let mut elf = Builder::read(&*bytes)?;
+    for section in &mut elf.sections {
+        let name = section.name.strip_prefix(b".rel").unwrap_or(&section.name);
+        section.delete = name.starts_with(b".debug_") || &*section.name == b".rel.BTF.ext";
+        if let (b".BTF.ext", SectionData::Data(data)) = (&*section.name, &mut section.data) {
+            data.to_mut()[LINE_INFO_LENGTH].fill(0);
+        }
+    }
+    // The linker keeps the sections' names among those of the symbols, and the writer cannot do that.
+    let names = elf.sections.add();
+    names.name = ".shstrtab".into();
+    names.sh_type = SHT_STRTAB;
+    names.data = SectionData::SectionString;
+    let mut stripped = Vec::new();
+    elf.write(&mut stripped)?;
+    Ok(std::fs::write(to, stripped)?)
 }
 
 fn required(name: &str) -> String {

@@ -36,10 +36,8 @@ fn parse(hook: Hook) -> Result<(Object, Snippets), String> {
     if let Some(features) = aya::features().btf() {
         object.fixup_and_sanitize_btf(features).map_err(|error| error.to_string())?;
     }
-    // Line info is most of the data that each load would copy and relocate, and the kernel does not need it.
-    for function in object.functions.values_mut() {
-        function.line_info.line_info.clear();
-    }
+    // Each function has a copy of its part.
+    object.btf_ext = None;
     Snippets::take(&mut object).map(|snippets| (object, snippets))
 }
 
