@@ -164,6 +164,18 @@ impl Frame {
         self.store(offset as u32, place.as_ptr().cast(), size_of::<T>() as u32).then_some(())
     }
 
+    /// Like [`Frame::write`]. The words go to the frame one by one, and not through the stack.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    pub fn write_words<T: Copy, const WORDS: usize>(self, offset: usize, words: [T; WORDS]) -> Option<()> {
+        let Some(place) = self.direct::<[T; WORDS]>(offset) else { return self.write(offset, words) };
+        for (position, word) in words.into_iter().enumerate() {
+            // SAFETY: the place lies within the first buffer.
+            unsafe { place.cast::<T>().add(position).write_unaligned(word) };
+        }
+        Some(())
+    }
+
     /// Turns the frame around for a reply.
     #[cfg(not(feature = "tc"))]
     #[inline(always)]

@@ -7,7 +7,7 @@ use crate::frame::{Access, Context, Frame, LOOPBACK, interface};
 use crate::packet::{FIELD_ABSENT, FIELD_LATER, Packet, ether_type, mapped};
 
 /// The offset of the IP header in the results of [`Headers::packet`] and [`Headers::frame`], even behind a VLAN tag.
-const NETWORK: usize = 14;
+pub const NETWORK: usize = 14;
 /// The EtherTypes of 802.1Q and 802.1ad.
 const TAGS: [u32; 2] = [0x8100, 0x88a8];
 const TAG_LENGTH: usize = 4;
@@ -179,6 +179,13 @@ impl Headers {
     pub fn whole_packet(self, context: *mut Context) -> Packet {
         let (length, ingress) = (Frame::new(context).first_length(), interface(context));
         Packet { length, ingress, staged: (ingress == LOOPBACK) as u32, ..self.packet() }
+    }
+
+    /// Returns the frame, whose fixed IP and transport headers need no bounds check.
+    #[inline(always)]
+    pub fn checked_frame(self, context: *mut Context) -> Frame {
+        let start = self.network.wrapping_sub(NETWORK);
+        Frame::new(context).by(Access::From { start, checked: NETWORK + self.shape.headers() as usize })
     }
 
     /// Returns the frame if it has this many bytes from the transport header on.

@@ -6,7 +6,7 @@ use sluice_abi::{
 
 use crate::barrier::opaque;
 use crate::constants::{enabled, image_mask};
-use crate::headers::Headers;
+use crate::fields::Fields;
 use crate::maps::IMAGE;
 
 #[derive(Clone, Copy)]
@@ -20,13 +20,14 @@ impl Image {
 
     /// Returns the image if the packet's destination may be a VIP. This is cheaper than a lookup of the address.
     #[inline(always)]
-    pub fn with_vip_like(headers: Headers) -> Option<Image> {
-        let destination = headers.shape.destination();
-        let end = || headers.read(destination.offset + destination.bytes as i16 - 4);
-        enabled(Feature::Balancer).then(Image::current)?.filter(|image| {
-            let bit = ImageHeader::filter_bit(u32::from_le(end()));
-            image.header().vip_filter[opaque(bit as u64 / 64) as usize % 32] >> (bit % 64) & 1 != 0
-        })
+    pub fn with_vip_like(fields: impl Fields) -> Option<Image> {
+        if !enabled(Feature::Balancer) {
+            return None;
+        }
+        let image = Image::current()?;
+        let bit = ImageHeader::filter_bit((fields.packet().destination[1] as u32).swap_bytes());
+        let word = image.header().vip_filter[opaque(bit as u64 / 64) as usize % 32];
+        (word >> (bit % 64) & 1 != 0).then_some(image)
     }
 
     #[inline(always)]

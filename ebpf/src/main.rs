@@ -51,6 +51,8 @@ mod extended;
 mod failsafe;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod fast_path;
+#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+mod fields;
 #[cfg(target_arch = "bpf")]
 mod flow_table;
 #[cfg(target_arch = "bpf")]

@@ -2,7 +2,7 @@
 
 use core::mem::{MaybeUninit, offset_of};
 
-use sluice_abi::{ABSENT, Address, LATER, kind};
+use sluice_abi::{ABSENT, Address, LATER, handover, kind};
 
 use crate::barrier::opaque;
 use crate::frame::{self, Context};
@@ -61,6 +61,9 @@ pub mod connection {
     /// The next step of the packet's search is in the balancer's scratch memory.
     #[cfg(not(feature = "tc"))]
     pub const SEARCHED: u32 = 1 << 16;
+    /// The SYN belongs to a traffic check, so its challenge does not count towards its network's budget.
+    #[cfg(not(feature = "tc"))]
+    pub const IS_OF_CHECK: u32 = 1 << 17;
     /// The packet satisfies the entry flag of the same name and value.
     #[cfg(not(feature = "tc"))]
     pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;
@@ -102,6 +105,7 @@ pub mod protocol {
 
 /// The struct has no padding, because older kernels refuse to pass uninitialised bytes to a function.
 #[repr(C)]
+#[derive(Clone, Copy)]
 pub struct Packet {
     /// High and low half in host order; IPv4 as `::ffff:a.b.c.d`.
     pub source: [u64; 2],
@@ -177,6 +181,12 @@ impl Packet {
     #[inline(always)]
     pub fn first_entry(&self) -> u32 {
         if self.staged == 0 { self.handover } else { 0 }
+    }
+
+    /// Whether the fast path has applied the failsafe and all filters, and has counted their decision.
+    #[inline(always)]
+    pub fn is_filtered(&self) -> bool {
+        cfg!(not(feature = "tc")) && self.first_entry() == handover::END
     }
 
     /// Clears the parser's fields. The stores are volatile, or the compiler would call `memset`.

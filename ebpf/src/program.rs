@@ -26,13 +26,16 @@ use crate::trace::Outcome;
 use crate::{
     balance::{balance, choice::Choice, forwarded::note_forwarding},
     challenge::{
-        accept_answer, accept_handshake, challenge, may_be_answer, may_complete_handshake,
-        reply::send_challenge, truncation::send_truncated,
+        answer::{accept_answer, accept_handshake, may_be_answer, may_complete_handshake},
+        reply::send_challenge,
+        syn::challenge,
+        truncation::send_truncated,
     },
     constants::{defends_failsafe, may_challenge, sparing_entries},
     failsafe::{charge_at_open_port, is_at_open_port},
     flow_table::unknown::note_unknown_flow,
     flow_table::wanted::{note_quoted_flow, reads_flows},
+    image::Image,
     mark,
     packet::{
         SPECIAL,
@@ -40,7 +43,7 @@ use crate::{
     },
     redirect::redirect,
     retry::queue,
-    standby::{capacity::limit_service, is_armed, standby},
+    standby::{capacity::apply_capacities, index::is_armed, standby},
     tap::{capture, drops, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
@@ -90,7 +93,7 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
         drops::sample_drop(context, packet.length, outcome.origin());
     }
-    if outcome.verdict == XDP_DROP && queue::has_attempts() {
+    if outcome.verdict == XDP_DROP && queue::is_due(is_sampled) {
         queue::flush_attempts();
     }
     if packet.staged != 0 {
@@ -158,14 +161,18 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         return Outcome::of(XDP_DROP, Stage::None);
     }
     #[cfg(not(feature = "tc"))]
-    if may_challenge() && may_complete_handshake(packet) {
+    if may_challenge() && may_complete_handshake(context, packet) {
         accept_handshake(context, packet);
     }
-    if enabled(Feature::Failsafe) && may_be_failsafe(packet) && failsafe(context, packet) != 0 {
+    if enabled(Feature::Failsafe)
+        && !packet.is_filtered()
+        && may_be_failsafe(packet)
+        && failsafe(context, packet) != 0
+    {
         return pass_failsafe(context, packet);
     }
     let mut outcome = Outcome::of(XDP_PASS, Stage::None);
-    if enabled(Feature::Entries) {
+    if enabled(Feature::Entries) && !packet.is_filtered() {
         if enabled(Feature::Sets) {
             look_up_sets(packet);
         }
@@ -174,8 +181,8 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             look_up_connection(context, packet);
         }
         #[cfg(not(feature = "tc"))]
-        if enabled(Feature::Balancer)
-            && (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
+        if (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
+            && Image::with_vip_like(&*packet).is_some()
         {
             note_forwarding(context, packet);
         }
@@ -224,12 +231,12 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if is_armed()
         && let Some(dropped) =
-            apply_armed_rules(context, packet).or_else(|| dropped_by(limit_service(packet)))
+            dropped_by(standby(context, packet)).or_else(|| dropped_by(apply_capacities(context, packet)))
     {
         return dropped;
     }
     #[cfg(not(feature = "tc"))]
-    if enabled(Feature::Balancer) {
+    if Image::with_vip_like(&*packet).is_some() {
         let choice = Choice(balance(context, packet));
         if choice.is_made() {
             outcome = outcome.by_balancer(choice);
@@ -245,7 +252,7 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if is_armed()
         && is_at_open_port(packet)
-        && let Some(dropped) = apply_armed_rules(context, packet)
+        && let Some(dropped) = dropped_by(standby(context, packet))
     {
         return dropped;
     }
@@ -253,15 +260,6 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     charge_at_open_port(packet);
     count_stat(packet, Stat::FailsafePassed);
     Outcome::of(XDP_PASS, Stage::Failsafe)
-}
-
-#[cfg(not(feature = "tc"))]
-#[inline(always)]
-fn apply_armed_rules(context: *mut Context, packet: &mut Packet) -> Option<Outcome> {
-    if enabled(Feature::Balancer) {
-        note_forwarding(context, packet);
-    }
-    dropped_by(standby(context, packet))
 }
 
 #[cfg(not(feature = "tc"))]

@@ -15,6 +15,7 @@ use crate::barrier::computed;
 use crate::clock::jiffies_ns;
 use crate::constants::tests_retries;
 use log::Log;
+use queue::FastAttempt;
 pub use service::{Service, fold};
 use slot::Slot;
 
@@ -25,7 +26,7 @@ pub struct Attempt {
     pub service: Service,
 }
 
-/// Returns 1 if [`Attempt::is_dropped_at_once`] holds.
+/// Returns 1 if [`FastAttempt::is_dropped`] holds.
 ///
 /// This function and the next five take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
 /// one small stack frame. Older kernels verify them whether they are called or not.
@@ -36,8 +37,7 @@ pub extern "C" fn drops_attempt(hash: u64, service: u32) -> u32 {
     if !tests_retries() {
         return 0;
     }
-    attempt.prefetch();
-    attempt.is_dropped_at_once() as u32
+    FastAttempt::begin(attempt).is_dropped() as u32
 }
 
 /// Returns the sender's last attempt as a [`Retry`].

@@ -1,7 +1,7 @@
-//! The fast path's index of the [armed rules](crate::ArmedRules). `docs/design/standby.md` explains its use.
+//! The index of the [armed rules](crate::ArmedRules). `docs/design/standby.md` explains its use.
 //!
 //! Each rule has one bit, and a lower bit wins. A table gives, for one byte of the packet, the rules that cannot match. An index of
-//! zeros therefore excludes no rule, and leaves every packet to the pipeline.
+//! zeros therefore excludes no rule, and every packet then needs a search of the table.
 
 use crate::standby::MAX_ARMED;
 
@@ -57,7 +57,9 @@ pub struct IndexedRule {
     /// The [`step`] for an unwanted packet, with the counter slot above it.
     pub unwanted: u32,
     /// The step for any other packet that matches.
-    pub wanted: u16,
+    pub wanted: u8,
+    /// One more than the rule's position in the table. It is 0 if the rule may not match after all, and from agents before release 0.8.0.
+    pub number: u8,
     pub flags: u16,
     /// The rule passes the IP packets whose length is at least the first and below the second.
     pub passed_lengths: [u16; 2],

@@ -7,57 +7,118 @@ use aya_ebpf::helpers::generated::bpf_xdp_adjust_tail;
 use super::permit::take_permit;
 use super::segment::{ACK, Segment, period};
 use crate::constants::may_challenge;
+use crate::fields::Fields;
 use crate::frame::{Access, Frame};
+use crate::packet::connection::IS_OF_CHECK;
 use crate::packet::{Packet, protocol};
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
-pub const TCP_HEADER: u32 = 20;
+const TCP_HEADER: u32 = 20;
+/// The options of macOS, which has the longest.
+const MAX_PADDING: u32 = 24;
 /// The first two words of the IPv4 header: no options, 40 bytes in all, and the flag Don't Fragment.
 const IPV4_START: [u32; 2] = [0x4500_0028u32.to_be(), 0x0000_4000u32.to_be()];
 
-/// Returns the verdict.
+/// Sends the challenge of a SYN in the pipeline, and returns the verdict.
+#[inline(always)]
+pub fn send_challenge(context: *mut xdp_md, packet: &Packet) -> u32 {
+    if Frame::new(context).first_length() < packet.length {
+        challenge_by_helpers(context, packet)
+    } else {
+        challenge_in_place(context, packet)
+    }
+}
+
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn send_challenge(context: *mut xdp_md, packet: *const Packet) -> u32 {
+pub extern "C" fn challenge_in_place(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_DROP };
     // Older kernels verify this function whether it is called or not.
     if !may_challenge() {
         return XDP_DROP;
     }
-    rewrite(Frame::new(context).by(Access::Helper), packet).map_or(XDP_DROP, |()| XDP_TX)
+    let frame = Frame::new(context).by(Access::FirstBuffer);
+    challenge(frame, frame, network_of(packet), packet, packet.connection & IS_OF_CHECK == 0)
+}
+
+/// Only helpers can reach a frame in several buffers.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn challenge_by_helpers(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| may_challenge()) else { return XDP_DROP };
+    let frame = Frame::new(context).by(Access::Helper);
+    challenge(frame, frame, network_of(packet), packet, packet.connection & IS_OF_CHECK == 0)
+}
+
+/// The mask shows the verifier that the offset is small.
+#[inline(always)]
+fn network_of(packet: &Packet) -> usize {
+    packet.network as usize & 0x1f
+}
+
+/// Turns the SYN into its challenge if the budgets allow that, and returns the verdict.
+///
+/// `whole` begins with the Ethernet header. `frame` has the IP header at the offset `network`, and ends at the packet's length.
+#[inline(always)]
+pub fn challenge(
+    whole: Frame,
+    frame: Frame,
+    network: usize,
+    fields: impl Fields,
+    limits_network: bool,
+) -> u32 {
+    if take_permit(whole, &Segment::of(fields), limits_network).is_none() {
+        return XDP_DROP;
+    }
+    rewrite(whole, frame, network, fields).map_or(XDP_DROP, |()| XDP_TX)
 }
 
 #[inline(always)]
-fn rewrite(frame: Frame, packet: &Packet) -> Option<()> {
-    take_permit(frame, &Segment::of(packet), false)?;
-    let (network, syn) = (packet.network as usize & 0x1f, Segment::of(packet));
+fn rewrite(whole: Frame, frame: Frame, network: usize, fields: impl Fields) -> Option<()> {
+    let (syn, length) = (Segment::of(fields), fields.packet().length);
     let transport = network + if syn.is_v6 { 40 } else { 20 };
-    frame.write(transport, tcp_header(&syn))?;
+    frame.write_words(transport, tcp_header(&syn))?;
     if syn.is_v6 {
-        frame.write(network, ipv6_header(&syn))?;
+        frame.write_words(network, ipv6_header(&syn))?;
     } else {
-        frame.write(network, ipv4_header(&syn))?;
+        frame.write_words(network, ipv4_header(&syn))?;
     }
-    finish(frame, packet.length as i32 - (transport as u32 + TCP_HEADER) as i32)
+    let end = transport + TCP_HEADER as usize;
+    let excess = length - end as u32;
+    let is_padded = pad(frame, end, excess).is_some();
+    finish(whole, if is_padded { 0 } else { excess as i32 })
+}
+
+/// Turns the options of a usual SYN into padding, which is cheaper than a call that cuts them off. Zeros change no checksum.
+#[inline(always)]
+fn pad(frame: Frame, start: usize, excess: u32) -> Option<()> {
+    if excess % 4 != 0 || excess > MAX_PADDING {
+        return None;
+    }
+    for offset in (0..MAX_PADDING).step_by(4).take_while(|offset| *offset < excess) {
+        frame.write(start + offset as usize, 0u32)?;
+    }
+    Some(())
 }
 
 /// Turns the frame around, and removes the `excess` bytes behind the new headers. Checksum offload would add them to the checksum.
 #[inline(always)]
-pub fn finish(frame: Frame, excess: i32) -> Option<()> {
+pub(super) fn finish(frame: Frame, excess: i32) -> Option<()> {
     frame.swap_macs()?;
     // SAFETY: the kernel provides a valid context, and no pointer into the frame is used afterwards.
     (excess <= 0 || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
 }
 
 #[inline(always)]
-pub fn ipv4_header(syn: &Segment) -> [u32; 5] {
+fn ipv4_header(syn: &Segment) -> [u32; 5] {
     let addresses = [syn.destination[1], syn.source[1]].map(|low| (low as u32).to_be());
     ipv4(IPV4_START[0], IPV4_START[1], protocol::TCP, addresses)
 }
 
 #[inline(always)]
-pub fn ipv6_header(syn: &Segment) -> [u64; 5] {
+fn ipv6_header(syn: &Segment) -> [u64; 5] {
     let (from, to) = (syn.destination.map(u64::to_be), syn.source.map(u64::to_be));
     [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]]
 }
@@ -65,7 +126,7 @@ pub fn ipv6_header(syn: &Segment) -> [u64; 5] {
 /// In generic mode, the reply inherits a SYN's request for checksum offload. The NIC then expects the sum of the pseudo-header in the
 /// checksum field. The window is chosen so that this sum is also the final checksum, which makes the reply valid with and without offload.
 #[inline(always)]
-pub fn tcp_header(syn: &Segment) -> [u32; 5] {
+fn tcp_header(syn: &Segment) -> [u32; 5] {
     let (acknowledged, ports, flags) = (syn.cookie(period()), syn.ports.rotate_left(16), 5 << 28 | ACK << 16);
     let partial = checksum(address_sum(syn) + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
     let window = checksum(2 * partial as u64 + ports as u64 + acknowledged as u64 + flags as u64);
@@ -74,7 +135,7 @@ pub fn tcp_header(syn: &Segment) -> [u32; 5] {
 
 /// The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
 #[inline(always)]
-pub fn address_sum(Segment { source, destination, .. }: &Segment) -> u64 {
+pub(super) fn address_sum(Segment { source, destination, .. }: &Segment) -> u64 {
     let halves = |word: u64| (word >> 32) + (word as u32 as u64);
     halves(source[0]) + halves(source[1]) + halves(destination[0]) + halves(destination[1])
 }

@@ -1,10 +1,12 @@
 //! Derives the cookie and the table entries of a SYN, or of the RST that answers its challenge.
 
-use sluice_abi::SipHash;
+use aya_ebpf::bindings::xdp_md;
+use sluice_abi::{SipHash, proof};
 
-use super::trust::Trust;
 use crate::clock::jiffies_ns;
 use crate::constants::{limit_seed, multiplier};
+use crate::fields::Fields;
+use crate::frame::{Frame, OFFSET_MASK};
 use crate::hash::{mix, sum_of_words};
 use crate::packet::Packet;
 use crate::retry::{Attempt, Service, fold};
@@ -27,9 +29,14 @@ pub struct Segment {
 
 impl Segment {
     #[inline(always)]
-    pub fn of(packet: &Packet) -> Segment {
-        let ports = packet.source_port << 16 | packet.destination_port;
-        Segment { is_v6: packet.is_v6(), source: packet.source, destination: packet.destination, ports }
+    pub fn of(fields: impl Fields) -> Segment {
+        let packet = fields.packet();
+        Segment {
+            is_v6: packet.is_v6(),
+            source: packet.source,
+            destination: packet.destination,
+            ports: fields.ports(),
+        }
     }
 
     /// Returns the number that a challenge acknowledges, and that the client's RST repeats. A keyed sum reduces both addresses to
@@ -73,10 +80,17 @@ impl Segment {
         address_hash(self.source)
     }
 
+    /// Returns the index and the value of the source's word in [`proof::WAITED`].
     #[inline(always)]
-    pub fn trust(&self) -> Option<Trust> {
-        Trust::of(address_hash(self.source))
+    pub fn waiting_place(&self) -> (u32, u64) {
+        let hash = self.source_hash();
+        (proof::WAITED + (hash >> 32) as u32 % proof::WAITED_SLOTS, hash)
     }
+}
+
+#[inline(always)]
+pub fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
+    Frame::new(context).read((packet.transport as usize + 4) & OFFSET_MASK).map(u32::from_be)
 }
 
 #[inline(always)]

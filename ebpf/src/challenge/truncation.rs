@@ -1,17 +1,23 @@
 //! Turns a DNS query into a truncated answer, which asks the resolver to come back over TCP. It is never longer than the query.
 
-use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_TX};
+use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Feature, kind};
 
-use super::permit::take_permit;
+use super::permit::{NetworkBucket, has_budget, take_permit};
 use super::reply::{address_sum, finish};
 use super::segment::Segment;
+use super::trust::Trust;
 use crate::barrier::{computed, opaque, untracked};
 use crate::constants::enabled;
+use crate::fields::Fields;
+use crate::flow_table::served::may_be_served;
+use crate::flow_table::unknown::attempt_of;
 use crate::frame::{Access, Frame};
+use crate::headers::{self, Headers};
 use crate::packet::connection::MAY_BE_OFFLOADED;
 use crate::packet::{Packet, protocol};
+use crate::retry::queue::FastAttempt;
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
 pub const DNS_PORT: u32 = 53;
@@ -41,7 +47,7 @@ pub extern "C" fn question_end(context: *mut xdp_md, packet: *const Packet) -> u
 }
 
 #[inline(always)]
-pub fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
+fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
     let (udp, ip_header) = (packet.transport as usize, if packet.is_v6() { 40 } else { 20 });
     (packet.fragment == kind::WHOLE
         && packet.malformed == 0
@@ -68,30 +74,95 @@ pub fn is_of_stub(frame: Frame, packet: &Packet) -> bool {
     read(FLAGS).is_some_and(|flags| flags & 0xf900 == 0x0100) && read(ADDITIONAL) == Some(0)
 }
 
-/// Returns 1 if the budgets of the source's network and of the node allow a reply, and charges them.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn may_truncate(context: *mut xdp_md, packet: *const Packet) -> u32 {
-    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    take_permit(Frame::new(context).by(Access::Helper), &Segment::of(packet), true).is_some() as u32
+/// Handles the bulk of a flood. Returns false, and changes nothing, for a datagram that may pass. `frame` has the query's header.
+#[inline(always)]
+pub fn is_dropped_at_once(
+    fields: impl Fields,
+    passes_stubs: bool,
+    frame: impl Fn() -> Option<Frame>,
+) -> bool {
+    let attempt = FastAttempt::begin(attempt_of(&fields.packet()).at_any_port());
+    NetworkBucket::of(&Segment::of(fields)).prefetch();
+    let may_be_stub = || passes_stubs && frame().is_none_or(|frame| is_of_stub(frame, &fields.packet()));
+    !Trust::may_exist(Segment::of(fields).source_hash())
+        && !may_be_served(&fields.packet())
+        && !may_be_stub()
+        && attempt.is_dropped()
 }
 
-/// Returns the verdict.
+/// Sends the truncated answer to a query in the pipeline, and returns the verdict.
+#[inline(always)]
+pub fn send_truncated(context: *mut xdp_md, packet: &Packet) -> u32 {
+    match truncate_in_place(context, packet) {
+        XDP_ABORTED => truncate_by_helpers(context, packet),
+        verdict => verdict,
+    }
+}
+
+/// Returns `XDP_ABORTED`, and changes nothing, if the frame has a VLAN tag or several buffers.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn send_truncated(context: *mut xdp_md, packet: *const Packet) -> u32 {
+pub extern "C" fn truncate_in_place(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let packet = unsafe { packet.as_ref() }.filter(|_| enabled(Feature::Standby));
-    let (frame, sum) =
-        (Frame::new(context).by(Access::Helper), |start, length| checksum_of(context, start, length));
-    let excess = packet.and_then(|packet| rewrite(frame, packet, question_end(context, packet), sum));
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else {
+        return XDP_DROP;
+    };
+    let may_be_offloaded = packet.connection & MAY_BE_OFFLOADED != 0;
+    let verdict = headers::find::<false, _>(
+        context,
+        #[inline(always)]
+        |headers| {
+            if headers.shape.is_tcp() {
+                None
+            } else {
+                Some(answer_in_place(context, headers, may_be_offloaded))
+            }
+        },
+    );
+    verdict.unwrap_or(XDP_ABORTED)
+}
+
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn truncate_by_helpers(context: *mut xdp_md, packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else {
+        return XDP_DROP;
+    };
+    let frame = Frame::new(context).by(Access::Helper);
+    let end = question_end(context, packet);
+    if end == 0 || take_permit(frame, &Segment::of(packet), true).is_none() {
+        return XDP_DROP;
+    }
+    let excess = rewrite(frame, packet, end, |start, length| checksum_of(context, start, length));
     excess.and_then(|excess| finish(frame, excess)).map_or(XDP_DROP, |()| XDP_TX)
+}
+
+/// Turns a query into its answer if the budgets allow that, and returns the verdict.
+#[inline(always)]
+pub fn answer_in_place(context: *mut xdp_md, headers: Headers, may_be_offloaded: bool) -> u32 {
+    let whole = Frame::new(context).by(Access::FirstBuffer);
+    if has_budget(&Segment::of(headers))
+        && let Some(frame) = headers.frame::<QUESTION>(context)
+        && let Some(question_end) = find_question_end(frame, &headers.packet())
+        && take_permit(whole, &Segment::of(headers), true).is_some()
+    {
+        let packet = Packet { connection: may_be_offloaded as u32 * MAY_BE_OFFLOADED, ..headers.packet() };
+        let excess = rewrite(
+            frame,
+            &packet,
+            question_end,
+            #[inline(always)]
+            |start, length| sum_answer(frame, start, length),
+        );
+        return excess.and_then(|excess| finish(whole, excess)).map_or(XDP_DROP, |()| XDP_TX);
+    }
+    XDP_DROP
 }
 
 /// Writes the answer from the IP header on, and returns the number of bytes behind it. `sum` runs [`sum_answer`].
 #[inline(always)]
-pub fn rewrite(
+fn rewrite(
     frame: Frame,
     packet: &Packet,
     question_end: u32,
@@ -153,7 +224,7 @@ pub extern "C" fn checksum_of(context: *mut xdp_md, start: u32, length: u32) -> 
 
 /// Returns the Internet checksum of a truncated answer, in network byte order.
 #[inline(always)]
-pub fn sum_answer(frame: Frame, start: u32, length: u32) -> u32 {
+fn sum_answer(frame: Frame, start: u32, length: u32) -> u32 {
     let halves = |word: u64| (word >> 32) + (word as u32 as u64);
     // The last eight bytes overlap with the whole words.
     let last: u64 = frame.read((start + length - 8) as usize).unwrap_or(0);

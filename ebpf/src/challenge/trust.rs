@@ -7,14 +7,30 @@ use sluice_abi::{
     INITIAL_SYNS, SYNS_PER_HANDSHAKE, SYNS_PER_TRUSTED_SOURCE, TRUST_SECONDS, TRUSTED_SLOTS, TrustedSource,
 };
 
+use super::segment::Segment;
 use crate::clock::jiffies_ns;
 use crate::maps::TRUSTED;
+use crate::packet::Packet;
 use crate::proofs;
 use crate::source_bucket::SourceBucket;
 
 /// Seconds are units of 2^30 ns here.
 const SECOND_SHIFT: u32 = 30;
 const CONFIRMED: u64 = 1;
+
+/// Whether the packet's source has proved that it receives packets at its address.
+#[inline(always)]
+pub fn is_trusted(packet: &Packet) -> bool {
+    Trust::of(packet).is_some_and(|trust| trust.is_confirmed())
+}
+
+/// Makes the packet's source answer a challenge again.
+#[inline(always)]
+pub fn end_trust(packet: &Packet) {
+    if let Some(trust) = Trust::of(packet).filter(|trust| trust.has_answered()) {
+        trust.clear();
+    }
+}
 
 /// The slot of one source.
 #[derive(Clone, Copy)]
@@ -26,7 +42,8 @@ pub struct Trust {
 
 impl Trust {
     #[inline(always)]
-    pub fn of(hash: u64) -> Option<Trust> {
+    pub fn of(packet: &Packet) -> Option<Trust> {
+        let hash = Segment::of(packet).source_hash();
         let source = TRUSTED.get_ptr_mut(slot(hash))?;
         // SAFETY: an aligned word of the map.
         Some(Trust { source, identity: unsafe { (&raw const (*source).identity).read_volatile() }, hash })

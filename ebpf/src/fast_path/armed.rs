@@ -2,15 +2,21 @@
 
 use sluice_abi::armed_index::step;
 use sluice_abi::fast_path::{Decision, Stage};
+use sluice_abi::handover;
 
 use super::passage::Passage;
-use crate::standby::index::next_step;
+use crate::standby::index::{Found, first_match};
+use crate::standby::shortcut::next_step;
 
-/// The stage for a packet that some rules may match.
+/// Takes a packet that some rules may match.
 #[inline(always)]
 pub fn apply(passage: Passage, excluded: u64) -> u32 {
-    let next = next_step(passage.context, passage.headers, !excluded);
-    let decision = Decision::new(passage.decision.entry(), next >> step::SLOT_SHIFT);
+    let next = match first_match(passage.context, passage.headers, !excluded) {
+        Found::Nothing => step::PASS,
+        Found::Rule(rule) => next_step(rule, passage.headers),
+        Found::Unknown => step::DEFER,
+    };
+    let decision = Decision::new(handover::END, next >> step::SLOT_SHIFT);
     match next & step::MASK {
         step::PASS => passage.leave(),
         step::DROP => {

@@ -1,16 +1,17 @@
 //! Carries a packet from one stage of the fast path to the next, or to the pipeline.
 
-use aya_ebpf::bindings::xdp_action::XDP_PASS;
+use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::shape::Shape;
-use sluice_abi::{Counted, Feature};
+use sluice_abi::{Counted, sample_origin};
 
-use crate::constants::{enabled, may_challenge};
+use crate::constants::may_challenge;
 use crate::count::count_live;
 use crate::flow_table::handshake::is_expected;
 use crate::frame::{Context, Frame, LOOPBACK, interface};
 use crate::headers::Headers;
 use crate::image::Image;
+use crate::tap::drops;
 
 /// A packet on its way through the stages. Nothing has counted it or its decision yet.
 #[derive(Clone, Copy)]
@@ -37,10 +38,11 @@ impl Passage {
         Passage { decision, ..self }
     }
 
-    /// Leaves the packet to the pipeline, which resumes at the deciding entry if earlier entries may have counted the packet.
+    /// Leaves a packet that the rules have passed to the pipeline.
     #[inline(always)]
     pub fn resume(self) -> u32 {
-        defer(self.context, if enabled(Feature::Continuing) { self.decision.entry() } else { 0 })
+        core::intrinsics::cold_path();
+        self.jump(Stage::Resume, 0)
     }
 
     /// Passes the packet, unless its destination may be a VIP. The pipeline takes the ACK that completes a handshake, and trusts its source.
@@ -76,6 +78,15 @@ impl Passage {
     pub fn count_packet(self) {
         // SAFETY: the element is this CPU's own while the program runs.
         unsafe { *self.packets += 1 };
+    }
+
+    /// Offers the drop stream a packet that this slot has counted as dropped. Call it after [`Passage::count_packet`].
+    #[inline(always)]
+    pub fn show_drop(self, slot: u32) {
+        if drops::is_wanted() && drops::may_choose(slot) {
+            let origin = sample_origin(sluice_abi::Stage::Filter as u8, XDP_DROP, u16::MAX, slot);
+            drops::sample_drop(self.context, self.length(), origin);
+        }
     }
 
     #[inline(always)]

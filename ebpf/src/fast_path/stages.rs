@@ -2,7 +2,7 @@
 
 use aya_ebpf::bindings::xdp_action::XDP_DROP;
 use sluice_abi::fast_path::{Decision, Stage};
-use sluice_abi::{Counted, Feature, Stat, failsafe_bit, handover, sample_origin};
+use sluice_abi::{Counted, Feature, Stat, failsafe_bit, handover};
 
 use super::passage::{Passage, defer, is_test_run};
 use crate::challenge::segment::{ACK, RST, SYN};
@@ -13,7 +13,7 @@ use crate::frame::Context;
 use crate::headers::{self, Headers};
 use crate::maps::{PEER_PORTS, STATISTICS};
 use crate::standby::index::{excluded_rules, is_armed, may_answer_challenge};
-use crate::tap::{capture, drops, flows};
+use crate::tap::{capture, flows};
 
 /// The first stage. It defers the packets that a capture or the flow sampler takes, before any rule has counted them.
 #[unsafe(no_mangle)]
@@ -82,16 +82,14 @@ pub fn drop(passage: Passage, _: u64) -> u32 {
     let slot = passage.decision.slot();
     passage.count_packet();
     count_live(slot, Counted::Drop, passage.length());
-    if drops::is_wanted() && drops::may_choose(slot) {
-        let origin = sample_origin(sluice_abi::Stage::Filter as u8, XDP_DROP, u16::MAX, slot);
-        drops::sample_drop(passage.context, passage.length(), origin);
-    }
+    passage.show_drop(slot);
     XDP_DROP
 }
 
 #[inline(always)]
 pub fn resume(passage: Passage, _: u64) -> u32 {
-    passage.resume()
+    passage.count_decision(passage.length());
+    defer(passage.context, handover::END)
 }
 
 /// Tells the pipeline how the fast path would have decided a test run.

@@ -76,9 +76,14 @@ fn queue() -> Option<&'static mut Queue> {
     scratch::queue().map(|queue| unsafe { &mut *queue })
 }
 
+/// Whether the pipeline must call [`flush_attempts`]. A sampled packet does, so that no attempt waits for long once a flood has ended.
 #[inline(always)]
-pub fn has_attempts() -> bool {
-    tests_retries() && queue().is_some_and(|queue| queue.length != 0)
+pub fn is_due(is_sampled: bool) -> bool {
+    tests_retries()
+        && queue().is_some_and(|queue| {
+            queue.length != 0
+                && (is_sampled || queue.length >= QUEUED_ATTEMPTS as u64 || !queue.dropped.lasts())
+        })
 }
 
 /// Moves the queue into the log. The result is unused.

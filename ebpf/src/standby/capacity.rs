@@ -1,15 +1,19 @@
 //! Limits the new flows and the requests of a service. `docs/design/capacities.md` explains the method.
 
+use aya_ebpf::bindings::xdp_md;
 use sluice_abi::flow_request::{SYN, TWO_SIDED};
 use sluice_abi::limiter::{FULL_DATAGRAM_BYTES, FULL_SEGMENT_BYTES, RANK_NS, Usage};
 use sluice_abi::{
-    ARMED_BUCKETS, ArmedRule, Counted, Feature, FullAt, MAX_ARMED, NO_SLOT, UNITS_PER_NS, armed_flags,
-    flow_rank, kind, packet_class, proof,
+    ARMED_BUCKETS, ArmedRule, Counted, Feature, FullAt, NO_SLOT, UNITS_PER_NS, armed_flags, flow_rank, kind,
+    packet_class, proof,
 };
 
+use super::exemption::is_exempt;
+use super::index::is_valid;
+use super::table::{end_expired_lease, find_capacity, rule, table};
 use super::usage::{charge_usage, usage_level};
-use super::{find_armed, is_exempt, rule};
-use crate::barrier::{computed, opaque};
+use crate::balance::forwarded::note_forwarding;
+use crate::barrier::computed;
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::count::count_live;
@@ -17,6 +21,7 @@ use crate::flow_table::newcomer::{is_new_flow, rank_new_flow};
 use crate::flow_table::served::is_regular;
 use crate::flow_table::wanted::is_wanted;
 use crate::hash::{mix, sum_of_words};
+use crate::image::Image;
 use crate::maps::{ARMED_TOKENS, PROOFS};
 use crate::packet::connection::TRICKLED;
 use crate::packet::{Packet, SPECIAL, protocol};
@@ -28,10 +33,23 @@ const RESERVED_FOR_RETRIES: u64 = 4;
 const RESERVED_RETRY: u32 = flow_rank::KNOWN + 1;
 /// No packet may leave a bucket with more debt than this. The dearest packet costs a second.
 const MAX_DEBT_NS: u64 = Usage::NONE.depth() + advantage_of(RESERVED_RETRY) + SECOND;
+const TCP_SYN: u32 = 0x02;
 const TCP_PSH: u32 = 0x08;
 const TCP_SYN_OR_RST: u32 = 0x06;
 
 /// Returns the counter slot of the capacity that drops the packet, or `NO_SLOT`.
+#[inline(always)]
+pub fn apply_capacities(context: *mut xdp_md, packet: &mut Packet) -> u32 {
+    if table().capacities == 0 {
+        return NO_SLOT;
+    }
+    if Image::with_vip_like(&*packet).is_some() {
+        note_forwarding(context, packet);
+    }
+    limit_service(packet)
+}
+
+/// Has the result of [`apply_capacities`].
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn limit_service(packet: *mut Packet) -> u32 {
@@ -42,11 +60,14 @@ pub extern "C" fn limit_service(packet: *mut Packet) -> u32 {
     if packet.staged != 0 || packet.family == kind::FAMILY_NONE || packet.connection & TRICKLED != 0 {
         return NO_SLOT;
     }
+    if !is_valid() {
+        end_expired_lease();
+    }
     let Some(number) = find_for_new_flow(packet).or_else(|| find_for_request(packet)) else {
         return NO_SLOT;
     };
-    let Some(rule) = rule(number) else { return NO_SLOT };
-    if is_exempt(packet, number) != 0 {
+    let rule = rule(number);
+    if is_exempt(packet, number) {
         return NO_SLOT;
     }
     let rank = rank(packet, rule);
@@ -60,6 +81,9 @@ pub extern "C" fn limit_service(packet: *mut Packet) -> u32 {
 /// Returns the number of the rule that limits the packet as a new flow.
 #[inline(always)]
 fn find_for_new_flow(packet: &Packet) -> Option<u32> {
+    if packet.protocol == protocol::TCP && packet.tcp_flags & TCP_SYN == 0 {
+        return None;
+    }
     let number = find_capacity(packet, 0)?;
     is_new_flow(packet).then_some(number)
 }
@@ -83,13 +107,6 @@ fn find_for_request(packet: &Packet) -> Option<u32> {
     is_wanted(packet, if is_tcp { SYN } else { TWO_SIDED }).then_some(number)
 }
 
-#[inline(always)]
-fn find_capacity(packet: &Packet, class: u8) -> Option<u32> {
-    let best = find_armed(packet, 0, class.into());
-    let number = opaque(best as u64) as u32 % MAX_ARMED as u32;
-    (best != 0).then_some(number)
-}
-
 /// Returns the packet's [`flow_rank`]. Ranks apply only where the sources are too many to tell apart by their usage.
 #[inline(always)]
 fn rank(packet: &Packet, rule: &ArmedRule) -> u32 {
@@ -110,7 +127,7 @@ fn rank(packet: &Packet, rule: &ArmedRule) -> u32 {
 pub extern "C" fn admits(packet: *const Packet, number: u32, rank: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    let Some(rule) = rule(number) else { return 0 };
+    let rule = rule(number);
     let service = service_hash(packet, rule);
     let network = computed(network_hash(packet, service));
     let source = computed(source_hash(packet, service));

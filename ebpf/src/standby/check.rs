@@ -3,10 +3,10 @@
 use sluice_abi::{Feature, armed_action};
 
 use crate::atomic;
-use crate::challenge::end_trust;
+use crate::challenge::trust::end_trust;
 use crate::constants::enabled;
 use crate::maps::ARMED_TOKENS;
-use crate::packet::connection::GETS_CHALLENGE;
+use crate::packet::connection::{GETS_CHALLENGE, IS_OF_CHECK};
 use crate::packet::{Packet, protocol};
 
 /// Handles a packet that the check's rule with this number drops. Returns 1 if it was counted.
@@ -18,7 +18,7 @@ pub extern "C" fn note_check_drop(packet: *mut Packet, number: u32, action: u32)
     if packet.protocol != protocol::TCP {
         end_trust(packet);
     } else if action == armed_action::CHECK_DROP {
-        packet.connection |= GETS_CHALLENGE;
+        packet.connection |= GETS_CHALLENGE | IS_OF_CHECK;
     }
     let Some(count) = ARMED_TOKENS.get_ptr_mut(2 * number) else { return 0 };
     // SAFETY: an aligned word of the map.

@@ -5,9 +5,10 @@ use aya_ebpf::helpers::generated::bpf_get_prandom_u32;
 use sluice_abi::armed_flags::{GENERIC, PASSES_STUBS, PROBES, SILENT};
 use sluice_abi::{Feature, NEW_FLOWS_PER_PEER};
 
-use super::{is_within_limit, rule, trickles};
-use crate::challenge::is_trusted;
-use crate::challenge::truncation::{is_of_stub, may_truncate, question_end};
+use super::buckets::{is_within_limit, trickles};
+use super::table::rule;
+use crate::challenge::truncation::{is_of_stub, question_end};
+use crate::challenge::trust::is_trusted;
 use crate::constants::enabled;
 use crate::established::{Connection, udp_ports};
 use crate::flow_table::served::is_regular;
@@ -25,7 +26,10 @@ pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     // A ban does not spare the flows that the node has stopped answering.
-    let Some(rule) = rule(number).filter(|_| packet.connection & UNREQUESTED != 0) else { return 0 };
+    if packet.connection & UNREQUESTED == 0 {
+        return 0;
+    }
+    let rule = rule(number);
     ((rule.share_interval..rule.ceiling_interval).contains(&(packet.end - packet.network))
         || (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number)))
         as u32
@@ -37,7 +41,7 @@ pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
 pub extern "C" fn spares_query(context: *mut xdp_md, packet: *const Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    let Some(rule) = rule(number) else { return 0 };
+    let rule = rule(number);
     let is_trial = rule.flags & PROBES != 0;
     // A trial picks at random. The trickle's budget alone would favour evenly paced clients over a flood that comes in bursts.
     // SAFETY: the helper has no arguments and no preconditions.
@@ -65,14 +69,13 @@ pub extern "C" fn spares_query(context: *mut xdp_md, packet: *const Packet, numb
 /// silent. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn test_query(context: *mut xdp_md, packet: *mut Packet, flags: u32) -> u32 {
+pub extern "C" fn test_query(packet: *mut Packet, flags: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
     packet.connection |= RETRY_TESTED | UNKNOWN | (flags & GENERIC) / GENERIC * MAY_BE_OFFLOADED;
     if attempt_of(packet).at_any_port().is_admitted() {
         packet.connection &= !UNKNOWN;
-    } else if flags & SILENT == 0 && question_end(context, packet) != 0 && may_truncate(context, packet) != 0
-    {
+    } else if flags & SILENT == 0 {
         packet.connection |= GETS_TRUNCATED;
     }
     1

@@ -1,29 +1,29 @@
-//! Applies the armed rules in the fast path, through their index. A packet that may be exempt or admitted is left to the pipeline.
+//! Finds the strictest armed rule of a packet through the index. The fast path and the pipeline both use it.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
-use sluice_abi::armed_flags::{CLOSED_PORTS, DIFFERENT_PORTS, SPARES_REGULARS};
-use sluice_abi::armed_index::{ArmedIndex, IndexedRule, network, position, step};
-use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED, SYN};
-use sluice_abi::shape::Transport;
-use sluice_abi::{ArmedRules, Feature, defence_result};
+use sluice_abi::armed_flags::{CLOSED_PORTS, DIFFERENT_PORTS};
+use sluice_abi::armed_index::{ArmedIndex, Bitmap, IndexedRule, network, position};
+use sluice_abi::{ArmedRules, Feature, kind};
 
-use crate::balance::forwarded::{Way, way_of};
 use crate::barrier::opaque;
 use crate::clock::jiffies_ns;
 use crate::constants::enabled;
 use crate::direct_value::direct_value;
-use crate::established::udp_ports;
-use crate::flow_table::Flow;
-use crate::flow_table::unknown::{is_complete, test_connection};
-use crate::flow_table::wanted::request_of;
+use crate::fields::Fields;
+use crate::flow_table::unknown::is_complete;
 use crate::frame::{Context, interface};
-use crate::headers::Headers;
-use crate::image::Image;
 use crate::maps::{ARMED, ARMED_INDEX};
-use crate::retry::{Service, fold};
+use crate::packet::{Packet, SPECIAL, protocol};
 
 /// The tables rarely leave more rules than this.
 const MAX_COMPARED: u64 = 4;
+
+pub enum Found {
+    Nothing,
+    Rule(&'static IndexedRule),
+    /// The index cannot tell.
+    Unknown,
+}
 
 #[inline(always)]
 pub fn is_armed() -> bool {
@@ -38,55 +38,76 @@ pub fn index() -> &'static ArmedIndex {
     unsafe { &*direct_value!(ARMED_INDEX => ArmedIndex) }
 }
 
+/// Whether any rule has this flag of `armed_flags`.
+#[inline(always)]
+pub fn any_rule_has(flag: u32) -> bool {
+    index().flags & flag != 0
+}
+
 /// Whether a RST may answer the challenge of an armed rule.
 #[inline(always)]
 pub fn may_answer_challenge() -> bool {
     is_armed() && index().ignores_resets == 0
 }
 
-/// Returns the rules that cannot match the packet, or `None` as soon as that holds for all.
+/// Finds the rule of a packet in the pipeline. The index serves only unfragmented TCP and UDP there.
 #[inline(always)]
-pub fn excluded_rules(headers: Headers) -> Option<u64> {
-    let (index, shape) = (index(), headers.shape);
-    let (family, port) = (shape.is_v6 as usize, || headers.last_byte(shape.destination_port()));
-    let add = |excluded: u64, more: u64| Some(excluded | more).filter(|all| *all != u64::MAX);
-    let excluded = match shape.transport {
-        Transport::Tcp => {
-            let by_port = add(0, index.by_tcp_port[family][port()])?;
-            add(by_port, index.by_tcp_flags[headers.packet().tcp_flags as usize])?
-        }
-        Transport::Udp => {
-            let by_port = add(0, index.by_udp_port[family][port()])?;
-            add(by_port, index.by_source_port[headers.last_byte(shape.source_port())])?
-        }
-        _ => add(0, index.by_fragment_protocol[headers.last_byte(shape.protocol())])?,
-    };
-    add(excluded, index.by_address[headers.last_byte(shape.destination())])
+pub fn find(context: *mut Context, packet: &Packet) -> Found {
+    let has_ports = (packet.source_port | packet.destination_port | packet.malformed << 31) & SPECIAL == 0;
+    if !has_ports
+        || packet.fragment != kind::WHOLE
+        || !matches!(packet.protocol, protocol::TCP | protocol::UDP)
+    {
+        return Found::Unknown;
+    }
+    match excluded_rules(packet) {
+        Some(excluded) => first_match(context, packet, !excluded),
+        None => Found::Nothing,
+    }
 }
 
-/// Returns a [`step`] by the first of the rules `left` that matches.
+/// Returns the rules that cannot match the packet, or `None` as soon as that holds for all.
 #[inline(always)]
-pub fn next_step(context: *mut Context, headers: Headers, mut left: u64) -> u32 {
+pub fn excluded_rules(fields: impl Fields) -> Option<u64> {
+    let (index, packet) = (index(), fields.packet());
+    let family = packet.is_v6() as usize;
+    let low_byte = |value: u32| value as u8 as usize;
+    let add = |excluded: u64, more: u64| Some(excluded | more).filter(|all| *all != u64::MAX);
+    let excluded = if packet.is_later() {
+        add(0, index.by_fragment_protocol[low_byte(packet.protocol)])?
+    } else if packet.protocol == protocol::TCP {
+        let by_port = add(0, index.by_tcp_port[family][low_byte(packet.destination_port)])?;
+        add(by_port, index.by_tcp_flags[low_byte(packet.tcp_flags)])?
+    } else {
+        let by_port = add(0, index.by_udp_port[family][low_byte(packet.destination_port)])?;
+        add(by_port, index.by_source_port[low_byte(packet.source_port)])?
+    };
+    add(excluded, index.by_address[low_byte(packet.destination[1] as u32)])
+}
+
+/// Returns the first of the rules `left` that matches.
+#[inline(always)]
+pub fn first_match(context: *mut Context, fields: impl Fields, mut left: u64) -> Found {
     if !is_valid() {
-        return step::DEFER;
+        return Found::Unknown;
     }
     for _ in 0..opaque(MAX_COMPARED) {
         let bit = left & left.wrapping_neg();
         let rule = &index().rules[position(bit)];
-        if matches(rule, headers) && rule.interfaces >> (interface(context) % 64) & 1 != 0 {
-            return judge(rule, headers);
+        if matches(rule, fields) && rule.interfaces >> (interface(context) % 64) & 1 != 0 {
+            return Found::Rule(rule);
         }
         left ^= bit;
         if left == 0 {
-            return step::PASS;
+            return Found::Nothing;
         }
     }
-    step::DEFER
+    Found::Unknown
 }
 
 /// Reads the clock only once in each jiffy, because that takes a call.
 #[inline(always)]
-fn is_valid() -> bool {
+pub fn is_valid() -> bool {
     // SAFETY: aligned words of the map, and a helper without arguments.
     unsafe {
         let index = direct_value!(ARMED_INDEX => ArmedIndex);
@@ -101,81 +122,33 @@ fn is_valid() -> bool {
     }
 }
 
+/// Returns false if no defence or capacity exempts a source in the packet's /16 or /32. The index must be valid.
 #[inline(always)]
-fn matches(rule: &IndexedRule, headers: Headers) -> bool {
-    let (packet, ports, flags) = (headers.packet(), headers.ports(), rule.flags as u32);
+pub fn may_be_exempt(fields: impl Fields) -> bool {
+    let packet = fields.packet();
+    let start = if packet.is_v6() { packet.source[0] >> 32 } else { packet.source[1] } as u32;
+    has(&index().exempt_networks[packet.is_v6() as usize], network(packet.is_v6(), start))
+}
+
+#[inline(always)]
+fn matches(rule: &IndexedRule, fields: impl Fields) -> bool {
+    let (packet, ports, flags) = (fields.packet(), fields.ports(), rule.flags as u32);
     let differs =
         |half: usize| packet.destination[half] & rule.destination_mask[half] ^ rule.destination[half];
-    let is_target = if headers.shape.is_v6 { differs(0) | differs(1) == 0 } else { differs(1) as u32 == 0 };
+    let is_target = if packet.is_v6() { differs(0) | differs(1) == 0 } else { differs(1) as u32 == 0 };
     if !is_target || ports & rule.ports_mask != rule.ports {
         return false;
     }
     // Only rules for datagrams have these flags.
-    headers.shape.transport != Transport::Udp
-        || (!(flags & CLOSED_PORTS != 0 && has(&index().open_ports, ports as u16))
-            && !(flags & DIFFERENT_PORTS != 0 && ports >> 16 == ports & 0xffff))
-}
-
-#[inline(always)]
-fn judge(rule: &IndexedRule, headers: Headers) -> u32 {
-    let source = network(headers.shape.is_v6, u32::from_be(headers.read(headers.shape.source().offset)));
-    if rule.unwanted == step::DEFER || has(&index().exempt_networks[headers.shape.is_v6 as usize], source) {
-        return step::DEFER;
+    if packet.is_later() || packet.protocol != protocol::UDP {
+        return true;
     }
-    let request = match headers.shape.transport {
-        _ if !headers.shape.is_ordinary() && rule.request != OR_FORWARDED => return step::DEFER,
-        _ if !headers.shape.is_ordinary() => OR_FORWARDED,
-        Transport::Tcp if rule.unwanted & step::MASK == step::REPLY => return rule.unwanted,
-        // The pipeline looks for a socket, as long as the CPU can afford that.
-        Transport::Udp if rule.flags as u32 & CLOSED_PORTS != 0 && !udp_ports::is_flooded() => {
-            return step::DEFER;
-        }
-        Transport::Udp if has_passed_length(rule, headers) => return rule.wanted.into(),
-        Transport::Tcp => rule.request & ADMITS_RETRIES | OR_FORWARDED,
-        _ => rule.request & (ADMITS_RETRIES | OR_FORWARDED),
-    };
-    // Truncation needs neither a local flow nor a complete table, because every real resolver passes it.
-    let needs_flow = request & OR_FORWARDED != 0;
-    if needs_flow && Image::with_vip_like(headers).is_some() {
-        match way_of(&headers.packet()) {
-            Way::Stays => {}
-            Way::Forwarded => return rule.wanted.into(),
-            Way::Searched { .. } => return step::DEFER,
-        }
-    }
-    let packet = headers.packet();
-    match test_connection(
-        Flow::incoming(&packet),
-        request_of(&packet) | request,
-        || service(headers),
-        || index().has_all_flows != 0 || !needs_flow,
-        || rule.flags as u32 & SPARES_REGULARS != 0,
-    ) {
-        defence_result::KNOWN => rule.wanted.into(),
-        defence_result::UNKNOWN => rule.unwanted,
-        _ => step::DEFER,
-    }
-}
-
-/// No armed rule gives SYNs the retry test, so the fast path has no code for that.
-#[inline(always)]
-fn service(headers: Headers) -> Option<Service> {
-    let packet = headers.packet();
-    let service = Service::of_flow(
-        fold(headers.shape.is_v6, packet.destination),
-        headers.ports() as u16,
-        packet.protocol,
-    );
-    (request_of(&packet) & SYN == 0).then_some(service)
+    let is_at_open_port = flags & CLOSED_PORTS != 0 && has(&index().open_ports, ports as u16);
+    let has_equal_ports = flags & DIFFERENT_PORTS != 0 && ports >> 16 == ports & 0xffff;
+    !is_at_open_port && !has_equal_ports
 }
 
 #[inline(always)]
-fn has_passed_length(rule: &IndexedRule, headers: Headers) -> bool {
-    let ([least, end], packet) = (rule.passed_lengths.map(u32::from), headers.packet());
-    packet.end - packet.network < end && packet.end - packet.network >= least
-}
-
-#[inline(always)]
-fn has<const WORDS: usize>(bits: &[u64; WORDS], number: u16) -> bool {
+fn has(bits: &Bitmap, number: u16) -> bool {
     bits[opaque(number as u64 / 64) as usize % bits.len()] >> (number % 64) & 1 != 0
 }

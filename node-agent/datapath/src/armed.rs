@@ -59,7 +59,12 @@ impl ArmedMaps {
         let rules = &rules[..rules.len().min(MAX_ARMED)];
         let (positions, kept) = positions(&table, rules);
         let ends_rules = table.armed != kept;
-        (table.armed, table.until) = (kept, u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
+        if ends_rules || rules.len() != kept.count_ones() as usize {
+            // The index names rules by their positions.
+            index::clear(self.index.as_fd())?;
+        }
+        table.armed = kept;
+        table.until = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
         if ends_rules {
             // A new rule may take the position of one that ends.
             write(&table)?;

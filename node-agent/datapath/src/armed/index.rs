@@ -1,4 +1,4 @@
-//! Builds and writes the fast path's index of the armed rules. `ebpf/abi/src/armed_index.rs` describes it.
+//! Builds and writes the index of the armed rules. `ebpf/abi/src/armed_index.rs` describes it.
 
 use std::cmp::Reverse;
 use std::io;
@@ -23,8 +23,11 @@ const TCP_PSH: u8 = 0x08;
 pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
     // This is the order in which the pipeline applies them.
     let armed = (0..MAX_ARMED).rev().filter(|number| table.armed >> number & 1 == 1);
-    let mut rules = Vec::from_iter(armed.map(|number| &table.rules[number]));
-    rules.sort_by_key(|rule| (rule.action == CAPACITY, Reverse(rule.action)));
+    let mut numbers: Vec<usize> = armed.collect();
+    numbers.sort_by_key(|number| {
+        (table.rules[*number].action == CAPACITY, Reverse(table.rules[*number].action))
+    });
+    let rules: Vec<&ArmedRule> = numbers.iter().map(|number| &table.rules[*number]).collect();
     let by = |admits: &dyn Fn(&ArmedRule, u8) -> bool| -> Excluded {
         std::array::from_fn(|byte| {
             !rules.iter().rev().fold(0, |bits, rule| bits << 1 | u64::from(admits(rule, byte as u8)))
@@ -54,7 +57,7 @@ pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
     (index.open_ports, index.exempt_networks) = (table.open_ports, *exempt.0);
     for (bit, rule) in rules.iter().enumerate() {
         index.flags |= rule.flags & (GENERIC | PASSES_STUBS);
-        index.rules[position(1 << bit)] = indexed(rule, &rules);
+        index.rules[position(1 << bit)] = indexed(rule, numbers[bit], &rules);
     }
     index
 }
@@ -74,7 +77,7 @@ fn counts_requests(rule: &ArmedRule) -> bool {
     class == REQUEST
 }
 
-fn indexed(rule: &ArmedRule, all: &[&ArmedRule]) -> IndexedRule {
+fn indexed(rule: &ArmedRule, number: usize, all: &[&ArmedRule]) -> IndexedRule {
     let has_capacity = all.iter().any(|other| {
         let different_ports = (other.signature ^ rule.signature) & other.signature_mask & rule.signature_mask;
         other.action == CAPACITY && traffic(other) == traffic(rule) && different_ports as u32 == 0
@@ -90,7 +93,9 @@ fn indexed(rule: &ArmedRule, all: &[&ArmedRule]) -> IndexedRule {
         ports_mask: rule.signature_mask as u32,
         request,
         unwanted,
-        wanted: if has_capacity || rule.flags & TRUNCATES != 0 { step::DEFER } else { step::PASS } as u16,
+        wanted: if has_capacity || rule.flags & TRUNCATES != 0 { step::DEFER } else { step::PASS } as u8,
+        // The index does not know the lists.
+        number: if rule.flags & (LISTED_SOURCES | LISTED_SERVICES) == 0 { number as u8 + 1 } else { 0 },
         flags: (rule.flags & (CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS)) as u16,
         passed_lengths: if rule.flags & SPARES_REGULARS == 0 { [0; 2] } else { lengths },
     }
@@ -113,18 +118,30 @@ fn handling(rule: &ArmedRule) -> Option<(u32, u32)> {
 
 /// Writes an index that is valid until this time.
 ///
-/// The kernel copies a value while packets read it. A changed index is therefore first invalidated and cleared, and every mix of
-/// two consecutive values leaves the packets to the pipeline. That holds for any order of a packet's loads, so only the writes need
+/// The kernel copies a value while packets read it. A changed index is therefore first [cleared](clear), and with every mix of
+/// two consecutive values the program searches the table. That holds for any order of a packet's loads, so only the writes need
 /// an order, which [`bpf::update`] gives them.
 pub fn write(map: BorrowedFd, mut index: Box<ArmedIndex>, until: u64) -> io::Result<()> {
-    let mut old = Box::new(ArmedIndex::zeroed());
-    bpf::lookup(map, &KEY, bytes_of_mut(&mut *old))?;
-    (old.until, old.checked_at, index.has_all_flows) = (0, 0, old.has_all_flows);
+    let old = read_without_lease(map)?;
+    index.has_all_flows = old.has_all_flows;
     if bytes_of(&*old) != bytes_of(&*index) {
-        for value in [&*old, &ArmedIndex::zeroed(), &*index] {
-            bpf::update(map, &KEY, bytes_of(value))?;
-        }
+        clear(map)?;
+        bpf::update(map, &KEY, bytes_of(&*index))?;
     }
     index.until = until;
     bpf::update(map, &KEY, bytes_of(&*index))
+}
+
+/// Ends the index's lease, and then empties it.
+pub fn clear(map: BorrowedFd) -> io::Result<()> {
+    bpf::update(map, &KEY, bytes_of(&*read_without_lease(map)?))?;
+    bpf::update(map, &KEY, bytes_of(&ArmedIndex::zeroed()))
+}
+
+fn read_without_lease(map: BorrowedFd) -> io::Result<Box<ArmedIndex>> {
+    let mut index = Box::new(ArmedIndex::zeroed());
+    bpf::lookup(map, &KEY, bytes_of_mut(&mut *index))?;
+    index.until = 0;
+    index.checked_at = 0;
+    Ok(index)
 }

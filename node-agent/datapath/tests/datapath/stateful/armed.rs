@@ -115,13 +115,14 @@ fn varied(random: &mut StdRng, packet: Packet) -> Vec<u8> {
     if random.random() { tag(0x8100, 7, &plain) } else { plain }
 }
 
+/// The fast path and the pipeline share the index and the shortcut. The third node has no index, so it applies every whole rule.
 #[test]
 fn the_fast_path_and_the_pipeline_agree_on_armed_rules() {
     world::run(|world| {
         let ingress = world.veth("eth0").ifindex;
-        let [(fast, one), (slow, other)] =
-            [false, true].map(|without_fast_path| load(without_fast_path, ingress));
-        let (mut nodes, mut seen, mut challenges) = ([fast, slow], [0; 4], false);
+        let (mut nodes, armings): (Vec<Node>, Vec<Arming>) =
+            [false, true, true].into_iter().map(|without_fast_path| load(without_fast_path, ingress)).unzip();
+        let (mut seen, mut challenges) = ([0; 4], false);
         for seed in 0..8 {
             let mut random = StdRng::seed_from_u64(seed);
             for (position, event) in sequence::events(&mut random).into_iter().enumerate() {
@@ -130,30 +131,40 @@ fn the_fast_path_and_the_pipeline_agree_on_armed_rules() {
                     Event::Send(packet) => nodes.iter().for_each(|node| node.send(packet)),
                     // Only the pipeline still recognises an answer after the last challenge is disarmed.
                     Event::Answer(_) if !challenges => {}
-                    Event::Answer(syn) => assert_eq!(nodes[0].answer(syn), nodes[1].answer(syn)),
+                    Event::Answer(syn) => {
+                        let verdicts: Vec<_> = nodes.iter_mut().map(|node| node.answer(syn)).collect();
+                        assert_eq!([&verdicts[1], &verdicts[2]], [&verdicts[0]; 2]);
+                    }
                     Event::Receive(packet) if position % 50 == 0 => {
                         let rules = Vec::from_iter(
                             (0..1 << (seed % 5 + 2)).map(|_| random_rule(&mut random, &packet)),
                         );
                         challenges = rules.iter().any(|rule| rule.action == CHALLENGE);
-                        [&one, &other].iter().for_each(|arming| arming.arm(&rules, &[53].into()).unwrap());
+                        armings.iter().for_each(|arming| arming.arm(&rules, &[53].into()).unwrap());
+                        edit::<{ size_of::<ArmedIndex>() }>(&nodes[2], SharedMap::ArmedIndex, |index| {
+                            index.fill(0)
+                        });
                     }
                     Event::Receive(packet) => {
                         let other_form = random.random_bool(0.5).then(|| varied(&mut random, packet));
-                        let [fast, mut slow] = nodes.each_mut().map(|node| match &other_form {
+                        let receive = |node: &mut Node| match &other_form {
                             Some(frame) => node.loaded.run_live(frame, ingress).unwrap(),
                             None => (node.receive(packet), Vec::new()),
-                        });
-                        if fast.0 == XdpAction::Tx && slow.1.len() < fast.1.len() {
-                            // The fast path pads a challenge to the length of its SYN.
-                            slow.1.resize(fast.1.len(), 0);
+                        };
+                        let results: Vec<_> = nodes.iter_mut().map(receive).collect();
+                        for result in &results[1..] {
+                            assert_eq!(
+                                *result, results[0],
+                                "seed {seed}, event {position}: {packet:?}, {other_form:x?}"
+                            );
                         }
-                        assert_eq!(fast, slow, "seed {seed}, event {position}: {packet:?}, {other_form:x?}");
-                        seen[fast.0 as usize] += 1;
+                        seen[results[0].0 as usize] += 1;
                     }
                 }
             }
-            assert_eq!(nodes[0].counters(), nodes[1].counters(), "seed {seed}");
+            for node in &nodes[1..] {
+                assert_eq!(node.counters(), nodes[0].counters(), "seed {seed}");
+            }
         }
         assert!(seen[1..].iter().all(|verdicts| *verdicts >= 100), "{seen:?}");
     });
@@ -230,7 +241,9 @@ fn a_program_that_would_be_too_large_applies_the_armed_rules_in_the_pipeline() {
     world::run(|world| {
         let (plan, ingress) = (plan(), world.veth("eth0").ifindex);
         let spec = LoadSpec { samples: true, standby_slots: vec![63], ..LoadSpec::everything(&plan) };
-        let limits = ProgramLimits { jited_bytes: 90 << 10, ..ProgramLimits::default() };
+        let whole = load_within(&plan, &spec, &[], ProgramLimits::default()).unwrap();
+        let jited_bytes = whole.facts().unwrap().jited_size * 9 / 10;
+        let limits = ProgramLimits { jited_bytes, ..ProgramLimits::default() };
         let loaded = load_within(&plan, &spec, &[], limits).unwrap();
         assert!(loaded.facts().unwrap().jited_size <= limits.jited_bytes);
         let syn = Packet {

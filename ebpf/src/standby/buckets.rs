@@ -1,0 +1,35 @@
+//! Charges the two token buckets of an armed rule: that of its trickle, and that of its limit.
+
+use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
+use sluice_abi::{ArmedRule, Feature, TRICKLE_PER_SECOND, UNITS_PER_NS, armed_flags};
+
+use crate::constants::enabled;
+use crate::maps::ARMED_TOKENS;
+use crate::token_bucket::take;
+
+/// The bucket of a limit or a trickle holds the packets of this many nanoseconds.
+const BURST: u64 = 100_000_000;
+
+#[inline(always)]
+pub fn trickles(rule: &ArmedRule, number: u32) -> bool {
+    let cost =
+        if rule.flags & armed_flags::SLOW_TRICKLE != 0 { BURST } else { 1_000_000_000 / TRICKLE_PER_SECOND };
+    take_armed_token(2 * number, BURST, cost) != 0
+}
+
+#[inline(always)]
+pub fn is_within_limit(rule: &ArmedRule, number: u32) -> bool {
+    take_armed_token(2 * number + 1, BURST + rule.interval as u64, rule.interval as u64) != 0
+}
+
+/// Returns 1 if the bucket has room. `depth` and `cost` are in nanoseconds.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn take_armed_token(bucket: u32, depth: u64, cost: u64) -> u32 {
+    let Some(bucket) = enabled(Feature::Standby).then(|| ARMED_TOKENS.get_ptr_mut(bucket)).flatten() else {
+        return 0;
+    };
+    // SAFETY: a helper without arguments.
+    let now = unsafe { bpf_ktime_get_coarse_ns() };
+    take::<1>(bucket, depth * UNITS_PER_NS, cost * UNITS_PER_NS, now * UNITS_PER_NS) as u32
+}
