@@ -28,7 +28,7 @@ pub struct Attempt {
 
 /// Returns 1 if [`FastAttempt::is_dropped`] holds.
 ///
-/// This function and the next five take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
+/// This function and the next three take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
 /// one small stack frame. Older kernels verify them whether they are called or not.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -49,56 +49,40 @@ pub extern "C" fn previous_attempt(hash: u64, service: u32) -> u64 {
     found.flatten().unwrap_or(Retry::none(hash as u32)).0
 }
 
-/// Returns 1 if the packet may pass, and then charges it to a budget.
+/// Remembers an attempt that follows `previous`. Returns 1 if it `may_pass` and has been charged to a budget.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn admits_attempt(hash: u64, service: u32, previous: u64) -> u32 {
-    let (attempt, previous) = (Attempt { hash, service: Service(service) }, Retry(previous));
+pub extern "C" fn judge_attempt(hash: u64, service: u32, previous: u64, may_pass: u32) -> u32 {
     if !tests_retries() {
         return 0;
     }
-    let (step, priority) = (computed(attempt.step(previous) as u64), computed(previous.denials() as u64));
-    let is_admitted = if step == RetryStep::Admit as u64 {
-        attempt.service.take(Budget::Retries, priority)
-    } else {
-        step > RetryStep::Admit as u64 && attempt.service.take(Budget::Repeats, priority)
-    };
+    let attempt = Attempt { hash, service: Service(service) };
+    let previous = Retry(previous);
+    let is_admitted = may_pass != 0 && attempt.takes_budget(previous);
+    let next = previous.after(attempt.step(previous), is_admitted, hash as u32, now());
+    if let Some(next) = next {
+        // The log's time wraps, so an old admission there could pass for a recent one when the client returns.
+        if !is_admitted {
+            attempt.log(next);
+        }
+        attempt.store(next);
+    }
+    if next.is_some_and(|next| !next.is_first()) {
+        recent::mark_retry(hash);
+    }
     is_admitted as u32
 }
 
-/// Returns the [`Retry`] to store after the packet, or 0 if there is none.
+/// Adds a [`Retry`] to the attempt log and to the retry table. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn next_attempt(hash: u64, service: u32, previous: u64, is_admitted: u32) -> u64 {
-    let (attempt, previous, now) = (Attempt { hash, service: Service(service) }, Retry(previous), now());
-    let step = previous.step(hash as u32, now, attempt.soonest());
-    previous.after(step, is_admitted != 0, hash as u32, now).map_or(0, |next| next.0)
-}
-
-/// Stores a [`Retry`] in the retry table, unless it is the first attempt of a new sender at a flooded service. The result is unused.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn store_attempt(hash: u64, service: u32, next: u64) -> u32 {
+pub extern "C" fn record_attempt(hash: u64, service: u32, next: u64) -> u32 {
     if !tests_retries() {
         return 0;
     }
-    let (is_flooded, next) = (computed(Service(service).is_flooded(true) as u64) != 0, Retry(next));
-    if !is_flooded || !next.is_first() || Slot::of_sender(computed(hash)).is_some() {
-        Slot::store(
-            computed(hash),
-            Retry(computed(if is_flooded { next } else { next.protected() }.0)),
-            now(),
-        );
-    }
-    1
-}
-
-/// Adds a [`Retry`] to the attempt log. The result is unused.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn log_attempt(hash: u64, service: u32, next: u64) -> u32 {
-    let log = tests_retries().then(|| Log::of(Attempt { hash, service: Service(service) })).flatten();
-    log.into_iter().for_each(|log| log.push(Retry(next)));
+    let attempt = Attempt { hash, service: Service(service) };
+    attempt.log(Retry(next));
+    attempt.store(Retry(next));
     1
 }
 
@@ -116,25 +100,41 @@ impl Attempt {
         if drops_attempt(hash, service) != 0 {
             return false;
         }
-        let previous = previous_attempt(hash, service);
-        let is_admitted = admits_attempt(hash, service, previous);
-        self.remember(previous, is_admitted);
-        is_admitted != 0
+        judge_attempt(hash, service, previous_attempt(hash, service), 1) != 0
+    }
+
+    /// Remembers an attempt that has been dropped already.
+    #[inline(always)]
+    fn deny(self) {
+        let Attempt { hash, service: Service(service) } = self;
+        judge_attempt(hash, service, previous_attempt(hash, service), 0);
     }
 
     #[inline(always)]
-    fn remember(self, previous: u64, is_admitted: u32) {
-        let Attempt { hash, service: Service(service) } = self;
-        let next = next_attempt(hash, service, previous, is_admitted);
-        // The log's time wraps, so an old admission there could pass for a recent one when the client returns.
-        if next != 0 && is_admitted == 0 {
-            log_attempt(hash, service, next);
+    fn takes_budget(self, previous: Retry) -> bool {
+        let step = computed(self.step(previous) as u64);
+        let priority = computed(previous.denials() as u64);
+        if step == RetryStep::Admit as u64 {
+            self.service.take(Budget::Retries, priority)
+        } else {
+            step > RetryStep::Admit as u64 && self.service.take(Budget::Repeats, priority)
         }
-        if next != 0 {
-            store_attempt(hash, service, next);
+    }
+
+    #[inline(always)]
+    fn log(self, next: Retry) {
+        if let Some(log) = Log::of(self) {
+            log.push(next);
         }
-        if !Retry(next).is_first() {
-            recent::mark_retry(hash);
+    }
+
+    /// Stores `next` in the retry table, unless it is the first attempt of a new sender at a flooded service.
+    #[inline(always)]
+    fn store(self, next: Retry) {
+        let is_flooded = computed(self.service.is_flooded(true) as u64) != 0;
+        if !is_flooded || !next.is_first() || Slot::of_sender(computed(self.hash)).is_some() {
+            let stored = if is_flooded { next } else { next.protected() };
+            Slot::store(computed(self.hash), Retry(computed(stored.0)), now());
         }
     }
 
@@ -188,8 +188,7 @@ impl Attempt {
     pub fn rank(self) -> u32 {
         let (rank, next) = Retry(previous_attempt(self.hash, self.service.0)).rank(self.hash as u32, now());
         if let Some(next) = next {
-            log_attempt(self.hash, self.service.0, next.0);
-            store_attempt(self.hash, self.service.0, next.0);
+            record_attempt(self.hash, self.service.0, next.0);
         }
         rank
     }

@@ -60,7 +60,10 @@ pub fn has_source(place: u32, packet: &Packet) -> u32 {
     if packet.is_v6() {
         is_in_v6(set_place(place, true), high, low)
     } else {
-        is_in_v4(set_place(place, false), low as u32, NO_FRONT)
+        match front::look_up(set_place(place, false), low as u32) {
+            known @ (0 | 1) => known,
+            front => is_in_v4(set_place(place, false), low as u32, front),
+        }
     }
 }
 

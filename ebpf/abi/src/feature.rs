@@ -84,11 +84,11 @@ features! {
     /// Another program may translate VIPs after the MSS clamp has run, so the balancer records the SYNs that it delivers to this node.
     Deliveries: Node 1 << 11, Handled, [VipSyns];
     /// The agent may arm defences from its own samples. The program also has [`Feature::FlowTable`].
-    Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Usage, Exemptions, Sets, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
+    Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Usage, Exemptions, Sets, SetFronts, SetLargeFronts, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
     /// Some rate limit bans the sources that exceed it.
-    Bans: Node 1 << 14, Handled, [Bans, Sets, Flows, FlowSummary, Proofs, Defence];
+    Bans: Node 1 << 14, Handled, [Bans, Sets, SetFronts, SetLargeFronts, Flows, FlowSummary, Proofs, Defence];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

@@ -60,7 +60,8 @@ pub fn is_dropped_at_once(fields: impl Fields, sequence: u32) -> bool {
 #[inline(always)]
 fn is_admitted(packet: &Packet, sequence: u32) -> bool {
     let attempt = Segment::of(packet).attempt(sequence);
-    let trust = Trust::of(packet).filter(|trust| trust.has_answered());
+    let may_be_trusted = Trust::may_exist(Segment::of(packet).source_hash());
+    let trust = Trust::of(packet).filter(|trust| may_be_trusted && trust.has_answered());
     let is_trusted = trust.is_some_and(|trust| {
         let is_repeat = (trust.awaits_repeat() || !trust.is_confirmed()) && attempt.is_repeat();
         if is_repeat {

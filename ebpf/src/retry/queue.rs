@@ -6,7 +6,7 @@
 use sluice_abi::Retry;
 
 use super::log::Log;
-use super::{Attempt, Service, now, previous_attempt, recent};
+use super::{Attempt, Service, now, recent};
 use crate::barrier::{computed, opaque};
 use crate::constants::tests_retries;
 use crate::scratch::{self, QUEUED_ATTEMPTS, Queue};
@@ -115,7 +115,7 @@ pub extern "C" fn flush_group(first: u64, left: u64) -> u32 {
         let attempt = attempt(number);
         match Log::of(attempt) {
             Some(log) if !log.has_sender() => log.push(Retry::first(attempt.hash as u32, now)),
-            _ => attempt.remember(previous_attempt(attempt.hash, attempt.service.0), 0),
+            _ => attempt.deny(),
         }
     }
     1

@@ -4,22 +4,18 @@
 use sluice_abi::proof::{RETRIED, RETRIED_WORDS};
 
 use crate::clock::jiffies_ns;
-use crate::constants::tests_retries;
 use crate::maps::PROOFS;
 
 /// Times are in units of 2^28 ns. Their lowest bit is always set, which tells them from an unused byte.
 const TIME_SHIFT: u32 = 28;
 const LIFETIME: u8 = 10;
 
-/// The result is unused.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn mark_retry(hash: u64) -> u32 {
-    // Older kernels verify this function whether it is called or not.
-    let Some(place) = tests_retries().then(|| place(hash)).flatten() else { return 0 };
-    // SAFETY: a byte of the map.
-    unsafe { place.write_volatile(now()) };
-    1
+#[inline(always)]
+pub fn mark_retry(hash: u64) {
+    if let Some(place) = place(hash) {
+        // SAFETY: a byte of the map.
+        unsafe { place.write_volatile(now()) };
+    }
 }
 
 #[inline(always)]
