@@ -127,8 +127,10 @@ impl Announcer {
         if is_ipv4 { &mut self.arp } else { &mut self.ndp }
     }
 
-    pub fn has_timers(&self) -> bool {
-        !self.links.is_empty() || !self.backend_broadcasts.is_empty()
+    /// Returns the time before which a poll does nothing, or `None` if only an update can cause work. It may be in the past.
+    pub fn idle_until(&self, now: Instant) -> Option<Instant> {
+        let next_broadcast = self.backend_broadcasts.first().map(|(due, _)| *due);
+        self.links.values().map(|link| link.idle_until(now)).chain(next_broadcast).min()
     }
 
     /// Whether the poll at `now` may have changed the outcome.

@@ -189,6 +189,22 @@ impl Link {
             .collect()
     }
 
+    /// Returns the time before which a poll does nothing, unless a frame or an update arrives. It may be in the past.
+    pub fn idle_until(&self, now: Instant) -> Instant {
+        let is_busy = self.has_work
+            || self.is_heartbeat_urgent
+            || !self.alive.is_empty()
+            || self.starting_since.is_some()
+            || self.unused_since.is_some()
+            || self.own_claims.has_entries_to_send();
+        let (Some(heartbeat_at), Some(elected_at)) = (self.heartbeat_at, self.elected_at) else { return now };
+        if is_busy {
+            return now;
+        }
+        let own_timer = (heartbeat_at + HEARTBEAT).min(elected_at + IDLE_INTERVAL);
+        self.peers.first_overdue_at().map_or(own_timer, |overdue_at| overdue_at.min(own_timer))
+    }
+
     /// Ends the startup once every VIP has an owner, and then withdraws the earlier claims that this agent has not renewed.
     fn end_startup(&mut self, now: Instant) {
         let is_over = |since: &mut Instant| {

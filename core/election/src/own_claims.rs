@@ -36,6 +36,10 @@ impl OwnClaims {
         self.is_resend_requested = true;
     }
 
+    pub fn has_entries_to_send(&self) -> bool {
+        !self.unsent.is_empty() || self.is_resend_requested || self.next_page.is_some()
+    }
+
     /// Returns a heartbeat that has only the digest.
     pub fn summary(&self) -> Heartbeat {
         Heartbeat { digest: self.digest, ..Heartbeat::default() }

@@ -130,6 +130,11 @@ impl Peers {
         self.live.len() < before
     }
 
+    /// Returns the time from which a peer is overdue, unless its next heartbeat arrives.
+    pub fn first_overdue_at(&self) -> Option<Instant> {
+        self.live.values().map(|peer| peer.heard_at + OVERDUE).min()
+    }
+
     /// Returns an overdue owner whose kernel must be checked now, with its address of this family.
     ///
     /// Only the node with the lowest MAC address checks. Answers to all nodes could exceed the ARP limit of the owner's port.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use sluice_election::Announcer;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{interval, sleep_until};
 
 use crate::sockets::Sockets;
 use crate::{Announcements, Conflict, Outcome, format_mac};
@@ -19,12 +19,15 @@ const RETRY: Duration = Duration::from_secs(5);
 ///
 /// Without `CAP_NET_RAW` it logs one warning and announces nothing.
 pub async fn run(mut wanted: watch::Receiver<Announcements>, outcome: watch::Sender<Outcome>) {
-    let (mut announcer, mut sockets) = (Announcer::default(), Sockets::default());
-    let (mut tick, mut retry) = (interval(TICK), interval(RETRY));
-    tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut announcer = Announcer::default();
+    let mut sockets = Sockets::default();
+    let mut retry = interval(RETRY);
+    let mut earliest_poll = Instant::now();
     let mut is_failing = false;
     wanted.mark_changed();
     loop {
+        let idle_until = announcer.idle_until(earliest_poll);
+        let next_poll = idle_until.map_or(earliest_poll, |until| until.max(earliest_poll));
         tokio::select! {
             changed = wanted.changed() => {
                 if changed.is_err() {
@@ -51,8 +54,9 @@ pub async fn run(mut wanted: watch::Receiver<Announcements>, outcome: watch::Sen
                 // Waiting for readiness never yields during a flood.
                 tokio::task::coop::consume_budget().await;
             }
-            _ = tick.tick(), if announcer.has_timers() => {
+            () = sleep_until(next_poll.into()), if idle_until.is_some() => {
                 let now = Instant::now();
+                earliest_poll = now + TICK;
                 let unix_time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as u32;
                 for (ifindex, frame) in announcer.poll(now, unix_time) {
                     sockets.send(ifindex, &frame);

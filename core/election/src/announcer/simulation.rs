@@ -18,6 +18,20 @@ pub struct Node {
     /// The times of the node's ARP frames.
     pub arp: Vec<Instant>,
     pub heartbeat_bytes: usize,
+    /// The polls for which the agent would have woken up.
+    pub polls: usize,
+}
+
+impl Node {
+    /// Also checks that the agent misses nothing while it sleeps.
+    fn poll(&mut self, now: Instant, unix_time: u32) -> Option<Vec<(u32, Vec<u8>)>> {
+        let agent = self.agent.as_mut()?;
+        let is_due = agent.idle_until(now).is_some_and(|until| until <= now);
+        let frames = agent.poll(now, unix_time);
+        assert!(is_due || (frames.is_empty() && !agent.ran_elections_at(now)));
+        self.polls += usize::from(is_due);
+        Some(frames)
+    }
 }
 
 pub struct Lan {
@@ -73,7 +87,7 @@ impl Lan {
             interfaces: [bind(own_address(node))].into(),
             ..Announcements::default()
         };
-        self.nodes.push(Node { agent: None, wanted, side: 0, arp: vec![], heartbeat_bytes: 0 });
+        self.nodes.push(Node { agent: None, wanted, side: 0, arp: vec![], heartbeat_bytes: 0, polls: 0 });
         self.start(node);
     }
 
@@ -101,8 +115,7 @@ impl Lan {
             self.now += STEP;
             let (now, unix_time) = (self.now, START_TIME + (self.now - self.start).as_secs() as u32);
             // All nodes poll before any frame arrives, so simultaneous claims collide.
-            let poll = |node: &mut Node| node.agent.as_mut().map(|agent| agent.poll(now, unix_time));
-            let sent: Vec<_> = self.nodes.iter_mut().map(poll).collect();
+            let sent: Vec<_> = self.nodes.iter_mut().map(|node| node.poll(now, unix_time)).collect();
             for (node, frames) in sent.into_iter().enumerate() {
                 for (_, frame) in frames.unwrap_or_default() {
                     self.send_from(node, &frame);

@@ -117,7 +117,7 @@ fn a_withdrawn_vip_moves_at_once() {
     lan.run(450);
     assert_eq!(lan.owners(), [1; 16]);
     lan.run(2000);
-    assert!(!lan.nodes[0].agent.as_ref().unwrap().has_timers());
+    assert_eq!(lan.nodes[0].agent.as_ref().unwrap().idle_until(lan.now), None);
 }
 
 #[test]
@@ -408,4 +408,12 @@ fn with_bursts_all_vips_fail_over_at_once() {
     lan.power_off(0);
     lan.run(2500);
     assert_owner(&lan, 1);
+}
+
+#[test]
+fn a_settled_node_is_polled_at_most_four_times_per_second() {
+    let mut lan = Lan::settled(3);
+    let before = lan.nodes[0].polls;
+    lan.run(10_000);
+    assert!(lan.nodes[0].polls - before <= 40, "{} polls", lan.nodes[0].polls - before);
 }
