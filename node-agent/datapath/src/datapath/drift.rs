@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use nix::errno::Errno;
+
 use super::Datapath;
-use crate::attached;
 use crate::link::Link;
 use crate::select::LocalInterface;
 
@@ -202,5 +203,9 @@ impl Datapath {
 
 /// Whether the interface exists. A link's info does not distinguish a removed interface from a detached link.
 pub(super) fn is_there(ifindex: u32) -> bool {
-    !attached::attached(ifindex).is_err_and(|error| error.raw_os_error() == Some(libc::ENODEV))
+    let mut name = [0; libc::IF_NAMESIZE];
+    // SAFETY: the buffer has the size that the function requires. The wrapper in nix does not report its failure.
+    let is_found = !unsafe { libc::if_indextoname(ifindex, name.as_mut_ptr()) }.is_null();
+    // The C libraries differ in their error for an unknown index.
+    is_found || !matches!(Errno::last(), Errno::ENXIO | Errno::ENODEV)
 }
