@@ -11,9 +11,13 @@ use sluice_proto::v1::Capabilities;
 
 use crate::host::memory;
 
-/// The memory budget for each IPv4 prefix of an address set. A prefix takes about 20 bytes in the kernel and a list entry
-/// in the agent. It takes several times that while the set changes.
-const BYTES_OF_PREFIX: u64 = 128;
+/// The memory for each IPv4 prefix of an address set. A prefix takes about 20 bytes in the kernel and a list entry in the agent.
+/// A refresh holds both versions, and builds the new one in the agent's memory.
+const BYTES_OF_PREFIX: u64 = 96;
+/// The memory for the agent itself and for the tables of a protection.
+const RESERVED_BYTES: u64 = 128 << 20;
+/// An agent whose memory is too small for a protection still has this fraction of it for its sets.
+const LEAST_SHARE: u64 = 8;
 
 /// Directories that show an installed kubelet or control plane. Processes would not, because Sluice starts first at boot.
 const KUBERNETES_DIRECTORIES: [&str; 5] =
@@ -37,10 +41,15 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
     }
 }
 
-/// Returns how many IPv4 prefixes fit into this process's memory, across all address sets. The result is a power of two,
-/// so that nodes with similar memory get the same limit.
+/// Returns how many IPv4 prefixes fit into this process's memory, across all address sets.
 pub fn set_prefixes() -> u64 {
-    let prefixes = memory::limit(Path::new("/")).unwrap_or(u64::MAX) / BYTES_OF_PREFIX;
+    prefixes_within(memory::limit(Path::new("/")).unwrap_or(u64::MAX))
+}
+
+/// The result is a power of two, so that nodes with similar memory get the same limit.
+fn prefixes_within(memory: u64) -> u64 {
+    let available = memory.saturating_sub(RESERVED_BYTES).max(memory / LEAST_SHARE);
+    let prefixes = available / BYTES_OF_PREFIX;
     1 << prefixes.max(1).ilog2()
 }
 
@@ -51,4 +60,15 @@ pub fn boot_id() -> String {
 
 fn read(path: &str) -> String {
     fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_prefix_limit_leaves_room_for_a_protection() {
+        let limits = [128, 192, 256, 512, 1024].map(|mebibytes| prefixes_within(mebibytes << 20));
+        assert_eq!(limits, [131_072, 524_288, 1_048_576, 4_194_304, 8_388_608]);
+    }
 }
