@@ -29,6 +29,9 @@ HUB = f"{CLUSTER}.cp"
 NODES = {"node-a": "172.30.0.11", "node-b": "172.30.0.12", "node-c": "172.30.0.13"}
 POOL = ipaddress.ip_network("198.18.0.0/16")
 PATIENCE = 1200
+# Idle threads of the agents and the operator exit within this time.
+SETTLE_SECONDS = 15
+IDLE_SECONDS = 30
 
 
 def run(*command: str | Path) -> str:
@@ -197,6 +200,18 @@ def memory(pid: int) -> dict[str, int]:
     return {"peakResident": int(fields(Path(f"/proc/{pid}/status"))["VmHWM"]) >> 10, "maps": sum(maps.values()) >> 20}
 
 
+def idle_cpu(processes: dict[str, int]) -> dict[str, float]:
+    """Returns the percentage of a core that each process uses while nothing changes."""
+
+    def nanoseconds(pid: int) -> int:
+        return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{pid}/task").glob("*/schedstat"))
+
+    time.sleep(SETTLE_SECONDS)
+    before = {name: nanoseconds(pid) for name, pid in processes.items()}
+    time.sleep(IDLE_SECONDS)
+    return {name: round((nanoseconds(pid) - before[name]) / IDLE_SECONDS / 1e7, 2) for name, pid in processes.items()}
+
+
 def measure(api: Api, total: int, burst: int) -> dict[str, object]:
     api.add_service("moving", "Local")
     wait_served(range(1, 2))
@@ -247,6 +262,7 @@ def main() -> None:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as work, cluster(arguments.binaries.resolve(), Path(work)) as (api, processes):
         result = measure(api, arguments.services, arguments.burst)
+        result["idleCpuPercent"] = idle_cpu(processes)
         print(json.dumps(result | {"memoryMiB": {name: memory(pid) for name, pid in processes.items()}}, indent=2))
 
 
