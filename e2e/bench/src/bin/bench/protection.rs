@@ -30,6 +30,9 @@ pub struct Arguments {
     /// Measure only the floods without an operator.
     #[arg(long, conflicts_with_all = ["write", "json", "only_overload"])]
     only_standby: bool,
+    /// Measure only the sample traffic of the simulated agents.
+    #[arg(long, conflicts_with_all = ["write", "json", "only_overload", "only_standby"])]
+    only_samples: bool,
     /// Write the results into protection.md in this directory.
     #[arg(long)]
     write: Option<PathBuf>,
@@ -44,9 +47,19 @@ fn without_targets(table: &Table) -> Table {
     Table { heads: table.heads[..columns].to_vec(), rows: rows.collect() }
 }
 
+fn sample_traffic(agents: usize) -> anyhow::Result<scale::samples::SampleTraffic> {
+    eprintln!("sample traffic of {agents} agents");
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
+    runtime.block_on(scale::samples::measure(agents))
+}
+
 pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     if arguments.only_standby {
         println!("{}", floods::table(STANDBY, &floods::measure_without_operator()?).aligned());
+        return Ok(());
+    }
+    if arguments.only_samples {
+        println!("{}", sample_traffic(arguments.agents)?.table().aligned());
         return Ok(());
     }
     let conditions = conditions()?;
@@ -72,9 +85,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     let detector = detector::measure()?;
     let (floods, surges) = (floods::measure()?, floods::measure_surges()?);
     let standby = floods::measure_without_operator()?;
-    eprintln!("sample traffic of {} agents", arguments.agents);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().max_blocking_threads(2).build()?;
-    let traffic = runtime.block_on(scale::samples::measure(arguments.agents))?;
+    let traffic = sample_traffic(arguments.agents)?;
     let tables = [
         floods::table("flood", &floods),
         floods::table(STANDBY, &standby),
