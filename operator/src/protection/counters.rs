@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Default)]
 pub struct ProtectionCounters {
     pub samples_received: Counter,
-    /// As the agents report them.
+    /// As the agents report them, and the datagrams for which the queue had no room.
     pub samples_lost: Counter,
     /// Beyond their sender's limit, or with an impossible sampling rate or length.
     pub samples_rejected: Counter,

@@ -30,7 +30,7 @@ impl Intake {
 
     /// Calls `observe` with the usable samples, unless the sender has to wait.
     pub fn read(&mut self, flows: &SenderFlows, now: i64, observe: impl FnOnce(&Sender, &[Sample])) {
-        let SenderFlows { sender: name, batch } = flows;
+        let SenderFlows { sender: name, batch, .. } = flows;
         let sender = Sender { name: name.as_str().into(), is_switch: name.starts_with(Flows::SWITCH) };
         self.counters.samples_lost.add(batch.lost);
         let (samples, uptime) = self.decode(flows);
@@ -77,7 +77,7 @@ impl Intake {
     /// Also returns the sender's uptime.
     fn decode<'a>(
         &self,
-        SenderFlows { sender, batch }: &'a SenderFlows,
+        SenderFlows { sender, batch, .. }: &'a SenderFlows,
     ) -> (Vec<FlowSample<'a>>, Option<u32>) {
         let (mut samples, mut uptime) = (Vec::new(), None);
         for datagram in &batch.datagrams {

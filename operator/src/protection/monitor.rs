@@ -106,7 +106,7 @@ fn observe(monitor: &mut Monitor, sources: &mut SourceWatch, sender: &Sender, sa
 
 /// Skips the reports that this release cannot read, and those for a protection that does not select the node.
 fn pass_on_armed(
-    SenderFlows { sender, batch }: &SenderFlows,
+    SenderFlows { sender, batch, .. }: &SenderFlows,
     monitor: &Monitor,
     events: &mpsc::Sender<MonitorEvent>,
 ) {
