@@ -191,7 +191,7 @@ fn is_zero(number: u64) -> u64 {
 }
 
 #[inline(always)]
-fn is_to_node(packet: &Packet) -> bool {
+pub fn is_to_node(packet: &Packet) -> bool {
     let Some(address) = packet.key(local(packet).0) else { return false };
     let key = NodeAddress { address };
     // SAFETY: the value is never read.

@@ -3,8 +3,10 @@
 //! ```text
 //! enter ─► rules ─► passed ─► armed ─► reply
 //!            │        └─────────┴────► balance
-//!            └───────────────────────► drop          Each stage may also leave the packet to the pipeline.
+//!            └───────────────────────► drop
 //! ```
+//!
+//! A segment at an open failsafe port goes from `enter` to `armed`. Each stage may also leave the packet to the pipeline.
 
 mod armed;
 mod balance;

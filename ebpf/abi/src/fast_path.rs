@@ -52,6 +52,8 @@ pub struct Decision(pub u32);
 impl Decision {
     /// No rule has matched.
     pub const NONE: Decision = Decision(u32::MAX);
+    /// The packet is at a failsafe port, and has not met the rules.
+    pub const AT_FAILSAFE: Decision = Decision(u16::MAX as u32);
 
     pub const fn new(entry: u32, slot: u32) -> Decision {
         const { assert!(crate::MAX_SLOTS < u16::MAX as u32) };
@@ -60,6 +62,10 @@ impl Decision {
 
     pub const fn entry(self) -> u32 {
         self.0 >> 16
+    }
+
+    pub const fn has_slot(self) -> bool {
+        self.slot() != Decision::NONE.slot()
     }
 
     pub const fn slot(self) -> u32 {

@@ -18,7 +18,7 @@ pub fn apply(passage: Passage, excluded: u64) -> u32 {
     };
     let decision = Decision::new(handover::END, next >> step::SLOT_SHIFT);
     match next & step::MASK {
-        step::PASS => passage.leave(),
+        step::PASS if passage.decision != Decision::AT_FAILSAFE => passage.leave(),
         step::DROP => {
             passage.count_decision(passage.length());
             passage.decided(decision).jump(Stage::Drop, 0)

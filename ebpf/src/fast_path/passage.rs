@@ -38,7 +38,7 @@ impl Passage {
         Passage { decision, ..self }
     }
 
-    /// Leaves a packet that the rules have passed to the pipeline.
+    /// Leaves a packet that the rules have passed, or one at a failsafe port, to the pipeline.
     #[inline(always)]
     pub fn resume(self) -> u32 {
         core::intrinsics::cold_path();
@@ -69,7 +69,7 @@ impl Passage {
 
     #[inline(always)]
     pub fn count_decision(self, length: u32) {
-        if self.decision != Decision::NONE {
+        if self.decision.has_slot() {
             count_live(self.decision.slot(), Counted::Pass, length);
         }
     }

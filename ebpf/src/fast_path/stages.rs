@@ -6,9 +6,10 @@ use sluice_abi::{Counted, Feature, Stat, failsafe_bit, handover};
 
 use super::passage::{Passage, defer, is_test_run};
 use crate::challenge::segment::{ACK, RST, SYN};
-use crate::constants::{enabled, slots};
+use crate::constants::{defends_failsafe, enabled, may_be_failsafe, slots};
 use crate::count::count_live;
 use crate::direct_value::direct_value;
+use crate::failsafe::{is_at_open_port, is_to_node};
 use crate::frame::Context;
 use crate::headers::{self, Headers};
 use crate::maps::{PEER_PORTS, STATISTICS};
@@ -34,9 +35,35 @@ fn enter(context: *mut Context) -> Option<u32> {
         #[inline(always)]
         |headers| {
             let passage = Passage { context, headers, packets, decision: Decision::NONE };
-            (!may_be_taken(headers)).then(|| passage.jump(Stage::Rules, 0))
+            if may_be_taken(headers) {
+                return None;
+            }
+            if let Some(excluded) = excluded_at_open_port(passage) {
+                return Some(passage.decided(Decision::AT_FAILSAFE).jump(Stage::Armed, excluded));
+            }
+            Some(passage.jump(Stage::Rules, 0))
         },
     )
+}
+
+/// Returns the armed rules that cannot match, if some may match a segment at a failsafe port that is open to all sources.
+///
+/// Those rules come first there, so a flood need not be charged to the failsafe's buckets or meet the filters.
+#[inline(always)]
+fn excluded_at_open_port(Passage { context, headers, .. }: Passage) -> Option<u64> {
+    let may_be_defended = headers.shape.is_tcp()
+        && headers.shape.is_ordinary()
+        && enabled(Feature::Failsafe)
+        && !defends_failsafe()
+        && is_armed()
+        && may_be_failsafe(headers.ports() & 0xffff);
+    if !may_be_defended || is_test_run(context) || !is_at_open_port(&headers.packet()) {
+        return None;
+    }
+    if !is_to_node(&headers.packet()) {
+        return None;
+    }
+    excluded_rules(headers)
 }
 
 /// Whether a segment may be a control peer's reply, which the failsafe passes, or the answer to a challenge.
@@ -88,6 +115,9 @@ pub fn drop(passage: Passage, _: u64) -> u32 {
 
 #[inline(always)]
 pub fn resume(passage: Passage, _: u64) -> u32 {
+    if passage.decision == Decision::AT_FAILSAFE {
+        return defer(passage.context, 0);
+    }
     passage.count_decision(passage.length());
     defer(passage.context, handover::END)
 }

@@ -78,6 +78,7 @@ impl Node {
             capture,
             has_test_clock,
             has_later_program: self.has_later_program,
+            standby_slots: Vec::from_iter((!self.plan.standby.is_empty()).then_some(63)),
             ..LoadSpec::everything(&self.plan)
         };
         let loaded = load(&self.plan, &spec).unwrap_or_else(|error| panic!("{error}"));

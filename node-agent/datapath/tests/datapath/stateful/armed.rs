@@ -24,6 +24,7 @@ use sluice_policy::{Action, Match};
 
 use super::node::{Node, frame};
 use super::sequence::{self, Event, Kind, Packet, TCP_PORTS, UDP_PORTS, address};
+use crate::pipeline::observe;
 use crate::plans::{compile, filter, protection, rule};
 use crate::world;
 
@@ -167,6 +168,49 @@ fn the_fast_path_and_the_pipeline_agree_on_armed_rules() {
             }
         }
         assert!(seen[1..].iter().all(|verdicts| *verdicts >= 100), "{seen:?}");
+    });
+}
+
+#[test]
+fn armed_rules_come_before_the_filters_only_at_the_nodes_own_failsafe_port() {
+    world::run(|world| {
+        let ingress = world.veth("eth0").ifindex;
+        let (own, guest) = (address(false, 200, 1), address(false, 200, 2));
+        let closed = filter("closed", &["eth0"], vec![rule("all", Action::Drop, Match::default())]);
+        let mut plan =
+            sluice_plan::NodePlan { standby: plan().standby, ..compile(&[closed, protection(&["eth0"])]) };
+        plan.failsafe.ports = vec![sluice_plan::FailsafeEntry::open(22, 6)];
+        (plan.failsafe.packets_per_second, plan.failsafe.burst) = (1000, 1000);
+        let packet = |host, local, port, kind| Packet {
+            remote: address(false, 1, host),
+            remote_port: 7,
+            local,
+            port,
+            kind,
+        };
+        let answer =
+            Packet { remote: own, remote_port: 22, ..packet(1, address(false, 1, 3), 7, Kind::Segment) };
+        let node =
+            observe::Node { plan, addresses: vec![own], sent: vec![frame(answer)], ..Default::default() };
+        let cases = [
+            (packet(1, own, 22, Kind::Syn(1)), XdpAction::Tx),
+            (packet(2, own, 22, Kind::Segment), XdpAction::Drop),
+            (packet(3, own, 22, Kind::Segment), XdpAction::Pass),
+            (packet(4, own, 22, Kind::SynAck), XdpAction::Pass),
+            (packet(5, own, 23, Kind::Syn(2)), XdpAction::Drop),
+            (packet(6, guest, 22, Kind::Syn(3)), XdpAction::Drop),
+        ];
+        let network = IpNet::new_assert(own, 24).trunc();
+        let rules = [(SYN, CHALLENGE), (SEGMENT, DROP_UNKNOWN)]
+            .map(|(class, action)| StandbyRule::plain(network, 6, class, action));
+        for without_fast_path in [false, true] {
+            let loaded = node.load(without_fast_path);
+            let arming = Arming::new(&loaded, &node.plan, &BTreeMap::new(), ingress).unwrap();
+            arming.arm(&rules, &BTreeSet::new()).unwrap();
+            for (packet, verdict) in cases {
+                assert_eq!(loaded.run_live(&frame(packet), ingress).unwrap().0, verdict, "{packet:?}");
+            }
+        }
     });
 }
 
