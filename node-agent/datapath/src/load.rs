@@ -35,6 +35,7 @@ mod program_limits;
 pub(crate) mod redirects;
 mod root;
 mod run;
+mod snippets;
 mod spec;
 mod specialise;
 mod stack;

@@ -11,8 +11,8 @@ use aya_obj::Object;
 use sluice_abi::Config;
 use sluice_plan::Hook;
 
-use super::fast_path::Snippets;
 use super::prog_load;
+use super::snippets::Snippets;
 use crate::error::LoadError;
 use crate::object::{EXCEPTIONS_MAP, MSS_CLAMP, MSS_MAP, TRACE_PROGRAMS};
 

@@ -15,7 +15,6 @@ mod from_tables;
 mod rule;
 mod rules;
 mod select;
-mod snippets;
 mod taken;
 
 use sluice_abi::Config;
@@ -24,13 +23,12 @@ use sluice_abi::shape::Shape;
 use sluice_plan::{Hook, NodePlan};
 
 use super::instruction::{Instruction, argument};
+use super::snippets::Host;
 use super::spec::LoadSpec;
 use crate::error::LoadError;
 use emitter::{CONTEXT, Emitter};
 use rule::Rule;
 use taken::Taken;
-
-pub use snippets::{Host, Snippets};
 
 /// The rules of one interface for each shape of packet.
 #[derive(Debug)]

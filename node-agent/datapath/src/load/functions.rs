@@ -1,7 +1,12 @@
 //! Finds the functions of a linked program by their BTF types.
 
+use std::collections::BTreeMap;
+
 use aya_obj::Function;
 use aya_obj::btf::{Btf, BtfKind};
+
+/// The position of each match program's function for frames in a single buffer.
+pub type Positions = BTreeMap<u16, usize>;
 
 /// Returns the type of the object's function with this name.
 pub fn type_of(btf: Option<&Btf>, name: &str) -> Option<u32> {

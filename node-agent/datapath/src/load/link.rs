@@ -10,9 +10,10 @@ use sluice_abi::{Config, SharedMap};
 use sluice_plan::{Hook, NodePlan};
 
 use super::elf_cache::{self, btf, parsed};
-use super::fast_path::{FastPath, Host, Snippets};
+use super::fast_path::FastPath;
 use super::maps::open_shared;
 use super::prog_load::ProgramKind;
+use super::snippets::{Host, Snippets};
 use super::spec::LoadSpec;
 use super::specialise::{Constants, specialise};
 use super::{entry, match_programs, metadata, new_map, prog_load, vlan_metadata};

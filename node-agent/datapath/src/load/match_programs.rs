@@ -18,7 +18,7 @@ use sluice_plan::{EntryChecks, FilterTables};
 
 use super::assembler::Assembler;
 use super::elements::element;
-use super::functions::{starts, type_of};
+use super::functions::{Positions, starts, type_of};
 use super::instruction::Code;
 use super::spec::LoadSpec;
 use super::specialise::remove_unreachable;
@@ -27,9 +27,6 @@ use checks::{Dispatcher, Functions};
 use translate::Access;
 
 pub use capture_expression::link as link_capture;
-
-/// The position of each program's function for frames in a single buffer.
-pub type Positions = BTreeMap<u16, usize>;
 
 /// Takes a specialised program. Only the programs that the interface's filters use are added.
 pub fn link(

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use aya_obj::Object;
 
-use super::fast_path::Snippets;
+use super::snippets::Snippets;
 use crate::error::LoadError;
 
 /// Replaces the constant `from` with `to` in every instruction with this opcode, in functions whose name ends

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use sluice_abi::fast_path::Stage;
 use sluice_abi::shape::Shape;
 
-use super::snippets::Host;
 use crate::load::assembler::Operand::Register;
 use crate::load::assembler::{Assembler, Copied, Label};
 use crate::load::instruction::{FRAME as STACK, Instruction, argument};
+use crate::load::snippets::Host;
 
 /// The generated rules keep the context and the address of the IP header in the registers that the compiler takes last.
 pub const CONTEXT: u8 = 9;

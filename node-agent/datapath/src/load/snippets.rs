@@ -9,11 +9,10 @@ use aya::maps::MapData;
 use aya_obj::btf::Btf;
 use aya_obj::{Function, Object};
 
-use crate::load::functions::{starts, type_of};
-use crate::load::instruction::{Code, Instruction};
-use crate::load::match_programs::Positions;
-use crate::load::specialise::{Constants, specialise};
-use crate::load::stack::frame_size;
+use super::functions::{Positions, starts, type_of};
+use super::instruction::{Code, Instruction};
+use super::specialise::{Constants, specialise};
+use super::stack::frame_size;
 use crate::object::RODATA;
 
 const PREFIX: &str = "fast_";
