@@ -12,8 +12,8 @@ use sluice_policy::{AddressPool, AddressRange};
 
 use super::cluster::Cluster;
 use super::ledger::Ledger;
-use super::request::{Family, Request, families, invalid};
-use super::status::Problem;
+use super::request::{Family, Request, families};
+use super::status::{Problem, invalid};
 
 pub struct Allocation<'a> {
     pub cluster: &'a Cluster<'a>,

@@ -12,8 +12,7 @@ use sluice_policy::{Protection, ProtectionMode};
 
 use super::cluster::Cluster;
 use super::ports::has_range;
-use super::request::invalid;
-use super::status::{Problem, StatusUpdate, changed_condition, condition, event};
+use super::status::{Problem, StatusUpdate, changed_condition, condition, event, invalid};
 
 const TOTAL_ANNOTATION: &str = "sluice.dev/new-flows-per-second";
 const SOURCE_ANNOTATION: &str = "sluice.dev/new-flows-per-second-per-source";

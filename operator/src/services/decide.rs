@@ -19,8 +19,8 @@ use super::cluster::{Assigned, Cluster, addresses_of};
 use super::external_ips;
 use super::ledger::{Ledger, Moves};
 use super::preferred;
-use super::request::{Request, check_family, generate, invalid, is_managed};
-use super::status::{Problem, Status, StatusUpdate, has_condition, is_ready, readiness};
+use super::request::{Request, check_family, generate, is_managed};
+use super::status::{Problem, Status, StatusUpdate, has_condition, invalid, is_ready, readiness};
 
 const SLOTS_OF_0_3: u32 = 4096;
 

@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 
 use sluice_crds::{MAX_PORTS, ServicePort, ServiceProtocol};
 
-use super::request::invalid;
-use super::status::Problem;
+use super::status::{Problem, invalid};
 
 type PortSet = BTreeSet<(ServiceProtocol, u16)>;
 

@@ -6,12 +6,12 @@ use k8s_openapi::api::core::v1::{Service, ServicePort as KubernetesPort, Service
 use kube::{Resource, ResourceExt};
 use sluice_crds::{
     Backends, Forwarding, ForwardingMode, Hashing, ServiceBackends, ServicePort, ServiceProtocol,
-    XdpLoadBalancer, XdpLoadBalancerSpec, reason,
+    XdpLoadBalancer, XdpLoadBalancerSpec,
 };
 use sluice_index::{SERVICE_LABEL, generated_name};
 
 use super::ports::Ports;
-use super::status::Problem;
+use super::status::{Problem, invalid};
 use crate::args::{ServiceArgs, forwarding_mode};
 
 pub const CLASS: &str = "sluice.dev/xdp";
@@ -196,10 +196,6 @@ fn port(index: usize, found: &KubernetesPort) -> Result<ServicePort, Problem> {
     let port = found.port.try_into().unwrap_or_default();
     let name = found.name.clone().unwrap_or_else(|| format!("{}-{port}", name.to_lowercase()));
     Ok(ServicePort { name, protocol, port, end_port: None })
-}
-
-pub fn invalid(message: String) -> Problem {
-    Problem::new(reason::INVALID, message)
 }
 
 /// Returns the balancer for a Service, without its nodes and interfaces. The index reads `sessionAffinity` from the Service itself.

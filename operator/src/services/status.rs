@@ -22,6 +22,10 @@ pub struct Problem {
     pub message: String,
 }
 
+pub fn invalid(message: String) -> Problem {
+    Problem::new(reason::INVALID, message)
+}
+
 impl Problem {
     pub fn new(reason: &str, message: String) -> Problem {
         Problem { reason: reason.to_owned(), message }
