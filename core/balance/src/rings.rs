@@ -18,10 +18,12 @@ mod vip;
 mod weights;
 
 pub use balancer::{Rings, advance, advance_with, held_backends, repair_all, vips};
-pub use drains::{Drain, Drains, LiveBackends, MAX_PREVIOUS, Previous, draining_backends, next_deadline};
+pub use drains::{
+    Drain, Drains, LiveBackends, MAX_PREVIOUS, Previous, Unsearchable, draining_backends, next_deadline,
+};
 pub use flow::Flow;
 pub use placement::Placement;
 pub use rebalance::{Weighted, repair};
 pub use ring::Ring;
-pub use unsearchable::{Unsearchable, restart_drains};
+pub use unsearchable::restart_drains;
 pub use vip::Vip;

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::unsearchable::Unsearchable;
 use super::vip::Vip;
 
 /// Maximum number of previous backends of one slot. Agents of release 0.5.0 read no more.
@@ -30,6 +29,14 @@ pub struct LiveBackends {
     /// The backends of a Service that report no flows outside their own slots, each with a protocol.
     pub without_strays: BTreeSet<(IpAddr, u8)>,
     pub unsearchable: Unsearchable,
+}
+
+/// The nodes of one load balancer that cannot take part in a search.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unsearchable {
+    pub has_agentless_backend: bool,
+    /// Some node runs an agent of release 0.7.0 or older.
+    pub has_old_agent: bool,
 }
 
 /// The slots of one ring that share a list of previous backends. Raft stores this type by field position.

@@ -7,15 +7,7 @@ use std::net::IpAddr;
 
 use sluice_policy::Balancer;
 
-use super::drains::{Drains, OPEN_ENDED, Previous};
-
-/// The nodes of one load balancer that cannot take part in a search.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unsearchable {
-    pub has_agentless_backend: bool,
-    /// Some node runs an agent of release 0.7.0 or older.
-    pub has_old_agent: bool,
-}
+use super::drains::{Drains, OPEN_ENDED, Previous, Unsearchable};
 
 impl Unsearchable {
     /// Whether plans give each draining UDP slot to its previous backend.
