@@ -26,7 +26,8 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| may_challenge()) else { return 0 };
     let Some(answer) = sequence(context, packet) else { return 0 };
-    let (segment, period) = (Segment::of(packet), period());
+    let segment = Segment::of(packet);
+    let period = period();
     // The cookie's lowest bit is that of its period.
     if segment.cookie(period.wrapping_sub((period ^ answer) & 1)) != answer {
         return 0;

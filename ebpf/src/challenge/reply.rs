@@ -77,7 +77,8 @@ pub fn challenge(
 
 #[inline(always)]
 fn rewrite(whole: Frame, frame: Frame, network: usize, fields: impl Fields) -> Option<()> {
-    let (syn, length) = (Segment::of(fields), fields.packet().length);
+    let syn = Segment::of(fields);
+    let length = fields.packet().length;
     let transport = network + if syn.is_v6 { 40 } else { 20 };
     frame.write_words(transport, tcp_header(&syn))?;
     if syn.is_v6 {

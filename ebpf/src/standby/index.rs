@@ -69,7 +69,8 @@ pub fn find(context: *mut Context, packet: &Packet) -> Found {
 /// Returns the rules that cannot match the packet, or `None` as soon as that holds for all.
 #[inline(always)]
 pub fn excluded_rules(fields: impl Fields) -> Option<u64> {
-    let (index, packet) = (index(), fields.packet());
+    let index = index();
+    let packet = fields.packet();
     let family = packet.is_v6() as usize;
     let low_byte = |value: u32| value as u8 as usize;
     let add = |excluded: u64, more: u64| Some(excluded | more).filter(|all| *all != u64::MAX);
@@ -132,7 +133,9 @@ pub fn may_be_exempt(fields: impl Fields) -> bool {
 
 #[inline(always)]
 fn matches(rule: &IndexedRule, fields: impl Fields) -> bool {
-    let (packet, ports, flags) = (fields.packet(), fields.ports(), rule.flags as u32);
+    let packet = fields.packet();
+    let ports = fields.ports();
+    let flags = rule.flags as u32;
     let differs =
         |half: usize| packet.destination[half] & rule.destination_mask[half] ^ rule.destination[half];
     let is_target = if packet.is_v6() { differs(0) | differs(1) == 0 } else { differs(1) as u32 == 0 };

@@ -130,6 +130,7 @@ fn signature(packet: &Packet) -> u64 {
     } else {
         packet_class::OTHER
     };
-    let (source, destination) = (packet.source_port as u16, packet.destination_port as u16);
+    let source = packet.source_port as u16;
+    let destination = packet.destination_port as u16;
     packet_signature(packet.family as u8, class, packet.protocol as u8, source, destination)
 }

@@ -160,7 +160,8 @@ impl Site {
         if wrong.len() <= MAX_WRONG_RUNS {
             return Ok(None);
         }
-        let (count, example) = (wrong.len(), wrong[0]);
+        let count = wrong.len();
+        let example = wrong[0];
         Ok(Some(format!(
             "{}, {:?}: {count} of {SINGLE_RUNS} packets get a verdict like {example:?}",
             case.name, self.variant

@@ -123,7 +123,8 @@ fn the_fast_path_and_the_pipeline_agree_on_armed_rules() {
         let ingress = world.veth("eth0").ifindex;
         let (mut nodes, armings): (Vec<Node>, Vec<Arming>) =
             [false, true, true].into_iter().map(|without_fast_path| load(without_fast_path, ingress)).unzip();
-        let (mut seen, mut challenges) = ([0; 4], false);
+        let mut seen = [0; 4];
+        let mut challenges = false;
         for seed in 0..8 {
             let mut random = StdRng::seed_from_u64(seed);
             for (position, event) in sequence::events(&mut random).into_iter().enumerate() {
@@ -175,7 +176,8 @@ fn the_fast_path_and_the_pipeline_agree_on_armed_rules() {
 fn armed_rules_come_before_the_filters_only_at_the_nodes_own_failsafe_port() {
     world::run(|world| {
         let ingress = world.veth("eth0").ifindex;
-        let (own, guest) = (address(false, 200, 1), address(false, 200, 2));
+        let own = address(false, 200, 1);
+        let guest = address(false, 200, 2);
         let closed = filter("closed", &["eth0"], vec![rule("all", Action::Drop, Match::default())]);
         let mut plan =
             sluice_plan::NodePlan { standby: plan().standby, ..compile(&[closed, protection(&["eth0"])]) };
