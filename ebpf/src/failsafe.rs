@@ -11,10 +11,12 @@ use sluice_abi::{
 use crate::barrier::opaque;
 use crate::constants::{self, enabled, exempts, failsafe_open, failsafe_port, failsafe_source};
 use crate::count::count_stat;
+use crate::flow_table::reply::note_reply;
 use crate::frame::{Context, Frame};
 use crate::maps::{NODE_ADDRS, PEER_PORTS, PEERS};
 use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 
+const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
 
 /// A cheap prefilter that excludes most TCP and UDP packets by their ports and flags.
@@ -55,6 +57,15 @@ fn remote(packet: &Packet) -> ([u64; 2], u32) {
         (packet.destination, packet.destination_port)
     } else {
         (packet.source, packet.source_port)
+    }
+}
+
+/// Notes whether an incoming segment belongs to an established connection, because those have their own rate limit.
+#[inline(always)]
+pub fn note_connection(context: *mut Context, packet: &mut Packet) {
+    let is_noted = enabled(Feature::Established) && !enabled(Feature::Egress);
+    if is_noted && packet.protocol == protocol::TCP && packet.tcp_flags & SYN == 0 {
+        note_reply(context, packet);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::constants::{enabled, uses_any};
 use crate::count::count_stat;
 use crate::established::look_up_connection;
 use crate::extended::look_up;
-use crate::failsafe::{failsafe, may_be_failsafe};
+use crate::failsafe::{failsafe, may_be_failsafe, note_connection};
 use crate::flow_table::reply::note_reply;
 use crate::frame::Context;
 use crate::headers;
@@ -164,12 +164,11 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     if may_challenge() && may_complete_handshake(context, packet) {
         accept_handshake(context, packet);
     }
-    if enabled(Feature::Failsafe)
-        && !packet.is_filtered()
-        && may_be_failsafe(packet)
-        && failsafe(context, packet) != 0
-    {
-        return pass_failsafe(context, packet);
+    if enabled(Feature::Failsafe) && !packet.is_filtered() && may_be_failsafe(packet) {
+        note_connection(context, packet);
+        if failsafe(context, packet) != 0 {
+            return pass_failsafe(context, packet);
+        }
     }
     let mut outcome = Outcome::of(XDP_PASS, Stage::None);
     if enabled(Feature::Entries) && !packet.is_filtered() {

@@ -1,4 +1,4 @@
-//! The failsafe's rate limit, with one token bucket per hash of the source. The buckets are a fixed array, so
+//! The failsafe's rate limit, whose token buckets are chosen by a hash of the source. The buckets are a fixed array, so
 //! a flood with forged sources allocates no memory and evicts no entries. The hash has a secret seed, so that
 //! nobody can choose an address in an administrator's bucket.
 
@@ -8,16 +8,19 @@ use crate::clock::coarse_ns;
 use crate::constants::{failsafe_rate, limit_seed};
 use crate::hash::mix;
 use crate::maps::BUCKETS;
-use crate::packet::Packet;
+use crate::packet::connection::ESTABLISHED;
+use crate::packet::{Packet, protocol};
 
 const SECOND: u64 = 1_000_000_000;
+const SYN: u32 = 0x02;
 
 /// Whether the source has a token. Takes it if `is_charged`.
 #[inline(always)]
 pub fn has_token(packet: &Packet, is_charged: bool) -> bool {
     let (rate, burst) = failsafe_rate();
     let Some(interval) = SECOND.checked_div(rate as u64) else { return false };
-    let index = (mix(mix(limit_seed(), packet.source[0]), packet.source[1]) as u32) % FAILSAFE_BUCKETS;
+    let source_hash = mix(mix(limit_seed(), packet.source[0]), packet.source[1]) as u32;
+    let index = source_hash.wrapping_add(bucket_number(packet)) % FAILSAFE_BUCKETS;
     let Some(bucket) = BUCKETS.get_ptr_mut(packet.staged * FAILSAFE_BUCKETS + index) else { return false };
     // The coarse clock suffices, because a bucket holds more than a few milliseconds of tokens.
     let now = coarse_ns();
@@ -34,4 +37,17 @@ pub fn has_token(packet: &Packet, is_charged: bool) -> bool {
         unsafe { (&raw mut (*bucket).full_at).write_volatile(next) };
     }
     true
+}
+
+/// A source has three buckets: for SYNs and datagrams, for established connections, and for other segments. An upload therefore
+/// takes no tokens from the handshake of the next login.
+#[inline(always)]
+fn bucket_number(packet: &Packet) -> u32 {
+    if packet.protocol != protocol::TCP || packet.tcp_flags & SYN != 0 {
+        0
+    } else if packet.connection & ESTABLISHED != 0 {
+        1
+    } else {
+        2
+    }
 }
