@@ -46,10 +46,7 @@ pub const MAX_WARNINGS: usize = 16;
     printcolumn(name = "Hash", type_ = "string", json_path = ".status.hash", priority = "1"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 63")
-        .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it"),
-    validation = Rule::new("!has(self.spec.attach) || self.spec.attach.hook != 'TcEgress' || \
-            !has(self.spec.allowEstablished) || !self.spec.allowEstablished")
-        .message("allowEstablished applies only to incoming packets: remove it, or use another hook")
+        .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct XdpFilterSpec {
@@ -78,8 +75,8 @@ pub struct XdpFilterSpec {
     #[serde(default)]
     pub malformed: MalformedAction,
     /// Passes replies before any rule. `_established` counts those that it spares. A reply belongs to a flow on which the node, a pod
-    /// or a container has sent, or is an ICMP error about such a flow. An initial SYN is never a reply. Not allowed with hook
-    /// TcEgress. Default: false.
+    /// or a container has sent, or is an ICMP error about such a flow. With hook TcEgress, it belongs to a flow on which the
+    /// node has received. An initial SYN is never a reply. Default: false.
     #[serde(default)]
     pub allow_established: bool,
     /// Passes the cluster's own traffic before any rule of this filter: packets from its nodes, its pod ranges and the

@@ -32,6 +32,12 @@ pub fn enabled(feature: Feature) -> bool {
     has_any(word, feature.bits())
 }
 
+/// Whether the program runs at tc egress.
+#[inline(always)]
+pub fn is_egress() -> bool {
+    cfg!(feature = "tc") && enabled(Feature::Egress)
+}
+
 /// Whether the plan uses any of the dimensions, which are bits of `sluice_abi::features`.
 #[inline(always)]
 pub fn uses_any(dimensions: u64) -> bool {

@@ -1,6 +1,8 @@
 //! Tests whether a packet belongs to an established connection. A local socket must be connected to the
 //! packet's source or, for an ICMP error, to the destination of the quoted packet. Listening and unconnected
 //! sockets do not count. `flow_table/reply.rs` finds the replies that have no such socket.
+//!
+//! At egress, only TCP sockets count, because a program can connect a UDP socket without any answer from its peer.
 
 pub mod icmp_error;
 #[cfg(not(feature = "tc"))]
@@ -15,7 +17,7 @@ use aya_ebpf::bindings::{
 use aya_ebpf::helpers::generated::{bpf_sk_lookup_udp, bpf_sk_release, bpf_skc_lookup_tcp};
 use sluice_abi::{Feature, kind};
 
-use crate::constants::{enabled, established_entry};
+use crate::constants::{enabled, established_entry, is_egress};
 use crate::frame::{Context, Frame};
 use crate::packet::connection::ESTABLISHED;
 use crate::packet::{Packet, SPECIAL, protocol};
@@ -39,6 +41,9 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     // The flow table has already answered.
     if packet.connection & ESTABLISHED != 0 {
         return 1;
+    }
+    if is_egress() && packet.protocol != protocol::TCP {
+        return 0;
     }
     let connection = if packet.icmp & SPECIAL == 0 {
         icmp_error::connection(Frame::new(context), packet)
@@ -84,6 +89,16 @@ impl Connection {
     /// Returns the connection of a packet that has ports.
     #[inline(always)]
     pub fn of_ports(packet: &Packet) -> Connection {
+        if is_egress() {
+            return Connection {
+                family: packet.family,
+                protocol: packet.protocol,
+                remote: packet.destination,
+                local: packet.source,
+                remote_port: packet.destination_port as u16,
+                local_port: packet.source_port as u16,
+            };
+        }
         Connection {
             family: packet.family,
             protocol: packet.protocol,

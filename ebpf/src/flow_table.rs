@@ -4,6 +4,8 @@
 pub mod answered;
 pub mod closing;
 pub mod handshake;
+#[cfg(feature = "tc")]
+pub mod incoming;
 mod lookup;
 #[cfg(not(feature = "tc"))]
 pub mod newcomer;
@@ -59,6 +61,14 @@ impl Flow {
         )
     }
 
+    /// Returns the flow of a packet whose destination is the remote end.
+    #[inline(always)]
+    fn outgoing(packet: &Packet) -> Flow {
+        let ports = [packet.destination_port as u16, packet.source_port as u16];
+        let ports = if packet.is_later() { [0; 2] } else { ports };
+        Flow::of_parsed(packet.family, packet.destination, packet.protocol, ports)
+    }
+
     /// Returns the keys of the flow and of its remote address.
     #[inline(always)]
     fn keys(&self) -> [FlowKey; 2] {
@@ -67,7 +77,7 @@ impl Flow {
         [mix(peer, (self.protocol as u64) << 32 | self.ports as u64), peer].map(FlowKey::from_hash)
     }
 
-    /// Returns the key under which the load balancer finds the flow. A CNI's program may translate the local port.
+    /// Returns the key under which the load balancer and outgoing filters find the flow. A CNI's program may translate the local port.
     #[inline(always)]
     fn claim_key(&self) -> FlowKey {
         let [own, peer] = self.keys();
@@ -102,6 +112,13 @@ impl Bucket {
     fn get(self, way: usize) -> FlowEntry {
         // SAFETY: an aligned word of the map, which other CPUs may overwrite.
         FlowEntry(unsafe { self.0.add(way % FLOW_WAYS).read_volatile() })
+    }
+
+    #[cfg(feature = "tc")]
+    #[inline(always)]
+    fn set(self, way: usize, entry: FlowEntry) {
+        // SAFETY: an aligned word of the map.
+        unsafe { self.0.add(way % FLOW_WAYS).write_volatile(entry.0) }
     }
 
     /// Returns the first entry that satisfies `test`, with its position.

@@ -6,12 +6,12 @@ use aya_ebpf::macros::btf_map;
 use sluice_abi::{
     ARMED_BUCKETS, Address, ArmedRules, Bit, Bound32, Bound64, Bound128, Bucket, BucketGroup, Budget,
     CLIENT_BUCKETS, Claim, ClientEnd, ControlPeer, Counter, Entry, FAILSAFE_BUCKETS, FLOW_BUCKETS,
-    FlowBucket, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit, LogBucket,
-    MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_NODE_SET, MAX_PROBES, MAX_SLOTS,
-    MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern, ProbeKey,
-    RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK, SET_PLACES,
-    STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState, TargetKey, Trace,
-    TrustedSource, ban, defence_word, handshake, reply, strays, table,
+    FlowBucket, FullAt, INCOMING_BUCKETS, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit,
+    LogBucket, MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_NODE_SET, MAX_PROBES,
+    MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern,
+    ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK,
+    SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState,
+    TargetKey, Trace, TrustedSource, ban, defence_word, handshake, reply, strays, table,
 };
 
 use crate::table::Table;
@@ -119,6 +119,8 @@ pub static FLOWS: Array<FlowBucket, { (FLOW_BUCKETS + PEER_BUCKETS) as usize }, 
     Array::new();
 #[btf_map]
 pub static FLOW_SUMMARY: Array<u64, { SUMMARY_WORDS as usize }> = Array::new();
+#[btf_map]
+pub static INCOMING_FLOWS: Array<FlowBucket, { INCOMING_BUCKETS as usize }, BPF_F_MMAPABLE> = Array::new();
 /// The token bucket of each mitigation's trickle.
 #[btf_map]
 pub static TRICKLE: Array<FullAt, { TRICKLE_BUCKETS as usize }> = Array::new();

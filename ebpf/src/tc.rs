@@ -9,6 +9,7 @@ use aya_ebpf::programs::TcContext;
 use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, Feature, PROBE_ETHER_TYPE, SHAPER_HANDLE};
 
 use crate::constants::enabled;
+use crate::flow_table::incoming::record_incoming;
 use crate::frame::{Access, Context, Frame, pull};
 use crate::link_header;
 use crate::packet::Packet;
@@ -25,6 +26,12 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     let context = context.skb.skb;
     if !enabled(Feature::Egress) {
         link_header::restore(context);
+    }
+    let records_flows = enabled(Feature::IncomingFlows) && !enabled(Feature::Egress);
+    if records_flows && !enabled(Feature::Entries) {
+        // No filter runs at this hook, so the program neither counts nor captures the packet.
+        record_incoming(context);
+        return CONTINUE;
     }
     pull(context);
     if !enabled(Feature::Egress) && is_for_agent(context) {
@@ -48,6 +55,9 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     }
     if outcome.verdict == XDP_DROP {
         return TC_ACT_SHOT;
+    }
+    if records_flows {
+        record_incoming(context);
     }
     if enabled(Feature::Marks) && packet.mark_mask != 0 && packet.staged == 0 {
         mark(context, packet);

@@ -57,7 +57,7 @@ pub fn random_node(rng: &mut impl RngExt) -> anyhow::Result<Node> {
                 (_, action) => action,
             };
         }
-        filter.allow_established = hook != Hook::TcEgress && filter.rules.len() % 4 == 3;
+        filter.allow_established = filter.rules.len() % 4 == 3;
     }
     let services = if rng.random_bool(0.4) { vec![service(rng)] } else { Vec::new() };
     if rng.random_bool(0.1) {

@@ -89,6 +89,8 @@ features! {
     TestClock: Node 1 << 13, Unaffected, [];
     /// Some rate limit bans the sources that exceed it.
     Bans: Node 1 << 14, Handled, [Bans, Sets, SetFronts, SetLargeFronts, Flows, FlowSummary, Proofs, Defence];
+    /// An outgoing filter has `allowEstablished`. The program at tc ingress records the flows that pass, and the one at egress reads them.
+    IncomingFlows: Node 1 << 15, Disables, [IncomingFlows];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

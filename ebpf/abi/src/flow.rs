@@ -17,6 +17,8 @@ pub use summary::{SUMMARY_BATCH, SUMMARY_WORDS, SummaryPlace};
 pub const FLOW_BUCKETS: u32 = 1 << 18;
 /// Buckets for UDP peers. They follow those for flows, and take 4 MiB.
 pub const PEER_BUCKETS: u32 = 1 << 16;
+/// Buckets of the separate table of incoming flows, which outgoing filters read. They take 4 MiB.
+pub const INCOMING_BUCKETS: u32 = 1 << 16;
 pub const FLOW_WAYS: usize = 8;
 
 /// The entries that one flow can use. They fill one cache line.
@@ -127,6 +129,11 @@ impl FlowKey {
     #[inline(always)]
     pub const fn peer_bucket(self) -> u32 {
         FLOW_BUCKETS + (self.0 >> (KEY_BITS - PEER_BUCKETS.ilog2())) as u32
+    }
+
+    #[inline(always)]
+    pub const fn incoming_bucket(self) -> u32 {
+        (self.0 >> (KEY_BITS - INCOMING_BUCKETS.ilog2())) as u32
     }
 
     #[inline(always)]

@@ -75,8 +75,8 @@ pub use failsafe::{
 pub use feature::{FastPathRole, Feature, Origin};
 pub use flow::{
     FIRST_TRANSLATED_PORT, FLOW_BUCKETS, FLOW_TIME_SHIFT, FLOW_WAYS, FlowBucket, FlowEntry, FlowKey,
-    PEER_BUCKETS, REJECTION_REPLACES, Reaction, SUMMARY_BATCH, SUMMARY_WORDS, SampledFlow, SummaryPlace,
-    TRICKLE_BUCKETS, TRICKLE_PER_SECOND, flow_request, flow_state,
+    INCOMING_BUCKETS, PEER_BUCKETS, REJECTION_REPLACES, Reaction, SUMMARY_BATCH, SUMMARY_WORDS, SampledFlow,
+    SummaryPlace, TRICKLE_BUCKETS, TRICKLE_PER_SECOND, flow_request, flow_state,
 };
 pub use headers::{extension_headers, ip_options};
 pub use large::{

@@ -9,7 +9,7 @@ use crate::attempt_log::{LOG_BUCKETS, LogBucket, SEGMENT_BUCKETS};
 use crate::count::{Counter, MAX_SLOTS, STATS, VERDICTS};
 use crate::defence::{Budget, CLIENT_BUCKETS, TRUSTED_SLOTS, TrustedSource, defence_word};
 use crate::failsafe::{Bucket, ControlPeer, FAILSAFE_BUCKETS, MAX_NODE_SET, NodeAddress};
-use crate::flow::{FLOW_BUCKETS, FlowBucket, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
+use crate::flow::{FLOW_BUCKETS, FlowBucket, INCOMING_BUCKETS, PEER_BUCKETS, SUMMARY_WORDS, TRICKLE_BUCKETS};
 use crate::handshake;
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::retry::RETRY_SLOTS;
@@ -90,6 +90,7 @@ shared_maps! {
     RedirectSockets: "SOCKETS", "redirect_sockets", OnDemand, sockets(MAX_SOCKETS), Full;
     Flows: "FLOWS", "flows", OnDemand, FLOW_TABLE, Full;
     FlowSummary: "FLOW_SUMMARY", "flow_summary", OnDemand, array::<u64>(SUMMARY_WORDS), Full;
+    IncomingFlows: "INCOMING_FLOWS", "incoming_flows", OnDemand, INCOMING_FLOW_TABLE, Full;
     Trickle: "TRICKLE", "trickle", OnDemand, array::<FullAt>(TRICKLE_BUCKETS), Full;
     Defence: "DEFENCE", "defence", OnDemand, array::<u64>(defence_word::COUNT), Full;
     Retries: "RETRIES", "retries", OnDemand, array::<u64>(RETRY_SLOTS), Full;
@@ -155,6 +156,9 @@ pub const LIMIT_TABLE: MapShape<'static> = MapShape { flags: MMAPABLE, ..array::
 /// `BPF_F_MMAPABLE` aligns the buckets with cache lines.
 const FLOW_TABLE: MapShape<'static> =
     MapShape { flags: MMAPABLE, ..array::<FlowBucket>(FLOW_BUCKETS + PEER_BUCKETS) };
+
+const INCOMING_FLOW_TABLE: MapShape<'static> =
+    MapShape { flags: MMAPABLE, ..array::<FlowBucket>(INCOMING_BUCKETS) };
 
 const ATTEMPT_LOG: MapShape<'static> =
     MapShape { flags: MMAPABLE, ..array::<LogBucket>(LOG_BUCKETS + SEGMENT_BUCKETS) };

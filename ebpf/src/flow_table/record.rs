@@ -75,7 +75,7 @@ pub extern "C" fn record_forwarded(context: *mut Context) -> u32 {
 
 /// Returns `None` if the packet is malformed.
 #[inline(always)]
-fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> Option<&Packet> {
+pub(super) fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> Option<&Packet> {
     Packet::hand_over(place, 0);
     Packet::unread(place, context);
     // SAFETY: the packet was just set.
@@ -119,7 +119,7 @@ fn is_nxdomain(frame: Frame, at: usize) -> bool {
 }
 
 #[inline(always)]
-fn state_of_segment(flags: u32) -> u64 {
+pub(super) fn state_of_segment(flags: u32) -> u64 {
     match flags & (FIN | SYN | RST) {
         0 => CONNECTED,
         SYN if flags & ACK == 0 => SENT,
@@ -218,7 +218,7 @@ pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
     if let Some((way, entry)) = bucket.find(|entry| entry.has_tag_of(packet)) {
         let updated = entry.after(packet);
         if updated != entry {
-            set(bucket, way, updated);
+            bucket.set(way, updated);
         }
         let is_shown = entry.may_be_wanted(now()) && !is_ruled_out(index, packet);
         if !is_shown && updated.state() != REJECTED {
@@ -226,8 +226,19 @@ pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
         }
         return 0;
     }
+    insert(bucket, packet);
+    if packet.state() != REJECTED {
+        summarise(index);
+    }
+    1
+}
+
+/// Replaces the entry with the lowest retention. A rejection replaces only the least valuable ones.
+#[inline(always)]
+pub(super) fn insert(bucket: Bucket, packet: FlowEntry) {
+    let ways = FLOW_WAYS as u64;
     // The lowest retention, with its position in the lowest bits.
-    let (mut lowest, ways) = (u64::MAX, FLOW_WAYS as u64);
+    let mut lowest = u64::MAX;
     for way in 0..FLOW_WAYS {
         lowest = computed(lowest.min(flow_retention(bucket.get(way).0, packet.0) * ways + way as u64));
         if lowest < ways {
@@ -235,12 +246,8 @@ pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
         }
     }
     if packet.state() != REJECTED || lowest / ways < REJECTION_REPLACES {
-        set(bucket, lowest as usize, packet);
+        bucket.set(lowest as usize, packet);
     }
-    if packet.state() != REJECTED {
-        summarise(index);
-    }
-    1
 }
 
 /// Inlined, its branches would multiply the verifier's work for each entry of the bucket.
@@ -248,10 +255,4 @@ pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
 #[inline(never)]
 pub extern "C" fn flow_retention(entry: u64, new: u64) -> u64 {
     FlowEntry(entry).retention(FlowEntry(new))
-}
-
-#[inline(always)]
-fn set(bucket: Bucket, way: usize, entry: FlowEntry) {
-    // SAFETY: an aligned word of the map.
-    unsafe { bucket.0.add(way % FLOW_WAYS).write_volatile(entry.0) }
 }

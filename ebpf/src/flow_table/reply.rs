@@ -1,4 +1,5 @@
 //! Finds the replies that `allowEstablished` passes without a connected socket: those to pods, containers and unconnected UDP sockets.
+//! At egress, it finds the answers to incoming flows.
 //!
 //! A packet needs an entry to pass, so an empty or full table cannot open the filter.
 
@@ -7,7 +8,7 @@ use sluice_abi::{FIRST_TRANSLATED_PORT, Feature, kind};
 
 use super::Flow;
 use super::lookup::{has_flow, has_remote_end, live_peer};
-use crate::constants::enabled;
+use crate::constants::{enabled, is_egress};
 use crate::established::icmp_error;
 use crate::frame::{Context, Frame};
 use crate::packet::connection::ESTABLISHED;
@@ -26,6 +27,13 @@ pub extern "C" fn note_reply(context: *mut Context, packet: *mut Packet) -> u32 
     let Some(Flow { remote: [high, low], ports, protocol }) = answered_flow(context, packet) else {
         return 0;
     };
+    #[cfg(feature = "tc")]
+    if is_egress() {
+        if super::incoming::has_received_on(ports, high, low, protocol) != 0 {
+            packet.connection |= ESTABLISHED;
+        }
+        return 1;
+    }
     let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
     if has_sent_on(ports, high, low, protocol & 0xff | later) != 0 {
         packet.connection |= ESTABLISHED;
@@ -42,6 +50,11 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
     // Of ICMP, only echo replies and errors are answers.
     if packet.icmp & SPECIAL == 0 && !matches!(packet.icmp >> 8, 0 | 0x181) {
         let quoted = icmp_error::connection(Frame::new(context), packet)?;
+        if is_egress() {
+            // The quoted packet is an incoming one, so its two ends are swapped.
+            let ports = [quoted.local_port, quoted.remote_port];
+            return Some(Flow::of_parsed(packet.family, packet.destination, quoted.protocol, ports));
+        }
         let ports = [quoted.remote_port, quoted.local_port];
         return Some(Flow::of_parsed(packet.family, quoted.remote, quoted.protocol, ports));
     }
@@ -52,7 +65,7 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
             return None;
         }
     }
-    Some(Flow::incoming(packet))
+    Some(if is_egress() { Flow::outgoing(packet) } else { Flow::incoming(packet) })
 }
 
 /// Returns 1 if the node has sent on the flow. The arguments are those of `is_wanted_flow`, which is too generous for a firewall: it

@@ -1,6 +1,7 @@
 //! Selects the policies of a plan that apply to each of this node's interfaces.
 
 mod balancers;
+mod incoming_flows;
 mod interface;
 
 use sluice_abi::{Feature, WORDS};
@@ -10,6 +11,7 @@ use crate::balancer::{BalancerMask, Site};
 use crate::error::{Error, Problem};
 use crate::validate::mask;
 
+pub use incoming_flows::filters_needing_incoming_flows;
 pub use interface::{InterfaceRejection, LocalInterface, selects};
 
 /// The policies to run at one hook of an interface.
@@ -48,6 +50,8 @@ pub struct Variant {
     pub samples: bool,
     /// See [`LoadSpec::has_later_program`](crate::load::LoadSpec::has_later_program).
     pub has_later_program: bool,
+    /// See [`LoadSpec::records_incoming`](crate::load::LoadSpec::records_incoming).
+    pub records_incoming: bool,
 }
 
 /// Attach modes that exclude each other on one interface, and the names of the filters that ask for them.
@@ -142,12 +146,11 @@ pub fn select(
         .iter()
         .map(|part| balancers::interfaces(part, &plan.bgp_peers, interfaces, site))
         .collect();
-    interfaces
-        .iter()
-        // The program recognises test runs by the loopback's index, so it must never be attached there.
-        .filter(|interface| interface.ifindex != 1)
-        .flat_map(|interface| HOOKS.map(|hook| (interface, hook)))
-        .filter_map(|(interface, hook)| {
+    let recording = incoming_flows::recording_interfaces(plan, interfaces);
+    let mut selections = Vec::new();
+    // The program recognises test runs by the loopback's index, so it must never be attached there.
+    for interface in interfaces.iter().filter(|interface| interface.ifindex != 1) {
+        for hook in HOOKS {
             let filters = positions(plan.filters.parts.iter().enumerate().map(|(position, part)| {
                 let is_offloaded = plan.filters.tables.steering.is_offloaded(position);
                 part.hook == hook && selects(&part.interfaces, interface) && !is_offloaded
@@ -155,10 +158,14 @@ pub fn select(
             let balancers = positions(
                 needed.iter().map(|needed| hook == Hook::Xdp && needed.contains(&interface.ifindex)),
             );
-            (!filters.is_empty() || !balancers.is_empty())
-                .then(|| selection(plan, interface, hook, filters, balancers))
-        })
-        .collect()
+            let records_incoming = hook == Hook::TcIngress && recording.contains(&interface.ifindex);
+            if !filters.is_empty() || !balancers.is_empty() || records_incoming {
+                let variant = Variant { hook, records_incoming, ..Variant::default() };
+                selections.push(selection(plan, interface, variant, filters, balancers));
+            }
+        }
+    }
+    selections
 }
 
 /// Returns an error for each name that this node lacks, or one error if the selection matches no interface.
@@ -175,12 +182,12 @@ pub fn missing(wanted: &Interfaces, interfaces: &[LocalInterface]) -> Vec<Error>
 fn selection(
     plan: &NodePlan,
     interface: &LocalInterface,
-    hook: Hook,
+    mut variant: Variant,
     filters: Vec<usize>,
     balancers: Vec<usize>,
 ) -> std::result::Result<Selection, Box<Conflict>> {
-    let mut variant =
-        Variant { hook, entries: [u64::MAX; WORDS], has_image: !balancers.is_empty(), ..Variant::default() };
+    variant.entries = [u64::MAX; WORDS];
+    variant.has_image = !balancers.is_empty();
     variant = variant.with_filters(plan, &filters);
     variant.balancers = BalancerMask::of(&plan.balancers.parts, &balancers);
     let with = |mode| {

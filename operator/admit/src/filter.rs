@@ -56,11 +56,6 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         "spec.attach",
         "mode applies only to hook Xdp: remove mode, or write hook: Xdp",
     );
-    validator.require(
-        attach.hook != ApiHook::TcEgress || !allow_established,
-        "spec",
-        "allowEstablished applies only to incoming packets: remove it, or use another hook",
-    );
     validator.at_most(rules.len(), MAX_RULES, "spec.rules");
     check_unique(rules, &mut validator);
     let rules = if crate::pattern::check_count(rules, &mut validator) { &rules[..] } else { &[] };

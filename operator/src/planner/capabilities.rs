@@ -100,11 +100,13 @@ pub fn missing_capability(
     let patterns = || class.filters.iter().find_map(|filter| unreadable_patterns(filter, node.format()));
     let steering = || class.filters.iter().find_map(|filter| unreadable_steering(filter, node.format()));
     let defences = || class.filters.iter().find_map(|filter| unreadable_defences(filter, node.format()));
+    let replies = || class.filters.iter().find_map(|filter| lacks_incoming_flows(filter, node.format()));
     tcx()
         .or_else(confirm)
         .or_else(patterns)
         .or_else(steering)
         .or_else(defences)
+        .or_else(replies)
         .or_else(rules)
         .or_else(prefixes)
         .or_else(contents)
@@ -176,6 +178,19 @@ fn unreadable_defences(filter: &Filter, format: Format) -> Option<MissingCapabil
     let message = format!(
         "{kind}/{name}: rule {} uses Challenge or connection, which needs {lack}: upgrade the agent, or select other nodes",
         rule.name
+    );
+    Some(MissingCapability { uid: uid.clone(), reason, message })
+}
+
+/// An older agent would find no reply among the outgoing packets, and so drop the answers of the node's servers.
+fn lacks_incoming_flows(filter: &Filter, format: Format) -> Option<MissingCapability> {
+    if filter.hook != Hook::TcEgress || !filter.allow_established {
+        return None;
+    }
+    let (reason, lack) = lack_of(Section::IncomingFlows, format)?;
+    let ObjectRef { kind, name, uid, .. } = &filter.object;
+    let message = format!(
+        "{kind}/{name}: allowEstablished with hook TcEgress needs {lack}: upgrade the agent, or select other nodes"
     );
     Some(MissingCapability { uid: uid.clone(), reason, message })
 }

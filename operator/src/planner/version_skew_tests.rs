@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sluice_index::{Capabilities, Desired, Index, IndexState};
-use sluice_plan::{Exception, Fleet, Schema, Sections};
+use sluice_plan::{Exception, Fleet, Schema, Section, Sections};
 
 use super::capability_tests::{ALL, Operator, filter, names, object};
 
@@ -125,6 +125,19 @@ fn a_filter_with_a_defence_is_withheld_from_agents_that_would_misread_it() {
             operator.withheld("old", "defence").unwrap().1.contains("rule r uses Challenge or connection")
         );
     }
+}
+
+#[test]
+fn an_outgoing_filter_with_state_is_withheld_from_agents_that_record_no_incoming_flows() {
+    let sections = Sections::ALL.filter(|section| section != Section::IncomingFlows);
+    let mut operator = Operator::with(&[("new", ALL), ("old", Capabilities { sections, ..ALL })]);
+    let mut outgoing = filter("outgoing", "TcEgress", 1);
+    outgoing["spec"]["allowEstablished"] = json!(true);
+    operator.save(&[filter("edge", "Xdp", 1), outgoing]);
+    assert_eq!(operator.has("new"), names(&["edge 1", "outgoing 1"]));
+    assert_eq!(operator.has("old"), names(&["edge 1"]));
+    let (reason, message) = operator.withheld("old", "outgoing").unwrap();
+    assert!(reason == "UnknownSection" && message.contains("allowEstablished"), "{reason}: {message}");
 }
 
 #[test]

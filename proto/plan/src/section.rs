@@ -50,6 +50,8 @@ pub enum Section {
     StandbyLimits,
     /// It never has contents. An agent that lists it finds UDP sessions in its flow table, and announces its strays in its pongs.
     Strays,
+    /// It never has contents. An agent that lists it runs `allowEstablished` at tc egress.
+    IncomingFlows,
 }
 
 impl Section {
@@ -73,6 +75,7 @@ impl Section {
             Section::Fallback => ("fallback", 1),
             Section::StandbyLimits => ("standby-limits", 1),
             Section::Strays => ("strays", 1),
+            Section::IncomingFlows => ("incoming-flows", 1),
         }
     }
 
@@ -97,6 +100,7 @@ impl Section {
             Section::Bans => "rules with banFor limit the rate, but ban no source",
             Section::Fallback => "a backend that recovers gets no traffic without the operator",
             Section::Strays => "new UDP sessions stay with a draining backend",
+            Section::IncomingFlows => "outgoing filters cannot use allowEstablished",
         }
     }
 
@@ -107,6 +111,7 @@ impl Section {
             | Section::Patterns
             | Section::Steering
             | Section::Defences
+            | Section::IncomingFlows
             | Section::Bans => part == Part::Filter,
             Section::Sampling | Section::Standby | Section::StandbyGuard | Section::StandbyLimits => {
                 part == Part::Protection
@@ -133,7 +138,7 @@ impl Section {
                 let steering = &plan.filters.tables.steering;
                 (!steering.is_empty()).then(|| encode(steering))
             }
-            Section::Defences | Section::Strays => None,
+            Section::Defences | Section::Strays | Section::IncomingFlows => None,
             Section::Bans => {
                 (!plan.filters.tables.bans.is_empty()).then(|| encode(&plan.filters.tables.bans))
             }
@@ -156,7 +161,7 @@ impl Section {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
-            Section::Defences | Section::Strays => {}
+            Section::Defences | Section::Strays | Section::IncomingFlows => {}
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Standby => plan.standby = decode(bytes)?,
             Section::StandbyGuard => decode_used(bytes, &mut plan.standby, |standby| &mut standby.guard)?,

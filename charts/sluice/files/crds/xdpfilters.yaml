@@ -56,7 +56,7 @@ spec:
                 type: boolean
               allowEstablished:
                 default: false
-                description: "Passes replies before any rule. `_established` counts those that it spares. A reply belongs to a flow on which the node, a pod or a container has sent, or is an ICMP error about such a flow. An initial SYN is never a reply. Not allowed with hook TcEgress. Default: false."
+                description: "Passes replies before any rule. `_established` counts those that it spares. A reply belongs to a flow on which the node, a pod or a container has sent, or is an ICMP error about such a flow. With hook TcEgress, it belongs to a flow on which the node has received. An initial SYN is never a reply. Default: false."
                 type: boolean
               attach:
                 default:
@@ -1491,8 +1491,6 @@ spec:
         x-kubernetes-validations:
         - message: "the name is longer than 63 characters, the limit for counters and metrics: shorten it"
           rule: self.metadata.name.size() <= 63
-        - message: "allowEstablished applies only to incoming packets: remove it, or use another hook"
-          rule: "!has(self.spec.attach) || self.spec.attach.hook != 'TcEgress' || !has(self.spec.allowEstablished) || !self.spec.allowEstablished"
     served: true
     storage: true
     subresources:

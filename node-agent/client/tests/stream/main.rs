@@ -52,7 +52,8 @@ async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
             "bans/1",
             "fallback/1",
             "standby-limits/1",
-            "strays/1"
+            "strays/1",
+            "incoming-flows/1"
         ]
     );
     assert_eq!(hello.signer, Hash::of(b"a certificate").0);

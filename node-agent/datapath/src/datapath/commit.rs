@@ -19,7 +19,7 @@ use crate::marks::{filter_marks, marks};
 use crate::mss_clamp;
 use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
 use crate::readback::ReadBack;
-use crate::select::{AttachPoint, Conflict, Selection, missing};
+use crate::select::{AttachPoint, Conflict, Selection, filters_needing_incoming_flows, missing};
 use crate::slots::SlotKey;
 use crate::{interface_warnings, program, redirect_targets, root, sets};
 
@@ -281,12 +281,20 @@ fn policies(
         met.extend(hit.map(|(_, refused)| refused));
         met
     };
+    let needing_incoming_flows = filters_needing_incoming_flows(plan);
+    let recording =
+        selections.iter().zip(outcomes).filter(|((selection, _), _)| selection.variant.records_incoming);
+    let recording_problems: Vec<Problem> =
+        recording.filter_map(|(_, outcome)| outcome.problem.clone()).collect();
     let filters = plan.filters.parts.iter().enumerate().map(|(position, part)| {
         let met = met(&|selection| selection.runs_completely(position), part.hook, &part.interfaces);
         let outcome = PolicyOutcome::new(&part.policy, &missing(&part.interfaces, interfaces), &met);
         let excluded = selections.iter().flat_map(|(selection, _)| &selection.excluded);
         let own = excluded.filter(|exclusion| exclusion.filter == position);
-        let outcome = outcome.with_exclusions(own.map(|exclusion| &exclusion.problem));
+        let mut outcome = outcome.with_exclusions(own.map(|exclusion| &exclusion.problem));
+        if needing_incoming_flows.contains(&position) {
+            outcome.problems.extend(recording_problems.iter().cloned());
+        }
         let without = met.iter().filter(|outcome| unmarked.is_at(outcome.ifindex));
         Ok(if filter_marks(plan, part)? { outcome.without_marks(without.copied()) } else { outcome })
     });

@@ -6,7 +6,7 @@
 
 use sluice_abi::FIRST_TRANSLATED_PORT;
 use sluice_abi::entry_flags::{CONNECTION, NEEDS_FLOW};
-use sluice_plan::{FilterPart, NodePlan, PolicyRef};
+use sluice_plan::{FilterPart, Hook, NodePlan, PolicyRef};
 
 use super::Datapath;
 use super::flow_recording::{
@@ -121,6 +121,11 @@ impl Evidence {
         } else {
             ("allowEstablished", format!("the UDP ports from {FIRST_TRANSLATED_PORT} on"))
         };
+        let effect = if part.is_some_and(|part| part.hook == Hook::TcEgress) {
+            "any local port can send to a remote address and port that has sent to the node".to_owned()
+        } else {
+            format!("a remote address and port that the node has sent to can reach {ports}")
+        };
         // Only a firewall promises to tell the flows of one remote end apart.
         let later = self.later_programs.first().filter(|_| part.is_some_and(|part| !part.spares_flows));
         let coarse = later.map(|LaterProgram { interface, .. }| Problem {
@@ -128,7 +133,7 @@ impl Evidence {
             reason: reason::COARSE_FLOW_MATCHING.into(),
             detail: format!(
                 "interface {interface}: another eBPF program at tc egress may translate ports, so {field} ignores the local \
-                 port; a remote address and port that the node has sent to can reach {ports}, but cannot open a TCP connection"
+                 port; {effect}, but cannot open a TCP connection"
             ),
         });
         self.gaps.iter().cloned().chain(coarse).collect()

@@ -260,6 +260,7 @@ impl Datapath {
             has_many_cpus: self.possible_cpus > MANY_CPUS,
             samples: variant.samples,
             has_later_program: variant.has_later_program,
+            records_incoming: variant.records_incoming,
             capture: None,
             without_fast_path: false,
             has_test_clock: false,

@@ -111,8 +111,7 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
     let has_flow_table = spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled);
     let has_connections = has_xdp_entry(plan, spec, |entry| entry.flags & entry_flags::CONNECTION != 0);
     let has_bans = spec.hook == Hook::Xdp && !plan.filters.tables.bans.is_empty();
-    let has_replies =
-        spec.hook != Hook::TcEgress && entries(plan).any(|entry| entry.rule == ESTABLISHED_ENTRY);
+    let has_replies = entries(plan).any(|entry| entry.rule == ESTABLISHED_ENTRY);
     let is_on = |feature: &&Feature| match feature {
         Feature::Failsafe | Feature::DropStream => true,
         Feature::Balancer => image(spec).is_some(),
@@ -128,6 +127,9 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
             spec.has_later_program && (reads_flows || image(spec).is_some())
         }
         Feature::Bans => has_bans,
+        Feature::IncomingFlows => {
+            spec.records_incoming || (spec.hook == Hook::TcEgress && passes_replies(plan, spec))
+        }
         Feature::Deliveries => spec.has_later_program && image(spec).is_some(),
         Feature::TestClock => spec.has_test_clock,
         Feature::Challenge => has_xdp_entry(plan, spec, |entry| entry.action == EntryAction::Challenge as u8),
@@ -144,6 +146,13 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         | Feature::Established => false,
     };
     Feature::ALL.iter().filter(is_on).map(|feature| feature.bits()).sum()
+}
+
+/// Whether a filter of this program has `allowEstablished`.
+fn passes_replies(plan: &NodePlan, spec: &LoadSpec) -> bool {
+    let mut numbered = entries(plan).enumerate();
+    numbered
+        .any(|(number, entry)| entry.rule == ESTABLISHED_ENTRY && applies(&plan.filters.tables, spec, number))
 }
 
 /// Whether this is an XDP program, and the plan has such an entry on any interface.

@@ -40,6 +40,8 @@ pub struct LoadSpec {
     pub samples: bool,
     /// Another eBPF program at the node's egress may translate packets.
     pub has_later_program: bool,
+    /// At tc ingress, records the flows that pass, for an outgoing filter with `allowEstablished`.
+    pub records_incoming: bool,
     /// Adds the code of this packet capture.
     pub capture: Option<Arc<CaptureParts>>,
     /// Leaves the generated fast path out, so that tests can compare the two.

@@ -2,6 +2,7 @@
 
 mod fast_path;
 mod nftables;
+mod outgoing;
 pub mod peer;
 mod replies;
 

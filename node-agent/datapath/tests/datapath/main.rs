@@ -25,6 +25,7 @@ mod limits;
 mod link_resets;
 mod marks;
 mod modes;
+mod nftables;
 mod pins;
 mod pipeline;
 mod plans;

@@ -21,7 +21,8 @@ pub fn link(program: &mut Function, btf: Option<&Btf>, spec: &LoadSpec) -> Resul
     for (name, access) in PLACEHOLDERS {
         let missing = || LoadError::Object(format!("it has no placeholder {name}"));
         let type_id = type_of(btf, name).ok_or_else(missing)?;
-        let placeholder = starts(program, type_id).next().ok_or_else(missing)?;
+        // A program that only records flows captures nothing.
+        let Some(placeholder) = starts(program, type_id).next() else { continue };
 
         let mut code = Assembler::default();
         translate::function(&mut code, &capture.expression, spec.hook, access);

@@ -1,4 +1,3 @@
-# expect: allowEstablished applies only to incoming packets: remove it, or use another hook
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
