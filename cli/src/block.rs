@@ -112,10 +112,7 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     }
     let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
     if let Some(words) = reports.iter().find_map(uncovered::words) {
-        eprintln!(
-            "warning: {}: add those with Ethernet to spec.interfaces of the XdpFilter {NAME}",
-            printable(&words)
-        );
+        eprintln!("warning: {}: add them to spec.interfaces of the XdpFilter {NAME}", printable(&words));
     }
     if let Some(note) = ssh_note(reports) {
         eprintln!("note: {note}");

@@ -38,6 +38,12 @@ pub fn is_egress() -> bool {
     cfg!(feature = "tc") && enabled(Feature::Egress)
 }
 
+/// Whether the interface's packets start at the IP header.
+#[inline(always)]
+pub fn lacks_ethernet() -> bool {
+    cfg!(feature = "tc") && enabled(Feature::WithoutEthernet)
+}
+
 /// Whether the plan uses any of the dimensions, which are bits of `sluice_abi::features`.
 #[inline(always)]
 pub fn uses_any(dimensions: u64) -> bool {

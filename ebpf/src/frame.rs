@@ -11,6 +11,7 @@ use core::mem::MaybeUninit;
 use core::ptr::read_volatile;
 
 use crate::barrier::computed;
+use crate::constants::lacks_ethernet;
 #[cfg(feature = "tc")]
 pub use hook::pull;
 pub use hook::{Context, interface};
@@ -127,6 +128,7 @@ impl Frame {
     #[inline(always)]
     fn direct<T>(self, offset: usize) -> Option<*mut T> {
         match self.access {
+            _ if lacks_ethernet() => None,
             Access::Helper => None,
             Access::From { start, checked } if offset + size_of::<T>() <= checked => {
                 Some(start.wrapping_add(offset).cast())
@@ -195,5 +197,11 @@ impl Frame {
     #[inline(always)]
     pub fn load(self, offset: u32, bytes: *mut u8, length: u32) -> bool {
         hook::load(self.context, offset, bytes, length)
+    }
+
+    /// Copies the first `length` bytes, which always begin with an Ethernet header. Returns false if the frame is too short.
+    #[inline(always)]
+    pub fn load_start(self, bytes: *mut u8, length: u32) -> bool {
+        hook::load_start(self.context, bytes, length)
     }
 }

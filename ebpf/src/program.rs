@@ -10,7 +10,7 @@ use aya_ebpf::{macros::xdp, programs::XdpContext};
 use sluice_abi::{Feature, Stage, Stat, features};
 
 use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words};
-use crate::constants::{enabled, uses_any};
+use crate::constants::{enabled, lacks_ethernet, uses_any};
 use crate::count::count_stat;
 use crate::established::look_up_connection;
 use crate::extended::look_up;
@@ -111,12 +111,14 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
 
 #[inline(always)]
 pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Packet {
-    let common = headers::find::<false, _>(
-        context,
-        #[inline(always)]
-        |headers| Some(Packet::set(place, headers.whole_packet(context))),
-    );
-    if common.is_none() {
+    let is_common = !lacks_ethernet()
+        && headers::find::<false, _>(
+            context,
+            #[inline(always)]
+            |headers| Some(Packet::set(place, headers.whole_packet(context))),
+        )
+        .is_some();
+    if !is_common {
         Packet::unread(place, context);
         parse(context, place.as_mut_ptr());
     }

@@ -29,7 +29,7 @@ fn copy_header(context: *mut Context, length: u32, sample: &mut Sample) {
     // The mask shows the verifier that the length is between 1 and the buffer's size.
     let captured =
         (opaque(length.min(SAMPLE_BYTES as u32) as u64 - 1) as u32 & (SAMPLE_BYTES as u32 - 1)) + 1;
-    let is_copied = Frame::new(context).load(0, sample.bytes.as_mut_ptr(), captured);
+    let is_copied = Frame::new(context).load_start(sample.bytes.as_mut_ptr(), captured);
     sample.captured = if is_copied { captured } else { 0 };
     sample.length = length;
 }

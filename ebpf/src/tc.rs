@@ -8,7 +8,7 @@ use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, Feature, PROBE_ETHER_TYPE, SHAPER_HANDLE};
 
-use crate::constants::enabled;
+use crate::constants::{enabled, lacks_ethernet};
 use crate::flow_table::incoming::record_incoming;
 use crate::frame::{Access, Context, Frame, pull};
 use crate::link_header;
@@ -24,7 +24,7 @@ const ETHERNET: usize = 14;
 #[inline(always)]
 pub fn sluice_tc(context: TcContext) -> i32 {
     let context = context.skb.skb;
-    if !enabled(Feature::Egress) {
+    if !enabled(Feature::Egress) && !lacks_ethernet() {
         link_header::restore(context);
     }
     let records_flows = enabled(Feature::IncomingFlows) && !enabled(Feature::Egress);
@@ -33,7 +33,9 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         record_incoming(context);
         return CONTINUE;
     }
-    pull(context);
+    if !lacks_ethernet() {
+        pull(context);
+    }
     if !enabled(Feature::Egress) && is_for_agent(context) {
         return CONTINUE;
     }

@@ -74,6 +74,7 @@ fn hello() -> Hello {
             timetables: false,
             exchanges: false,
             traffic_check: false,
+            without_ethernet: false,
             entries: 10_240,
             set_prefixes: 1 << 22,
             successors: 0,

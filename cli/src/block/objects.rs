@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use sluice_crds::{API_VERSION, Kind, XdpAddressSet};
-use sluice_proto::v1::{ListRequest, Nic};
+use sluice_proto::v1::{ListRequest, Nic, NodeStatus};
 
 use crate::connect::Operator;
 
@@ -30,9 +30,7 @@ pub async fn filter(operator: Option<&mut Operator>) -> Value {
     if let Some(operator) = operator
         && let Ok(nodes) = operator.list_nodes(ListRequest::default()).await
     {
-        nics.extend(
-            nodes.into_inner().nodes.into_iter().filter_map(|node| node.facts).flat_map(|facts| facts.nics),
-        );
+        nics.extend(nodes.into_inner().nodes.into_iter().flat_map(candidates));
     }
     json!({
         "apiVersion": API_VERSION,
@@ -46,33 +44,51 @@ pub async fn filter(operator: Option<&mut Operator>) -> Value {
     })
 }
 
-/// Selects the interfaces with a default route, and the other outward ones by name. In a network without any default route, selects
-/// all interfaces that are up instead.
-fn interfaces(nics: &[Nic]) -> Value {
-    let mut names: BTreeSet<_> =
-        nics.iter().filter(|nic| nic.up && nic.name != "lo").map(|nic| &nic.name).collect();
-    if nics.iter().any(|nic| nic.default_route) {
-        let others: BTreeSet<_> = nics.iter().filter(|nic| !nic.default_route).map(|nic| &nic.name).collect();
-        // A name selects that interface on every node, so it must be suitable on all of them.
-        let unsuitable: BTreeSet<_> =
-            nics.iter().filter(|nic| !is_suitable(nic)).map(|nic| &nic.name).collect();
-        names.retain(|name| others.contains(name) && !unsuitable.contains(name));
-    }
-    match Vec::from_iter(names.into_iter().take(MAX_PATTERNS)) {
-        names if names.is_empty() => json!({"defaultRoute": true}),
-        names => json!({"defaultRoute": true, "patterns": names}),
-    }
+/// An interface of one node.
+struct Candidate {
+    nic: Nic,
+    /// It is outward, and the filter can run on it. A failure on any interface would make the whole filter unready.
+    is_suitable: bool,
 }
 
-/// Whether the interface is outward and takes an XDP program. A failure there would make the whole filter unready.
-fn is_suitable(nic: &Nic) -> bool {
-    let is_outward = nic.details.as_ref().is_some_and(|details| details.outward);
-    nic.default_route || is_outward && !nic.mac.is_empty() && !nic.lro && nic.foreign.is_none()
+fn candidates(node: NodeStatus) -> Vec<Candidate> {
+    let filters_without_ethernet =
+        node.capabilities.is_some_and(|capabilities| capabilities.without_ethernet);
+    let candidate = |nic: Nic| {
+        let is_outward = nic.details.as_ref().is_some_and(|details| details.outward);
+        let can_filter =
+            if nic.mac.is_empty() { filters_without_ethernet } else { !nic.lro && nic.foreign.is_none() };
+        Candidate { is_suitable: nic.default_route || (is_outward && can_filter), nic }
+    };
+    node.facts.into_iter().flat_map(|facts| facts.nics).map(candidate).collect()
+}
+
+/// Selects the interfaces with a default route, and the other outward ones by name. In a network without any default route, selects
+/// all interfaces that are up instead.
+fn interfaces(candidates: &[Candidate]) -> Value {
+    let names_where = |is_wanted: fn(&Candidate) -> bool| -> BTreeSet<&String> {
+        candidates
+            .iter()
+            .filter(|candidate| is_wanted(candidate))
+            .map(|candidate| &candidate.nic.name)
+            .collect()
+    };
+    let mut names = names_where(|candidate| candidate.nic.up && candidate.nic.name != "lo");
+    if candidates.iter().any(|candidate| candidate.nic.default_route) {
+        let without_route = names_where(|candidate| !candidate.nic.default_route);
+        // A name selects that interface on every node, so it must be suitable on all of them.
+        let unsuitable = names_where(|candidate| !candidate.is_suitable);
+        names.retain(|name| without_route.contains(name) && !unsuitable.contains(name));
+    }
+    if names.is_empty() {
+        return json!({"defaultRoute": true});
+    }
+    json!({"defaultRoute": true, "patterns": Vec::from_iter(names.into_iter().take(MAX_PATTERNS))})
 }
 
 #[cfg(test)]
 mod tests {
-    use sluice_proto::v1::NicDetails;
+    use sluice_proto::v1::{Capabilities, NicDetails, NodeFacts};
 
     use super::*;
 
@@ -80,19 +96,38 @@ mod tests {
         Nic { name: name.into(), up: true, default_route, ..Nic::default() }
     }
 
+    fn outward(name: &str) -> Nic {
+        let details = Some(NicDetails { outward: true, ..NicDetails::default() });
+        Nic { details, mac: "02:00:00:00:00:01".into(), ..nic(name, false) }
+    }
+
+    fn selection(nics: Vec<Nic>, without_ethernet: bool) -> Value {
+        interfaces(&candidates(NodeStatus {
+            capabilities: Some(Capabilities { without_ethernet, ..Capabilities::default() }),
+            facts: Some(NodeFacts { nics, ..NodeFacts::default() }),
+            ..NodeStatus::default()
+        }))
+    }
+
     #[test]
     fn the_filter_selects_uplinks_if_there_are_any() {
-        assert_eq!(interfaces(&[nic("eth0", true), nic("eth1", false)]), json!({"defaultRoute": true}));
-        assert_eq!(interfaces(&[nic("lo", false), nic("eth1", false)])["patterns"], json!(["eth1"]));
+        assert_eq!(
+            selection(vec![nic("eth0", true), nic("eth1", false)], true),
+            json!({"defaultRoute": true})
+        );
+        assert_eq!(selection(vec![nic("lo", false), nic("eth1", false)], true)["patterns"], json!(["eth1"]));
     }
 
     #[test]
     fn the_filter_names_an_outward_interface_that_is_suitable_on_every_node() {
-        let details = Some(NicDetails { outward: true, ..NicDetails::default() });
-        let outward =
-            |name| Nic { details: details.clone(), mac: "02:00:00:00:00:01".into(), ..nic(name, false) };
-        let tunnel = Nic { mac: String::new(), ..outward("wg0") };
-        let nics = [nic("eth0", true), outward("eth1"), outward("eth2"), nic("eth2", false), tunnel];
-        assert_eq!(interfaces(&nics), json!({"defaultRoute": true, "patterns": ["eth1"]}));
+        let nics = vec![nic("eth0", true), outward("eth1"), outward("eth2"), nic("eth2", false)];
+        assert_eq!(selection(nics, true), json!({"defaultRoute": true, "patterns": ["eth1"]}));
+    }
+
+    #[test]
+    fn the_filter_names_a_vpn_device_if_the_agent_can_filter_it() {
+        let nics = vec![nic("eth0", true), Nic { mac: String::new(), ..outward("wg0") }];
+        assert_eq!(selection(nics.clone(), true)["patterns"], json!(["wg0"]));
+        assert_eq!(selection(nics, false), json!({"defaultRoute": true}));
     }
 }

@@ -91,6 +91,8 @@ features! {
     Bans: Node 1 << 14, Handled, [Bans, Sets, SetFronts, SetLargeFronts, Flows, FlowSummary, Proofs, Defence];
     /// An outgoing filter has `allowEstablished`. The program at tc ingress records the flows that pass, and the one at egress reads them.
     IncomingFlows: Node 1 << 15, Disables, [IncomingFlows];
+    /// The packets of a tc program start at the IP header, as on WireGuard and tun devices.
+    WithoutEthernet: Node 1 << 16, Disables, [];
 }
 
 /// The word of [`Config`](crate::Config) that holds a feature.

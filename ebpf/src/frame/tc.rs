@@ -1,11 +1,19 @@
 //! Frame access at the tc ingress and egress hooks.
+//!
+//! On an interface without Ethernet, offsets and lengths still count an Ethernet header, so that the same rules apply. Of that
+//! imagined header, only the EtherType can be read.
 
 use core::ptr::read_volatile;
 
 use aya_ebpf::bindings::__sk_buff;
 use aya_ebpf::helpers::generated::{bpf_skb_load_bytes, bpf_skb_pull_data};
 
+use crate::constants::lacks_ethernet;
+
 pub type Context = __sk_buff;
+
+const ETHER_TYPE_OFFSET: u32 = 12;
+const ETHERNET_LENGTH: u32 = 14;
 
 /// Bytes to pull into the first buffer, where headers are read fastest.
 const HEADERS: u32 = 512;
@@ -14,13 +22,49 @@ const HEADERS: u32 = 512;
 #[inline(always)]
 pub fn length(context: *mut Context) -> u32 {
     // SAFETY: the kernel provides a valid context.
-    unsafe { read_volatile(&raw const (*context).len) }
+    let length = unsafe { read_volatile(&raw const (*context).len) };
+    if lacks_ethernet() { length + ETHERNET_LENGTH } else { length }
 }
 
 #[inline(always)]
 pub fn load(context: *mut Context, offset: u32, bytes: *mut u8, length: u32) -> bool {
+    if !lacks_ethernet() {
+        return load_bytes(context, offset, bytes, length);
+    }
+    if offset == ETHER_TYPE_OFFSET && length == size_of::<u16>() as u32 {
+        // SAFETY: the caller's buffer has `length` bytes.
+        unsafe { bytes.cast::<u16>().write_unaligned(ether_type(context)) };
+        return true;
+    }
+    // An offset within the imagined header wraps around, so the helper rejects it.
+    load_bytes(context, offset.wrapping_sub(ETHERNET_LENGTH), bytes, length)
+}
+
+/// Copies the first `length` bytes of the frame. An imagined Ethernet header gets zero addresses.
+#[inline(always)]
+pub fn load_start(context: *mut Context, bytes: *mut u8, length: u32) -> bool {
+    if !lacks_ethernet() {
+        return load_bytes(context, 0, bytes, length);
+    }
+    if length <= ETHERNET_LENGTH {
+        return false;
+    }
+    // SAFETY: the caller's buffer has `length` bytes.
+    unsafe { bytes.cast::<[u16; 7]>().write_unaligned([0, 0, 0, 0, 0, 0, ether_type(context)]) };
+    load_bytes(context, 0, bytes.wrapping_add(ETHERNET_LENGTH as usize), length - ETHERNET_LENGTH)
+}
+
+#[inline(always)]
+fn load_bytes(context: *mut Context, offset: u32, bytes: *mut u8, length: u32) -> bool {
     // SAFETY: the kernel provides a valid context, and the caller's buffer has `length` bytes.
     unsafe { bpf_skb_load_bytes(context.cast(), offset, bytes.cast(), length) == 0 }
+}
+
+/// Returns the EtherType in network byte order.
+#[inline(always)]
+fn ether_type(context: *mut Context) -> u16 {
+    // SAFETY: the kernel provides a valid context.
+    unsafe { read_volatile(&raw const (*context).protocol) as u16 }
 }
 
 /// Returns the ingress or egress interface.

@@ -56,3 +56,8 @@ pub fn outer_tag(context: *mut Context) -> Option<u16> {
 pub fn is_merged(_context: *mut Context) -> bool {
     false
 }
+
+#[inline(always)]
+pub fn load_start(context: *mut Context, bytes: *mut u8, length: u32) -> bool {
+    load(context, 0, bytes, length)
+}

@@ -104,7 +104,7 @@ pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
     let frame = Frame::new(context);
     let length = frame.length();
     let captured = within_buffer(length.min(setting!(snap_length)));
-    if frame.load(0, pending.bytes.as_mut_ptr(), captured) {
+    if frame.load_start(pending.bytes.as_mut_ptr(), captured) {
         (pending.step, pending.captured, pending.now) = (COPIED, captured, now);
         (pending.header.length, pending.header.interface) = (length, interface(context));
     } else {

@@ -31,6 +31,7 @@ pub const CAPABILITIES: Capabilities = Capabilities {
     timetables: false,
     exchanges: false,
     traffic_check: false,
+    without_ethernet: false,
 };
 
 pub fn config(node: String, operator: String, ca: PathBuf, token: PathBuf) -> Config {

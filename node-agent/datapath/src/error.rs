@@ -111,7 +111,8 @@ pub enum Error {
     InterfaceRefused { interface: String, reason: String, detail: String },
     #[error(
         "interface {interface} carries packets without an Ethernet header (WireGuard, PPP, tun or an IP tunnel), \
-         which Sluice cannot filter: exclude this interface"
+         where only filters run, from Linux 6.6 on, and without Challenge, Redirect, banFor, connection, queues or \
+         attach.mode Native: select the other interfaces by name"
     )]
     NoEthernet { interface: String },
     #[error(

@@ -7,7 +7,7 @@ mod completeness;
 pub mod open_connections;
 mod seed;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub struct FlowRecorders {
     root: PathBuf,
     recorder: Option<Recorder>,
     hook: EgressHook,
+    /// The indexes of the wanted interfaces that have no Ethernet.
+    without_ethernet: BTreeSet<u32>,
     /// Whether every interface that needs the recorder has it.
     is_complete: bool,
     failures: Vec<Problem>,
@@ -40,10 +42,16 @@ pub struct FlowRecorders {
     audits: BTreeMap<u32, Audit>,
 }
 
-struct Recorder {
-    program: OwnedFd,
-    summariser: OwnedFd,
+struct RecorderProgram {
+    fd: OwnedFd,
     id: u32,
+}
+
+struct Recorder {
+    program: RecorderProgram,
+    /// The variant for interfaces without Ethernet. It is loaded for the first of them.
+    ip_program: Option<RecorderProgram>,
+    summariser: OwnedFd,
     table: Arc<OwnedFd>,
     completeness: Arc<Completeness>,
     records_remote_ends: bool,
@@ -57,6 +65,7 @@ impl FlowRecorders {
             root: root.to_owned(),
             recorder: None,
             hook: EgressHook::open(root, ROLE)?,
+            without_ethernet: BTreeSet::new(),
             is_complete: false,
             failures: Vec::new(),
             seeded_at: None,
@@ -84,6 +93,8 @@ impl FlowRecorders {
     ) -> Result<()> {
         self.hook.retain(|ifindex| interfaces.iter().any(|wanted| wanted.ifindex == ifindex))?;
         self.failures.clear();
+        let without_ethernet = interfaces.iter().filter(|interface| interface.without_ethernet);
+        self.without_ethernet = without_ethernet.map(|interface| interface.ifindex).collect();
         let is_first = self.recorder.is_none();
         for LocalInterface { name, ifindex, .. } in interfaces {
             if let Err(error) = self.attach(*ifindex, seed, !audited.is_empty(), filter_of(*ifindex)) {
@@ -108,7 +119,8 @@ impl FlowRecorders {
                     .entry(ifindex)
                     .or_insert_with(|| Audit::start(ifindex, recorder.table.clone(), seed));
             }
-            recorder.completeness.set_interfaces(self.hook.interfaces());
+            let networks = self.hook.interfaces().filter(|ifindex| !self.without_ethernet.contains(ifindex));
+            recorder.completeness.set_interfaces(networks);
             recorder.completeness.set_recording(self.is_complete);
         }
         self.seeded_at = self.seeded_at.filter(|_| self.is_complete);
@@ -131,8 +143,10 @@ impl FlowRecorders {
 
     pub fn damage<'a>(&self, filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>) -> Vec<(u32, Damage)> {
         let Some(recorder) = &self.recorder else { return Vec::new() };
-        let damage =
-            |ifindex: u32| Some((ifindex, self.hook.damage(ifindex, recorder.id, filter_of(ifindex))?));
+        let damage = |ifindex: u32| {
+            let program = recorder.program_for(self.without_ethernet.contains(&ifindex))?;
+            Some((ifindex, self.hook.damage(ifindex, program.id, filter_of(ifindex))?))
+        };
         self.hook.interfaces().filter_map(damage).collect()
     }
 
@@ -145,7 +159,8 @@ impl FlowRecorders {
         let is_due = self.seeded_at.is_none_or(|at| now - at >= seed::INTERVAL);
         let recorder =
             self.recorder.as_ref().filter(|_| is_due && self.hook.interfaces().next().is_some())?;
-        let (program, completeness) = (recorder.program.try_clone().ok()?, recorder.completeness.clone());
+        let program = recorder.program.fd.try_clone().ok()?;
+        let completeness = recorder.completeness.clone();
         let summariser = recorder.summariser.try_clone().ok()?;
         let work = move || {
             if let Err(error) = flow_summary::rebuild(summariser.as_fd()) {
@@ -170,13 +185,21 @@ impl FlowRecorders {
             Some(recorder) if recorder.records_remote_ends == remote_ends => recorder,
             other => other.insert(Recorder::load(&self.root, seed, remote_ends)?),
         };
-        let is_damaged = |hook: &EgressHook| hook.damage(ifindex, recorder.id, filter).is_some();
+        let program = match (self.without_ethernet.contains(&ifindex), &mut recorder.ip_program) {
+            (false, _) => &recorder.program,
+            (true, Some(loaded)) => loaded,
+            (true, missing) => {
+                let features = remote_end_features(remote_ends) | Feature::WithoutEthernet.bits();
+                missing.insert(RecorderProgram::load(&self.root, seed, features)?)
+            }
+        };
+        let is_damaged = |hook: &EgressHook| hook.damage(ifindex, program.id, filter).is_some();
         if is_damaged(&self.hook) {
             self.seeded_at = None;
             // In a gap, a filter with `allowEstablished` would drop the replies to new flows.
-            self.hook.update(ifindex, recorder.program.as_fd(), recorder.id);
+            self.hook.update(ifindex, program.fd.as_fd(), program.id);
             if is_damaged(&self.hook) {
-                self.hook.attach(ifindex, recorder.program.as_fd(), filter)?;
+                self.hook.attach(ifindex, program.fd.as_fd(), filter)?;
             }
         }
         Ok(())
@@ -185,23 +208,41 @@ impl FlowRecorders {
 
 impl Recorder {
     fn load(root: &Path, seed: u64, records_remote_ends: bool) -> Result<Recorder> {
-        let (table, words) = (open_shared(root, SharedMap::Flows)?, open_shared(root, SharedMap::Defence)?);
-        let (summary, proofs) =
-            (open_shared(root, SharedMap::FlowSummary)?, open_shared(root, SharedMap::Proofs)?);
-        let maps = [
-            (SharedMap::Flows, &table),
-            (SharedMap::FlowSummary, &summary),
-            (SharedMap::Defence, &words),
-            (SharedMap::Proofs, &proofs),
-        ];
-        let maps = maps.map(|(map, opened)| (map.name(), opened.as_fd()));
-        let node_features = u64::from(records_remote_ends) * Feature::RemoteEnds.bits();
-        let load = |name| load_flow_program(name, &maps, &Config { node_features, ..node_config(seed) });
-        let (program, summariser) = (load(FLOW_RECORDER)?, load(FLOW_SUMMARISER)?);
-        let id = bpf::id(program.as_fd(), Kind::Program).context(|| "querying the flow recorder".into())?;
-        let completeness = Arc::new(Completeness::new(words));
-        Ok(Recorder { program, summariser, id, table: Arc::new(table), completeness, records_remote_ends })
+        let features = remote_end_features(records_remote_ends);
+        Ok(Recorder {
+            program: RecorderProgram::load(root, seed, features)?,
+            ip_program: None,
+            summariser: load_program(root, FLOW_SUMMARISER, seed, features)?,
+            table: Arc::new(open_shared(root, SharedMap::Flows)?),
+            completeness: Arc::new(Completeness::new(open_shared(root, SharedMap::Defence)?)),
+            records_remote_ends,
+        })
     }
+
+    fn program_for(&self, is_without_ethernet: bool) -> Option<&RecorderProgram> {
+        if is_without_ethernet { self.ip_program.as_ref() } else { Some(&self.program) }
+    }
+}
+
+impl RecorderProgram {
+    fn load(root: &Path, seed: u64, node_features: u64) -> Result<RecorderProgram> {
+        let fd = load_program(root, FLOW_RECORDER, seed, node_features)?;
+        let id = bpf::id(fd.as_fd(), Kind::Program).context(|| "querying the flow recorder".into())?;
+        Ok(RecorderProgram { fd, id })
+    }
+}
+
+fn remote_end_features(records_remote_ends: bool) -> u64 {
+    if records_remote_ends { Feature::RemoteEnds.bits() } else { 0 }
+}
+
+fn load_program(root: &Path, name: &str, seed: u64, node_features: u64) -> Result<OwnedFd> {
+    let mut opened = Vec::new();
+    for map in [SharedMap::Flows, SharedMap::FlowSummary, SharedMap::Defence, SharedMap::Proofs] {
+        opened.push((map.name(), open_shared(root, map)?));
+    }
+    let maps: Vec<_> = opened.iter().map(|(name, fd)| (*name, fd.as_fd())).collect();
+    Ok(load_flow_program(name, &maps, &Config { node_features, ..node_config(seed) })?)
 }
 
 /// The recorder of release 0.4.0 does not update the summary, so one that has survived a rollback would hide that recorder's flows.

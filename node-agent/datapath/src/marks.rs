@@ -37,6 +37,9 @@ struct MarkLink {
 
 /// Whether any rule on the interface writes a mark into XDP metadata.
 pub fn marks(plan: &NodePlan, selection: &Selection) -> Result<bool> {
+    if selection.variant.hook != Hook::Xdp {
+        return Ok(false);
+    }
     for filter in selection.filters.iter().filter_map(|position| plan.filters.parts.get(*position)) {
         if filter_marks(plan, filter)? {
             return Ok(true);

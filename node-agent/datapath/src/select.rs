@@ -3,6 +3,7 @@
 mod balancers;
 mod incoming_flows;
 mod interface;
+mod without_ethernet;
 
 use sluice_abi::{Feature, WORDS};
 use sluice_plan::{AttachMode, Hook, Interfaces, NodePlan};
@@ -10,6 +11,7 @@ use sluice_plan::{AttachMode, Hook, Interfaces, NodePlan};
 use crate::balancer::{BalancerMask, Site};
 use crate::error::{Error, Problem};
 use crate::validate::mask;
+use without_ethernet::hook_on;
 
 pub use incoming_flows::filters_needing_incoming_flows;
 pub use interface::{InterfaceRejection, LocalInterface, selects};
@@ -52,6 +54,8 @@ pub struct Variant {
     pub has_later_program: bool,
     /// See [`LoadSpec::records_incoming`](crate::load::LoadSpec::records_incoming).
     pub records_incoming: bool,
+    /// See [`LoadSpec::without_ethernet`](crate::load::LoadSpec::without_ethernet).
+    pub without_ethernet: bool,
 }
 
 /// Attach modes that exclude each other on one interface, and the names of the filters that ask for them.
@@ -153,14 +157,17 @@ pub fn select(
         for hook in HOOKS {
             let filters = positions(plan.filters.parts.iter().enumerate().map(|(position, part)| {
                 let is_offloaded = plan.filters.tables.steering.is_offloaded(position);
-                part.hook == hook && selects(&part.interfaces, interface) && !is_offloaded
+                selects(&part.interfaces, interface)
+                    && hook_on(interface, plan, position) == hook
+                    && !is_offloaded
             }));
             let balancers = positions(
                 needed.iter().map(|needed| hook == Hook::Xdp && needed.contains(&interface.ifindex)),
             );
             let records_incoming = hook == Hook::TcIngress && recording.contains(&interface.ifindex);
             if !filters.is_empty() || !balancers.is_empty() || records_incoming {
-                let variant = Variant { hook, records_incoming, ..Variant::default() };
+                let without_ethernet = interface.without_ethernet && hook != Hook::Xdp;
+                let variant = Variant { hook, records_incoming, without_ethernet, ..Variant::default() };
                 selections.push(selection(plan, interface, variant, filters, balancers));
             }
         }

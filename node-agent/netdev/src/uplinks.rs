@@ -14,8 +14,8 @@ const MAX_PREFIX_LENGTH: u8 = 7;
 /// The start of 2000::/3, which holds every public IPv6 address.
 const GLOBAL_UNICAST: u128 = Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0).to_bits();
 /// Name prefixes of the devices by which network plugins steer pod traffic, with default routes in tables of their own.
-const PLUGIN_DEVICES: [&str; 6] =
-    ["cilium_", "egress.calico", "wireguard.cali", "wg-v6.cali", "antrea-", "ovn-k8s-"];
+const PLUGIN_DEVICES: [&str; 7] =
+    ["cilium_", "flannel-wg", "egress.calico", "wireguard.cali", "wg-v6.cali", "antrea-", "ovn-k8s-"];
 
 /// A default route, or a piece of one.
 #[derive(Default)]
@@ -93,10 +93,24 @@ pub(crate) fn has_default_prefix(route: &RouteMessage) -> bool {
     length <= 1 || (length <= MAX_PREFIX_LENGTH && route.attributes.iter().any(is_public))
 }
 
+impl Nic {
+    /// Whether it is the device of a VPN such as WireGuard, Tailscale or OpenVPN, and not that of a network plugin.
+    pub fn is_vpn(&self) -> bool {
+        let has_vpn_driver = matches!(self.driver.as_deref(), Some("wireguard" | "tun"));
+        self.without_ethernet && has_vpn_driver && !is_of_plugin(self)
+    }
+}
+
 /// Whether a route by this device only redirects traffic within the node or the cluster, or into a VPN over another uplink.
+///
+/// An outgoing filter that allows only the VPN's server on the uplink would otherwise also drop everything within the VPN.
 fn is_internal(nic: &Nic) -> bool {
     nic.loopback
-        || (nic.without_ethernet && matches!(nic.driver.as_deref(), Some("wireguard" | "tun")))
+        || nic.is_vpn()
         || matches!(nic.driver.as_deref(), Some("vrf" | "dummy"))
-        || PLUGIN_DEVICES.iter().any(|prefix| nic.name.starts_with(prefix))
+        || is_of_plugin(nic)
+}
+
+fn is_of_plugin(nic: &Nic) -> bool {
+    PLUGIN_DEVICES.iter().any(|prefix| nic.name.starts_with(prefix))
 }

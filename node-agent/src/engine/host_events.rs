@@ -18,10 +18,6 @@ impl Engine {
             self.outputs.paths.send_replace(());
             return Ok(());
         }
-        // An interface without Ethernet never has a program, so it need not stay an uplink.
-        let is_bare =
-            |index: &u32| self.facts.nics.iter().any(|nic| nic.index == *index && nic.without_ethernet);
-        self.default_routes.retain(|index| !is_bare(index));
         self.default_routes = uplinks(&self.default_routes, &changes.now);
         let ours = node_facts::own_programs(self.applied.applied());
         let matters = |event: &&Event| match event {

@@ -35,6 +35,7 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         timetables: true,
         exchanges: true,
         traffic_check: true,
+        without_ethernet: sluice_datapath::tcx(),
         without_kubernetes: !KUBERNETES_DIRECTORIES
             .iter()
             .any(|path| Path::new(path).try_exists().unwrap_or(true)),

@@ -48,7 +48,10 @@ pub fn members<'a>(nic: &Nic, is_of_pod: bool, facts: &'a Facts) -> Vec<&'a Nic>
 pub fn is_outward(nic: &Nic, facts: &Facts) -> bool {
     let is_internal =
         nic.index == 1 || nic.driver.as_deref() == Some("dummy") || is_local_switch(nic, &facts.nics);
-    nic.default_route || with_subnet(facts).contains(&nic.index) && !is_internal
+    // A VPN's address often has no subnet, because routes lead to its peers.
+    let is_active_vpn =
+        nic.is_vpn() && facts.addresses.iter().any(|own| own.index == nic.index && own.global);
+    nic.default_route || is_active_vpn || (with_subnet(facts).contains(&nic.index) && !is_internal)
 }
 
 /// Returns the interfaces that have a global address with a subnet.

@@ -119,8 +119,10 @@ fn shop(default_action: &str) -> FleetStatus {
     let stage = VerdictStage::Programmed.into();
     let plan =
         ResourceVerdict { key: "plan".into(), hash: vec![0; 32], stage, policies, ..Default::default() };
-    let facts =
-        Some(NodeFacts { nics: vec![Nic { name: "eth0".into(), ..Nic::default() }], ..Default::default() });
+    let facts = Some(NodeFacts {
+        nics: vec![Nic { name: "eth0".into(), mac: "02:00:00:00:00:01".into(), ..Nic::default() }],
+        ..Default::default()
+    });
     registry.connected("a", &Hello { facts, ..Hello::default() }, 0);
     registry.verdicts("a", &Verdicts { resources: vec![plan], ..Verdicts::default() }, 0);
     let (mut status, snapshot) = (FleetStatus::default(), index.snapshot());

@@ -236,6 +236,7 @@ fn capabilities(hello: &Hello) -> Capabilities {
         timetables: _,
         exchanges: _,
         traffic_check: _,
+        without_ethernet: _,
     }) = hello.capabilities
     else {
         return Capabilities { schema, sections, ..Capabilities::default() };

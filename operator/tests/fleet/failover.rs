@@ -22,6 +22,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     timetables: false,
     exchanges: false,
     traffic_check: false,
+    without_ethernet: false,
     kernel: String::new(),
     tcx: true,
     entries: 10_240,

@@ -38,7 +38,16 @@ impl Datapath {
         let is_selected = |interface: &LocalInterface| {
             selected.contains(&interface.ifindex) || (has_flows && may_answer_clients(interface))
         };
-        let wanted = answering_interfaces(&self.interfaces, is_selected);
+        let mut wanted = answering_interfaces(&self.interfaces, is_selected);
+        // Only filters read the flows of an interface without Ethernet, so it needs the recorder only beside one.
+        let has_filter = |ifindex| {
+            [Hook::TcIngress, Hook::TcEgress].iter().any(|hook| self.links.contains_key(&(ifindex, *hook)))
+        };
+        wanted.extend(self.interfaces.iter().filter(|interface| {
+            interface.without_ethernet
+                && selected.contains(&interface.ifindex)
+                && has_filter(interface.ifindex)
+        }));
         let audited: Vec<u32> = self.later_programs().iter().map(|later| later.ifindex).collect();
         self.recorders.attach_to(&wanted, &audited, self.state.limit_seed, egress_filter(&self.links))?;
         self.pinned.open_new()?;
@@ -80,7 +89,7 @@ impl Datapath {
     }
 }
 
-/// Returns the interfaces that need the recorder. Answers may leave by another interface than the request came in on, so all that
+/// Returns the Ethernet interfaces that need the recorder. Answers may leave by another interface than the request came in on, so all that
 /// lead to a network need it once one is selected.
 pub(super) fn answering_interfaces(
     interfaces: &[LocalInterface],

@@ -82,7 +82,7 @@ impl LoadedProgram {
 
     /// Returns the cost of a plain packet, measured on the first call. `None` if the program cannot run test frames.
     pub fn ns_per_packet(&self) -> Option<u32> {
-        if self.params.as_ref().is_some_and(|params| params.spec.bound_to.is_some()) {
+        if self.params.as_ref().is_some_and(|params| !params.spec.is_testable()) {
             return None;
         }
         if let Some(cost) = self.cost.get() {

@@ -227,9 +227,10 @@ impl Datapath {
         };
         drop(loading);
         let _testing = tracing::info_span!("self-test", interface).entered();
-        // The kernel runs no test frames through a bound program, so an unbound copy is tested in its place.
-        let unbound = params.spec.bound_to.map(|_| LoadSpec { bound_to: None, ..params.spec.clone() });
-        let copy = unbound.map(|spec| self.load_within_bounds(plan, &spec, interface)).transpose()?;
+        let copy = match params.spec.testable_copy() {
+            Some(spec) => Some(self.load_within_bounds(plan, &spec, interface)?),
+            None => None,
+        };
         self_test::run(copy.as_ref().unwrap_or(&loaded), plan, &params.spec.entry_slots, sets, interface)?;
         Ok(LoadedProgram::new(program, Some(params)))
     }
@@ -261,6 +262,7 @@ impl Datapath {
             samples: variant.samples,
             has_later_program: variant.has_later_program,
             records_incoming: variant.records_incoming,
+            without_ethernet: variant.without_ethernet,
             capture: None,
             without_fast_path: false,
             has_test_clock: false,

@@ -79,8 +79,8 @@ impl Datapath {
         undo: &mut Vec<Undo>,
     ) -> Result<InterfaceOutcome> {
         let interface = &selection.interface;
-        // The kernel would attach the program, which would then misread IP addresses as EtherTypes.
-        if interface.without_ethernet {
+        // The kernel would attach an XDP program, which would then misread IP addresses as EtherTypes.
+        if interface.without_ethernet && selection.variant.hook == Hook::Xdp {
             let error = Error::NoEthernet { interface: interface.name.clone() };
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
         }

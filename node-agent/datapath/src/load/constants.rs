@@ -130,6 +130,7 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         Feature::IncomingFlows => {
             spec.records_incoming || (spec.hook == Hook::TcEgress && passes_replies(plan, spec))
         }
+        Feature::WithoutEthernet => spec.without_ethernet,
         Feature::Deliveries => spec.has_later_program && image(spec).is_some(),
         Feature::TestClock => spec.has_test_clock,
         Feature::Challenge => has_xdp_entry(plan, spec, |entry| entry.action == EntryAction::Challenge as u8),

@@ -69,7 +69,7 @@ pub fn link(
             translate::function(
                 &mut code,
                 &tables.programs.programs[usize::from(*number)].code,
-                spec.hook,
+                spec,
                 access,
             );
         }

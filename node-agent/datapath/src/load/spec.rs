@@ -42,6 +42,8 @@ pub struct LoadSpec {
     pub has_later_program: bool,
     /// At tc ingress, records the flows that pass, for an outgoing filter with `allowEstablished`.
     pub records_incoming: bool,
+    /// The packets of a tc program start at the IP header. Such a program misreads test frames.
+    pub without_ethernet: bool,
     /// Adds the code of this packet capture.
     pub capture: Option<Arc<CaptureParts>>,
     /// Leaves the generated fast path out, so that tests can compare the two.
@@ -54,6 +56,16 @@ pub struct LoadSpec {
 }
 
 impl LoadSpec {
+    /// Whether the program can run test frames.
+    pub fn is_testable(&self) -> bool {
+        self.bound_to.is_none() && !self.without_ethernet
+    }
+
+    /// Returns the spec of a copy that is tested in the program's place, if the program needs one.
+    pub fn testable_copy(&self) -> Option<LoadSpec> {
+        (!self.is_testable()).then(|| LoadSpec { bound_to: None, without_ethernet: false, ..self.clone() })
+    }
+
     /// Returns the spec for test packets at XDP. Every filter and balancer applies, and the shared maps are private. Counter slots
     /// are numbered from 0: entries, VIPs, targets, VIP addresses.
     pub fn everything(plan: &NodePlan) -> LoadSpec {

@@ -41,4 +41,5 @@ mod tamper;
 mod tc;
 mod traffic;
 mod unprivileged;
+mod without_ethernet;
 mod world;

@@ -187,17 +187,3 @@ fn tc_sees_whole_packets_after_generic_xdp() {
         assert_eq!(dropped.bytes, udp_from(THERE, HERE, 2, b"wanted").len() as u64);
     });
 }
-
-/// The kernel would attach the program, which would then misread IP addresses as EtherTypes.
-#[test]
-fn an_interface_without_ethernet_is_rejected_at_every_hook() {
-    world::run(|world| {
-        let eth = [LocalInterface { without_ethernet: true, ..world.veth("eth0") }];
-        let mut datapath = world.open();
-        for hook in [Hook::Xdp, Hook::TcIngress, Hook::TcEgress] {
-            let applied = datapath.apply(&plan(hook, vec![drop_port(7)]), &eth).unwrap();
-            assert_eq!(applied.policies[0].problems[0].reason, "NoEthernet");
-            assert_eq!(applied.interfaces[0].attachment, None, "{hook:?}");
-        }
-    });
-}

@@ -25,7 +25,7 @@ pub fn link(program: &mut Function, btf: Option<&Btf>, spec: &LoadSpec) -> Resul
         let Some(placeholder) = starts(program, type_id).next() else { continue };
 
         let mut code = Assembler::default();
-        translate::function(&mut code, &capture.expression, spec.hook, access);
+        translate::function(&mut code, &capture.expression, spec, access);
         let too_long = || LoadError::Object("a jump in the capture's expression is too long".into());
         let generated = code.finish().ok_or_else(too_long)?;
 

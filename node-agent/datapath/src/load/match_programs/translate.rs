@@ -13,9 +13,14 @@ use crate::load::assembler::Operand::{self, Constant, Register};
 use crate::load::assembler::{Assembler, Label};
 use crate::load::instruction::argument::{FIRST, FOURTH, RESULT, SECOND, THIRD};
 use crate::load::instruction::{FRAME as STACK, SLOT, op};
+use crate::load::spec::LoadSpec;
 
 const XDP_LOAD_BYTES: i32 = 189;
 const SKB_LOAD_BYTES: i32 = 26;
+const ETHER_TYPE_OFFSET: u32 = 12;
+const ETHERNET_LENGTH: u32 = 14;
+/// The offset of `protocol` in `struct __sk_buff`. It holds the EtherType in network byte order.
+const SKB_PROTOCOL: i16 = 16;
 /// These registers hold intermediate values. The second also holds the offset of a load.
 const LEFT: u8 = FIRST;
 const RIGHT: u8 = SECOND;
@@ -47,10 +52,10 @@ enum Place {
 }
 
 /// The program must be valid.
-pub fn function(code: &mut Assembler, program: &Program, hook: Hook, access: Access) {
+pub fn function(code: &mut Assembler, program: &Program, spec: &LoadSpec, access: Access) {
     let labels: Vec<Label> = program.instructions.iter().map(|_| code.label()).collect();
     let out_of_bounds = code.label();
-    let mut translator = Translator { code, places: places(program, access), hook, access, out_of_bounds };
+    let mut translator = Translator { code, places: places(program, access), spec, access, out_of_bounds };
     translator.enter();
     for (instruction, label) in program.instructions.iter().zip(&labels) {
         translator.code.bind(*label);
@@ -81,7 +86,7 @@ fn places(program: &Program, access: Access) -> BTreeMap<Var, Place> {
 struct Translator<'a> {
     code: &'a mut Assembler,
     places: BTreeMap<Var, Place>,
-    hook: Hook,
+    spec: &'a LoadSpec,
     access: Access,
     out_of_bounds: Label,
 }
@@ -94,8 +99,8 @@ impl Translator<'_> {
             self.assign(variable, if is_input { Register(SECOND + variable.0) } else { Constant(0) });
         }
         if self.access == Access::Direct {
-            self.code.load(4, DATA, FIRST, data_offset(self.hook));
-            self.code.load(4, DATA_END, FIRST, data_offset(self.hook) + 4);
+            self.code.load(4, DATA, FIRST, data_offset(self.spec.hook));
+            self.code.load(4, DATA_END, FIRST, data_offset(self.spec.hook) + 4);
         } else {
             self.code.copy(CONTEXT, FIRST);
         }
@@ -139,16 +144,25 @@ impl Translator<'_> {
         if base.is_some() || offset > last_start {
             self.code.jump_on(op::JGT, RIGHT, Constant(last_start), self.out_of_bounds);
         }
+        let is_ether_type = base.is_none() && offset == ETHER_TYPE_OFFSET && bytes == 2;
         let (address, at) = if self.access == Access::Direct {
             self.code.compute(op::ADD, RIGHT, Register(DATA));
             self.code.address(LEFT, RIGHT, bytes.into());
             self.code.jump_on(op::JGT, LEFT, Register(DATA_END), self.out_of_bounds);
             (RIGHT, 0)
+        } else if self.spec.without_ethernet && is_ether_type {
+            self.code.load(4, RIGHT, CONTEXT, SKB_PROTOCOL);
+            self.code.store(2, STACK, BUFFER, Register(RIGHT));
+            (STACK, BUFFER)
         } else {
+            if self.spec.without_ethernet {
+                // The program's offsets count an Ethernet header. One within it wraps around, so the helper rejects it.
+                self.code.compute32(op::SUB, RIGHT, Constant(ETHERNET_LENGTH));
+            }
             self.code.copy(FIRST, CONTEXT);
             self.code.address(THIRD, STACK, BUFFER.into());
             self.code.set(FOURTH, bytes.into());
-            self.code.call_helper(if self.hook == Hook::Xdp { XDP_LOAD_BYTES } else { SKB_LOAD_BYTES });
+            self.code.call_helper(if self.spec.hook == Hook::Xdp { XDP_LOAD_BYTES } else { SKB_LOAD_BYTES });
             self.code.jump_if_zero(RESULT, false, self.out_of_bounds);
             (STACK, BUFFER)
         };

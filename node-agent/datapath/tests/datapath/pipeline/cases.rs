@@ -102,7 +102,7 @@ pub fn of(feature: Feature) -> Option<Case> {
             (node(vec![on_ports(Action::Challenge)]), |seen| seen.counted(Counted::Continue) == REPEATS)
         }
         // Test runs at tc are never live. `crate::tc` sends real packets, and tc programs have no fast path.
-        Feature::Egress | Feature::IncomingFlows => return None,
+        Feature::Egress | Feature::IncomingFlows | Feature::WithoutEthernet => return None,
         // The kernel runs no test frames through a bound program. `e2e/tests/filter/` sends real packets.
         Feature::VlanMetadata => return None,
     };

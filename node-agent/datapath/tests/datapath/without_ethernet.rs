@@ -1,0 +1,176 @@
+//! Tests filters on a real tun device, whose packets start at the IP header.
+
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Write};
+use std::net::UdpSocket;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::time::Duration;
+
+use sluice_datapath::{Datapath, LocalInterface};
+use sluice_policy::{Action, Filter, Hook, Match, PortRange, Rule};
+
+use crate::established::peer::{ENDS, end, set_up, udp};
+use crate::plans::{compile, drop_port, filter, protection, rule};
+use crate::world::{self, World};
+
+const ETHERNET: usize = 14;
+
+/// The far end of the device `tun0`, which has the node's addresses of `ENDS`.
+struct Tunnel {
+    file: File,
+    interfaces: [LocalInterface; 1],
+}
+
+impl Tunnel {
+    fn new(world: &World) -> Tunnel {
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(libc::O_NONBLOCK)
+            .open("/dev/net/tun")
+            .unwrap();
+        // SAFETY: all zeroes is a valid request.
+        let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+        for (place, byte) in request.ifr_name.iter_mut().zip(b"tun0") {
+            *place = *byte as libc::c_char;
+        }
+        request.ifr_ifru.ifru_flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
+        // SAFETY: the request is alive, and has the type that this ioctl takes.
+        assert_eq!(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &request) }, 0);
+        set_up("tun0", ENDS.map(|(node, _)| node));
+        Tunnel { file, interfaces: [LocalInterface { without_ethernet: true, ..world.interface("tun0") }] }
+    }
+
+    fn apply(&self, datapath: &mut Datapath, filters: &[Filter]) {
+        let applied = datapath.apply(&compile(filters), &self.interfaces).unwrap();
+        assert!(applied.policies.iter().all(|policy| policy.problems.is_empty()), "{:?}", applied.policies);
+    }
+
+    /// Whether a datagram from the peer's port 5000 reaches the socket. The kernel delivers it during the write.
+    fn delivers(&self, socket: &UdpSocket) -> bool {
+        let local = socket.local_addr().unwrap();
+        let (_, remote) = ENDS[usize::from(local.is_ipv6())];
+        (&self.file).write_all(&udp(end(remote, 5000), local)[ETHERNET..]).unwrap();
+        socket.recv(&mut [0; 16]).is_ok()
+    }
+
+    /// Whether a datagram of the socket to the peer's port 5000 comes out of the device.
+    fn carries(&self, socket: &UdpSocket) -> bool {
+        let (_, remote) = ENDS[usize::from(socket.local_addr().unwrap().is_ipv6())];
+        _ = socket.send_to(b"outgoing", end(remote, 5000));
+        let mut packet = [0; 1500];
+        let mut has_come = false;
+        while let Ok(length) = (&self.file).read(&mut packet) {
+            has_come |= packet[..length].ends_with(b"outgoing");
+        }
+        has_come
+    }
+}
+
+fn socket(address: &str, port: u16) -> UdpSocket {
+    let socket = UdpSocket::bind(end(address, port)).unwrap();
+    socket.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+    socket
+}
+
+fn on_tunnel(name: &str, hook: Hook, rules: Vec<Rule>) -> Filter {
+    Filter { hook, ..filter(name, &["tun0"], rules) }
+}
+
+#[test]
+fn filters_of_both_incoming_hooks_drop_packets() {
+    world::run(|world| {
+        let tunnel = Tunnel::new(world);
+        let mut datapath = world.open();
+        let early = on_tunnel("early", Hook::Xdp, vec![drop_port(7)]);
+        tunnel.apply(&mut datapath, &[early, on_tunnel("late", Hook::TcIngress, vec![drop_port(8)])]);
+        for (local, _) in ENDS {
+            assert_eq!(
+                [7, 8, 9].map(|port| tunnel.delivers(&socket(local, port))),
+                [false, false, true],
+                "{local}"
+            );
+        }
+    });
+}
+
+#[test]
+fn the_priority_orders_the_filters_of_both_incoming_hooks() {
+    world::run(|world| {
+        let tunnel = Tunnel::new(world);
+        let mut datapath = world.open();
+        let open = on_tunnel("open", Hook::TcIngress, vec![Rule { action: Action::Pass, ..drop_port(7) }]);
+        for (priority, is_open) in [(101, false), (99, true)] {
+            let closed = Filter { priority, ..on_tunnel("closed", Hook::Xdp, vec![drop_port(7)]) };
+            tunnel.apply(&mut datapath, &[closed, open.clone()]);
+            assert_eq!(tunnel.delivers(&socket(ENDS[0].0, 7)), is_open, "priority {priority}");
+        }
+    });
+}
+
+#[test]
+fn replies_pass_in_both_directions() {
+    world::run(|world| {
+        let tunnel = Tunnel::new(world);
+        let mut datapath = world.open();
+        let allow_list = |name, hook, matches| Filter {
+            allow_established: true,
+            default_action: Action::Drop,
+            ..on_tunnel(name, hook, vec![rule("allowed", Action::Pass, matches)])
+        };
+        let port = |number| vec![PortRange { first: number, last: number }];
+        let incoming = allow_list("in", Hook::Xdp, Match { destination_ports: port(53), ..Match::default() });
+        let outgoing =
+            allow_list("out", Hook::TcEgress, Match { source_ports: port(54), ..Match::default() });
+        tunnel.apply(&mut datapath, &[incoming, outgoing]);
+        for (local, _) in ENDS {
+            let server = socket(local, 53);
+            assert_eq!(
+                [tunnel.carries(&server), tunnel.delivers(&server), tunnel.carries(&server)],
+                [false, true, true]
+            );
+            let client = socket(local, 54);
+            assert_eq!(
+                [tunnel.delivers(&client), tunnel.carries(&client), tunnel.delivers(&client)],
+                [false, true, true]
+            );
+        }
+        assert_eq!(datapath.drift(&tunnel.interfaces), []);
+    });
+}
+
+#[test]
+fn a_drop_sample_has_an_ethernet_header_without_addresses() {
+    world::run(|world| {
+        let tunnel = Tunnel::new(world);
+        let mut datapath = world.open();
+        tunnel.apply(&mut datapath, &[on_tunnel("edge", Hook::Xdp, vec![drop_port(7)])]);
+        datapath.sample_drops(Duration::from_secs(60)).unwrap();
+        for (local, remote) in ENDS {
+            assert!(!tunnel.delivers(&socket(local, 7)));
+            let mut expected = udp(end(remote, 5000), end(local, 7));
+            expected[..12].fill(0);
+            let sample = datapath.dropped().unwrap().packets.remove(0);
+            assert_eq!((sample.length as usize, sample.bytes), (expected.len(), expected));
+        }
+    });
+}
+
+#[test]
+fn policies_that_need_xdp_are_rejected_and_the_others_run() {
+    world::run(|world| {
+        let tunnel = Tunnel::new(world);
+        let mut datapath = world.open();
+        let challenge =
+            on_tunnel("challenge", Hook::Xdp, vec![rule("syn", Action::Challenge, Match::default())]);
+        let plan =
+            compile(&[protection(&["tun0"]), challenge, on_tunnel("edge", Hook::Xdp, vec![drop_port(7)])]);
+        for outcome in datapath.apply(&plan, &tunnel.interfaces).unwrap().policies {
+            let reasons: Vec<&str> = outcome.problems.iter().map(|problem| &*problem.reason).collect();
+            let expected: &[&str] = if outcome.policy.name == "edge" { &[] } else { &["NoEthernet"] };
+            assert_eq!(reasons, expected, "{}", outcome.policy.name);
+        }
+        assert!(!tunnel.delivers(&socket(ENDS[0].0, 7)));
+    });
+}
