@@ -26,10 +26,23 @@ const INTERFACE: &str = "simulated";
 /// Reads the policies that apply to the simulated node and interface.
 pub fn read_for(files: &PolicyFiles, place: &NodeArgs) -> anyhow::Result<Policies> {
     let mut policies = policies::read(files)?.with_restricted_ports();
+    note_outgoing_filters(&policies, place);
     narrow(&mut policies, place);
     note_if_unselected(&policies, place);
     note_connections(&policies);
     Ok(policies)
+}
+
+/// Points out the filters that would judge an outgoing packet, unless they are the ones that are asked.
+fn note_outgoing_filters(policies: &Policies, place: &NodeArgs) {
+    let outgoing = policies.filters.iter().filter(|filter| filter.hook == sluice_policy::Hook::TcEgress);
+    let names: Vec<&str> = outgoing.map(|filter| filter.object.name.as_str()).collect();
+    if place.hook != Hook::TcEgress && !names.is_empty() {
+        eprintln!(
+            "note: packets count as incoming: add --hook tc-egress to judge outgoing ones by {}",
+            printable(&names.join(", "))
+        );
+    }
 }
 
 /// Points out policies that have no effect here, often because of a mistyped interface name. Call it after [`narrow`].

@@ -234,7 +234,7 @@ pub struct FilterWarning {
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames,
-    /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SetNotLoaded or
+    /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded, SetNotLoaded or
     /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence,
     /// CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable.
     /// Paused means that a protection drops nothing. More counts omitted warnings.

@@ -63,8 +63,11 @@ pub struct NodeArgs {
 )]
 pub enum Hook {
     #[default]
+    #[value(alias = "Xdp")]
     Xdp,
+    #[value(alias = "TcIngress")]
     TcIngress,
+    #[value(alias = "TcEgress")]
     TcEgress,
 }
 

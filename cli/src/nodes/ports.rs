@@ -7,21 +7,32 @@ use sluice_proto::v1::{InterfacePorts, OpenPorts};
 use crate::output::{Head, print_line, print_table, wide_table};
 
 pub fn print(interfaces: &[InterfacePorts]) -> std::io::Result<()> {
-    for found in interfaces {
-        let name = printable(&found.interface);
-        if found.open.is_empty() {
-            print_line(format_args!("\nOpen ports on {name}: {}", without_ports(found)))?;
-            continue;
+    for ports in interfaces {
+        let name = printable(&ports.interface);
+        if ports.open.is_empty() {
+            print_line(format_args!("\nOpen ports on {name}: {}", without_ports(ports)))?;
+        } else {
+            print_line(format_args!("\nOpen ports on {name}:"))?;
+            print_rows(&ports.open, "FROM")?;
         }
-        print_line(format_args!("\nOpen ports on {name}:"))?;
-        let mut rows = wide_table(&["PORTS", "PROTOCOL", "FAMILY", "FROM"].map(Head::Text));
-        for open in &found.open {
-            let from = format!("{}{}", printable(&open.from), condition(open));
-            rows.add_row([open.ports.join(","), open.protocols.join(","), open.families.join(","), from]);
+        let Some(outgoing) = &ports.outgoing else { continue };
+        if outgoing.open.is_empty() {
+            print_line(format_args!("\nOutgoing connections on {name}: none"))?;
+        } else {
+            print_line(format_args!("\nOutgoing connections on {name}:"))?;
+            print_rows(&outgoing.open, "TO")?;
         }
-        print_table(&rows)?;
     }
     Ok(())
+}
+
+fn print_rows(openings: &[OpenPorts], peers_heading: &'static str) -> std::io::Result<()> {
+    let mut rows = wide_table(&["PORTS", "PROTOCOL", "FAMILY", peers_heading].map(Head::Text));
+    for open in openings {
+        let peers = format!("{}{}", printable(&open.from), condition(open));
+        rows.add_row([open.ports.join(","), open.protocols.join(","), open.families.join(","), peers]);
+    }
+    print_table(&rows)
 }
 
 /// Describes the ports that one address reaches.
@@ -45,10 +56,22 @@ fn condition(open: &OpenPorts) -> &'static str {
 }
 
 pub fn structured(interfaces: &[InterfacePorts]) -> Value {
-    let row = |OpenPorts { protocols, ports, families, from, conditional }: &OpenPorts| json!({"protocols": protocols, "ports": ports, "families": families, "from": from, "conditional": conditional});
-    let interface = |InterfacePorts { node, interface, open, unknown }: &InterfacePorts| {
-        let open = unknown.is_empty().then(|| Vec::from_iter(open.iter().map(row)));
-        json!({"node": node, "interface": interface, "open": open, "unknown": open.is_none().then_some(unknown)})
-    };
-    interfaces.iter().map(interface).collect()
+    interfaces.iter().map(structured_interface).collect()
+}
+
+fn structured_interface(ports: &InterfacePorts) -> Value {
+    let InterfacePorts { node, interface, open, unknown, outgoing } = ports;
+    let is_known = unknown.is_empty();
+    json!({
+        "node": node,
+        "interface": interface,
+        "open": is_known.then(|| structured_rows(open, "from")),
+        "outgoing": outgoing.as_ref().map(|outgoing| structured_rows(&outgoing.open, "to")),
+        "unknown": (!is_known).then_some(unknown),
+    })
+}
+
+fn structured_rows(openings: &[OpenPorts], peers_key: &str) -> Value {
+    let row = |OpenPorts { protocols, ports, families, from, conditional }: &OpenPorts| json!({"protocols": protocols, "ports": ports, "families": families, peers_key: from, "conditional": conditional});
+    openings.iter().map(row).collect()
 }

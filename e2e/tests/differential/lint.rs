@@ -110,6 +110,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::PartlyShadowed
             | Reason::InterfaceOpen
             | Reason::FamilyOpen
+            | Reason::SourceMasqueraded
             | Reason::SetGone => {}
         }
     }

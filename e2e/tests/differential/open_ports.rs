@@ -70,7 +70,9 @@ fn a_port_is_listed_exactly_if_a_new_connection_passes() {
                 sets: [("geo", &geo)].into(),
                 source: Some(source.into()),
             };
-            let openings = machine.open_ports(&interface, &context).expect("few rules");
+            let openings = machine
+                .open_ports(&interface, sluice_lint::Direction::Incoming, &context)
+                .expect("few rules");
             for port in [1, 79, 80, 81, 82, 65535] {
                 for (name, number, header) in
                     [("TCP", 6, tcp(40_000, port, 0x02)), ("UDP", 17, udp(40_000, port))]

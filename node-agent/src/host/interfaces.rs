@@ -54,6 +54,18 @@ pub fn is_outward(nic: &Nic, facts: &Facts) -> bool {
     nic.default_route || is_active_vpn || (with_subnet(facts).contains(&nic.index) && !is_internal)
 }
 
+/// Returns the private IPv4 subnets of an interface that leads only to local containers or virtual machines.
+pub fn container_networks(nic: &Nic, facts: &Facts) -> Vec<IpNet> {
+    let is_local = is_local_switch(nic, &facts.nics) || nic.driver.as_deref() == Some("veth");
+    if nic.default_route || !is_local {
+        return Vec::new();
+    }
+    let is_private = |own: &&NodeAddr| matches!(own.address, IpAddr::V4(address) if address.is_private());
+    let own =
+        facts.addresses.iter().filter(|own| own.index == nic.index && !own.is_single()).filter(is_private);
+    own.filter_map(|own| Some(IpNet::new(own.address, own.prefix_length).ok()?.trunc())).collect()
+}
+
 /// Returns the interfaces that have a global address with a subnet.
 pub fn with_subnet(facts: &Facts) -> BTreeSet<u32> {
     facts.addresses.iter().filter(|own| own.global && !own.is_single()).map(|own| own.index).collect()

@@ -1,21 +1,31 @@
 //! Warns about a default-drop filter that passes too little for the node and its pods to work.
 
+mod outgoing;
+
 use sluice_policy::{Action, CLUSTER, Filter, IcmpFamily, Match, Mode, Rule};
 
+use crate::direction::Direction;
 use crate::machine::{Chain, Machine};
 use crate::match_space::{CASES, Case, MatchSpace, meet, of_rule};
-use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
+use crate::traffic_class::{EPHEMERAL, TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
 use crate::warning::{Reason, Warning};
 
-/// From which Linux takes source ports unless told otherwise (net.ipv4.ip_local_port_range).
-const EPHEMERAL: (u16, u16) = (32_768, 60_999);
 /// Masquerading picks any port from 1024 on, so rules for the node's own ports miss these.
 const ABOVE_EPHEMERAL: (u16, u16) = (61_000, 65_535);
 
 /// `before` are the filters that run earlier and may pass the traffic.
 pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     let subject = final_drop(filter)?;
-    let chains = Machine::around(filter, before).chains_to(filter);
+    let machine = Machine::around(filter, before);
+    let chains = machine.chains_to(filter);
+    if Direction::of(filter) == Direction::Outgoing {
+        let gaps = chains.iter().find_map(|chain| outgoing::gaps(chain, &machine.filters))?;
+        return Some(Warning {
+            rule: None,
+            reason: Reason::AllowListIncomplete,
+            message: format!("{subject}, and {gaps}"),
+        });
+    }
     let dropped = chains.iter().find_map(|chain| missing(chain, |_| true)).map(|classes| {
         format!(
             "{subject}, and no rule passes {classes}: add rules that do, set allowEstablished: true, or remove the \

@@ -1,13 +1,14 @@
 //! Warns about rules that cannot act on some of their packets, because the failsafe passes those first.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use sluice_plan::{Exception, Failsafe, FailsafeEntry};
+use sluice_plan::{ControlEndpoint, Exception, Failsafe, FailsafeEntry};
 use sluice_policy::{Action, Filter, Hook, IcmpFamily, Match, Mode, PortRange, PrefixSet, Rule};
 
 use crate::LintContext;
 use crate::allow_list::drops_everything;
+use crate::direction::{Direction, reversed};
 use crate::match_space::{CASES, MatchSpace, Product, and, covers, everything, field, is_nothing, of_rule};
 use crate::traffic_class::{TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
 use crate::warning::{Reason, Warning};
@@ -17,7 +18,10 @@ pub(crate) fn warnings(filter: &Filter, certain: &[MatchSpace], around: &LintCon
     if filter.mode == Mode::Audit {
         return Vec::new();
     }
-    let (network, node) = (network_classes(around.failsafe), node_classes(around.failsafe));
+    let direction = Direction::of(filter);
+    let network = network_classes(around.failsafe);
+    let node = node_classes(around.failsafe, direction);
+    let node_field = if direction == Direction::Incoming { field::DESTINATION } else { field::SOURCE };
     let mut warnings = Vec::new();
     for (index, (rule, reach)) in filter.rules.iter().zip(certain).enumerate() {
         let Some(verb) = verb(rule.action).filter(|_| rule.mode == Mode::Enforce) else { continue };
@@ -26,13 +30,18 @@ pub(crate) fn warnings(filter: &Filter, certain: &[MatchSpace], around: &LintCon
             is_within(reach, &class.reach, aside)
                 || rule.action == Action::Drop && takes_all(reach, &class.reach, aside)
         };
-        let destinations = rule.matches.destinations.as_ref();
-        let to_node =
-            destinations.is_none_or(|set| around.node_addresses.iter().any(|address| holds(set, *address)));
+        let (own_addresses, own_ports) = match direction {
+            Direction::Incoming => (&rule.matches.destinations, &rule.matches.destination_ports),
+            Direction::Outgoing => (&rule.matches.sources, &rule.matches.source_ports),
+        };
+        let concerns_node = own_addresses
+            .as_ref()
+            .is_none_or(|set| around.node_addresses.iter().any(|address| holds(set, *address)));
         // `node` begins with the classes of the failsafe ports, in their order.
-        let of_node = node.iter().enumerate().filter(|(at, class)| {
-            let is_named = around.failsafe.ports.get(*at).is_some_and(|port| names_port(rule, port, class));
-            to_node && (is_named || is_affected(class, &[field::DESTINATION]))
+        let of_node = node.iter().enumerate().filter(|(position, class)| {
+            let entry = around.failsafe.ports.get(*position);
+            let is_named = entry.is_some_and(|entry| names_port(rule, own_ports, entry, class));
+            concerns_node && (is_named || is_affected(class, &[node_field]))
         });
         let classes =
             network.iter().filter(|class| is_affected(class, &[])).chain(of_node.map(|(_, class)| class));
@@ -79,9 +88,9 @@ fn verb(action: Action) -> Option<&'static str> {
 }
 
 /// Whether the rule lists this port by its number, and the failsafe keeps the port open to everybody.
-fn names_port(rule: &Rule, entry: &FailsafeEntry, class: &TrafficClass) -> bool {
+fn names_port(rule: &Rule, own_ports: &[PortRange], entry: &FailsafeEntry, class: &TrafficClass) -> bool {
     entry.sources.is_empty()
-        && rule.matches.destination_ports.contains(&PortRange { first: entry.port, last: entry.port })
+        && own_ports.contains(&PortRange { first: entry.port, last: entry.port })
         && !is_nothing(&and(&of_rule(&rule.matches, rule.later_fragments), &class.reach))
 }
 
@@ -206,34 +215,48 @@ fn link_class(failsafe: &Failsafe) -> Option<TrafficClass> {
     Some(TrafficClass { name, reach })
 }
 
-/// Returns the exempt traffic to the node's own addresses.
-fn node_classes(failsafe: &Failsafe) -> Vec<TrafficClass> {
-    let port = |entry: &FailsafeEntry| {
-        let name = if entry.protocol == TCP { "TCP" } else { "UDP" };
-        let matches = ports(entry.protocol, None, Some((entry.port, entry.port)));
-        let sources = (!entry.sources.is_empty()).then(|| {
-            let mut set = PrefixSet::default();
-            entry.sources.iter().for_each(|prefix| set.push(*prefix));
-            set
-        });
-        let from = if sources.is_some() { " from its sources" } else { "" };
-        TrafficClass::new(format!("{name} port {}{from} to nodes", entry.port), Match { sources, ..matches })
-    };
-    let endpoint = |endpoint: &sluice_plan::ControlEndpoint| {
-        let mut set = PrefixSet::default();
-        set.push(endpoint.address.into());
-        let matches = acknowledged(ports(TCP, Some(endpoint.port), None));
-        let name = format!(
-            "replies of the control endpoint {}",
-            std::net::SocketAddr::new(endpoint.address, endpoint.port)
-        );
-        TrafficClass::new(name, Match { sources: Some(set), ..matches })
-    };
-    let is_on = |exception| !failsafe.disabled.contains(&exception);
-    let ospf = is_on(Exception::Ospf).then(|| TrafficClass::new("OSPF with TTL 1 to nodes", protocol(89)));
-    let endpoints =
-        failsafe.control_endpoints.iter().filter(|_| is_on(Exception::ControlReplies)).map(endpoint);
-    failsafe.ports.iter().map(port).chain(endpoints).chain(ospf).collect()
+/// Returns the exempt traffic of the node's own addresses.
+fn node_classes(failsafe: &Failsafe, direction: Direction) -> Vec<TrafficClass> {
+    let mut classes: Vec<_> = failsafe.ports.iter().map(|entry| port_class(entry, direction)).collect();
+    if !failsafe.disabled.contains(&Exception::ControlReplies) {
+        classes.extend(failsafe.control_endpoints.iter().map(|endpoint| endpoint_class(endpoint, direction)));
+    }
+    if !failsafe.disabled.contains(&Exception::Ospf) && direction == Direction::Incoming {
+        classes.push(TrafficClass::new("OSPF with TTL 1 to nodes", protocol(89)));
+    }
+    classes
+}
+
+fn port_class(entry: &FailsafeEntry, direction: Direction) -> TrafficClass {
+    let name = format!("{} port {}", if entry.protocol == TCP { "TCP" } else { "UDP" }, entry.port);
+    let is_restricted = !entry.sources.is_empty();
+    let sources = is_restricted.then(|| entry.sources.iter().copied().collect());
+    let requests = Match { sources, ..ports(entry.protocol, None, Some((entry.port, entry.port))) };
+    match direction {
+        Direction::Incoming if is_restricted => {
+            TrafficClass::new(format!("{name} from its sources to nodes"), requests)
+        }
+        Direction::Incoming => TrafficClass::new(format!("{name} to nodes"), requests),
+        Direction::Outgoing => {
+            TrafficClass::new(format!("the nodes' answers from {name}"), reversed(requests))
+        }
+    }
+}
+
+fn endpoint_class(endpoint: &ControlEndpoint, direction: Direction) -> TrafficClass {
+    let address = SocketAddr::new(endpoint.address, endpoint.port);
+    let sources = Some([endpoint.address].into_iter().collect());
+    let from_endpoint = Match { sources, ..ports(TCP, Some(endpoint.port), None) };
+    match direction {
+        Direction::Incoming => TrafficClass::new(
+            format!("replies of the control endpoint {address}"),
+            acknowledged(from_endpoint),
+        ),
+        Direction::Outgoing => TrafficClass::new(
+            format!("connections to the control endpoint {address}"),
+            reversed(from_endpoint),
+        ),
+    }
 }
 
 #[cfg(test)]
@@ -245,7 +268,8 @@ mod tests {
         let names = |disabled: &[Exception]| {
             let disabled = disabled.iter().copied().collect();
             let failsafe = Failsafe { ports: Vec::new(), disabled, ..Failsafe::default() };
-            let classes = network_classes(&failsafe).into_iter().chain(node_classes(&failsafe));
+            let classes =
+                network_classes(&failsafe).into_iter().chain(node_classes(&failsafe, Direction::Incoming));
             classes.map(|class| class.name).collect::<Vec<_>>().join("; ")
         };
         assert!(names(&[]).starts_with("ARP, LLDP, LACP, 802.1X, spanning tree and IS-IS; "));

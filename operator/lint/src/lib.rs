@@ -8,6 +8,7 @@
 mod allow_list;
 mod cluster;
 mod context;
+mod direction;
 mod dns_ports;
 mod empty_fields;
 mod failsafe;
@@ -23,10 +24,11 @@ mod warning;
 use std::net::IpAddr;
 
 use sluice_plan::Failsafe;
-use sluice_policy::{Filter, Hook};
+use sluice_policy::Filter;
 
 pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use context::LintContext;
+pub use direction::Direction;
 pub use empty_fields::empty_field_warnings;
 pub use failsafe::{SSH_NOTE, ssh_note};
 pub use names::{interface_name_warnings, object_name_warning};
@@ -42,17 +44,11 @@ pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {
     let mut warnings = machine::reachability::within(filter);
     warnings.extend(rates::warnings(filter, &reaches, &certain));
     warnings.extend(dns_ports::warnings(filter));
-    // The failsafe and allow-list checks describe incoming packets only.
-    let comes_in = filter.hook != Hook::TcEgress;
-    if comes_in {
-        warnings.extend(failsafe::warnings(filter, &certain, around));
-    }
+    warnings.extend(failsafe::warnings(filter, &certain, around));
     let place =
         |name: &str| filter.rules.iter().position(|rule| rule.name == name).unwrap_or(filter.rules.len());
     warnings.sort_by_key(|warning| warning.rule.as_deref().map_or(filter.rules.len(), place));
-    if comes_in {
-        warnings.extend(allow_list::warning(filter, around.before));
-    }
+    warnings.extend(allow_list::warning(filter, around.before));
     warnings.extend(interface_name_warnings(&filter.interfaces));
     warnings.extend(object_name_warning(&filter.object));
     warnings

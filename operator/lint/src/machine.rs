@@ -3,6 +3,7 @@
 mod chain;
 mod closed;
 mod families;
+mod masquerade;
 mod ports;
 pub(crate) mod reachability;
 mod selectors;
@@ -14,10 +15,12 @@ use std::net::IpAddr;
 
 use sluice_policy::{Action, AttachMode, Filter, Hook};
 
+use crate::direction::Direction;
 use crate::warning::{Reason, Warning};
 pub(crate) use chain::Chain;
 pub use closed::VipRules;
 pub use families::{Family, Regions};
+pub use masquerade::ContainerNetwork;
 pub use ports::{Opening, PortContext};
 pub use selectors::{fits_pattern, selects};
 
@@ -30,6 +33,9 @@ pub struct Machine<'a> {
     pub interfaces: Vec<Interface>,
     /// Its own addresses, as far as they are known.
     pub addresses: Vec<IpAddr>,
+    pub container_networks: Vec<ContainerNetwork>,
+    /// Its agent or its kernel is too old to filter an interface without Ethernet.
+    pub filters_only_ethernet: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,16 +43,31 @@ pub struct Interface {
     pub name: String,
     /// Other machines reach the machine through it.
     pub is_outward: bool,
-    /// No filter can run on it, as on a WireGuard or tun device.
+    /// Its packets start at the IP header, as on a WireGuard or tun device.
     pub lacks_ethernet: bool,
     /// The positions in [`Machine::filters`] of the filters that see its packets.
     pub filters: Vec<usize>,
 }
 
-/// Returns the key that sorts filters in the order in which they run.
+/// Returns the key that sorts filters in the order in which they run on an Ethernet interface.
 pub fn run_order(filter: &Filter) -> impl Ord + use<'_> {
-    let hook = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress].iter().position(|hook| *hook == filter.hook);
+    run_order_at(filter.hook, filter)
+}
+
+fn run_order_at(hook: Hook, filter: &Filter) -> impl Ord + use<'_> {
+    let hook = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress].iter().position(|other| *other == hook);
     (hook, filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
+}
+
+impl Interface {
+    /// Without Ethernet, the filters of both incoming hooks run at tc ingress.
+    fn hook_of(&self, filter: &Filter) -> Hook {
+        if self.lacks_ethernet && filter.hook == Hook::Xdp { Hook::TcIngress } else { filter.hook }
+    }
+
+    fn run_order<'f>(&self, filter: &'f Filter) -> impl Ord + use<'f> {
+        run_order_at(self.hook_of(filter), filter)
+    }
 }
 
 impl<'a> Machine<'a> {
@@ -62,28 +83,47 @@ impl<'a> Machine<'a> {
 
     /// Returns the warnings that no filter shows by itself. A rule can get the same reason for several interfaces.
     pub fn warnings(&self, regions: &Regions) -> Vec<(&'a Filter, Warning)> {
-        let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
-        for interface in self.interfaces.iter().filter(|interface| seen.insert(&interface.filters)) {
-            let chain = Chain::of(self, interface);
-            warnings.extend(reachability::between(&chain));
-            for family in self.families() {
-                warnings.extend(families::warnings(&chain, family, regions));
+        let mut warnings = Vec::new();
+        for interface in self.distinct_interfaces() {
+            for direction in Direction::ALL {
+                let chain = Chain::of(self, interface, direction);
+                warnings.extend(reachability::between(&chain));
+                for family in self.families() {
+                    warnings.extend(families::warnings(&chain, family, regions));
+                }
             }
         }
         warnings.extend(self.open_interfaces());
+        warnings.extend(masquerade::warnings(self));
         warnings
     }
 
-    /// Returns the ports at which new connections pass the interface. `None` if it has too many rules for a summary.
-    pub fn open_ports(&self, interface: &Interface, context: &PortContext) -> Option<Vec<Opening>> {
-        ports::openings(self, &Chain::of(self, interface), context)
+    /// Returns the ports to which connections can be opened through the interface. `None` if it has too many rules for a summary.
+    pub fn open_ports(
+        &self,
+        interface: &Interface,
+        direction: Direction,
+        context: &PortContext,
+    ) -> Option<Vec<Opening>> {
+        ports::openings(self, interface, direction, context)
+    }
+
+    /// Whether an enforced filter sees the interface's packets of this direction.
+    pub fn is_filtered(&self, interface: &Interface, direction: Direction) -> bool {
+        !Chain::of(self, interface, direction).filters.is_empty()
+    }
+
+    /// Returns one interface for each combination of filters.
+    fn distinct_interfaces(&self) -> impl Iterator<Item = &Interface> {
+        let mut seen = BTreeSet::new();
+        self.interfaces
+            .iter()
+            .filter(move |interface| seen.insert((&interface.filters, interface.lacks_ethernet)))
     }
 
     /// Returns the different chains that lead to `filter` at its hook. Each ends with that filter.
     pub(crate) fn chains_to(&self, filter: &Filter) -> Vec<Chain<'a>> {
-        let mut seen = BTreeSet::new();
-        let distinct = self.interfaces.iter().filter(|interface| seen.insert(&interface.filters));
-        distinct.filter_map(|interface| Chain::up_to(filter, self, interface)).collect()
+        self.distinct_interfaces().filter_map(|interface| Chain::up_to(filter, self, interface)).collect()
     }
 
     /// Whether one of the `earlier` filters runs before `filter` on all of its interfaces. `None` if it has no interface here.
@@ -95,13 +135,18 @@ impl<'a> Machine<'a> {
     }
 
     fn open_interfaces(&self) -> Option<(&'a Filter, Warning)> {
-        let (mut allow_list, mut open) = (None, Vec::new());
-        for interface in self.outward().filter(|interface| !interface.lacks_ethernet) {
-            let chain = Chain::of(self, interface);
-            let mut defaults = chain.steps.iter().filter(|step| step.decides_everything()).peekable();
-            open.extend(defaults.peek().is_none().then_some(interface.name.as_str()));
-            allow_list =
-                allow_list.or(defaults.find(|step| step.rule.action == Action::Drop).map(|step| step.filter));
+        let mut allow_list = None;
+        let mut open = Vec::new();
+        let can_be_filtered =
+            |interface: &&Interface| !(interface.lacks_ethernet && self.filters_only_ethernet);
+        for interface in self.outward().filter(can_be_filtered) {
+            let chain = Chain::of(self, interface, Direction::Incoming);
+            let defaults: Vec<_> = chain.steps.iter().filter(|step| step.decides_everything()).collect();
+            if defaults.is_empty() {
+                open.push(interface.name.as_str());
+            }
+            let dropping = defaults.iter().find(|step| step.rule.action == Action::Drop);
+            allow_list = allow_list.or(dropping.map(|step| step.filter));
         }
         let message = format!(
             "no allow-list covers the outward interfaces {} of node {}, so their ports stay open: add them \

@@ -7,6 +7,8 @@ use crate::match_space::{CASES, MatchSpace, of_rule};
 
 pub(crate) const SYN: u8 = 0x02;
 pub(crate) const ACK: u8 = 0x10;
+/// The default range from which Linux takes the ports of clients (net.ipv4.ip_local_port_range).
+pub(crate) const EPHEMERAL: (u16, u16) = (32_768, 60_999);
 
 /// Traffic with a name: whole packets and first fragments.
 pub(crate) struct TrafficClass {

@@ -54,6 +54,8 @@ pub enum Reason {
     FamilyOpen,
     /// An earlier rule or `allowEstablished` of the same filter defeats the rule for some packets.
     PartlyShadowed,
+    /// An outgoing rule matches the address of a container or a pod, which masquerading has already replaced.
+    SourceMasqueraded,
 }
 
 impl Reason {
@@ -81,6 +83,7 @@ impl Reason {
             Reason::InterfaceOpen => "InterfaceOpen",
             Reason::FamilyOpen => "FamilyOpen",
             Reason::PartlyShadowed => "PartlyShadowed",
+            Reason::SourceMasqueraded => "SourceMasqueraded",
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Tests the warnings and the open ports of several filters on one machine.
 
 use sluice_address_set::AddressSet;
-use sluice_lint::machine::{Interface, Machine, Opening, PortContext, Regions, VipRules};
+use sluice_lint::Direction;
+use sluice_lint::machine::{ContainerNetwork, Interface, Machine, Opening, PortContext, Regions, VipRules};
 use sluice_plan::Fleet;
 use sluice_policy::{Filter, SetDefinition, VipPort};
 
@@ -38,6 +39,7 @@ fn machine<'a>(filters: &'a [Filter], addresses: &[&str]) -> Machine<'a> {
             filters: (0..filters.len()).collect(),
         }],
         addresses: addresses.iter().map(|text| text.parse().expect("an address")).collect(),
+        ..Machine::default()
     }
 }
 
@@ -124,6 +126,8 @@ fn an_outward_interface_without_an_allow_list_is_reported() {
         });
         assert_warning(&machine, expected);
         machine.interfaces[1].lacks_ethernet = true;
+        assert_warning(&machine, expected);
+        machine.filters_only_ethernet = true;
         assert_warning(&machine, "");
     }
 }
@@ -154,7 +158,8 @@ fn open_ports_name_their_sources() {
     ] {
         let filters = filters(specs);
         let machine = machine(&filters, IPV4);
-        let found = machine.open_ports(&machine.interfaces[0], &context).expect("few rules");
+        let found =
+            machine.open_ports(&machine.interfaces[0], Direction::Incoming, &context).expect("few rules");
         let words = |one: &Opening| {
             format!("{:?} {}{}", one.ports, one.from, if one.is_conditional { "?" } else { "" })
         };
@@ -269,5 +274,134 @@ fn a_rule_that_its_own_filter_defeats_is_reported() {
             (!expected.is_empty()).then_some(true),
             "{spec}: {found:?}"
         );
+    }
+}
+
+const EGRESS: &str = "attach: {hook: TcEgress}";
+
+#[test]
+fn a_port_is_open_only_if_its_answers_pass() {
+    let mut fleet = Fleet::default();
+    fleet.failsafe.ports.truncate(1);
+    let context = PortContext { fleet: &fleet, sets: [].into(), source: None };
+    let stateful = format!("allowEstablished: true, {ALLOW}");
+    let answers = format!(
+        "defaultAction: Drop, {}",
+        rule("Pass", "sourcePorts: [443], destinations: {cidrs: [10.0.0.0/8]}")
+    );
+    for (incoming, outgoing, open, reachable) in [
+        (ALLOW, ALLOW, "22 anywhere", ""),
+        (&stateful, ALLOW, "22 anywhere", "443 anywhere"),
+        (ALLOW, &stateful, "22,443 anywhere", ""),
+        (&stateful, &stateful, "22,443 anywhere", "443 anywhere"),
+        (ALLOW, &answers, "22 anywhere; 443 10.0.0.0/8", ""),
+    ] {
+        let filters = filters(&[incoming, &format!("{EGRESS}, {outgoing}")]);
+        let machine = machine(&filters, IPV4);
+        let words = |direction| {
+            let openings =
+                machine.open_ports(&machine.interfaces[0], direction, &context).expect("few rules");
+            let certain = openings
+                .iter()
+                .filter(|opening| opening.protocols.contains(&"TCP") && !opening.is_conditional);
+            let row = |opening: &Opening| {
+                let ports = Vec::from_iter(opening.ports.iter().map(|(first, _)| first.to_string()));
+                format!("{} {}", ports.join(","), opening.from)
+            };
+            Vec::from_iter(certain.map(row)).join("; ")
+        };
+        assert_eq!(
+            [Direction::Incoming, Direction::Outgoing].map(words),
+            [open, reachable],
+            "{incoming} and {outgoing}"
+        );
+    }
+}
+
+#[test]
+fn outgoing_filters_get_the_warnings_about_other_filters_and_families() {
+    let outgoing = |spec: &str| format!("{EGRESS}, {spec}");
+    let mail = outgoing(&rule("Pass", "destinationPorts: [25]"));
+    assert_warning(&machine(&filters(&[&outgoing(ALLOW), &mail]), IPV4), "the default action of f0 drops");
+    assert_warning(&machine(&filters(&[ALLOW, &mail]), IPV4), "");
+    let country = outgoing(&GEO.replace("sources", "destinations"));
+    assert_warning(&machine(&filters(&[&country]), DUAL_STACK), "FamilyOpen");
+}
+
+#[test]
+fn without_ethernet_the_incoming_hooks_form_one_chain() {
+    let mail =
+        format!("priority: 5, attach: {{hook: TcIngress}}, {}", rule("Pass", "destinationPorts: [993]"));
+    let filters = filters(&[ALLOW, &mail]);
+    let mut machine = machine(&filters, IPV4);
+    assert_warning(&machine, "r misses every new connection");
+    machine.interfaces[0].lacks_ethernet = true;
+    assert_warning(&machine, "");
+}
+
+#[test]
+fn an_outgoing_rule_for_a_containers_address_names_the_bridge() {
+    let alternative = "interfaces: {names: [docker0]} and attach: {hook: TcIngress}";
+    for (hook, fields, expected) in [
+        ("TcEgress", "sources: {cidrs: [172.17.0.2]}", alternative),
+        (
+            "TcEgress",
+            "sources: {cidrs: [172.17.0.0/16]}, destinations: {cidrs: [198.51.100.0/24]}",
+            alternative,
+        ),
+        ("TcEgress", "sources: {cidrs: [172.17.0.2]}, destinations: {cidrs: [172.17.1.0/24]}", ""),
+        ("TcEgress", "sources: {cidrs: [172.16.0.0/12]}", ""),
+        ("TcEgress", "sources: {cidrs: [192.0.2.2]}", ""),
+        ("TcIngress", "sources: {cidrs: [172.17.0.2]}", ""),
+    ] {
+        let filters = filters(&[&format!("attach: {{hook: {hook}}}, {}", rule("Drop", fields))]);
+        let network = ContainerNetwork {
+            prefix: "172.17.0.0/16".parse().expect("a prefix"),
+            bridge: Some("docker0".into()),
+        };
+        assert_warning(&Machine { container_networks: vec![network], ..machine(&filters, IPV4) }, expected);
+        let assumed = Machine::assumed(&filters[0].nodes, filters.iter());
+        assert_warning(&Machine { addresses: machine(&filters, IPV4).addresses, ..assumed }, expected);
+    }
+}
+
+#[test]
+fn an_outgoing_allow_list_must_pass_answers_and_cover_dns_and_ntp() {
+    let queries = "{name: queries, action: Pass, match: {destinationPorts: [53, 123]}}";
+    let kill_switch = queries.replace("Pass", "Drop");
+    let private = "{name: private, action: Pass, match: {destinations: {cidrs: [10.0.0.0/8]}}}";
+    let segments = "{name: ack, action: Pass, match: {tcpFlags: {set: [ACK]}}}";
+    let answers = "{name: answers, action: Pass, match: {sourcePorts: [443]}}";
+    let of_web = "no rule passes the answers to rule web of f0: set allowEstablished: true";
+    for (incoming, state, rules, expected) in [
+        (ALLOW, false, queries, of_web),
+        ("priority: 0", false, queries, "the answers of the node's own servers"),
+        (ALLOW, false, private, of_web),
+        // The rule `web` also opens UDP.
+        (ALLOW, false, &format!("{queries}, {segments}"), of_web),
+        (ALLOW, false, &format!("{queries}, {answers}"), ""),
+        (ALLOW, true, queries, ""),
+        (ALLOW, true, &kill_switch, ""),
+        (ALLOW, true, "", "no rule covers DNS queries (UDP to port 53) or NTP queries"),
+    ] {
+        let all = filters(&[
+            incoming,
+            &format!("{EGRESS}, defaultAction: Drop, allowEstablished: {state}, rules: [{rules}]"),
+        ]);
+        let warnings = sluice_lint::lint_all(&[&all[0], &all[1]], &Default::default(), &[]).remove(1);
+        let text = Vec::from_iter(warnings.iter().map(ToString::to_string)).concat();
+        assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{rules}: {text}");
+    }
+}
+
+#[test]
+fn an_outgoing_rule_cannot_drop_the_answers_of_a_failsafe_port() {
+    for (field, is_warned) in [("sourcePorts", true), ("destinationPorts", false)] {
+        let all =
+            filters(&[&format!("{EGRESS}, {}", rule("Drop", &format!("protocols: [TCP], {field}: [22]")))]);
+        let warnings = sluice_lint::lint_all(&[&all[0]], &Default::default(), &[]).concat();
+        let is_named =
+            warnings.iter().any(|warning| warning.message.contains("the nodes' answers from TCP port 22"));
+        assert_eq!(is_named, is_warned, "{field}: {warnings:?}");
     }
 }

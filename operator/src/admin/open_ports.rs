@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_crds::Kind;
+use sluice_lint::Direction;
 use sluice_lint::machine::{Interface, Machine, Opening, PortContext};
-use sluice_proto::v1::{InterfacePorts, OpenPorts};
+use sluice_proto::v1::{InterfacePorts, OpenPorts, OutgoingPorts};
 use tonic::Status;
 
 use super::auth::Principal;
@@ -44,18 +45,26 @@ fn of_machine(status: &FleetStatus, machine: &Machine, source: Option<IpAddr>) -
     let context = PortContext { fleet: &status.addresses.fleet, sets: sets.collect(), source };
     let is_confirmed = is_confirmed(status, machine);
     let describe = |interface: &Interface| {
-        let found = match is_confirmed {
-            true => machine
-                .open_ports(interface, &context)
-                .ok_or("the interface has too many rules for a summary"),
-            false => Err("the node has not confirmed the current policies"),
-        };
-        InterfacePorts {
+        let mut ports = InterfacePorts {
             node: machine.name.to_owned(),
             interface: interface.name.clone(),
-            unknown: found.as_ref().err().map(ToString::to_string).unwrap_or_default(),
-            open: found.unwrap_or_default().into_iter().map(message).collect(),
+            ..InterfacePorts::default()
+        };
+        let openings = |direction| {
+            Some(Vec::from_iter(machine.open_ports(interface, direction, &context)?.into_iter().map(message)))
+        };
+        if !is_confirmed {
+            ports.unknown = "the node has not confirmed the current policies".to_owned();
+            return ports;
         }
+        match openings(Direction::Incoming) {
+            Some(open) => ports.open = open,
+            None => ports.unknown = "the interface has too many rules for a summary".to_owned(),
+        }
+        if machine.is_filtered(interface, Direction::Outgoing) {
+            ports.outgoing = openings(Direction::Outgoing).map(|open| OutgoingPorts { open });
+        }
+        ports
     };
     machine.outward().map(describe).collect()
 }

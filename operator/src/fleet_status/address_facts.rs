@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Policy, Snapshot};
@@ -33,6 +34,8 @@ pub struct AddressFacts {
     pub desired: Arc<Desired>,
     /// The nodes, the pod ranges and the control endpoints.
     pub cluster: AddressSet,
+    /// Merged, so that thousands of nodes give few prefixes.
+    pub pod_ranges: Vec<IpNet>,
 }
 
 impl AddressFacts {
@@ -67,6 +70,10 @@ impl AddressFacts {
             lists,
             desired: index.desired().clone(),
             cluster: index.cluster_addresses(),
+            pod_ranges: index
+                .kubernetes_addresses()
+                .map(|(_, pods)| IpNet::aggregate(&pods))
+                .unwrap_or_default(),
         }
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipnet::IpNet;
 use sluice_crds::Kind;
 use sluice_index::ObjectKey;
 use sluice_lint::Warning;
-use sluice_lint::machine::{Family, Interface, Machine, Regions};
-use sluice_policy::Filter;
+use sluice_lint::machine::{ContainerNetwork, Family, Interface, Machine, Regions};
+use sluice_policy::{Filter, Hook};
 use sluice_proto::v1::{Nic, PolicyVerdict};
 use sluice_status::Detail;
 
@@ -17,8 +18,17 @@ const MAX_LAYOUTS: usize = 256;
 /// The longest chain of stacked devices that is followed, such as a VLAN on a bridge on a bond.
 const MAX_NESTING: usize = 4;
 
-/// The uids and generations of a machine's filters, its interfaces and its families. Its warnings follow from these.
-type Layout<Uid = String> = (Vec<(Uid, i64)>, Vec<Interface>, Vec<Family>);
+/// Everything that a machine's warnings follow from.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Layout<Uid = String> {
+    /// The uid and the generation of each filter.
+    filters: Vec<(Uid, i64)>,
+    interfaces: Vec<Interface>,
+    families: Vec<Family>,
+    /// Each node has its own pod network, so these count only beside an outgoing filter that matches sources.
+    container_networks: Vec<ContainerNetwork>,
+    filters_only_ethernet: bool,
+}
 
 impl FleetStatus {
     /// Returns the node's XdpFilters on the interfaces where its agent reports them.
@@ -55,7 +65,17 @@ impl FleetStatus {
         let interfaces =
             nics.iter().map(interface).filter(|one| one.is_outward || !one.filters.is_empty()).collect();
         let addresses = node.facts.addresses.iter().filter_map(|text| text.parse().ok()).collect();
-        Some(Machine { name, filters, interfaces, addresses })
+        Some(Machine {
+            name,
+            filters,
+            interfaces,
+            addresses,
+            container_networks: container_networks(nics, &self.addresses.pod_ranges),
+            filters_only_ethernet: !node
+                .capabilities
+                .as_ref()
+                .is_some_and(|capabilities| capabilities.without_ethernet),
+        })
     }
 
     /// Groups these nodes by their layout, and returns one machine with the names of each group.
@@ -82,7 +102,43 @@ impl FleetStatus {
 fn layout<'a, Uid: From<&'a str>>(machine: &Machine<'a>) -> Layout<Uid> {
     let versions =
         machine.filters.iter().map(|filter| (filter.object.uid.as_str().into(), filter.object.generation));
-    (versions.collect(), machine.interfaces.clone(), machine.families())
+    let matches_outgoing_sources = machine.filters.iter().any(|filter| {
+        filter.hook == Hook::TcEgress && filter.rules.iter().any(|rule| rule.matches.sources.is_some())
+    });
+    Layout {
+        filters: versions.collect(),
+        interfaces: machine.interfaces.clone(),
+        families: machine.families(),
+        container_networks: if matches_outgoing_sources {
+            machine.container_networks.clone()
+        } else {
+            Vec::new()
+        },
+        filters_only_ethernet: machine.filters_only_ethernet,
+    }
+}
+
+/// Returns the networks behind the node's bridges, and then the cluster's private pod ranges.
+fn container_networks(nics: &[Nic], pod_ranges: &[IpNet]) -> Vec<ContainerNetwork> {
+    let mut networks = Vec::new();
+    for nic in nics {
+        let prefixes = nic.details.iter().flat_map(|details| &details.container_networks);
+        for prefix in prefixes.filter_map(|text| text.parse().ok()) {
+            networks.push(ContainerNetwork { prefix, bridge: Some(nic.name.clone()) });
+        }
+    }
+    // Cilium may masquerade in its own program, which runs after the filters.
+    if nics.iter().any(|nic| nic.name == "cilium_host") {
+        return networks;
+    }
+    for range in pod_ranges {
+        if let IpNet::V4(prefix) = *range
+            && prefix.addr().is_private()
+        {
+            networks.push(ContainerNetwork { prefix, bridge: None });
+        }
+    }
+    networks
 }
 
 pub fn is_outward(nic: &Nic) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sluice_netdev::{Facts, Nic, Ring, Sriov, VirtualFunction, resets_link};
 use sluice_proto::v1;
 
-use crate::host::interfaces::{below_vlans, is_outward};
+use crate::host::interfaces::{below_vlans, container_networks, is_outward};
 
 /// Interfaces with details on one node.
 const MAX_DETAILED: usize = 32;
@@ -68,6 +68,7 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
         carrier_losses: details.carrier_losses.clone(),
         sriov: None,
         outward: is_outward(nic, facts),
+        container_networks: container_networks(nic, facts).iter().map(ToString::to_string).collect(),
         vlan_parent: vlan_parent.map(|parent| parent.name.clone()).unwrap_or_default(),
         physical_function: details.physical_function.clone().unwrap_or_default(),
     }

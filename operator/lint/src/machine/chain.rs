@@ -3,9 +3,12 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 
-use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, Rule};
+use sluice_policy::{
+    Action, AttachMode, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, PrefixSet, Rule,
+};
 
-use super::{Family, Interface, Machine, run_order};
+use super::{Family, Interface, Machine};
+use crate::direction::Direction;
 use crate::match_space::{CASES, Case, MatchSpace, certain, of_rule};
 use crate::warning::{Reason, Warning};
 
@@ -13,7 +16,7 @@ const DEFAULT: &str = "_default";
 const ESTABLISHED: &str = "_established";
 
 pub struct Chain<'a> {
-    pub interface: String,
+    pub interface: Interface,
     pub filters: Vec<&'a Filter>,
     /// The steps that can pass or drop a new connection.
     pub steps: Vec<Step<'a>>,
@@ -22,6 +25,8 @@ pub struct Chain<'a> {
 /// A rule, a default action or `allowEstablished`.
 pub struct Step<'a> {
     pub filter: &'a Filter,
+    /// The hook at which the filter runs on the chain's interface.
+    pub hook: Hook,
     /// The filter's position in the chain.
     pub position: usize,
     pub rule: Cow<'a, Rule>,
@@ -43,11 +48,10 @@ pub struct Bounds {
 }
 
 impl<'a> Chain<'a> {
-    /// Returns the chain of incoming packets.
-    pub fn of(machine: &Machine<'a>, interface: &Interface) -> Chain<'a> {
+    pub fn of(machine: &Machine<'a>, interface: &Interface, direction: Direction) -> Chain<'a> {
         let mut filters: Vec<&Filter> = interface.filters.iter().map(|at| machine.filters[*at]).collect();
-        filters.retain(|filter| filter.mode == Mode::Enforce && filter.hook != Hook::TcEgress);
-        filters.sort_by_key(|filter| run_order(filter));
+        filters.retain(|filter| filter.mode == Mode::Enforce && Direction::of(filter) == direction);
+        filters.sort_by_key(|filter| interface.run_order(filter));
         Chain::new(interface, filters)
     }
 
@@ -55,11 +59,20 @@ impl<'a> Chain<'a> {
     pub fn up_to(last: &Filter, machine: &Machine<'a>, interface: &Interface) -> Option<Chain<'a>> {
         let mut filters: Vec<&Filter> = interface.filters.iter().map(|at| machine.filters[*at]).collect();
         let last = filters.remove(filters.iter().rposition(|filter| filter.object == last.object)?);
-        filters.retain(|filter| filter.mode == Mode::Enforce && filter.hook == last.hook);
-        filters.retain(|filter| run_order(filter) <= run_order(last) && last.attach != AttachMode::Offload);
-        filters.sort_by_key(|filter| run_order(filter));
+        filters.retain(|filter| {
+            filter.mode == Mode::Enforce && interface.hook_of(filter) == interface.hook_of(last)
+        });
+        filters.retain(|filter| {
+            interface.run_order(filter) <= interface.run_order(last) && last.attach != AttachMode::Offload
+        });
+        filters.sort_by_key(|filter| interface.run_order(filter));
         filters.push(last);
         Some(Chain::new(interface, filters))
+    }
+
+    /// Returns every step, including `allowEstablished` and the rules that only count.
+    pub fn all_steps(&self) -> Vec<Step<'a>> {
+        Step::all_of(&self.filters, &self.interface)
     }
 
     pub fn is_of_last_filter(&self, step: &Step) -> bool {
@@ -72,15 +85,15 @@ impl<'a> Chain<'a> {
     }
 
     fn new(interface: &Interface, filters: Vec<&'a Filter>) -> Chain<'a> {
-        let mut steps = Step::all_of(&filters);
+        let mut steps = Step::all_of(&filters, interface);
         steps.retain(|step| step.affects_verdicts() && !step.is_established());
-        Chain { interface: interface.name.clone(), filters, steps }
+        Chain { interface: interface.clone(), filters, steps }
     }
 }
 
 impl<'a> Step<'a> {
     /// Returns the steps of these filters: `allowEstablished`, every rule and the default action.
-    pub fn all_of(filters: &[&'a Filter]) -> Vec<Step<'a>> {
+    pub fn all_of(filters: &[&'a Filter], interface: &Interface) -> Vec<Step<'a>> {
         let mut steps = Vec::new();
         for (position, &filter) in filters.iter().enumerate() {
             let implied = |name: &str, action| {
@@ -91,7 +104,8 @@ impl<'a> Step<'a> {
             let last =
                 (filter.default_action != Action::Next).then(|| implied(DEFAULT, filter.default_action));
             let rules = first.into_iter().chain(filter.rules.iter().map(Cow::Borrowed)).chain(last);
-            steps.extend(rules.map(|rule| Step { filter, position, rule, bounds: Default::default() }));
+            let hook = interface.hook_of(filter);
+            steps.extend(rules.map(|rule| Step { filter, hook, position, rule, bounds: Default::default() }));
         }
         steps
     }
@@ -145,17 +159,23 @@ impl<'a> Step<'a> {
         })
     }
 
-    /// Whether it applies only to listed senders.
-    pub fn names_sources(&self) -> bool {
-        let by_address = self.rule.matches.sources.as_ref().is_some_and(|sources| {
-            let mut lengths = sources
-                .v4
-                .iter()
-                .map(|net| net.prefix_len())
-                .chain(sources.v6.iter().map(|net| net.prefix_len()));
-            !sources.is_open() && lengths.all(|length| length > 0)
+    /// Returns the address field that names the other machines.
+    pub fn peers(&self) -> Option<&PrefixSet> {
+        Direction::of(self.filter).peers(&self.rule.matches)
+    }
+
+    /// Whether it applies only to listed machines.
+    pub fn names_peers(&self) -> bool {
+        let by_address = self.peers().is_some_and(|peers| {
+            let has_all_v4 = peers.v4.iter().any(|prefix| prefix.prefix_len() == 0);
+            let has_all_v6 = peers.v6.iter().any(|prefix| prefix.prefix_len() == 0);
+            !peers.is_open() && !has_all_v4 && !has_all_v6
         });
-        by_address || !self.rule.matches.source_macs.is_empty()
+        let macs = match Direction::of(self.filter) {
+            Direction::Incoming => &self.rule.matches.source_macs,
+            Direction::Outgoing => &self.rule.matches.destination_macs,
+        };
+        by_address || !macs.is_empty()
     }
 
     pub fn describe(&self) -> String {

@@ -118,7 +118,7 @@ pub fn warnings<'a>(chain: &Chain<'a>, open: Family, regions: &Regions) -> Vec<(
         let message = format!(
             "drops only {closed}, so the same traffic passes over {open} on {}: add {all} if you mean every address, or use \
              a database with {open} networks",
-            chain.interface
+            chain.interface.name
         );
         Some(step.warning(Reason::FamilyOpen, message))
     };
@@ -128,7 +128,7 @@ pub fn warnings<'a>(chain: &Chain<'a>, open: Family, regions: &Regions) -> Vec<(
 /// Whether a step drops the packets for a region of at least this extent, before any step passes them for everybody.
 fn is_dropped(chain: &Chain, packets: &Product, family: Family, extent: Extent, regions: &Regions) -> bool {
     let verdict = |step: &Step| match step.rule.action {
-        Action::Pass if !step.names_sources() => family.part(step.at_most())?.meets(packets).then_some(false),
+        Action::Pass if !step.names_peers() => family.part(step.at_most())?.meets(packets).then_some(false),
         Action::Drop => {
             let widened =
                 regions.remove_from(&step.rule.matches, family, extent).map(|matches| at_least(&matches));

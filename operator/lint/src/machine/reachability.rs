@@ -4,6 +4,7 @@
 
 use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Match, TcpFlags};
 
+use super::Interface;
 use super::chain::{Chain, Scope, Step, at_most};
 use crate::match_space::{covers, everything, is_nothing, meet, overlap, shadowing};
 use crate::traffic_class::{ACK, SYN, TCP, UDP, protocol};
@@ -16,7 +17,9 @@ const NAMED: usize = 5;
 
 /// Returns the warnings whose cause is in the filter itself.
 pub fn within(filter: &Filter) -> Vec<Warning> {
-    let (steps, mut warnings, mut search) = (Step::all_of(&[filter]), Vec::new(), Search::default());
+    let steps = Step::all_of(&[filter], &Interface::default());
+    let mut warnings = Vec::new();
+    let mut search = Search::default();
     let steps = &steps[..steps.partition_point(|step| !step.is_default())];
     for (index, step) in steps.iter().enumerate() {
         let (before, after, bounds) = (&steps[..index], &steps[index + 1..], step.bounds(Scope::AllPackets));
@@ -46,16 +49,16 @@ pub fn within(filter: &Filter) -> Vec<Warning> {
 
 /// Returns the warnings whose cause is in an earlier filter.
 pub fn between<'a>(chain: &Chain<'a>) -> Vec<(&'a Filter, Warning)> {
-    let (steps, mut search) = (Step::all_of(&chain.filters), Search::default());
-    let warning =
-        |(index, step): (usize, &Step<'a>)| {
-            let earlier_filters = &steps[..steps.partition_point(|other| other.position < step.position)];
-            let (effect, cause) = search.conflict(step, &steps[..index], earlier_filters)?;
-            Some(step.warning(
-                Reason::ShadowedByFilter,
-                format!("{effect} on {}, because {cause}", chain.interface),
-            ))
-        };
+    let steps = chain.all_steps();
+    let mut search = Search::default();
+    let warning = |(index, step): (usize, &Step<'a>)| {
+        let earlier_filters = &steps[..steps.partition_point(|other| other.position < step.position)];
+        let (effect, cause) = search.conflict(step, &steps[..index], earlier_filters)?;
+        Some(step.warning(
+            Reason::ShadowedByFilter,
+            format!("{effect} on {}, because {cause}", chain.interface.name),
+        ))
+    };
     steps.iter().enumerate().filter_map(warning).collect()
 }
 
@@ -99,14 +102,14 @@ impl Search {
             match other.rule.action {
                 _ if other.is_established() && scope == Scope::NewConnections => {}
                 Action::Next if !is_own => left_filter = Some(other.position),
-                Action::Pass if other.filter.hook != step.filter.hook => left_hook = Some(other.filter.hook),
-                _ if left_filter == Some(other.position) || left_hook == Some(other.filter.hook) => {}
+                Action::Pass if other.hook != step.hook => left_hook = Some(other.hook),
+                _ if left_filter == Some(other.position) || left_hook == Some(other.hook) => {}
                 _ => deciding.push((&*other.rule, &other.bounds(scope).at_least)),
             }
         }
         // A ban is not the reason why a Pass is idle, if an earlier step passes the other sources.
         if step.rule.action == Action::Pass && deciding.iter().any(|(rule, _)| rule.action == Action::Pass) {
-            opponents.retain(|other| !other.names_sources());
+            opponents.retain(|other| !other.names_peers());
         }
         Walk { opponents, decided_by: shadowing(packets, &deciding) }
     }
@@ -146,7 +149,7 @@ fn opposes(earlier: &Step, step: &Step) -> bool {
     match step.rule.action {
         Action::Next => false,
         Action::Pass => earlier.rule.action == Action::Drop,
-        _ if earlier.rule.action != Action::Pass || earlier.filter.hook != step.filter.hook => false,
+        _ if earlier.rule.action != Action::Pass || earlier.hook != step.hook => false,
         _ if earlier.is_established() => limits_answered_clients(step),
         _ if earlier.rule.name == CLUSTER && earlier.position == step.position => false,
         _ => !step.decides_everything() || earlier.takes_a_family(),
@@ -165,20 +168,16 @@ fn limits_answered_clients(step: &Step) -> bool {
 /// if only the names of two filters have decided their order.
 fn is_mistake(earlier: &Step, step: &Step) -> bool {
     let is_unintended = if earlier.position == step.position {
-        step.names_sources() && step.filter.default_action == Action::Drop
+        step.names_peers() && step.filter.default_action == Action::Drop
     } else {
-        step.rule.matches.sources.is_some()
-            || step.decides_everything()
-            || earlier.filter.priority == step.filter.priority
+        step.peers().is_some() || step.decides_everything() || earlier.filter.priority == step.filter.priority
     };
-    earlier.is_established()
-        || earlier.rule.action == Action::Pass && !earlier.names_sources() && is_unintended
+    earlier.is_established() || earlier.rule.action == Action::Pass && !earlier.names_peers() && is_unintended
 }
 
 fn fix(earlier: &Step, step: &Step) -> String {
     let name = &earlier.filter.object.name;
-    let is_order_fixed =
-        earlier.filter.hook != step.filter.hook || earlier.filter.attach == AttachMode::Offload;
+    let is_order_fixed = earlier.hook != step.hook || earlier.filter.attach == AttachMode::Offload;
     if earlier.is_established() && step.filter.allow_established {
         format!("move the rule to a filter of its own, with a higher priority than {name}")
     } else if earlier.position == step.position {

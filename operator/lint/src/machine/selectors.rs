@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sluice_policy::{Filter, Interfaces, NodeSelector};
 
-use super::{Interface, Machine};
+use super::{ContainerNetwork, Interface, Machine};
 
 /// No real interface has a name with spaces.
 const UPLINK: &str = "the default route's interface";
@@ -13,7 +13,8 @@ impl<'a> Machine<'a> {
     /// Returns a likely node of this selector, with the filters that all such nodes have.
     pub fn assumed(nodes: &NodeSelector, all: impl Iterator<Item = &'a Filter>) -> Machine<'a> {
         let filters = Vec::from_iter(all.filter(|filter| implies(nodes, &filter.nodes)));
-        Machine { interfaces: interfaces(&filters), filters, ..Machine::default() }
+        let container_networks = ContainerNetwork::defaults();
+        Machine { interfaces: interfaces(&filters), filters, container_networks, ..Machine::default() }
     }
 
     /// Returns a machine with the interfaces of `filter`. Each has those of the `others` that the selectors guarantee there.
