@@ -1,16 +1,17 @@
-//! `kubectl sluice drops`: streams samples of dropped packets.
+//! `kubectl sluice drops`: streams samples of the packets that rules drop, or would drop in Audit mode.
 
 mod coverage;
 mod file;
 mod flow;
 mod line;
 pub mod packet;
+pub mod summary;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use sluice_proto::v1::{Drop, DropBatch, WatchDropsRequest};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -19,10 +20,11 @@ use tonic::{Code, Streaming};
 use crate::args::{Connection, Drops, DropsOutput};
 use crate::connect::{Operator, Outage, answer, connect, refusal};
 use crate::counters::check_name;
-use crate::output::{print_json_line, print_line};
+use crate::output::{print_json_line, print_line, time_span};
 use crate::pcap::Writer;
 use coverage::Coverage;
 use file::File;
+use summary::Summary;
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which the command looks for disconnected agents.
@@ -32,6 +34,7 @@ const LAST_CHECKS: Duration = Duration::from_secs(2);
 
 pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCode> {
     let is_piped = args.write.as_deref().map_or(Ok(false), Writer::is_standard_output)?;
+    ensure!(!(is_piped && args.summary), "--summary needs standard output: give --write a file name");
     let mut operator = connect(connection).await?;
     if let Some(wanted) = &args.policy {
         check_name(&mut operator, wanted).await?;
@@ -39,7 +42,17 @@ pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCo
     let batches = answer(operator.watch_drops(request(args)).await)?;
     let mut coverage = Coverage::start(&mut operator, args).await?;
     let file = args.write.as_deref().map(File::create).transpose()?;
-    let mut watch = Watch { args, file, is_piped, seen: 0, has_lost: false, suppressed: BTreeMap::new() };
+    let summary = args.summary.then(Summary::default);
+    if args.summary {
+        let period = if args.follow {
+            "until".to_owned()
+        } else {
+            format!("for {}, or until", time_span(args.time.as_secs() as i64))
+        };
+        eprintln!("watching {period} you press Ctrl-C");
+    }
+    let mut watch =
+        Watch { args, file, summary, is_piped, seen: 0, has_lost: false, suppressed: BTreeMap::new() };
     let (reconnected, current) = watch::channel(operator);
     let check_nodes = async {
         loop {
@@ -73,7 +86,13 @@ fn request(args: &Drops) -> WatchDropsRequest {
     let policy = args.policy.as_ref().map(|wanted| wanted.name.clone()).unwrap_or_default();
     // The operator selects one node or all. `Watch::take` selects several.
     let node = if let [only] = &args.nodes[..] { only.clone() } else { String::new() };
-    WatchDropsRequest { policy, rule: args.rule.clone().unwrap_or_default(), node, traffic: false }
+    WatchDropsRequest {
+        policy,
+        rule: args.rule.clone().unwrap_or_default(),
+        node,
+        traffic: false,
+        audited: true,
+    }
 }
 
 /// Retries until the operator opens a new stream or denies permission. Drops in the meantime are not shown.
@@ -104,6 +123,8 @@ async fn reopen_stream(
 struct Watch<'a> {
     args: &'a Drops,
     file: Option<File>,
+    /// With `--summary`, it takes the packets instead of standard output.
+    summary: Option<Summary>,
     /// The file is standard output, which therefore gets no lines.
     is_piped: bool,
     seen: u64,
@@ -146,7 +167,10 @@ impl Watch<'_> {
         if !args.selects_node(&batch.node) && !batch.node.is_empty() {
             return Ok(false);
         }
-        let is_wanted = |drop: &&Drop| args.selects_policy(&drop.kind, &drop.namespace, &drop.policy);
+        let is_wanted = |drop: &&Drop| {
+            let is_audited = drop.sample.as_ref().is_some_and(|sample| sample.audited);
+            args.selects_policy(&drop.kind, &drop.namespace, &drop.policy) && args.selects_mode(is_audited)
+        };
         for drop in batch.drops.iter().filter(is_wanted) {
             self.show(batch, drop)?;
             self.seen += 1;
@@ -170,8 +194,11 @@ impl Watch<'_> {
     fn show(&mut self, batch: &DropBatch, drop: &Drop) -> anyhow::Result<()> {
         let node = &batch.node;
         let sample = drop.sample.as_ref().context("the operator sent a drop without its packet")?;
+        if let Some(summary) = &mut self.summary {
+            summary.add(drop, sample);
+        }
         match self.args.output {
-            _ if self.is_piped => {}
+            _ if self.is_piped || self.args.summary => {}
             DropsOutput::Text => print_line(line::text(node, drop, sample))?,
             DropsOutput::Json => print_json_line(&line::structured(batch, drop, sample))?,
         }
@@ -183,7 +210,7 @@ impl Watch<'_> {
 
     fn lost(&self, node: &str, lost: u64) -> anyhow::Result<()> {
         match self.args.output {
-            _ if self.is_piped => eprintln!("{node}: {lost} samples lost"),
+            _ if self.is_piped || self.args.summary => eprintln!("{node}: {lost} samples lost"),
             DropsOutput::Text => print_line(format_args!("{node}: {lost} samples lost"))?,
             DropsOutput::Json => print_json_line(&serde_json::json!({"node": node, "lost": lost}))?,
         }
@@ -194,9 +221,13 @@ impl Watch<'_> {
         if let Some(file) = self.file {
             file.finish()?;
         }
+        if let Some(summary) = self.summary {
+            // Its estimates include the packets that were not sampled.
+            return summary.print(self.args.output);
+        }
         for (node, number) in &self.suppressed {
             eprintln!(
-                "{node}: {number} more packets were dropped but not sampled (limit: 20 samples per second per rule)"
+                "{node}: {number} more packets were not sampled (limit: 20 samples per second per rule and source)"
             );
         }
         Ok(())

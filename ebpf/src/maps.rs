@@ -9,9 +9,9 @@ use sluice_abi::{
     FlowBucket, FullAt, INCOMING_BUCKETS, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS, LOG_BUCKETS, Limit,
     LogBucket, MAX_CLAIMS, MAX_CONNECTIONS, MAX_EXEMPTIONS, MAX_FRAGMENTED, MAX_NODE_SET, MAX_PROBES,
     MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern,
-    ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SET_BLOCK,
-    SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, TRICKLE_BUCKETS, TRUSTED_SLOTS, TapState,
-    TargetKey, Trace, TrustedSource, ban, defence_word, handshake, reply, strays, table,
+    ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SENDER_BUCKETS,
+    SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, TRICKLE_BUCKETS, TRUSTED_SLOTS,
+    TapState, TargetKey, Trace, TrustedSource, ban, defence_word, handshake, reply, strays, table,
 };
 
 use crate::table::Table;
@@ -106,13 +106,15 @@ pub static STATISTICS: PerCpuArray<u64, SHARED_STATS> = PerCpuArray::new();
 #[btf_map]
 pub static TRACE: Array<Trace, 1> = Array::new();
 
-/// The packet tap: its ring, its state on each CPU, and the drop stream's token bucket for each slot.
+/// The packet tap: its ring, its state on each CPU, and the drop stream's token buckets for slots and senders.
 #[btf_map]
 pub static SAMPLES: RingBuf<Sample, { SAMPLE_RING as usize }> = RingBuf::new();
 #[btf_map]
 pub static TAP: PerCpuArray<TapState, 1> = PerCpuArray::new();
 #[btf_map]
 pub static SAMPLE_TOKENS: Array<FullAt, SHARED_SLOTS> = Array::new();
+#[btf_map]
+pub static SENDER_TOKENS: Array<FullAt, { SENDER_BUCKETS as usize }> = Array::new();
 
 #[btf_map]
 pub static FLOWS: Array<FlowBucket, { (FLOW_BUCKETS + PEER_BUCKETS) as usize }, BPF_F_MMAPABLE> =

@@ -7,7 +7,7 @@ use core::mem::MaybeUninit;
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 #[cfg(not(feature = "tc"))]
 use aya_ebpf::{macros::xdp, programs::XdpContext};
-use sluice_abi::{Feature, Stage, Stat, features};
+use sluice_abi::{Feature, NO_SLOT, Stage, Stat, features, sample_origin};
 
 use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words};
 use crate::constants::{enabled, lacks_ethernet, uses_any};
@@ -21,6 +21,7 @@ use crate::headers;
 use crate::packet::{EVASIVE, Packet};
 use crate::parse::parse;
 use crate::sets::look_up_sets;
+use crate::tap::drops;
 use crate::trace::Outcome;
 #[cfg(not(feature = "tc"))]
 use crate::{
@@ -44,7 +45,7 @@ use crate::{
     redirect::redirect,
     retry::queue,
     standby::{capacity::apply_capacities, index::is_armed, standby},
-    tap::{capture, drops, flows},
+    tap::{capture, flows},
     tunnel::decapsulate::{decapsulate, may_be_tunnel},
     tunnel::probe::{NO_PROBE, handle_probe, may_be_probe},
 };
@@ -85,13 +86,13 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
         }
     }
     if enabled(Feature::Capture) {
-        capture::finish_capture(outcome.origin());
+        capture::finish_capture(outcome.origin(), outcome.audited().into());
     }
     if enabled(Feature::Marks) && outcome.verdict == XDP_PASS {
         mark::leave(context, packet);
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
-        drops::sample_drop(context, packet.length, outcome.origin());
+        drops::sample_drop(context, packet.length, outcome.origin(), drops::sender(packet));
     }
     if outcome.verdict == XDP_DROP && queue::is_due(is_sampled) {
         queue::flush_attempts();
@@ -209,6 +210,10 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         };
         let decision = classify::pass_exempt(packet, decision);
         outcome = outcome.by_filters(decision);
+        if enabled(Feature::Continuing) && drops::is_wanted() && outcome.audited() != u16::MAX {
+            let origin = sample_origin(Stage::Filter as u8, XDP_PASS, outcome.audited(), NO_SLOT);
+            drops::sample_drop(context, packet.length, origin, drops::sender(packet));
+        }
         if classify::drops(decision) {
             outcome.verdict = XDP_DROP;
             return outcome;
@@ -266,7 +271,7 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 fn dropped_by(slot: u32) -> Option<Outcome> {
-    (slot != sluice_abi::NO_SLOT).then(|| Outcome::by_standby(slot))
+    (slot != NO_SLOT).then(|| Outcome::by_standby(slot))
 }
 
 #[panic_handler]

@@ -8,6 +8,7 @@ pub mod flows;
 use sluice_abi::{SAMPLE_BYTES, Sample, Sampling, TapState};
 
 use crate::barrier::opaque;
+use crate::constants::is_egress;
 use crate::frame::{Context, Frame};
 use crate::maps::{ENTRIES, SAMPLES, TAP};
 
@@ -39,7 +40,8 @@ fn copy_header(context: *mut Context, length: u32, sample: &mut Sample) {
 #[inline(always)]
 fn publish(sample: &mut Sample, ingress: u32, origin: u64) -> bool {
     sample.ingress = ingress;
-    sample.stage = origin as u8 as u16;
+    sample.stage = origin as u8;
+    sample.is_outgoing = is_egress().into();
     sample.verdict = (origin >> 8) as u8 as u16;
     SAMPLES.output(&*sample, 0).is_ok()
 }

@@ -47,10 +47,10 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     let packet = read(context, &mut place);
     let outcome = evaluate(context, packet);
     if enabled(Feature::Capture) {
-        capture::finish_capture(outcome.origin());
+        capture::finish_capture(outcome.origin(), outcome.audited().into());
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
-        drops::sample_drop(context, packet.length, outcome.origin());
+        drops::sample_drop(context, packet.length, outcome.origin(), drops::sender(packet));
     }
     if packet.staged != 0 {
         outcome.trace(packet);

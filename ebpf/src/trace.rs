@@ -51,6 +51,12 @@ impl Outcome {
         Outcome { slot, ..Outcome::of(aya_ebpf::bindings::xdp_action::XDP_DROP, Stage::Filter) }
     }
 
+    /// Returns the first entry in Audit mode that would have dropped the packet, or `u16::MAX`.
+    #[inline(always)]
+    pub fn audited(&self) -> u16 {
+        self.audited
+    }
+
     /// Returns what decided the packet, for its sample.
     #[inline(always)]
     pub fn origin(&self) -> u64 {

@@ -36,7 +36,7 @@ fn what_an_operator_says_is_where_the_version_before_has_it() {
     for (name, kind) in [
         ("hears-shards", Heard::Shards(Shards { shards: vec![shard] })),
         ("hears-heartbeat", Heard::Heartbeat(Heartbeat { at: 33, granted_turn: None })),
-        ("hears-sample", Heard::Sample(SampleRequest { for_ms: 34, traffic: false })),
+        ("hears-sample", Heard::Sample(SampleRequest { for_ms: 34, traffic: false, audited: false })),
         ("hears-go-away", Heard::GoAway(go_away)),
         ("hears-say-again", Heard::SayAgain(SayAgain {})),
     ] {
@@ -194,6 +194,8 @@ fn samples() -> SampleBatch {
         length: 29,
         packet: vec![30],
         weight: 0,
+        audited: false,
+        outgoing: false,
     };
     SampleBatch { samples: vec![sample], lost: 31, suppressed: 32, traffic: None }
 }

@@ -14,9 +14,10 @@ const HELP: &str = "Examples:
   kubectl sluice drops -f --policy edge --rule flood
   kubectl sluice drops -f -c 100 --node edge-1 --write drops.pcapng
   kubectl sluice drops -f -o json | jq -r '.policy + \" \" + .rule'
+  kubectl sluice drops --summary --for 10m --mode audit   (what an allow-list in Audit mode still lacks)
 
-A sample holds a packet's first 128 bytes. Each node takes about 20 samples per second for each rule, default action \
-and backend. The command reports lost samples. Nodes sample only while this command runs.";
+A sample holds a packet's first 128 bytes. For each rule, default action and backend, a node takes about 20 samples per second \
+from one source, and 100 in all. The command reports lost samples. It sees only the packets that arrive while it runs.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
@@ -36,6 +37,12 @@ pub struct Drops {
     /// Only this rule, or _default, _malformed or VIP:PORT/PROTOCOL>BACKEND
     #[arg(long)]
     pub rule: Option<String>,
+    /// Only packets that are dropped (enforce), or only those that a rule in Audit mode would drop (audit) [default: both]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub mode: Option<DropMode>,
+    /// Print one table at the end instead of each packet: the packets by rule, port and remote network
+    #[arg(long)]
+    pub summary: bool,
     /// Only these nodes; repeat the flag or separate names with commas
     #[arg(long = "node", alias = "nodes", value_name = "NODE", value_delimiter = ',')]
     pub nodes: Vec<String>,
@@ -51,9 +58,19 @@ impl Drops {
         self.policy.as_ref().is_none_or(|wanted| wanted.is(kind, namespace, name))
     }
 
+    pub fn selects_mode(&self, is_audited: bool) -> bool {
+        self.mode.is_none_or(|mode| (mode == DropMode::Audit) == is_audited)
+    }
+
     pub fn selects_node(&self, node: &str) -> bool {
         self.nodes.is_empty() || self.nodes.iter().any(|wanted| wanted == node)
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum DropMode {
+    Enforce,
+    Audit,
 }
 
 /// The JSON format prints one object per line.

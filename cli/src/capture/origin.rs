@@ -1,6 +1,6 @@
 //! Describes where a packet was captured and what decided it.
 
-use sluice_proto::v1::{PacketOrigin, PacketVerdict};
+use sluice_proto::v1::{AuditedRule, PacketOrigin, PacketVerdict};
 
 use crate::evaluate::Decision;
 
@@ -36,8 +36,15 @@ pub fn decision(origin: &PacketOrigin) -> Decision {
         policy: Some(policy).filter(|policy| !policy.is_empty()),
         rule: (stage == "Filter").then(|| origin.name.clone()),
         backend: backend.map(|(_, backend)| backend.to_owned()),
+        would_drop: origin.would_drop.as_ref().map(audited_rule),
         ..Decision::default()
     }
+}
+
+/// Returns the policy, and the rule unless it is the default action.
+fn audited_rule(rule: &AuditedRule) -> (String, Option<String>) {
+    let policy = if rule.policy.is_empty() { &rule.policy_uid } else { &rule.policy };
+    (policy.clone(), Some(rule.name.clone()).filter(|name| name != "_default"))
 }
 
 /// Returns the verdict with its cause, such as `Drop: rule flood of edge`.

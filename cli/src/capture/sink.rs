@@ -90,12 +90,13 @@ fn text(zone: &TimeZone, node: &str, origin: &PacketOrigin, packet: &CapturedPac
 
 fn structured(node: &str, origin: &PacketOrigin, packet: &CapturedPacket) -> Value {
     let decision = decision(origin);
+    let would_drop = origin.would_drop.as_ref().map(|rule| json!({"policy": rule.policy, "rule": rule.name}));
     json!({
         "time": time(packet).to_string(), "node": node, "interface": origin.interface, "hook": origin.hook,
         "verdict": decision.verdict, "kind": origin.kind, "namespace": origin.namespace, "policy": origin.policy,
         "rule": origin.name, "stage": decision.stage, "backend": decision.backend.unwrap_or_default(),
         "summary": summary(&packet.packet, packet.length), "length": packet.length,
-        "packet": hex::encode(&packet.packet),
+        "packet": hex::encode(&packet.packet), "wouldDrop": would_drop,
     })
 }
 

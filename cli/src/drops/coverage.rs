@@ -63,7 +63,7 @@ impl<'a> Coverage<'a> {
         } else {
             let is_narrowed = self.args.policy.is_some() || self.args.rule.is_some();
             return format!(
-                "no packet was dropped{}",
+                "no packet was dropped{} while the command watched",
                 if is_narrowed { " by the selected rules" } else { "" }
             );
         };
@@ -96,6 +96,7 @@ impl<'a> Coverage<'a> {
             nodes.iter().filter(|node| args.selects_node(&node.node)).flat_map(|node| &node.counters);
         let selected = counters.filter(|one| {
             one.verdict == "drop"
+                && args.selects_mode(false)
                 && args.selects_policy(&one.kind, &one.namespace, &one.policy)
                 && args.rule.as_ref().is_none_or(|rule| *rule == one.rule)
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sluice_proto::v1::{Drop, DropSample};
 
-use super::line::policy;
+use super::line::{mode, place, policy, verdict};
 use crate::evaluate::Decision;
 use crate::pcap::{Frame, Writer};
 
@@ -22,12 +22,14 @@ impl File {
     }
 
     pub fn write(&mut self, node: &str, drop: &Drop, sample: &DropSample) -> anyhow::Result<()> {
-        let key = (node.to_owned(), sample.interface.clone());
+        let key = (node.to_owned(), place(sample));
         let interface = match self.interfaces.get(&key) {
             Some(known) => *known,
             None => {
-                let (name, interface) = (format!("{node}:{}", sample.interface), &sample.interface);
-                let new = self.writer.interface(&name, &format!("{interface} of node {node}"))?;
+                let interface = place(sample);
+                let new = self
+                    .writer
+                    .interface(&format!("{node}:{interface}"), &format!("{interface} of node {node}"))?;
                 self.interfaces.insert(key, new);
                 new
             }
@@ -54,11 +56,11 @@ fn decision(drop: &Drop, sample: &DropSample) -> Decision {
         _ => "Filter",
     };
     Decision {
-        verdict: "Drop",
+        verdict: verdict(sample),
         stage,
         policy: Some(policy(drop)),
         rule: (stage == "Filter").then(|| sample.name.clone()),
-        mode: Some("Enforce"),
+        mode: Some(mode(sample)),
         backend: sample.name.split_once('>').map(|(_, backend)| backend.to_owned()),
         ..Decision::default()
     }

@@ -12,14 +12,36 @@ use crate::origin;
 /// Formats the local time and the packet like tcpdump, followed by the policy and rule that dropped the packet.
 pub fn text(node: &str, drop: &Drop, sample: &DropSample) -> String {
     let time = time(sample).to_zoned_datetime(TimeZone::system()).strftime("%H:%M:%S.%6f");
-    let DropSample { name, stage, interface, length, packet, .. } = sample;
+    let DropSample { name, stage, length, packet, .. } = sample;
     let packet = summary(packet, *length);
-    format!("{time} {node} {interface} {packet}, length {length} -- {}: {name} ({stage})", policy(drop))
+    let mode = if sample.audited { ", Audit: would drop" } else { "" };
+    format!(
+        "{time} {node} {} {packet}, length {length} -- {}: {name} ({stage}{mode})",
+        place(sample),
+        policy(drop)
+    )
+}
+
+/// Returns the interface, as `eth0:egress` for an outgoing packet.
+pub fn place(sample: &DropSample) -> String {
+    if sample.outgoing { format!("{}:egress", sample.interface) } else { sample.interface.clone() }
+}
+
+pub fn verdict(sample: &DropSample) -> &'static str {
+    if sample.audited { "Pass" } else { "Drop" }
+}
+
+pub fn mode(sample: &DropSample) -> &'static str {
+    if sample.audited { "Audit" } else { "Enforce" }
+}
+
+pub fn direction(sample: &DropSample) -> &'static str {
+    if sample.outgoing { "Out" } else { "In" }
 }
 
 pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value {
     let Drop { kind, namespace, policy, sample: _ } = drop;
-    let DropSample { policy_uid: _, name, stage, interface, at: _, length, packet, weight } = sample;
+    let DropSample { name, stage, interface, length, packet, weight, .. } = sample;
     let flow = Flow::of(packet);
     let port = |end: usize| flow.and_then(|flow| flow.ports).map(|ports| ports[end]);
     let source = flow.map(|flow| flow.source.to_string()).unwrap_or_default();
@@ -27,7 +49,8 @@ pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value 
     let weight = (*weight > 0).then_some(weight);
     json!({
         "time": time(sample).to_string(), "node": batch.node, "interface": interface,
-        "verdict": "Drop", "kind": kind, "namespace": namespace, "policy": policy, "rule": name, "stage": stage,
+        "direction": direction(sample), "verdict": verdict(sample), "mode": mode(sample),
+        "kind": kind, "namespace": namespace, "policy": policy, "rule": name, "stage": stage,
         "summary": summary(packet, *length), "length": length, "packet": hex::encode(packet),
         "sourceAddress": flow.map(|flow| flow.source), "destinationAddress": flow.map(|flow| flow.destination),
         "protocol": flow.map(|flow| flow.protocol), "sourcePort": port(0), "destinationPort": port(1),

@@ -126,7 +126,7 @@ impl<'a> Feed<'a> {
             return Err(Failure { cause: Cause::Disabled, message: "--no-sources is set".to_owned() });
         }
         if self.drops.is_none() {
-            let request = WatchDropsRequest { traffic: true, ..WatchDropsRequest::default() };
+            let request = WatchDropsRequest { traffic: true, audited: true, ..WatchDropsRequest::default() };
             self.drops = Some(classify(operator.watch_drops(request).await)?);
         }
         Ok(())

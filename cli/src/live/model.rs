@@ -158,7 +158,7 @@ impl Model {
 
     fn latest_packets(&self, counter: &CounterKey) -> Vec<RuleSample> {
         match counter.verdict.as_str() {
-            "drop" => self.samples.latest_of(counter),
+            "drop" | "audited" => self.samples.latest_of(counter),
             "pass" | "redirect" => self.traffic_samples.latest_passed_by(counter),
             _ => Vec::new(),
         }

@@ -174,6 +174,8 @@ pub struct Source {
     pub policy: String,
     pub rule: String,
     pub packet: String,
+    /// That rule is in Audit mode, so it has not dropped the packet.
+    pub audited: bool,
 }
 
 /// The busiest addresses and ports of the recently received packets, whatever their verdict.

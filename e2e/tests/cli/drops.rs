@@ -56,7 +56,7 @@ pub fn are_seen_one_by_one(fleet: &Fleet, directory: &Path) {
     let bound = SAMPLES_PER_SECOND * (begun.elapsed().as_secs() as usize + 2);
     assert!((SAMPLES_PER_SECOND..=bound).contains(&first), "{first} samples, at most {bound}");
     assert!(
-        log.contains("more packets were dropped but not sampled (limit: 20 samples per second per rule)"),
+        log.contains("more packets were not sampled (limit: 20 samples per second per rule and source)"),
         "{log}"
     );
     in_tcpdump(&capture, seen.len());

@@ -67,6 +67,8 @@ pub struct CapturedHeader {
     pub time: u64,
     /// Counter slot of the rule, VIP or backend that decided, or [`NO_SLOT`](crate::NO_SLOT).
     pub slot: u32,
+    /// Counter slot of the first rule in Audit mode that would have dropped the packet, or [`NO_SLOT`](crate::NO_SLOT).
+    pub audited_slot: u32,
     /// Index of the interface.
     pub interface: u32,
     /// Frame length.
@@ -77,5 +79,5 @@ pub struct CapturedHeader {
     pub verdict: u8,
     /// One of [`capture_hook`].
     pub hook: u8,
-    pub reserved: u8,
+    pub reserved: [u8; 5],
 }

@@ -72,7 +72,7 @@ features! {
     /// The flow sampler runs on this interface.
     Sampling: Node 1 << 5, Handled, [Samples, Sampling, Tap];
     /// The program samples dropped packets while a user watches them.
-    DropStream: Node 1 << 6, Handled, [Samples, Sampling, Tap, SampleTokens];
+    DropStream: Node 1 << 6, Handled, [Samples, Sampling, Tap, SampleTokens, SenderTokens];
     /// Samples say whether the node wants their flow, and mitigations spare such flows. The program also has [`Feature::Sampling`].
     FlowTable: Node 1 << 7, Handled, [Flows, FlowSummary, Proofs, Trickle, Defence];
     /// Some entry matches on `connection`. Such a plan also has [`Feature::Continuing`].

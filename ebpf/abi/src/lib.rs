@@ -92,8 +92,8 @@ pub use payload::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, Patte
 pub use plan_rings::{NO_TARGET, Vip, VipKey};
 pub use retry::{RETRY_SLOTS, Retry, RetryStep, flow_rank};
 pub use sample::{
-    NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, SAMPLING_MULTIPLIER, Sample, Sampling, SamplingRate, TapState,
-    sample_origin, sampling_hash,
+    NO_SLOT, SAMPLE_BYTES, SAMPLE_RING, SAMPLING_MULTIPLIER, SENDER_BUCKETS, SENDERS_PER_SLOT, Sample,
+    Sampling, SamplingRate, TapState, sample_origin, sampling_hash,
 };
 pub use set::{
     BucketV4, BucketV6, CUT_BUCKET, MAX_SETS, NO_FRONT, NOT_IN_FRONT, SET_BLOCK, SET_CELLS, SET_DEPTH,

@@ -1,7 +1,13 @@
 //! The packet tap, which copies packet headers to user space through one ring buffer. It has two users.
 //!
-//! The flow sampler takes one in N packets of every verdict. The drop stream takes dropped packets, and gives each counter slot
-//! its own token bucket, so that a flood on one rule does not hide the drops of another.
+//! The flow sampler takes one in N packets of every verdict. The drop stream takes the packets that a rule drops, or would drop in
+//! Audit mode. Each counter slot has a token bucket, and so has each sender of a slot. A flood therefore hides neither the drops of
+//! another rule nor those of another sender.
+
+/// The drop stream's token buckets for senders. A hash of the slot and the sender's address selects one.
+pub const SENDER_BUCKETS: u32 = 1 << 14;
+/// A slot's bucket has the rate of this many senders.
+pub const SENDERS_PER_SLOT: u64 = 5;
 
 /// Settings of the tap, shared by all programs of a node. Times are in nanoseconds of CLOCK_MONOTONIC.
 ///
@@ -15,7 +21,7 @@ pub struct Sampling {
     /// The flow sampler takes packets whose [`sampling_hash`] is below this: [`SamplingRate::threshold`], or 0 if it is off. The program
     /// lowers it during a burst and whenever the ring is full, so a node whose agent has died stops sampling.
     pub threshold: u64,
-    /// Time to refill one token of a slot, which allows one sample of the drop stream.
+    /// Time to refill one token of a sender, which allows one sample of the drop stream.
     pub interval: u32,
     /// Time in which an empty bucket fills.
     pub burst: u32,
@@ -87,8 +93,10 @@ pub struct Sample {
     /// Valid bytes in `bytes`.
     pub captured: u32,
     /// A [`Stage`](crate::Stage) as a number.
-    pub stage: u16,
-    /// An XDP action.
+    pub stage: u8,
+    /// 1 for a packet at tc egress. Programs before release 0.8.0 write 0.
+    pub is_outgoing: u8,
+    /// An XDP action. In the drop stream, `XDP_PASS` means that the slot's rule is in Audit mode.
     pub verdict: u16,
     pub bytes: [u8; SAMPLE_BYTES],
 }

@@ -13,7 +13,7 @@ use crate::flow::{FLOW_BUCKETS, FlowBucket, INCOMING_BUCKETS, PEER_BUCKETS, SUMM
 use crate::handshake;
 use crate::limit::{BucketGroup, FullAt, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_REGIONS};
 use crate::retry::RETRY_SLOTS;
-use crate::sample::{SAMPLE_RING, Sampling, TapState};
+use crate::sample::{SAMPLE_RING, SENDER_BUCKETS, Sampling, TapState};
 use crate::set::{SET_BLOCK, SET_FRONT, SET_LARGE_FRONT, SET_PLACES};
 use crate::standby::{ARMED_BUCKETS, ArmedRules, Exemption, MAX_EXEMPTIONS};
 use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
@@ -71,6 +71,7 @@ shared_maps! {
     LimitTables: "LIMIT_TABLES", "limit_tables", Always, of_maps(LIMIT_REGIONS, &LIMIT_TABLE), Full;
     Samples: "SAMPLES", "samples", Always, ring(SAMPLE_RING), Full;
     SampleTokens: "SAMPLE_TOKENS", "sample_tokens", Always, array::<FullAt>(MAX_SLOTS), PerSlot(1);
+    SenderTokens: "SENDER_TOKENS", "sender_tokens", Always, array::<FullAt>(SENDER_BUCKETS), Full;
     Sampling: ".data.sampling", "sampling", Always, array::<Sampling>(1), Full;
     Tap: "TAP", "tap", Always, per_cpu::<TapState>(1), Full;
     Sets: "SETS", "sets", Always, of_maps(2 * SET_PLACES, &SET_BLOCKS), Full;

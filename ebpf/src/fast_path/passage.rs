@@ -11,6 +11,7 @@ use crate::flow_table::handshake::is_expected;
 use crate::frame::{Context, Frame, LOOPBACK, interface};
 use crate::headers::Headers;
 use crate::image::Image;
+use crate::packet::mapped;
 use crate::tap::drops;
 
 /// A packet on its way through the stages. Nothing has counted it or its decision yet.
@@ -83,9 +84,9 @@ impl Passage {
     /// Offers the drop stream a packet that this slot has counted as dropped. Call it after [`Passage::count_packet`].
     #[inline(always)]
     pub fn show_drop(self, slot: u32) {
-        if drops::is_wanted() && drops::may_choose(slot) {
+        if drops::is_wanted() && drops::may_choose(slot, sender(self.context, self.headers)) {
             let origin = sample_origin(sluice_abi::Stage::Filter as u8, XDP_DROP, u16::MAX, slot);
-            drops::sample_drop(self.context, self.length(), origin);
+            drops::sample_drop(self.context, self.length(), origin, sender(self.context, self.headers));
         }
     }
 
@@ -93,6 +94,21 @@ impl Passage {
     pub fn length(self) -> u32 {
         Frame::new(self.context).first_length()
     }
+}
+
+/// Folds the source address into one word, for the drop stream. It reads the IP version, because some callers serve all shapes.
+#[inline(always)]
+pub fn sender(context: *mut Context, headers: Headers) -> u64 {
+    const IPV4_SOURCE: i16 = 12;
+    const IPV6_SOURCE: i16 = 8;
+    let (_, end) = Frame::new(context).bounds();
+    let is_v6 = headers.read::<u8>(0) >> 4 == 6;
+    if is_v6 && headers.has_bytes(IPV6_SOURCE + 16, end) {
+        let [high, low] = headers.read::<[u64; 2]>(IPV6_SOURCE);
+        return u64::from_be(high ^ low);
+    }
+    let [_, low] = mapped(u32::from_be(headers.read(IPV4_SOURCE)));
+    low
 }
 
 /// Leaves the packet to the pipeline with this `sluice_abi::handover`. The caller must return the result.

@@ -1,10 +1,11 @@
 //! The steps that the generated rules run. Each returns [`MATCH`] if the rule's action applies, and [`UNDECIDED`] if the pipeline must
 //! take the packet over at the rule.
 
+use aya_ebpf::bindings::xdp_action::XDP_PASS;
 use sluice_abi::defence_result::{KNOWN as NO_MATCH, UNDECIDED, UNKNOWN as MATCH};
-use sluice_abi::{Counted, NO_FRONT, limit_request};
+use sluice_abi::{Counted, NO_FRONT, Stage, limit_request, sample_origin};
 
-use super::passage::is_test_run;
+use super::passage::{is_test_run, sender};
 use super::programs::programs;
 use crate::challenge::segment::{ACK, SYN};
 use crate::classify::checks::match_program;
@@ -21,8 +22,10 @@ use crate::headers::Headers;
 use crate::image::Image;
 use crate::retry::{Service, fold};
 use crate::sets::{front, is_in_v4, is_in_v6};
+use crate::tap::drops;
 
 programs!(count for [0] (counter: u32));
+programs!(show_audited for [0] (slot: u32));
 programs!(in_set for [0 7] (high: u64, low: u64, element: u32));
 programs!(limit for [0 7] (high: u64, low: u64, request: u64));
 programs!(called_limit for [0 7] (high: u64, low: u64, request: u64));
@@ -36,6 +39,16 @@ programs!(run_program for [0 7] (transport: u64) -> u64);
 fn count(context: *mut Context, _: Headers, counter: u32) -> u32 {
     if !is_test_run(context) {
         count_live(counter, Counted::Pass, Frame::new(context).first_length());
+    }
+    NO_MATCH
+}
+
+/// Offers the drop stream a packet that the rule with this counter slot would drop, if it were not in Audit mode.
+#[inline(always)]
+fn show_audited(context: *mut Context, headers: Headers, slot: u32) -> u32 {
+    if drops::is_wanted() {
+        let origin = sample_origin(Stage::Filter as u8, XDP_PASS, u16::MAX, slot);
+        drops::sample_drop(context, Frame::new(context).first_length(), origin, sender(context, headers));
     }
     NO_MATCH
 }

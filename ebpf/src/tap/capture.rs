@@ -11,7 +11,7 @@ use aya_ebpf::helpers::generated::{bpf_ktime_get_coarse_ns, bpf_ktime_get_ns};
 use aya_ebpf::macros::btf_map;
 use sluice_abi::{
     CAPTURE_RING, CAPTURE_SLOT_WORDS, CaptureSettings, CapturedHeader, Feature, FullAt, MAX_SNAP_LENGTH,
-    capture_count, capture_hook,
+    NO_SLOT, capture_count, capture_hook, sample_origin,
 };
 
 use super::slot;
@@ -113,14 +113,20 @@ pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
     0
 }
 
-/// Publishes the pending packet if the capture selects its verdict and its slot. The result is unused.
+/// Publishes the pending packet if the capture selects its verdict and one of its slots. `audited` is the entry in Audit mode that
+/// would have dropped the packet, or `u16::MAX`. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn finish_capture(origin: u64) -> u64 {
+pub extern "C" fn finish_capture(origin: u64, audited: u32) -> u64 {
     let Some(pending) = pending().filter(|pending| pending.step != IDLE) else { return 0 };
     let step = core::mem::replace(&mut pending.step, IDLE);
-    let (slot, verdict) = (slot(origin), (origin >> 8) as u8);
-    if setting!(verdicts) as u32 >> (verdict & 15) & 1 == 0 || !is_selected(slot) {
+    let verdict = (origin >> 8) as u8;
+    if setting!(verdicts) as u32 >> (verdict & 15) & 1 == 0 {
+        return 0;
+    }
+    pending.header.slot = slot(origin);
+    pending.header.audited_slot = slot(sample_origin(0, 0, audited as u16, NO_SLOT));
+    if !is_selected(pending.header.slot) && !is_selected(pending.header.audited_slot) {
         return 0;
     }
     let Some(bucket) = CAPTURE_TOKENS.get_ptr_mut(0) else { return 0 };
@@ -133,7 +139,9 @@ pub extern "C" fn finish_capture(origin: u64) -> u64 {
     let header = &mut pending.header;
     // SAFETY: a helper without arguments.
     header.time = unsafe { bpf_ktime_get_ns() };
-    (header.slot, header.stage, header.verdict, header.hook) = (slot, origin as u8, verdict, hook());
+    header.stage = origin as u8;
+    header.verdict = verdict;
+    header.hook = hook();
     let size = size_of::<CapturedHeader>() + within_buffer(pending.captured) as usize;
     let start = (&raw const *pending).cast::<u8>().wrapping_add(core::mem::offset_of!(Pending, header));
     // SAFETY: the bytes follow the header directly, and `size` does not reach beyond them.

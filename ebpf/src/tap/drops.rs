@@ -1,21 +1,22 @@
 //! The drop stream. While it is off, it costs one load per packet.
 //!
-//! A plain token bucket would give each new token to a steady sender, and none to a sender of bursts. A slot
-//! may therefore overdraw its bucket, and each borrowed token halves the chance of its next packet. A
-//! sample's weight is the inverse of that chance, so the sum of a sender's weights is an unbiased estimate of
-//! its packets.
+//! A packet needs a token of its sender, and then one of its counter slot. A plain token bucket would give each new token to a
+//! steady flood, and none to a burst. A bucket may therefore be overdrawn, and each borrowed token halves the chance of its next
+//! packet. A sample's weight is the inverse of its chance, so the sum of the weights is an unbiased estimate of the packets.
 
 use core::ptr::read_volatile;
 
-use aya_ebpf::helpers::generated::bpf_ktime_get_ns;
-use sluice_abi::{Feature, FullAt, Stat, UNITS_PER_NS, sampling_hash};
+use aya_ebpf::helpers::generated::{bpf_get_prandom_u32, bpf_ktime_get_ns};
+use sluice_abi::{Feature, FullAt, SENDER_BUCKETS, SENDERS_PER_SLOT, Stat, UNITS_PER_NS, sampling_hash};
 
 use super::{SAMPLING, copy_header, publish, slot, state};
 use crate::clock::{coarse_ns, jiffies_ns};
-use crate::constants::enabled;
+use crate::constants::{enabled, is_egress};
 use crate::count::count_live_stat;
 use crate::frame::{Context, LOOPBACK, interface};
-use crate::maps::{SAMPLE_TOKENS, STATISTICS};
+use crate::hash::mix;
+use crate::maps::{SAMPLE_TOKENS, SENDER_TOKENS, STATISTICS};
+use crate::packet::Packet;
 use crate::token_bucket;
 
 /// Keeps a weight within 32 bits.
@@ -33,29 +34,31 @@ fn until() -> u64 {
     unsafe { read_volatile(&raw const SAMPLING.until) }
 }
 
-/// Publishes a dropped frame of `length` bytes if it is chosen. The result is unused.
+/// Folds the packet's remote address into one word. For an outgoing packet, the destination takes the sender's place.
+#[inline(always)]
+pub fn sender(packet: &Packet) -> u64 {
+    let [high, low] = if is_egress() { packet.destination } else { packet.source };
+    high ^ low
+}
+
+/// Publishes a frame of `length` bytes if it is chosen. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64) -> u64 {
-    if interface(context) == LOOPBACK {
+pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64, sender: u64) -> u64 {
+    if interface(context) == LOOPBACK || coarse_ns() >= until() {
         return 0;
     }
     let slot = slot(origin);
-    let Some((bucket, weight)) = choose(slot).filter(|_| coarse_ns() < until()) else { return 0 };
-    let (interval, burst) = settings();
-    // Of two CPUs that race, one gives up.
-    if !token_bucket::take::<1>(
-        bucket,
-        burst + MAX_BORROWED * interval,
-        interval,
-        jiffies_ns() * UNITS_PER_NS,
-    ) {
+    let weight = take_tokens(slot, sender);
+    if weight == 0 {
         count_live_stat(Stat::SamplesSuppressed);
         return 0;
     }
     let Some(state) = state() else { return 0 };
     // SAFETY: a helper without arguments.
-    (state.sample.time, state.sample.slot, state.sample.rate) = (unsafe { bpf_ktime_get_ns() }, slot, weight);
+    state.sample.time = unsafe { bpf_ktime_get_ns() };
+    state.sample.slot = slot;
+    state.sample.rate = weight;
     copy_header(context, length, &mut state.sample);
     if !publish(&mut state.sample, interface(context), origin) {
         count_live_stat(Stat::SamplesLost);
@@ -63,37 +66,95 @@ pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64) -
     0
 }
 
-/// Whether [`sample_drop`] may choose the packet. Most packets of a flood then need no call.
+/// Whether [`sample_drop`] may choose the packet. If not, the packet counts as suppressed. Most packets of one sender's flood then
+/// need no call.
 #[inline(always)]
-pub fn may_choose(slot: u32) -> bool {
-    choose(slot).is_some()
-}
-
-/// Returns the slot's bucket and the weight of a chosen packet, and counts any other as suppressed. The choice follows from the CPU's
-/// packet counter, so a second call for the same packet repeats it.
-#[inline(always)]
-fn choose(slot: u32) -> Option<(*mut FullAt, u32)> {
-    let packets = if enabled(Feature::Sampling) { Stat::SamplePool } else { Stat::Packets };
-    let (bucket, random) =
-        (SAMPLE_TOKENS.get_ptr_mut(slot)?, sampling_hash(*STATISTICS.get(packets as u32)?));
-    let (now, (interval, burst)) = (jiffies_ns() * UNITS_PER_NS, settings());
-    // SAFETY: an aligned word of the map, which other CPUs write.
-    let debt = token_bucket::debt(unsafe { bucket.read_volatile() }, burst + MAX_BORROWED * interval, now)
-        + interval;
-    let borrowed =
-        if debt > burst { ((debt - burst - 1).checked_div(interval)? + 1) & MAX_BORROWED } else { 0 };
-    if random > u64::MAX >> borrowed {
+pub fn may_choose(slot: u32, sender: u64) -> bool {
+    let weight = Bucket::of_sender(slot, sender).and_then(|bucket| bucket.weight(packet_hash()));
+    if weight.is_none() {
         count_live_stat(Stat::SamplesSuppressed);
-        return None;
     }
-    Some((bucket, 1 << borrowed))
+    weight.is_some()
 }
 
-/// Returns the interval and the burst.
+/// Returns the packet's weight, or 0 if it is not chosen.
 #[inline(always)]
-fn settings() -> (u64, u64) {
-    // SAFETY: aligned words, which user space writes.
-    let (interval, burst) =
-        unsafe { (read_volatile(&raw const SAMPLING.interval), read_volatile(&raw const SAMPLING.burst)) };
-    (interval as u64 * UNITS_PER_NS, burst as u64 * UNITS_PER_NS)
+fn take_tokens(slot: u32, sender: u64) -> u32 {
+    let Some(sender_weight) = Bucket::of_sender(slot, sender).and_then(|bucket| bucket.take(packet_hash()))
+    else {
+        return 0;
+    };
+    // SAFETY: a helper without arguments.
+    let random = u64::from(unsafe { bpf_get_prandom_u32() }) << 32;
+    let Some(slot_weight) = Bucket::of_slot(slot).and_then(|bucket| bucket.take(random)) else { return 0 };
+    (sender_weight * slot_weight).min(u32::MAX.into()) as u32
+}
+
+/// Returns a random number that follows from the CPU's packet counter, so a second call for the same packet repeats it.
+#[inline(always)]
+fn packet_hash() -> u64 {
+    let packets = if enabled(Feature::Sampling) { Stat::SamplePool } else { Stat::Packets };
+    sampling_hash(STATISTICS.get(packets as u32).map_or(0, |count| *count))
+}
+
+/// A token bucket with its settings, in the units of `token_bucket`.
+#[derive(Clone, Copy)]
+struct Bucket {
+    full_at: *mut FullAt,
+    interval: u64,
+    burst: u64,
+}
+
+impl Bucket {
+    #[inline(always)]
+    fn of_sender(slot: u32, sender: u64) -> Option<Bucket> {
+        let index = (mix(mix(0, sender), slot.into()) >> 32) as u32 % SENDER_BUCKETS;
+        SENDER_TOKENS.get_ptr_mut(index).map(Bucket::with_rate_of_sender)
+    }
+
+    #[inline(always)]
+    fn of_slot(slot: u32) -> Option<Bucket> {
+        let bucket = Bucket::with_rate_of_sender(SAMPLE_TOKENS.get_ptr_mut(slot)?);
+        Some(Bucket { interval: bucket.interval / SENDERS_PER_SLOT, ..bucket })
+    }
+
+    #[inline(always)]
+    fn with_rate_of_sender(full_at: *mut FullAt) -> Bucket {
+        // SAFETY: an aligned word, which user space writes.
+        let interval_ns = unsafe { read_volatile(&raw const SAMPLING.interval) };
+        // SAFETY: as above.
+        let burst_ns = unsafe { read_volatile(&raw const SAMPLING.burst) };
+        Bucket { full_at, interval: interval_ns as u64 * UNITS_PER_NS, burst: burst_ns as u64 * UNITS_PER_NS }
+    }
+
+    #[inline(always)]
+    fn overdraft_limit(self) -> u64 {
+        self.burst + MAX_BORROWED * self.interval
+    }
+
+    /// Returns the weight of the packet with this random number, or `None` if it is not chosen.
+    #[inline(always)]
+    fn weight(self, random: u64) -> Option<u64> {
+        // SAFETY: an aligned word of the map, which other CPUs write.
+        let full_at = unsafe { self.full_at.read_volatile() };
+        let debt = token_bucket::debt(full_at, self.overdraft_limit(), now()) + self.interval;
+        if debt <= self.burst {
+            return Some(1);
+        }
+        let borrowed = ((debt - self.burst - 1).checked_div(self.interval)? + 1) & MAX_BORROWED;
+        if random > u64::MAX >> borrowed { None } else { Some(1 << borrowed) }
+    }
+
+    /// Like [`Bucket::weight`], and takes a token for a chosen packet.
+    #[inline(always)]
+    fn take(self, random: u64) -> Option<u64> {
+        let weight = self.weight(random)?;
+        let has_token = token_bucket::take::<1>(self.full_at, self.overdraft_limit(), self.interval, now());
+        has_token.then_some(weight)
+    }
+}
+
+#[inline(always)]
+fn now() -> u64 {
+    jiffies_ns() * UNITS_PER_NS
 }

@@ -39,7 +39,9 @@ pub fn coverage(CaptureCoverage { captured, missed, problem }: CaptureCoverage) 
     v1::CaptureCoverage { interfaces: captured, problem }
 }
 
-pub fn origin(PacketOrigin { interface, hook, verdict, stage, owner }: PacketOrigin) -> v1::PacketOrigin {
+pub fn origin(
+    PacketOrigin { interface, hook, verdict, stage, owner, audited }: PacketOrigin,
+) -> v1::PacketOrigin {
     let (policy_uid, name) = owner.map(|owner| (owner.policy, owner.name)).unwrap_or_default();
     let stage = match (stage, name.as_str()) {
         (Stage::Failsafe, _) => "Failsafe",
@@ -56,8 +58,21 @@ pub fn origin(PacketOrigin { interface, hook, verdict, stage, owner }: PacketOri
         Hook::TcIngress => "TcIngress",
         Hook::TcEgress => "TcEgress",
     };
-    let (hook, stage, verdict) = (hook.to_owned(), stage.to_owned(), verdict as i32);
-    v1::PacketOrigin { interface, hook, verdict, stage, policy_uid, name, ..v1::PacketOrigin::default() }
+    let would_drop = audited.map(|rule| v1::AuditedRule {
+        policy_uid: rule.policy,
+        name: rule.name,
+        policy: String::new(),
+    });
+    v1::PacketOrigin {
+        interface,
+        hook: hook.to_owned(),
+        verdict: verdict as i32,
+        stage: stage.to_owned(),
+        policy_uid,
+        name,
+        would_drop,
+        ..v1::PacketOrigin::default()
+    }
 }
 
 pub fn packet(CapturedPacket { origin, unix_nanos, length, bytes }: CapturedPacket) -> v1::CapturedPacket {

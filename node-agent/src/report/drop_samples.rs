@@ -40,6 +40,8 @@ pub async fn follow(
             }
             _ = look.tick(), if until.is_some() => {
                 if let Some(mut batch) = take(&kernel).await? {
+                    let wants_audited = requests.borrow().audited;
+                    batch.samples.retain(|sample| wants_audited || !sample.audited);
                     batch.lost += lost;
                     batch.suppressed += suppressed;
                     (lost, suppressed) = match batches.try_send(batch) {
@@ -86,7 +88,8 @@ fn batch(dropped: Dropped) -> SampleBatch {
 }
 
 fn sample(packet: DroppedPacket) -> DropSample {
-    let DroppedPacket { time, owner, by_balancer, interface, length, weight, bytes } = packet;
+    let DroppedPacket { time, owner, by_balancer, is_audited, is_outgoing, interface, length, weight, bytes } =
+        packet;
     let stage = match owner.name.as_str() {
         _ if by_balancer => "LoadBalancer",
         "_default" => "Default",
@@ -102,6 +105,8 @@ fn sample(packet: DroppedPacket) -> DropSample {
         length,
         packet: bytes,
         weight,
+        audited: is_audited,
+        outgoing: is_outgoing,
     }
 }
 

@@ -34,7 +34,7 @@ impl TrafficLease {
             let lease = tokio::select! {
                 changed = self.requests.changed() => {
                     let Ok(()) = changed else { return Ok(()) };
-                    let SampleRequest { for_ms, traffic } = *self.requests.borrow_and_update();
+                    let SampleRequest { for_ms, traffic, .. } = *self.requests.borrow_and_update();
                     Duration::from_millis(if traffic { for_ms.into() } else { 0 }).min(MAX_LEASE)
                 }
                 () = sleep_until(deadline), if is_loaded => Duration::ZERO,

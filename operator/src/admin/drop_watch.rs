@@ -139,9 +139,10 @@ fn visible(
     let chosen = found.batch.samples.iter().filter_map(|sample| {
         let key = *keys.get(sample.policy_uid.as_str())?;
         let fits = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
-        let chosen =
-            visibility.allows(key) && fits(&wanted.policy, &key.name) && fits(&wanted.rule, &sample.name);
-        chosen.then(|| Drop {
+        let is_wanted = fits(&wanted.policy, &key.name)
+            && fits(&wanted.rule, &sample.name)
+            && (wanted.audited || !sample.audited);
+        (is_wanted && visibility.allows(key)).then(|| Drop {
             kind: key.kind.to_string(),
             namespace: key.namespace.clone(),
             policy: key.name.clone(),

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use sluice_policy::Origin;
 use sluice_proto::v1::AddressOrigin;
 
-use super::sources::{WINDOW_MS, network};
+use super::sources::WINDOW_MS;
+use crate::drops::summary::network_of;
 use crate::live::view::View;
 use crate::origin;
 
@@ -20,7 +21,7 @@ impl Origins {
     pub fn add(&mut self, now_ms: i64, origins: &[AddressOrigin]) {
         for found in origins {
             let Ok(address) = found.address.parse() else { continue };
-            for key in [found.address.clone(), network(address).to_string()] {
+            for key in [found.address.clone(), network_of(address).to_string()] {
                 if self.0.len() < MAX_ORIGINS || self.0.contains_key(&key) {
                     self.0.insert(key, (origin::from_answer(found), now_ms));
                 }

@@ -1,4 +1,4 @@
-//! Estimates the top sources of dropped packets from drop samples.
+//! Estimates the top sources of the packets that rules drop, or would drop in Audit mode.
 //!
 //! A node samples each rule at a fixed rate, however busy the rule is. The rule's drop rate on that node is therefore shared
 //! among its samples, in proportion to their weights.
@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 
 use etherparse::{LaxNetSlice, LaxSlicedPacket};
-use ipnet::IpNet;
 use sluice_proto::v1::DropBatch;
 
 use super::optional_rate::add;
 use super::rates::{CounterKey, Rates, qualified_name};
 use crate::drops::packet::summary;
+use crate::drops::summary::network_of;
 use crate::live::view::{RuleSample, Source, Sources};
 
 pub const WINDOW_MS: i64 = 10_000;
@@ -53,7 +53,7 @@ impl Samples {
                     kind: drop.kind,
                     policy,
                     rule: sample.name,
-                    verdict: "drop".to_owned(),
+                    verdict: if sample.audited { "audited" } else { "drop" }.to_owned(),
                 },
                 source,
                 packet: sample.packet,
@@ -96,7 +96,7 @@ impl Samples {
         };
         let weighted: Vec<_> = self.0.iter().map(|sample| (sample, weight(sample))).collect();
         let (distinct, addresses) = rank(&weighted, |address| address);
-        let (_, networks) = rank(&weighted, network);
+        let (_, networks) = rank(&weighted, network_of);
         Sources { samples: self.0.len(), distinct, addresses, networks }
     }
 }
@@ -132,14 +132,10 @@ where
         estimated_pps: estimate(group),
         policy: group.latest.counter.policy.clone(),
         rule: group.latest.counter.rule.clone(),
+        audited: group.latest.counter.verdict == "audited",
         packet: summary(&group.latest.packet, group.latest.length),
     });
     (groups.len(), largest.collect())
-}
-
-pub fn network(address: IpAddr) -> IpNet {
-    let length = if address.is_ipv4() { 24 } else { 48 };
-    IpNet::new(address, length).map_or(address.into(), |network| network.trunc())
 }
 
 fn source_address(frame: &[u8]) -> Option<IpAddr> {

@@ -39,7 +39,7 @@ const openRules = new Set();
 
 function ruleCell(view, rule) {
   const key = JSON.stringify([rule.kind, rule.policy, rule.rule, rule.verdict]);
-  const withoutSamples = ["drop", "pass", "redirect"].includes(rule.verdict)
+  const withoutSamples = ["drop", "audited", "pass", "redirect"].includes(rule.verdict)
     ? emptyText(view, "sources", "No packet was sampled in the last 10 seconds.")
     : "Packets are listed under the rule that gave their verdict.";
   const packets = rule.samples.map(({ timeMs, node, packet }) => el("div.note", `${clock(timeMs)} ${node} `, el("code", packet)));
@@ -68,8 +68,8 @@ export function sources(view, filter, grouping) {
   const items = view.sources[grouping];
   return table(items, filter, emptyText(view, "sources", "No dropped IP packet was sampled in the last 10 seconds."), [
     ["Source and latest packet", (source) => [el("code", source.source), origin(source), clipped(source.packet)], "stretch"],
-    ["Rule", (source) => source.rule],
-    ["≈ Packets/s", (source) => rateWithMeter(source.estimatedPps, items[0].estimatedPps, "bad"), "number"],
+    ["Rule", (source) => [source.rule, source.audited && [" ", pill("audited", "warn")]]],
+    ["≈ Packets/s", (source) => rateWithMeter(source.estimatedPps, items[0].estimatedPps, source.audited ? "warn" : "bad"), "number"],
     ["Samples", (source) => source.samples, "number"],
   ]);
 }

@@ -119,7 +119,12 @@ pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
             Span::new(source.samples.to_string()),
         ];
         cells.extend(origin_cell(source.origin.as_ref(), has_origins));
-        cells.extend([Span::new(&source.rule), Span::new(&source.packet)]);
+        let rule = if source.audited {
+            Span::toned(format!("{} (audited)", source.rule), Some(Tone::Doubtful))
+        } else {
+            Span::new(&source.rule)
+        };
+        cells.extend([rule, Span::new(&source.packet)]);
         cells
     });
     // A cut address would be useless.

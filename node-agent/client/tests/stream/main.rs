@@ -375,7 +375,7 @@ async fn drop_samples_are_sent_on_request() {
     let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let mut conversation = operator.conversation().await;
     conversation.next(hello).await;
-    let request = v1::SampleRequest { for_ms: 15_000, traffic: true };
+    let request = v1::SampleRequest { for_ms: 15_000, traffic: true, audited: true };
     conversation.send(Server::Sample(request)).await;
     timeout(WITHIN, agent.sampling.changed()).await.expect("in time").expect("the client runs");
     assert_eq!(*agent.sampling.borrow(), request);

@@ -37,6 +37,8 @@ pub struct PacketOrigin {
     pub stage: Stage,
     /// The rule, default action, VIP or backend that counted the packets.
     pub owner: Option<SlotKey>,
+    /// The first rule in Audit mode that would have dropped them.
+    pub audited: Option<SlotKey>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +104,10 @@ impl Reader {
                 continue;
             };
             let header: CapturedHeader = bytemuck::pod_read_unaligned(header);
-            let key = (header.slot, header.interface, [header.stage, header.verdict, header.hook]);
+            let key = (
+                [header.slot, header.audited_slot, header.interface],
+                [header.stage, header.verdict, header.hook],
+            );
             let origin = match previous {
                 // Consecutive packets mostly share their origin, which spares the hash.
                 Some((same, origin)) if same == key => origin,
@@ -128,6 +133,7 @@ impl Reader {
 
 fn origin(header: &CapturedHeader, slots: &SlotTable) -> PacketOrigin {
     let stages = [Stage::Failsafe, Stage::Filter, Stage::Balancer];
+    let owner_of = |wanted| slots.iter().find(|(_, slot)| *slot == wanted).map(|(key, _)| key.clone());
     PacketOrigin {
         interface: interface_name(header.interface),
         hook: match header.hook {
@@ -137,6 +143,7 @@ fn origin(header: &CapturedHeader, slots: &SlotTable) -> PacketOrigin {
         },
         verdict: XdpAction::try_from(u32::from(header.verdict)).unwrap_or(XdpAction::Aborted),
         stage: stages.into_iter().find(|stage| *stage as u8 == header.stage).unwrap_or(Stage::None),
-        owner: slots.iter().find(|(_, slot)| *slot == header.slot).map(|(key, _)| key.clone()),
+        owner: owner_of(header.slot),
+        audited: owner_of(header.audited_slot),
     }
 }

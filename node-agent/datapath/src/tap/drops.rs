@@ -1,4 +1,4 @@
-//! The drop stream: rate-limited samples of dropped packets, for a limited time.
+//! The drop stream: rate-limited samples of the packets that rules drop or would drop, for a limited time.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -10,8 +10,9 @@ use sluice_abi::{Sample, Sampling, Stage, Stat};
 use crate::counters::Stats;
 use crate::error::{Context, Result};
 use crate::slots::SlotKey;
+use crate::test_run::XdpAction;
 
-/// Samples of one rule per second, and the number that it takes at once before it skips packets.
+/// Samples per second of one sender at one rule, and the number that it takes at once before it skips packets.
 pub const SAMPLES_PER_SECOND: u64 = 20;
 
 const SECOND_NS: u32 = 1_000_000_000;
@@ -22,7 +23,10 @@ pub struct DroppedPacket {
     /// The rule, default action, VIP or backend that counted it.
     pub owner: SlotKey,
     pub by_balancer: bool,
-    /// Name of the receiving interface, or its index if it no longer exists.
+    /// The rule is in Audit mode, so it has not dropped the packet.
+    pub is_audited: bool,
+    pub is_outgoing: bool,
+    /// Name of the interface, or its index if it no longer exists.
     pub interface: String,
     /// Frame length.
     pub length: u32,
@@ -38,7 +42,7 @@ pub struct Dropped {
     pub packets: Vec<DroppedPacket>,
     /// Samples that found a buffer full.
     pub lost: u64,
-    /// Drops beyond their rule's rate of samples.
+    /// Drops beyond their sender's or their rule's rate of samples.
     pub suppressed: u64,
 }
 
@@ -62,7 +66,9 @@ impl DropStream {
         self.waiting.packets.push(DroppedPacket {
             time: boot + Duration::from_nanos(sample.time),
             owner: owner.clone(),
-            by_balancer: sample.stage == Stage::Balancer as u16,
+            by_balancer: sample.stage == Stage::Balancer as u8,
+            is_audited: sample.verdict == XdpAction::Pass as u16,
+            is_outgoing: sample.is_outgoing != 0,
             interface: interface_name(sample.ingress),
             length: sample.length,
             weight: sample.rate,

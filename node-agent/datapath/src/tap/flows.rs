@@ -60,7 +60,7 @@ impl FlowSamples {
         let (owner, bytes) = (owner.cloned(), sample.header().to_vec());
         // A backend answers the clients directly, so the balancer does not see its reaction.
         let flow = SampledFlow::from_word(sample.time).filter(|_| verdict != SampleVerdict::Forward);
-        let is_failsafe = sample.stage == Stage::Failsafe as u16;
+        let is_failsafe = sample.stage == Stage::Failsafe as u8;
         self.samples.push(FlowSample { ifindex, rate, verdict, owner, length, bytes, flow, is_failsafe });
     }
 }

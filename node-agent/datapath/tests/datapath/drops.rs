@@ -4,9 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use sluice_abi::SAMPLE_BYTES;
 use sluice_datapath::{Datapath, Dropped, DroppedPacket, SAMPLES_PER_SECOND};
+use sluice_policy::{Action, Filter, Hook, Mode, Rule};
 
-use crate::plans::drop_ports;
-use crate::traffic::{Wire, passes, udp};
+use crate::plans::{compile, drop_port, drop_ports, filter};
+use crate::traffic::{Wire, passes, udp, udp_from};
 use crate::world;
 
 const A_MINUTE: Duration = Duration::from_secs(60);
@@ -48,7 +49,7 @@ fn a_drop_sample_has_the_packet_interface_and_rule() {
         assert_eq!(names(&found), ["port-9", "port-7"], "passed packets are not sampled");
         assert_eq!((found.lost, found.suppressed), (0, 0));
         let [first, second] = &found.packets[..] else { panic!("{found:?}") };
-        let DroppedPacket { time, owner, by_balancer, interface, length, weight, bytes } = first;
+        let DroppedPacket { time, owner, by_balancer, interface, length, weight, bytes, .. } = first;
         assert_eq!((owner.policy.as_str(), interface.as_str(), *by_balancer), ("uid-of-edge", "eth0", false));
         assert_eq!((*length as usize, *weight, bytes), (short.len(), 1, &short));
         let (early, late) = (before - Duration::from_millis(5), SystemTime::now() + Duration::from_millis(5));
@@ -76,6 +77,54 @@ fn a_flood_that_one_rule_drops_does_not_hide_another_ones_packet() {
         assert!((SAMPLES_PER_SECOND..=SAMPLES_PER_SECOND + earned).contains(&of_flood), "{of_flood}");
         assert_eq!(names(&found).iter().filter(|name| **name == "port-9").count(), 1);
         assert_eq!((of_flood + 1 + found.suppressed, found.lost), (counted(&datapath), 0));
+    });
+}
+
+#[test]
+fn a_noisy_source_does_not_hide_the_other_sources_of_its_rule() {
+    for hook in [Hook::Xdp, Hook::TcIngress] {
+        world::run(move |world| {
+            if hook != Hook::Xdp && !sluice_datapath::tcx() {
+                return;
+            }
+            let eth = [world.veth("eth0")];
+            let mut datapath = world.open();
+            datapath
+                .apply(&compile(&[Filter { hook, ..filter("edge", &["eth0"], vec![drop_port(7)]) }]), &eth)
+                .unwrap();
+            datapath.sample_drops(A_MINUTE).unwrap();
+            let clients = Vec::from_iter(
+                (0..20).map(|host| udp_from([203, 0, 113, host], [198, 51, 100, 1], 7, b"client")),
+            );
+            let noise = std::iter::repeat_n(udp(7, b"noise"), 2000);
+            send(noise.chain(clients.clone()));
+            let samples = dropped(&mut datapath).packets.into_iter().map(|packet| packet.bytes);
+            assert_eq!(
+                Vec::from_iter(samples.filter(|bytes| bytes.ends_with(b"client"))),
+                clients,
+                "{hook:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_rule_in_audit_mode_shows_the_packets_that_it_would_drop() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        let rules = vec![Rule { action: Action::Pass, ..drop_port(1) }, drop_port(7)];
+        let allow_list =
+            Filter { mode: Mode::Audit, default_action: Action::Drop, ..filter("edge", &["eth0"], rules) };
+        datapath.apply(&compile(&[allow_list]), &eth).unwrap();
+        datapath.sample_drops(A_MINUTE).unwrap();
+        // The fast path leaves a packet at a port of the failsafe to the pipeline.
+        send([udp(7, b"x"), udp(8, b"x"), udp(3784, b"x")]);
+        let mut samples = dropped(&mut datapath);
+        samples.packets.retain(|packet| packet.bytes.ends_with(b"x"));
+        assert_eq!(names(&samples), ["port-7", "_default", "_default"]);
+        assert!(samples.packets.iter().all(|packet| packet.is_audited && !packet.is_outgoing));
+        assert_eq!(counted(&datapath), 0);
     });
 }
 

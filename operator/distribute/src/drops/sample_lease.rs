@@ -74,6 +74,7 @@ impl SampleLease {
         SampleRequest {
             for_ms: own().next().map_or(0, |_| ASK_FOR.as_millis() as u32),
             traffic: own().any(|wanted| wanted.traffic),
+            audited: own().next().is_some(),
         }
     }
 }

@@ -83,18 +83,26 @@ impl Events {
         (before.as_ref() != Some(&coverage)).then_some(coverage)
     }
 
-    /// Overwrites the policy's kind and name, so that an agent cannot choose them.
+    /// Overwrites the policies' kinds and names, so that an agent cannot choose them.
     fn name(&mut self, fleet: &FleetStatus, origin: &mut PacketOrigin) {
-        let uid = &origin.policy_uid;
+        let key = self.key_of(fleet, &origin.policy_uid);
+        origin.kind = key.map(|key| key.kind.to_string()).unwrap_or_default();
+        origin.namespace = key.map(|key| key.namespace.clone()).unwrap_or_default();
+        origin.policy = key.map(|key| key.name.clone()).unwrap_or_default();
+        if let Some(rule) = &mut origin.would_drop {
+            rule.policy =
+                self.key_of(fleet, &rule.policy_uid).map(|key| key.name.clone()).unwrap_or_default();
+        }
+    }
+
+    fn key_of(&mut self, fleet: &FleetStatus, uid: &str) -> Option<&ObjectKey> {
         if !uid.is_empty()
             && !self.policies.contains_key(uid)
-            && let Some((key, _)) = fleet.objects.iter().find(|(_, (input, _))| input.uid == *uid)
+            && let Some((key, _)) = fleet.objects.iter().find(|(_, (input, _))| input.uid == uid)
         {
-            self.policies.insert(uid.clone(), key.clone());
+            self.policies.insert(uid.to_owned(), key.clone());
         }
-        let names = |key: &ObjectKey| (key.kind.to_string(), key.namespace.clone(), key.name.clone());
-        (origin.kind, origin.namespace, origin.policy) =
-            self.policies.get(uid).map(names).unwrap_or_default();
+        self.policies.get(uid)
     }
 }
 

@@ -11,11 +11,23 @@ use crate::load::elements::element;
 /// Returns the rule of the entry with this number, still without tests.
 pub fn rule(tables: &FilterTables, config: &Config, number: usize, slot: u32, shape: Shape) -> Rule {
     let spares = (number as u64) < config.sparing_entries;
-    let entry = element(&tables.entries, number);
-    let translated =
-        entry.and_then(|entry| Some((connection(&entry), translate(tables, &entry, spares, shape)?)));
-    let (connection, (exemption, action)) = translated.unwrap_or((None, (None, Action::Defer)));
-    Rule { slot, connection, exemption, ..Rule::always(number as u16, action) }
+    let deferred = Rule { slot, ..Rule::always(number as u16, Action::Defer) };
+    let Some(entry) = element::<Entry>(&tables.entries, number) else { return deferred };
+    let Some((exemption, action)) = translate(tables, &entry, spares, shape) else { return deferred };
+    let would_drop = is_audited(&entry)
+        && matches!(action_of(&entry, shape), Some(EntryAction::Drop | EntryAction::RateLimit));
+    Rule { connection: connection(&entry), exemption, action, would_drop, ..deferred }
+}
+
+fn is_audited(entry: &Entry) -> bool {
+    entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0
+}
+
+fn action_of(entry: &Entry, shape: Shape) -> Option<EntryAction> {
+    if shape.is_later() && entry.flags & entry_flags::DROP_LATER != 0 {
+        return Some(EntryAction::Drop);
+    }
+    EntryAction::from_number(entry.action)
 }
 
 fn connection(entry: &Entry) -> Option<u32> {
@@ -34,8 +46,7 @@ fn translate(
     if has(entry_flags::CONNECTION) && !shape.is_ordinary() {
         return None;
     }
-    let drops_later = shape.is_later() && has(entry_flags::DROP_LATER);
-    let action = if drops_later { EntryAction::Drop } else { EntryAction::from_number(entry.action)? };
+    let action = action_of(entry, shape)?;
     let exemption = match action {
         EntryAction::RateLimit => Some(Exemption::WithinRate(charge(tables, entry.setting, shape)?)),
         // Only the pipeline reads the flow that an ICMP error quotes.
@@ -52,7 +63,7 @@ fn translate(
     {
         return None;
     }
-    if has(entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) {
+    if is_audited(entry) {
         let continues = matches!(
             action,
             EntryAction::Count | EntryAction::Mark | EntryAction::Shape | EntryAction::Challenge

@@ -21,6 +21,8 @@ pub struct Rule {
     /// An exempt packet is counted, and continues with the next rule.
     pub exemption: Option<Exemption>,
     pub action: Action,
+    /// The rule is in Audit mode, and would drop the packets that it counts.
+    pub would_drop: bool,
 }
 
 /// The rule's treatment of the packets that `allowEstablished` passes.
@@ -75,6 +77,7 @@ impl Rule {
             connection: None,
             exemption: None,
             action,
+            would_drop: false,
         }
     }
 

@@ -264,7 +264,12 @@ impl<'a> RuleWriter<'a, '_> {
     fn count(&mut self, counted: Counted, rule: &Rule) -> Option<()> {
         let counter = self.counter(counted, rule);
         self.emitter.code.set(THIRD, counter);
-        self.emitter.step("count", Shape::numbered(0))
+        self.emitter.step("count", Shape::numbered(0))?;
+        if rule.would_drop {
+            self.emitter.code.set(THIRD, rule.slot);
+            self.emitter.step("show_audited", Shape::numbered(0))?;
+        }
+        Some(())
     }
 
     fn counter(&self, counted: Counted, rule: &Rule) -> u32 {
