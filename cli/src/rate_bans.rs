@@ -1,5 +1,7 @@
 //! Lists and lifts the bans of rules with `banFor`, for `blocked`, `why` and `unblock`.
 
+use std::net::IpAddr;
+
 use anyhow::Context;
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -10,6 +12,13 @@ use tonic::Code;
 
 use crate::connect::{ADDRESSES_PER_REQUEST, Operator, answer};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Question {
+    Running,
+    RunningAndEnded,
+    Lift,
+}
+
 /// Returns the prefixes that select every ban.
 pub fn everything() -> Vec<IpNet> {
     vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())]
@@ -17,7 +26,7 @@ pub fn everything() -> Vec<IpNet> {
 
 /// Returns the bans that overlap the prefixes, and warns if the answer is incomplete.
 pub async fn list(operator: &mut Operator, prefixes: &[IpNet]) -> anyhow::Result<RateBansResponse> {
-    let found = ask(operator, prefixes, false).await?;
+    let found = ask(operator, prefixes, Question::Running).await?;
     if found.omitted > 0 {
         eprintln!(
             "warning: {} more bans are not listed: look an address up with `kubectl sluice why ADDRESS`",
@@ -27,15 +36,22 @@ pub async fn list(operator: &mut Operator, prefixes: &[IpNet]) -> anyhow::Result
     Ok(with_warning(found))
 }
 
+/// Returns the running bans of one address, and those that have ended within the last day.
+pub async fn with_history(operator: &mut Operator, address: IpAddr) -> anyhow::Result<RateBansResponse> {
+    ask(operator, &[address.into()], Question::RunningAndEnded).await.map(with_warning)
+}
+
 /// Lifts the bans that overlap the prefixes, and returns them. It needs no permission to write if there are none.
 pub async fn lift(
     operator: anyhow::Result<Operator>,
     prefixes: &[IpNet],
 ) -> anyhow::Result<RateBansResponse> {
     let Some(mut operator) = unless_unknown(operator) else { return Ok(RateBansResponse::default()) };
-    let mut found = unless_unknown(ask(&mut operator, prefixes, false).await).unwrap_or_default();
+    let mut found = unless_unknown(ask(&mut operator, prefixes, Question::Running).await).unwrap_or_default();
     if !found.bans.is_empty() {
-        found = ask(&mut operator, prefixes, true).await.context("cannot lift the bans of rate limits")?;
+        found = ask(&mut operator, prefixes, Question::Lift)
+            .await
+            .context("cannot lift the bans of rate limits")?;
     }
     Ok(with_warning(found))
 }
@@ -49,16 +65,25 @@ pub fn unless_unknown<T>(result: anyhow::Result<T>) -> Option<T> {
         .ok()
 }
 
-async fn ask(operator: &mut Operator, prefixes: &[IpNet], lift: bool) -> anyhow::Result<RateBansResponse> {
+async fn ask(
+    operator: &mut Operator,
+    prefixes: &[IpNet],
+    question: Question,
+) -> anyhow::Result<RateBansResponse> {
     let mut all = RateBansResponse::default();
     for part in prefixes.chunks(ADDRESSES_PER_REQUEST) {
-        let request = RateBansRequest { prefixes: part.iter().map(IpNet::to_string).collect(), lift };
+        let request = RateBansRequest {
+            prefixes: part.iter().map(IpNet::to_string).collect(),
+            lift: question == Question::Lift,
+            history: question == Question::RunningAndEnded,
+        };
         let found = match operator.rate_bans(request).await {
             // An older operator has no rules with `banFor`.
             Err(status) if status.code() == Code::Unimplemented => break,
             result => answer(result)?,
         };
         all.bans.extend(found.bans);
+        all.ended.extend(found.ended);
         all.omitted += found.omitted;
         all.silent_nodes.extend(found.silent_nodes);
     }

@@ -1,6 +1,7 @@
 //! `kubectl sluice why`.
 
 pub mod address;
+mod history;
 pub mod uncovered;
 
 use std::process::ExitCode;

@@ -1,5 +1,7 @@
 //! Answers the leader's requests to list or lift the bans of rate limits.
 
+pub mod history;
+
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_datapath::{BannedSource, Datapath};
@@ -7,14 +9,24 @@ use sluice_plan::NEVER_BANNED;
 use sluice_proto::v1::{RateBan, RateBansRequest, RateBansResponse};
 
 use crate::datapath_thread::DatapathHandle;
+use history::BanHistory;
 
-/// The response names at most `most` bans.
+/// The response names at most `most` running bans, and as many ended ones.
 pub async fn answer(
     kernel: &DatapathHandle,
+    history: &BanHistory,
     request: &RateBansRequest,
     most: usize,
 ) -> anyhow::Result<RateBansResponse> {
     let prefixes: Vec<IpNet> = request.prefixes.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+    if request.history || request.lift {
+        // A ban that has just begun or ended must not be missing from the history.
+        history.update(kernel).await?;
+    }
+    let mut ended = Vec::new();
+    if request.history {
+        ended = history.ended(&AddressSet::collect(prefixes.iter().copied()), most).await;
+    }
     let lifts = request.lift;
     let bans = kernel.call(move |datapath| select(datapath, prefixes, lifts)).await??;
     let omitted = bans.len().saturating_sub(most) as u64;
@@ -22,6 +34,7 @@ pub async fn answer(
         bans: bans.into_iter().take(most).map(message).collect(),
         omitted,
         silent_nodes: Vec::new(),
+        ended,
     })
 }
 
@@ -40,7 +53,7 @@ fn select(
         .with_bans(|bans| bans.select(|prefix| chosen.overlap(prefix).is_some() && !is_exempt(prefix), lifts))
 }
 
-fn message(BannedSource { prefix, filter, rule, is_audited, left }: BannedSource) -> RateBan {
+fn message(BannedSource { prefix, filter, rule, is_audited, left, .. }: BannedSource) -> RateBan {
     let seconds_left = left.as_secs_f64().ceil() as u32;
     RateBan { prefix: prefix.to_string(), filter, rule, audited: is_audited, seconds_left, nodes: Vec::new() }
 }

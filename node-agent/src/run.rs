@@ -22,6 +22,7 @@ use crate::capture::Capturer;
 use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
+use crate::rate_bans::history::BanHistory;
 use crate::report::drop_samples;
 use crate::sampler::{Sampler, SamplerChannels, SamplerStats, TrafficLease};
 use crate::startup::start;
@@ -84,8 +85,10 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
         });
     }
     parts.spawn(registrations);
+    let bans = BanHistory::open(store.clone());
+    parts.spawn(bans.clone().follow(datapath.clone(), plan.clone()));
     let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store, has_booted)?;
-    parts.spawn(wired.checker.run(datapath.clone()));
+    parts.spawn(wired.checker.run(datapath.clone(), bans));
     parts.spawn(wired.capturer.run(datapath.clone()));
     parts.spawn(drop_samples::follow(
         datapath.clone(),

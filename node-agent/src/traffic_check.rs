@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::balancer::{NodeView, Tunnels};
 use crate::datapath_thread::DatapathHandle;
+use crate::rate_bans::history::BanHistory;
 use target::Target;
 
 /// The steps that can wait, and those that can run at once.
@@ -34,7 +35,7 @@ pub struct TrafficChecker {
 
 impl TrafficChecker {
     /// Runs until the client ends.
-    pub async fn run(mut self, kernel: DatapathHandle) -> anyhow::Result<()> {
+    pub async fn run(mut self, kernel: DatapathHandle, bans: BanHistory) -> anyhow::Result<()> {
         let (mut target, mut running) = (Target::new(kernel.clone()), JoinSet::new());
         loop {
             let step = tokio::select! {
@@ -60,6 +61,7 @@ impl TrafficChecker {
                     let work = observe(
                         step,
                         kernel.clone(),
+                        bans.clone(),
                         self.view.borrow().clone(),
                         self.tunnels.borrow().clone(),
                     );
@@ -74,6 +76,7 @@ impl TrafficChecker {
 async fn observe(
     step: CheckStep,
     kernel: DatapathHandle,
+    bans: BanHistory,
     view: Arc<NodeView>,
     tunnels: Tunnels,
 ) -> anyhow::Result<CheckObservation> {
@@ -95,7 +98,7 @@ async fn observe(
         }
         Action::RateBans => {
             let request = step.bans.as_ref().context("the step selects no bans")?;
-            seen.bans = Some(crate::rate_bans::answer(&kernel, request, step.count as usize).await?);
+            seen.bans = Some(crate::rate_bans::answer(&kernel, &bans, request, step.count as usize).await?);
         }
         _ => bail!("the agent does not know this step: upgrade it"),
     }

@@ -4,6 +4,7 @@
 
 mod addresses;
 pub mod auth;
+pub mod block_history;
 mod capture;
 mod drop_watch;
 pub mod force_new_cluster;
@@ -76,6 +77,7 @@ pub struct AdminService {
     pub captures: Captures,
     pub traffic_checks: TrafficChecks,
     pub history: traffic_history::TrafficHistory,
+    pub block_history: block_history::BlockHistory,
     /// Issues join tokens. It is `None` in a cluster, whose agents use ServiceAccount tokens.
     pub join: Option<Tokens>,
     /// `None` unless this replica is the leader.
@@ -312,7 +314,17 @@ impl Admin for AdminService {
         for kind in [Kind::XdpFilter, Kind::XdpAddressSet, Kind::XdpNode] {
             principal.require("list", kind).await?;
         }
-        let look_up = move || addresses::look_up(&fleet_status, &visibility, request.get_ref());
+        let history = self.block_history.clone();
+        let look_up = move || {
+            let request = request.get_ref();
+            let mut reports = addresses::look_up(&fleet_status, &visibility, request)?;
+            if let (true, [report], [prefix]) = (request.all_rules, &mut reports[..], &request.prefixes[..])
+                && let Ok(prefix) = prefix.parse::<ipnet::IpNet>()
+            {
+                report.ended_blocks = history.ended(prefix.addr());
+            }
+            Ok(reports)
+        };
         let reports = tokio::task::spawn_blocking(look_up)
             .await
             .map_err(|error| Status::internal(error.to_string()))?;

@@ -28,6 +28,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+use crate::admin::block_history::BlockHistory;
 use crate::admin::force_new_cluster::ForceNewCluster;
 use crate::admin::traffic_history::TrafficHistory;
 use crate::admin::{AdminService, LeaderProxy};
@@ -244,6 +245,7 @@ async fn serve(
         captures: captures.clone(),
         traffic_checks: crate::admin::TrafficChecks::new(check_steps.clone()),
         history: TrafficHistory::record(fleet_status.subscribe()),
+        block_history: BlockHistory::record(dir, fleet_status.subscribe()),
         join,
         inbox: inbox.clone(),
     };

@@ -10,7 +10,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use sluice_crds::{Kind, printable};
 use sluice_proto::v1::{
-    AddressListing, AddressReport, AddressRule, ListRequest, LookUpAddressesRequest, NodeStatus, PolicyStatus,
+    AddressListing, AddressReport, AddressRule, ListRequest, LookUpAddressesRequest, NodeStatus,
+    PolicyStatus, RateBansResponse,
 };
 
 use crate::args::Output;
@@ -39,7 +40,8 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
         .addresses
         .pop()
         .context("the operator sent no answer")?;
-    let bans = rate_bans::list(operator, &[address.into()]).await?.bans;
+    let RateBansResponse { bans, ended, .. } = rate_bans::with_history(operator, address).await?;
+    let history = super::history::merge(ended, std::mem::take(&mut report.ended_blocks));
     let is_banned = bans.iter().any(|ban| !ban.audited) && Verdict::of(&report) != Verdict::Blocked;
     if is_banned {
         // The operator derives these ports from the rules alone.
@@ -54,6 +56,7 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
             let mut value = structured(address, verdict, &report);
             value["confirmed"] = is_confirmed.into();
             value["rateBans"] = rate_bans::structured(&bans).into();
+            value["history"] = history.iter().map(super::history::structured).collect();
             print_structured(&value, output)?;
         }
         Output::Table | Output::Wide => {
@@ -75,6 +78,9 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
             lines(&report, limit, Timestamp::now())
                 .iter()
                 .try_for_each(|line| print_line(printable(line)))?;
+            for line in super::history::lines(&history, limit) {
+                print_line(printable(&line))?;
+            }
         }
     }
     Ok(if matches!(verdict, Verdict::Blocked | Verdict::PartlyBlocked) {

@@ -20,6 +20,8 @@ pub struct BannedSource {
     /// The rule only counts the packets.
     pub is_audited: bool,
     pub left: Duration,
+    /// The time since the ban began.
+    pub age: Duration,
 }
 
 pub struct BanTable<'a> {
@@ -90,7 +92,13 @@ impl<'a> BanTable<'a> {
             IpAddr::V4(_) => (limit.mask_v4 as u32).count_ones(),
             IpAddr::V6(_) => limit.mask[0].count_ones() + limit.mask[1].count_ones(),
         };
-        let (prefix, filter) = (IpNet::new(address, length as u8).ok()?, filter.policy.name.clone());
-        Some(BannedSource { prefix, filter, rule: name.to_string(), is_audited: *is_audited, left })
+        Some(BannedSource {
+            prefix: IpNet::new(address, length as u8).ok()?,
+            filter: filter.policy.name.clone(),
+            rule: name.to_string(),
+            is_audited: *is_audited,
+            left,
+            age: self.now.saturating_sub(Duration::from_nanos(ban.since)),
+        })
     }
 }

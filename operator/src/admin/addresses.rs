@@ -52,6 +52,7 @@ pub fn look_up(
                 .map(|entry| format!("{} {}", if entry.protocol == 6 { "TCP" } else { "UDP" }, entry.port))
                 .collect(),
             reachable: if has_ports { super::open_ports::of_source(status, address) } else { Vec::new() },
+            ended_blocks: Vec::new(),
             listings: listings::of(facts, address),
             origin: origins::of(facts, address),
             rules: rules.filter_map(|rule| with_nodes(status, visibility, rule)).chain(of_nodes).collect(),

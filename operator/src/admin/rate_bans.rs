@@ -7,7 +7,7 @@ use futures::StreamExt;
 use ipnet::IpNet;
 use sluice_distribute::CheckSteps;
 use sluice_proto::v1::check_step::Action;
-use sluice_proto::v1::{CheckStep, RateBan, RateBansRequest, RateBansResponse};
+use sluice_proto::v1::{CheckStep, EndedBan, RateBan, RateBansRequest, RateBansResponse};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -18,6 +18,8 @@ use crate::fleet_status::FleetStatus;
 const TIME_LIMIT: Duration = Duration::from_secs(8);
 /// The nodes share this many bans in one response. With the longest names, they stay below gRPC's limit of 4 MiB.
 const MAX_LISTED: usize = 10_000;
+/// In a fleet up to this size, nodes without a rule that bans are asked for their history too. Their rule may just have been removed.
+const MAX_NODES_FOR_HISTORY: usize = 64;
 
 pub async fn ask(
     steps: &CheckSteps,
@@ -27,7 +29,7 @@ pub async fn ask(
     if let Some(text) = request.prefixes.iter().find(|text| text.parse::<IpNet>().is_err()) {
         return Err(Status::invalid_argument(format!("{text:?} is not a prefix")));
     }
-    let nodes = banning_nodes(fleet);
+    let nodes = banning_nodes(fleet, request.history);
     let (count, deadline) = (MAX_LISTED.div_ceil(nodes.len().max(1)) as u32, Instant::now() + TIME_LIMIT);
     let ask_node = |(node, is_connected): (String, bool)| async move {
         let (action, bans) = (Action::RateBans.into(), Some(request.clone()));
@@ -40,12 +42,18 @@ pub async fn ask(
 }
 
 /// Returns each node that may have bans, and whether it is connected. An agent that takes no steps is too old to ban.
-fn banning_nodes(fleet: &FleetStatus) -> Vec<(String, bool)> {
-    let assigned =
-        fleet.addresses.node_filters.iter().filter(|(_, filters)| filters.iter().any(|filter| filter.bans()));
-    let known = assigned.filter_map(|(name, _)| fleet.nodes.get_key_value(name));
-    let able = known.filter(|(_, node)| node.capabilities.as_ref().is_none_or(|can| can.traffic_check));
-    able.map(|(name, node)| (name.clone(), node.connected)).collect()
+fn banning_nodes(fleet: &FleetStatus, for_history: bool) -> Vec<(String, bool)> {
+    let asks_all = for_history && fleet.nodes.len() <= MAX_NODES_FOR_HISTORY;
+    let mut nodes = Vec::new();
+    for (name, node) in &fleet.nodes {
+        let filters = fleet.addresses.node_filters.get(name);
+        let bans = filters.is_some_and(|filters| filters.iter().any(|filter| filter.bans()));
+        let takes_steps = node.capabilities.as_ref().is_none_or(|capabilities| capabilities.traffic_check);
+        if takes_steps && (bans || (asks_all && node.connected)) {
+            nodes.push((name.clone(), node.connected));
+        }
+    }
+    nodes
 }
 
 fn merge(answers: BTreeMap<String, Option<RateBansResponse>>) -> RateBansResponse {
@@ -56,6 +64,7 @@ fn merge(answers: BTreeMap<String, Option<RateBansResponse>>) -> RateBansRespons
             continue;
         };
         all.omitted = all.omitted.saturating_add(answer.omitted);
+        all.ended.extend(answer.ended.into_iter().map(|ended| EndedBan { node: node.clone(), ..ended }));
         for ban in answer.bans {
             let Ok(prefix) = ban.prefix.parse::<IpNet>() else { continue };
             let (key, seconds_left) =
@@ -65,6 +74,7 @@ fn merge(answers: BTreeMap<String, Option<RateBansResponse>>) -> RateBansRespons
             known.nodes.push(node.clone());
         }
     }
+    all.ended.sort_by_key(|ended| std::cmp::Reverse(ended.ended));
     RateBansResponse { bans: bans.into_values().collect(), ..all }
 }
 
@@ -77,10 +87,13 @@ mod tests {
         let ban =
             |seconds_left| RateBan { prefix: "192.0.2.7/32".into(), seconds_left, ..RateBan::default() };
         let answer = |seconds| {
-            Some(RateBansResponse { bans: vec![ban(seconds)], omitted: 1, silent_nodes: Vec::new() })
+            Some(RateBansResponse { bans: vec![ban(seconds)], omitted: 1, ..RateBansResponse::default() })
         };
         let merged = merge([("a".into(), answer(5)), ("b".into(), answer(9)), ("c".into(), None)].into());
         let bans = vec![RateBan { nodes: vec!["a".into(), "b".into()], ..ban(9) }];
-        assert_eq!(merged, RateBansResponse { bans, omitted: 2, silent_nodes: vec!["c".into()] });
+        assert_eq!(
+            merged,
+            RateBansResponse { bans, omitted: 2, silent_nodes: vec!["c".into()], ended: Vec::new() }
+        );
     }
 }

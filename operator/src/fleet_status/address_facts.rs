@@ -7,10 +7,10 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_crds::Kind;
-use sluice_index::{Desired, Index, Policy, Snapshot};
+use sluice_index::{Desired, Index, Object, ObjectKey, Policy, Snapshot};
 use sluice_lint::machine::{Regions, run_order};
 use sluice_plan::Fleet;
-use sluice_policy::{Filter, ListRef, Origin, Protection, SetDefinition};
+use sluice_policy::{Filter, ListRef, Origin, Protection, SetDefinition, SetEntry};
 use sluice_sets::{AddressList, Contents, Database, origin_of};
 
 /// Shares all large parts with the index.
@@ -75,6 +75,24 @@ impl AddressFacts {
                 .map(|(_, pods)| IpNet::aggregate(&pods))
                 .unwrap_or_default(),
         }
+    }
+
+    /// Returns the entries of a set that have not expired, each with its comment.
+    pub fn live_entries<'a>(
+        &'a self,
+        set: &'a SetDefinition,
+    ) -> impl Iterator<Item = (&'a SetEntry, Option<&'a str>)> {
+        let key = ObjectKey::new(Kind::XdpAddressSet, "", &set.object.name);
+        let written = match self.desired.objects.get(&key).map(AsRef::as_ref) {
+            // If the source's version was rejected, its entries are not those of the definition.
+            Some(Object::Set(object)) if object.spec.entries.len() == set.entries.len() => {
+                &object.spec.entries[..]
+            }
+            _ => &[],
+        };
+        let live =
+            set.entries.iter().enumerate().filter(|(_, entry)| entry.expires.is_none_or(|at| at > self.now));
+        live.map(|(index, entry)| (entry, written.get(index).and_then(|entry| entry.comment.as_deref())))
     }
 
     pub fn origin(&self, address: IpAddr) -> Origin {

@@ -8,6 +8,7 @@
 
 mod apply_delta;
 mod error;
+pub mod history;
 mod net;
 mod reshard;
 mod set;

@@ -2,8 +2,6 @@
 
 use std::net::IpAddr;
 
-use sluice_crds::Kind;
-use sluice_index::{Object, ObjectKey};
 use sluice_policy::SetDefinition;
 use sluice_proto::v1::AddressListing;
 use sluice_sets::Selection;
@@ -19,32 +17,18 @@ pub fn of(facts: &AddressFacts, address: IpAddr) -> Vec<AddressListing> {
     sets.flat_map(|(_, set)| entries(facts, set, address).chain(lists(facts, set, address))).collect()
 }
 
-fn entries(
-    facts: &AddressFacts,
-    set: &SetDefinition,
+fn entries<'a>(
+    facts: &'a AddressFacts,
+    set: &'a SetDefinition,
     address: IpAddr,
 ) -> impl Iterator<Item = AddressListing> {
-    let written = match facts
-        .desired
-        .objects
-        .get(&ObjectKey::new(Kind::XdpAddressSet, "", &set.object.name))
-        .map(AsRef::as_ref)
-    {
-        // If the source's version was rejected, its entries are not those of the definition.
-        Some(Object::Set(object)) if object.spec.entries.len() == set.entries.len() => {
-            &object.spec.entries[..]
-        }
-        _ => &[],
-    };
-    let live = set.entries.iter().enumerate().filter(move |(_, entry)| {
-        entry.prefix.contains(&address) && entry.expires.is_none_or(|at| at > facts.now)
-    });
-    live.map(move |(index, entry)| AddressListing {
+    let containing = facts.live_entries(set).filter(move |(entry, _)| entry.prefix.contains(&address));
+    containing.map(|(entry, comment)| AddressListing {
         set: set.object.name.clone(),
         list: String::new(),
         prefix: entry.prefix.to_string(),
         expires: entry.expires.unwrap_or_default(),
-        comment: written.get(index).and_then(|entry| entry.comment.clone()).unwrap_or_default(),
+        comment: comment.unwrap_or_default().to_owned(),
     })
 }
 
