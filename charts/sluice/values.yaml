@@ -192,6 +192,8 @@ agent:
   layer2: true
   # Send up to 1,000 ARP frames per second instead of 10, so that many VIPs fail over at once. Leave it off with dynamic ARP inspection.
   arpBursts: false
+  # Log dropped packets, and those that a rule in Audit mode would drop. Each node writes at most 200 lines in 10 seconds.
+  logDrops: false
   # Kernel routing table that has a route for each VIP that the node can serve, for BIRD or FRR to export. 0: no routes.
   routeTable: 5353
   # Host directory for the agent's plan and certificate.

@@ -142,6 +142,7 @@ fn agent_config(
         take_turns: sluice_datapath::TakeTurns::Never,
         layer2: true,
         arp_bursts: false,
+        log_drops: args.log_drops,
         route_table: Some(sluice_agent::Config::DEFAULT_ROUTE_TABLE),
         bgp_passwords: sluice_agent::Config::DEFAULT_BGP_PASSWORDS.into(),
         first_plan_timeout: FIRST_PLAN_TIMEOUT,

@@ -114,6 +114,9 @@ pub struct RunArgs {
     /// Send up to 1,000 ARP frames per second instead of 10, so that many VIPs fail over at once; unsafe with dynamic ARP inspection
     #[arg(long, env = "SLUICE_ARP_BURSTS", value_parser = BoolishValueParser::new())]
     pub arp_bursts: bool,
+    /// Log dropped packets, and those that a rule in Audit mode would drop; at most 200 lines in 10 seconds
+    #[arg(long, env = "SLUICE_LOG_DROPS", value_parser = BoolishValueParser::new())]
+    pub log_drops: bool,
     /// Routing table that gets a route for each VIP that this node can serve, for export by BGP; 0 turns this off
     #[arg(long, env = "SLUICE_ROUTE_TABLE", value_name = "NUMBER", value_parser = route_table)]
     #[arg(default_value_t = Config::DEFAULT_ROUTE_TABLE)]
@@ -189,6 +192,7 @@ impl TryFrom<RunArgs> for Config {
             take_turns: args.attach_in_turns,
             layer2: !args.no_layer2,
             arp_bursts: args.arp_bursts,
+            log_drops: args.log_drops,
             bgp_passwords: args.bgp_passwords,
             route_table: Some(args.route_table).filter(|table| *table != 0),
             first_plan_timeout: Duration::ZERO,

@@ -34,6 +34,8 @@ pub struct Config {
     pub layer2: bool,
     /// Whether announcements may exceed the ARP rate that switches allow by default.
     pub arp_bursts: bool,
+    /// Write samples of dropped packets to the log.
+    pub log_drops: bool,
     /// The directory with the passwords of BGP peers.
     pub bgp_passwords: PathBuf,
     /// The routing table that gets a route for each served VIP. `None` turns the routes off.

@@ -3,6 +3,7 @@
 pub mod apply_results;
 pub mod counters;
 pub mod drift;
+mod drop_log;
 pub mod drop_samples;
 pub mod layer2;
 pub mod plan_summary;

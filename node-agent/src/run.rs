@@ -23,7 +23,7 @@ use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
 use crate::rate_bans::history::BanHistory;
-use crate::report::drop_samples;
+use crate::report::drop_samples::DropSampler;
 use crate::sampler::{Sampler, SamplerChannels, SamplerStats, TrafficLease};
 use crate::startup::start;
 use crate::steering::{Steering, sockets};
@@ -90,11 +90,10 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
     let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store, has_booted)?;
     parts.spawn(wired.checker.run(datapath.clone(), bans));
     parts.spawn(wired.capturer.run(datapath.clone()));
-    parts.spawn(drop_samples::follow(
-        datapath.clone(),
-        wired.sampling,
-        wired.sampler.traffic_batches.clone(),
-    ));
+    let batches = wired.sampler.traffic_batches.clone();
+    parts.spawn(
+        DropSampler::new(datapath.clone(), plan.clone(), batches, config.log_drops).run(wired.sampling),
+    );
     parts.spawn(pause::follow(config.state.clone(), datapath.clone(), wired.traffic_lease.reapply.clone()));
     let defences = datapath.call(|datapath| datapath.defences().clone()).await?;
     let sampler = Sampler::new(defences, Netlink::open()?, wired.sampler);

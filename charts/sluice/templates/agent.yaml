@@ -82,6 +82,9 @@ spec:
         {{- if .Values.agent.arpBursts }}
         - {name: SLUICE_ARP_BURSTS, value: "true"}
         {{- end }}
+        {{- if .Values.agent.logDrops }}
+        - {name: SLUICE_LOG_DROPS, value: "true"}
+        {{- end }}
         - {name: SLUICE_ROUTE_TABLE, value: {{ dig "routeTable" 5353 .Values.agent | int64 | quote }}}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}

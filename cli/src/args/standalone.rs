@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use sluice_telemetry::TelemetryArgs;
 
 use super::label::label;
@@ -39,6 +40,9 @@ pub struct Standalone {
     /// Listen address for /metrics, /healthz and /readyz
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9090")]
     pub metrics: SocketAddr,
+    /// Log dropped packets, and those that a rule in Audit mode would drop; at most 200 lines in 10 seconds
+    #[arg(long, env = "SLUICE_LOG_DROPS", value_parser = BoolishValueParser::new())]
+    pub log_drops: bool,
     /// Name of this node [default: the host name]
     #[arg(long)]
     pub node: Option<String>,

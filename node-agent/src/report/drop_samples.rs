@@ -1,83 +1,128 @@
-//! Collects samples of dropped packets while the operator requests them.
+//! Collects samples of dropped packets while the operator requests them, or always if the drop log is on.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sluice_datapath::{Dropped, DroppedPacket};
+use sluice_plan::NodePlan;
 use sluice_proto::v1::{DropSample, SampleBatch, SampleRequest};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep};
 
+use super::drop_log::DropLog;
 use crate::datapath_thread::DatapathHandle;
 
 /// The interval between reads of the kernel's ring. At this interval, the ring can take a few thousand packets per second.
-const EVERY: Duration = Duration::from_millis(100);
+const READ_INTERVAL: Duration = Duration::from_millis(100);
 /// The limit on the sampling duration that the operator can request.
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_REQUEST: Duration = Duration::from_secs(60);
+/// The kernel stops sampling this long after the agent's last renewal, so it also stops if the agent dies.
+const LEASE: Duration = Duration::from_secs(20);
 
-/// Runs until the request channel closes.
-///
-/// # Errors
-/// The data plane's thread has exited.
-pub async fn follow(
+pub struct DropSampler {
     kernel: DatapathHandle,
-    mut requests: watch::Receiver<SampleRequest>,
+    plan: watch::Receiver<Arc<NodePlan>>,
     batches: mpsc::Sender<SampleBatch>,
-) -> anyhow::Result<()> {
-    let mut look = interval(EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut until = None::<Instant>;
-    // Counts carried over from batches that did not fit into the stream's queue.
-    let (mut lost, mut suppressed) = (0, 0);
-    loop {
-        tokio::select! {
-            changed = requests.changed() => {
-                if changed.is_err() {
-                    return Ok(());
+    log: Option<DropLog>,
+    /// The operator's request, with the time at which it expires.
+    request: Option<(SampleRequest, Instant)>,
+    /// The time of the next renewal. `None` while the kernel does not sample.
+    renewal: Option<Instant>,
+    /// The counts of the batches that did not fit into the stream's queue.
+    unsent_lost: u64,
+    unsent_suppressed: u64,
+}
+
+impl DropSampler {
+    pub fn new(
+        kernel: DatapathHandle,
+        plan: watch::Receiver<Arc<NodePlan>>,
+        batches: mpsc::Sender<SampleBatch>,
+        logs_drops: bool,
+    ) -> DropSampler {
+        let log = logs_drops.then(|| DropLog::new(std::time::Instant::now()));
+        DropSampler {
+            kernel,
+            plan,
+            batches,
+            log,
+            request: None,
+            renewal: None,
+            unsent_lost: 0,
+            unsent_suppressed: 0,
+        }
+    }
+
+    /// Runs until the request channel closes.
+    ///
+    /// # Errors
+    /// The data plane's thread has exited.
+    pub async fn run(mut self, mut requests: watch::Receiver<SampleRequest>) -> anyhow::Result<()> {
+        loop {
+            self.renew_or_stop().await?;
+            tokio::select! {
+                changed = requests.changed() => {
+                    if changed.is_err() {
+                        return Ok(());
+                    }
+                    let request = *requests.borrow_and_update();
+                    let duration = Duration::from_millis(request.for_ms.into()).min(MAX_REQUEST);
+                    self.request = Some((request, Instant::now() + duration));
                 }
-                let for_ms = requests.borrow_and_update().for_ms;
-                let how_long = Duration::from_millis(for_ms.into()).min(LONGEST);
-                until = switch(&kernel, how_long).await?;
-            }
-            _ = look.tick(), if until.is_some() => {
-                if let Some(mut batch) = take(&kernel).await? {
-                    let wants_audited = requests.borrow().audited;
-                    batch.samples.retain(|sample| wants_audited || !sample.audited);
-                    batch.lost += lost;
-                    batch.suppressed += suppressed;
-                    (lost, suppressed) = match batches.try_send(batch) {
-                        Ok(()) => (0, 0),
-                        Err(error) => {
-                            let batch = error.into_inner();
-                            (batch.lost + batch.samples.len() as u64, batch.suppressed)
-                        }
-                    };
-                }
-                if until.is_some_and(|until| until < Instant::now()) {
-                    until = switch(&kernel, Duration::ZERO).await?;
-                }
+                () = sleep(READ_INTERVAL), if self.renewal.is_some() => self.read().await?,
             }
         }
     }
-}
 
-/// Starts, extends or stops sampling. Returns the time at which it expires, or `None` if it is off.
-async fn switch(kernel: &DatapathHandle, how_long: Duration) -> anyhow::Result<Option<Instant>> {
-    let until = Instant::now() + how_long;
-    match kernel.call(move |datapath| datapath.sample_drops(how_long)).await? {
-        Ok(()) => Ok((!how_long.is_zero()).then_some(until)),
-        Err(error) => {
+    async fn renew_or_stop(&mut self) -> anyhow::Result<()> {
+        let now = Instant::now();
+        self.request.take_if(|(_, expires)| *expires <= now);
+        let is_wanted = self.log.is_some() || self.request.is_some();
+        if is_wanted && self.renewal.is_none_or(|renewal| renewal <= now) {
+            self.renewal = Some(now + LEASE / 2);
+            self.sample_for(LEASE).await?;
+        } else if !is_wanted && self.renewal.take().is_some() {
+            self.sample_for(Duration::ZERO).await?;
+        }
+        Ok(())
+    }
+
+    async fn sample_for(&self, duration: Duration) -> anyhow::Result<()> {
+        if let Err(error) = self.kernel.call(move |datapath| datapath.sample_drops(duration)).await? {
             tracing::warn!(%error, "cannot sample dropped packets");
-            Ok(None)
         }
+        Ok(())
     }
-}
 
-async fn take(kernel: &DatapathHandle) -> anyhow::Result<Option<SampleBatch>> {
-    match kernel.call(|datapath| datapath.dropped()).await? {
-        Ok(dropped) => Ok((dropped != Dropped::default()).then(|| batch(dropped))),
-        Err(error) => {
-            tracing::warn!(%error, "cannot read the samples of dropped packets");
-            Ok(None)
+    async fn read(&mut self) -> anyhow::Result<()> {
+        let mut dropped = match self.kernel.call(|datapath| datapath.dropped()).await? {
+            Ok(dropped) => dropped,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the samples of dropped packets");
+                return Ok(());
+            }
+        };
+        if let Some(log) = &mut self.log {
+            let plan = self.plan.borrow().clone();
+            log.write(&dropped.packets, &plan, std::time::Instant::now());
+        }
+        if let Some((request, _)) = self.request {
+            dropped.packets.retain(|packet| request.audited || !packet.is_audited);
+            self.send(dropped);
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, mut dropped: Dropped) {
+        if dropped == Dropped::default() {
+            return;
+        }
+        dropped.lost += std::mem::take(&mut self.unsent_lost);
+        dropped.suppressed += std::mem::take(&mut self.unsent_suppressed);
+        if let Err(error) = self.batches.try_send(batch(dropped)) {
+            let unsent = error.into_inner();
+            self.unsent_lost = unsent.lost + unsent.samples.len() as u64;
+            self.unsent_suppressed = unsent.suppressed;
         }
     }
 }

@@ -1,0 +1,128 @@
+//! Writes samples of dropped packets to the agent's log, within a fixed rate.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use sluice_datapath::DroppedPacket;
+use sluice_flood::mine::Packet;
+use sluice_plan::NodePlan;
+
+/// The log gets this many lines in each period, which is 20 per second. journald's default limit is 333 per second.
+const LINES_PER_PERIOD: u32 = 200;
+const PERIOD: Duration = Duration::from_secs(10);
+/// One remote address gets this many lines in a period.
+const LINES_PER_PEER: u32 = 5;
+/// The further lines of addresses may use only this many of a period's lines. The rest is for the first line of each address.
+const LINES_FOR_REPEATS: u32 = LINES_PER_PERIOD / 4;
+
+pub struct DropLog {
+    period_end: Instant,
+    lines: u32,
+    repeats: u32,
+    /// The lines of this period, by remote address. Frames without IP share the key `None`.
+    lines_by_peer: HashMap<Option<IpAddr>, u32>,
+    /// An estimate of this period's packets that have no line.
+    unlogged_packets: u64,
+}
+
+impl DropLog {
+    pub fn new(now: Instant) -> DropLog {
+        DropLog {
+            period_end: now + PERIOD,
+            lines: 0,
+            repeats: 0,
+            lines_by_peer: HashMap::new(),
+            unlogged_packets: 0,
+        }
+    }
+
+    /// Call it regularly, even without packets, so that it reports the end of each period.
+    pub fn write(&mut self, packets: &[DroppedPacket], plan: &NodePlan, now: Instant) {
+        if now >= self.period_end {
+            if self.unlogged_packets > 0 {
+                tracing::info!(target: "drops", packets = self.unlogged_packets, "further packets were not logged");
+            }
+            *self = DropLog::new(now);
+        }
+        for dropped in packets {
+            let packet = Packet::parse(&dropped.bytes, dropped.length);
+            let peer = packet
+                .as_ref()
+                .map(|packet| if dropped.is_outgoing { packet.destination() } else { packet.source() });
+            let is_logged = self.admits(peer);
+            if is_logged {
+                log(dropped, packet.as_ref(), plan);
+            }
+            self.unlogged_packets += u64::from(dropped.weight).saturating_sub(is_logged.into());
+        }
+    }
+
+    /// Whether the peer gets another line, which then counts.
+    fn admits(&mut self, peer: Option<IpAddr>) -> bool {
+        if self.lines >= LINES_PER_PERIOD {
+            return false;
+        }
+        let own_lines = self.lines_by_peer.entry(peer).or_default();
+        if *own_lines > 0 {
+            if *own_lines >= LINES_PER_PEER || self.repeats >= LINES_FOR_REPEATS {
+                return false;
+            }
+            self.repeats += 1;
+        }
+        *own_lines += 1;
+        self.lines += 1;
+        true
+    }
+}
+
+fn log(dropped: &DroppedPacket, packet: Option<&Packet>, plan: &NodePlan) {
+    let filters = plan.filters.parts.iter().map(|part| &part.policy);
+    let mut policies = filters.chain(plan.balancers.parts.iter().map(|part| &part.policy));
+    let uid = &dropped.owner.policy;
+    let policy = policies.find(|policy| policy.uid == *uid).map_or(uid, |policy| &policy.name);
+    let message = if dropped.is_audited { "packet would be dropped" } else { "packet dropped" };
+    tracing::info!(
+        target: "drops",
+        interface = dropped.interface,
+        direction = if dropped.is_outgoing { "Out" } else { "In" },
+        source = packet.map(|packet| tracing::field::display(packet.source())),
+        destination = packet.map(|packet| tracing::field::display(packet.destination())),
+        protocol = packet.map(Packet::protocol),
+        source_port = packet.and_then(Packet::source_port),
+        destination_port = packet.and_then(Packet::destination_port),
+        length = dropped.length,
+        policy,
+        rule = dropped.owner.name,
+        "{message}"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn admitted(log: &mut DropLog, hosts: impl Iterator<Item = u32>) -> u32 {
+        hosts.map(|host| u32::from(log.admits(Some(Ipv4Addr::from_bits(host).into())))).sum()
+    }
+
+    #[test]
+    fn noisy_sources_leave_lines_for_the_others() {
+        let mut log = DropLog::new(Instant::now());
+        assert_eq!(admitted(&mut log, std::iter::repeat_n(0, 2_000)), LINES_PER_PEER);
+        admitted(&mut log, (1..100).cycle().take(2_000));
+        assert_eq!(admitted(&mut log, 1_000..1_020), 20);
+    }
+
+    #[test]
+    fn a_flood_from_forged_sources_stays_within_the_rate() {
+        let start = Instant::now();
+        let mut log = DropLog::new(start);
+        assert_eq!(admitted(&mut log, 0..10_000), LINES_PER_PERIOD);
+        assert_eq!(log.lines_by_peer.len(), LINES_PER_PERIOD as usize);
+        log.write(&[], &NodePlan::default(), start + PERIOD);
+        assert_eq!(admitted(&mut log, 0..1), 1);
+    }
+}
