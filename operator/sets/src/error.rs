@@ -46,6 +46,10 @@ pub enum ListError {
     #[error("has no column or JSON key \"{0}\": correct spec.columns")]
     MissingColumn(String),
     #[error(
+        "skipped a decision with the scope \"{0}\", which names no address: add scopes=ip,range to the query"
+    )]
+    OtherScope(String),
+    #[error(
         "has a fixed format, so spec.columns does not apply: move it to another set and name that set in spec.sets"
     )]
     NoColumns,

@@ -142,7 +142,9 @@ fn read_any_form(
         }
         list
     };
-    if is_json {
+    if json::is_empty(text) {
+        collector.finish()
+    } else if is_json {
         json::read(text, columns, collector).map(warn_of_database)
     } else if !is_ipset && !is_delegation && is_database {
         origin_table::read(text, columns, max_invalid_lines)

@@ -2,6 +2,7 @@
 //!
 //! The visitor never builds a tree, so memory use follows the number of entries and not the size of the document.
 
+mod decision;
 mod record;
 mod records;
 mod visitor;
@@ -28,6 +29,12 @@ pub fn read_spamhaus(text: &[u8], max_invalid_lines: u32) -> Result<AddressList,
         return Err(ListError::NoClosingLine);
     }
     records.finish()
+}
+
+/// Whether the text is a JSON list without entries. Programs in Go, such as CrowdSec, write that as `null`.
+pub fn is_empty(text: &[u8]) -> bool {
+    let visible = || text.iter().filter(|byte| !byte.is_ascii_whitespace());
+    visible().eq(b"null") || visible().eq(b"[]")
 }
 
 pub fn is_spamhaus(text: &[u8]) -> bool {

@@ -41,3 +41,33 @@ fn a_wrong_choice_is_an_error() {
         assert!(read(text, &[column]).contains(expected), "{text:?}: {}", read(text, &[column]));
     }
 }
+
+#[test]
+fn an_empty_json_list_lacks_no_column() {
+    for text in ["null", "null\n", "[]", "[\n]\n"] {
+        assert_eq!(read(text, &["value"]), "", "{text:?}");
+        assert_eq!(read(text, &[]), "", "{text:?}");
+    }
+    assert!(read(r#"{"message": "access forbidden"}"#, &["value"]).contains("no column or JSON key"));
+}
+
+#[test]
+fn a_decision_of_another_scope_is_skipped_with_a_note() {
+    let decisions = r#"[
+        {"scope": "Ip", "type": "ban", "value": "192.0.2.7"},
+        {"scope": "Country", "type": "ban", "value": "NL"},
+        {"value": "203.0.113.1", "type": "ban", "scope": "username"},
+        {"value": "198.51.100.0/24", "scenario": "manual", "scope": "range"},
+        {"scope": "global", "value": "192.0.2.9"},
+        {"value": ["192.0.2.11"]}
+    ]"#;
+    let list = read_columns(decisions.as_bytes(), &["value".to_owned()]).expect("a valid list");
+    let prefixes = Vec::from_iter(list.addresses.iter().map(|prefix| prefix.to_string()));
+    assert_eq!(prefixes, ["192.0.2.7/32", "192.0.2.9/32", "192.0.2.11/32", "198.51.100.0/24"]);
+    assert!(
+        list.warnings[0].starts_with("skipped a decision with the scope \"Country\""),
+        "{:?}",
+        list.warnings
+    );
+    assert!(read(r#"[{"scope": "Ip", "type": "ban", "value": "NL"}]"#, &["value"]).contains("\"NL\""));
+}

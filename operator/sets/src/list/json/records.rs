@@ -32,6 +32,9 @@ pub struct Records {
     pub has_begun: bool,
     /// The value that was visited last, if it is an address or a number.
     pub scalar: Option<Value>,
+    /// If the next value is a text, the visitor copies it to `text`.
+    pub keeps_text: bool,
+    pub text: Option<String>,
     /// The next value is an item of an array.
     pub in_array: bool,
 }

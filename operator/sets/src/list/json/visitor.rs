@@ -6,9 +6,10 @@ use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
+use super::decision::{self, Decision};
 use super::record::{CONTAINER_KEYS, LIST_KEYS, Record, normalize};
 use super::records::{Records, Scalar};
-use crate::error::quote;
+use crate::error::{ListError, quote};
 use crate::list::ends;
 use crate::list::entry::Entry;
 use crate::list::header::is_remark;
@@ -28,6 +29,8 @@ enum Scope {
     Unknown,
     /// Anything. The visitor only looks for the chosen keys.
     Unchosen,
+    /// The same as `List`, but a single text is not collected yet, because the other keys of its object may exclude it.
+    DecisionValue,
 }
 
 /// Visits one value. Returns the addresses in it that it has not collected.
@@ -46,8 +49,18 @@ impl<'a> Entries<'a> {
         Entries { records: self.records, scope }
     }
 
+    /// Notes the start of an array or an object.
+    fn begin_collection(&mut self) {
+        self.records.has_begun = true;
+        self.records.keeps_text = false;
+        if self.scope == Scope::DecisionValue {
+            self.scope = Scope::List;
+        }
+    }
+
     fn visit_other<E: Error>(self, found: impl ToString) -> Result<Vec<Entry>, E> {
-        if self.scope == Scope::List {
+        self.records.keeps_text = false;
+        if matches!(self.scope, Scope::List | Scope::DecisionValue) {
             self.records.add::<E>(Err(found.to_string()))?;
         }
         Ok(Vec::new())
@@ -55,12 +68,31 @@ impl<'a> Entries<'a> {
 
     /// Visits an object whose keys have no meaning, unless the user has chosen them.
     fn search<'de, A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Vec<Entry>, A::Error> {
-        let (mut found, mut scalars) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut scalars = Vec::new();
+        let mut decision = Decision::default();
         while let Some(key) = fields.next_key::<String>()? {
-            let is_read = self.is_chosen(&normalize(&key));
-            let scope = if is_read { Scope::List } else { self.scope };
+            let name = normalize(&key);
+            let is_read = self.is_chosen(&name);
+            let scope = match is_read {
+                true if name == decision::VALUE_KEY => Scope::DecisionValue,
+                true => Scope::List,
+                false => self.scope,
+            };
+            self.records.keeps_text = scope == Scope::DecisionValue || name == decision::SCOPE_KEY;
             found.extend(fields.next_value_seed(self.inner(scope))?);
+            decision.take_field(&name, is_read, self.records.text.take());
             scalars.extend(self.take_scalar(&key, is_read));
+        }
+        match decision.finish() {
+            Some(Ok(text)) => {
+                self.inner(Scope::List).visit_str::<A::Error>(&text)?;
+                self.records.scalar = None;
+            }
+            Some(Err(scope)) => {
+                self.records.collector.warn_of_unread(|| ListError::OtherScope(quote(&scope)))
+            }
+            None => {}
         }
         self.records.check_ends(&scalars);
         Ok(found)
@@ -142,10 +174,13 @@ impl<'de> Visitor<'de> for Entries<'_> {
     fn visit_str<E: Error>(self, text: &str) -> Result<Vec<Entry>, E> {
         let entry = || Entry::parse(text.trim());
         self.records.scalar = ends::Value::parse(text.trim());
+        if std::mem::take(&mut self.records.keeps_text) {
+            self.records.text = Some(text.to_owned());
+        }
         match self.scope {
             Scope::List => self.records.add::<E>(entry().ok_or_else(|| format!("\"{}\"", quote(text))))?,
             Scope::Container | Scope::Unknown => return Ok(entry().into_iter().collect()),
-            Scope::Unchosen => {}
+            Scope::Unchosen | Scope::DecisionValue => {}
         }
         Ok(Vec::new())
     }
@@ -172,8 +207,10 @@ impl<'de> Visitor<'de> for Entries<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Vec<Entry>, A::Error> {
-        self.records.has_begun = true;
-        let (scope, mut found, mut first_three) = (self.scope, Vec::new(), Vec::new());
+        self.begin_collection();
+        let scope = self.scope;
+        let mut found = Vec::new();
+        let mut first_three = Vec::new();
         let is_nested = std::mem::replace(&mut self.records.in_array, true);
         while let Some(more) = items.next_element_seed(self.inner(scope))? {
             found.extend(more);
@@ -192,7 +229,8 @@ impl<'de> Visitor<'de> for Entries<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, fields: A) -> Result<Vec<Entry>, A::Error> {
-        (self.records.has_begun, self.records.in_array) = (true, false);
+        self.begin_collection();
+        self.records.in_array = false;
         if matches!(self.scope, Scope::Unknown | Scope::Unchosen) {
             return self.search(fields);
         }
