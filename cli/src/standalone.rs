@@ -135,7 +135,7 @@ fn agent_config(
         state: state.join("agent"),
         bpffs: args.bpffs.clone(),
         labels: args.labels.iter().cloned().collect(),
-        metrics: None,
+        metrics: Some(args.agent_metrics),
         set_prefixes: None,
         report_interval: Duration::from_secs(1),
         challenges_per_second: None,

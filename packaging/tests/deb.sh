@@ -64,11 +64,18 @@ problems=$(dpkg --verify sluice && systemd-analyze verify /usr/lib/systemd/syste
 grep -q '^glibc [0-9]' /usr/share/doc/sluice/copyright || fail "the package has no licence notices"
 await_output '^standalone$' kubectl_complete-sluice stan
 
+drop_in=/etc/systemd/system/sluice-standalone.service.d/metrics-port.conf
+grep -qx 'Environment=SLUICE_METRICS=127.0.0.1:9465' $drop_in || fail "a first install does not leave port 9090 to Prometheus"
+# An installation of an earlier release has no such file.
+rm $drop_in
+dpkg --log /run/logs/dpkg --install /run/sluice.deb
+[ ! -e $drop_in ] || fail "an upgrade has moved the metrics port"
+
 write_policy /etc/sluice/policies
 test_standalone
 test_operator_and_agent
 
 dpkg --log /run/logs/dpkg --purge sluice
-for file in /usr/bin/kubectl-sluice /etc/default/sluice-agent; do [ ! -e $file ] || fail "the purge left $file"; done
+for file in /usr/bin/kubectl-sluice /etc/default/sluice-agent /etc/systemd/system/sluice-operator.service.d; do [ ! -e $file ] || fail "the purge left $file"; done
 [ -f /var/lib/sluice-operator/pki/ca.key ] || fail "the purge removed the CA"
 echo "ok: the Debian package drops packets with each service"

@@ -23,7 +23,7 @@ pub async fn listen_when_free(address: SocketAddr) -> TcpListener {
                 has_warned = true;
                 tracing::warn!(
                     "cannot serve metrics and probes on {address} ({error}): free the port, or choose another \
-                     address with --metrics"
+                     address with --metrics or --agent-metrics"
                 );
             }
             Err(_) => {}

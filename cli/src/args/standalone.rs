@@ -37,9 +37,12 @@ pub struct Standalone {
     /// Listen address for the CLI [default: 127.0.0.1:9443, or a free port if that one is in use]
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<SocketAddr>,
-    /// Listen address for /metrics, /healthz and /readyz
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9090")]
+    /// Listen address for the operator's /metrics, /healthz and /readyz
+    #[arg(long, env = "SLUICE_METRICS", value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9090")]
     pub metrics: SocketAddr,
+    /// Listen address for the agent's /metrics, /healthz and /readyz
+    #[arg(long, env = "SLUICE_AGENT_METRICS", value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9464")]
+    pub agent_metrics: SocketAddr,
     /// Log dropped packets, and those that a rule in Audit mode would drop; at most 200 lines in 10 seconds
     #[arg(long, env = "SLUICE_LOG_DROPS", value_parser = BoolishValueParser::new())]
     pub log_drops: bool,
