@@ -81,7 +81,10 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
             }
             let entry = IndexEntry::admit(None, 0, &key, &object);
             problems.extend(
-                entry.errors.iter().map(|error| format!("{}: {error}", origin.place(path(error, &key)))),
+                entry
+                    .errors
+                    .iter()
+                    .map(|error| origin.problem(path(error, &key), error.to_string()).to_string()),
             );
             let empty_fields = object.filter_spec().map(empty_field_warnings).unwrap_or_default();
             let warnings = empty_fields.into_iter().chain(entry.last_valid.iter().flat_map(name_warnings));

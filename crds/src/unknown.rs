@@ -11,20 +11,27 @@ use crate::{Kind, definition};
 pub struct UnknownField {
     /// Where it stands, `spec.rules[2].match.sourcePort`.
     pub path: String,
-    /// The known field of the same object whose name is nearest, if any is near.
+    /// The known field of the same object that it is a near misspelling of.
     pub nearest: Option<String>,
     /// The nearest object that does have a field of this name, as `spec.rules[2].match`. Empty for the top level.
     pub belongs_under: Option<String>,
+    /// The fields that its object can have.
+    pub valid: Vec<String>,
 }
 
 impl UnknownField {
     /// Says how to correct the field.
     pub fn advice(&self) -> String {
-        match (self.belongs_under.as_deref(), &self.nearest) {
-            (Some(""), _) => "it belongs at the top level: check its indentation".to_owned(),
-            (Some(parent), _) => format!("it belongs under {parent}: move it there"),
-            (None, Some(near)) => format!("did you mean {near}?"),
-            (None, None) => "correct its name, or remove it".to_owned(),
+        let valid = self.valid.join(", ");
+        match (&self.nearest, self.belongs_under.as_deref()) {
+            (Some(near), _) => format!("did you mean {near}? The valid fields are {valid}"),
+            (None, Some("")) => {
+                format!("it belongs at the top level: check its indentation, or write one of {valid}")
+            }
+            (None, Some(parent)) => {
+                format!("it belongs under {parent}: move it there, or write one of {valid}")
+            }
+            (None, None) => format!("write one of {valid}"),
         }
     }
 }
@@ -41,19 +48,22 @@ pub fn unknown_fields_of(value: &Value, schema: &Value) -> Vec<UnknownField> {
     found
 }
 
-/// The candidate that a misspelt name most likely means, or none where nothing is close.
+/// Returns the candidate that a name is a near misspelling of. Letter case, `_` and `-` do not count.
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    candidates
-        .into_iter()
-        .map(|candidate| (similarity(name, candidate), candidate))
-        .filter(|(score, _)| *score >= 0.75)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
-        .map(|(_, candidate)| candidate)
-}
-
-/// Letter case is the commonest slip and should cost nothing.
-fn similarity(a: &str, b: &str) -> f64 {
-    strsim::jaro_winkler(&a.to_lowercase(), &b.to_lowercase())
+    /// A name may have one typing error, and another for this many letters.
+    const LETTERS_PER_ERROR: usize = 10;
+    let letters = |text: &str| text.replace(['_', '-'], "").to_lowercase();
+    let name = letters(name);
+    let allowed_errors = 1 + name.len() / LETTERS_PER_ERROR;
+    let errors = |candidate: &'a str| {
+        let known = letters(candidate);
+        // Another first letter usually makes another word, as in `nets` and `sets`.
+        let is_comparable =
+            known.chars().next() == name.chars().next() && known.len().abs_diff(name.len()) <= allowed_errors;
+        is_comparable.then(|| (strsim::osa_distance(&name, &known), candidate))
+    };
+    let (errors, candidate) = candidates.into_iter().filter_map(errors).min()?;
+    (errors <= allowed_errors).then_some(candidate)
 }
 
 /// `scopes` holds the path and schema of each enclosing value, and last those of `value` itself.
@@ -66,12 +76,13 @@ fn walk(value: &Value, scopes: &mut Vec<(String, &Value)>, found: &mut Vec<Unkno
                 let path = child_path(&path, name);
                 let Some(schema) = properties.get(name) else {
                     let nearest = nearest(name, properties.keys().map(String::as_str)).map(str::to_owned);
-                    // A slip such as a missing plural is more likely than a misplaced field.
-                    let is_slip = nearest
-                        .as_ref()
-                        .is_some_and(|near| similarity(name, near) > 0.96 || *near == format!("{name}s"));
-                    let belongs_under = if is_slip { None } else { home_of(name, scopes) };
-                    found.push(UnknownField { path, nearest, belongs_under });
+                    let valid = properties.keys().filter(|key| *key != "status").cloned().collect();
+                    found.push(UnknownField {
+                        path,
+                        nearest,
+                        belongs_under: home_of(name, value, scopes),
+                        valid,
+                    });
                     continue;
                 };
                 scopes.push((path, schema));
@@ -94,12 +105,19 @@ fn child_path(parent: &str, name: &str) -> String {
     if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") }
 }
 
-/// Finds the objects with a field `name` that are the fewest levels away, up or down, from the last scope.
-fn home_of(name: &str, scopes: &[(String, &Value)]) -> Option<String> {
+/// Finds the objects with a field `name` that accepts this value, and that are the fewest levels away, up or down, from the last scope.
+fn home_of(name: &str, value: &Value, scopes: &[(String, &Value)]) -> Option<String> {
     let mut homes = Vec::new();
     let objects = scopes.iter().rev().filter(|(_, schema)| schema["properties"].is_object());
     for (levels_up, (path, schema)) in objects.enumerate() {
-        collect_homes(name, path, schema, levels_up, &mut homes);
+        let mut below = Vec::new();
+        collect_homes(name, value, path, schema, levels_up, &mut below);
+        // A field of a distant branch, such as the `port` of a steering rule, merely has the same name.
+        homes.extend(
+            below
+                .into_iter()
+                .filter(|(distance, _)| levels_up == 0 || *distance == levels_up || *distance <= 2),
+        );
     }
     let least = homes.iter().map(|(distance, _)| *distance).min()?;
     let nearest: Vec<String> =
@@ -107,15 +125,23 @@ fn home_of(name: &str, scopes: &[(String, &Value)]) -> Option<String> {
     Some(nearest.join(" or "))
 }
 
-fn collect_homes(name: &str, path: &str, schema: &Value, distance: usize, homes: &mut Vec<(usize, String)>) {
+fn collect_homes(
+    name: &str,
+    value: &Value,
+    path: &str,
+    schema: &Value,
+    distance: usize,
+    homes: &mut Vec<(usize, String)>,
+) {
     if schema["items"].is_object() {
-        return collect_homes(name, &format!("{path}[]"), &schema["items"], distance, homes);
+        return collect_homes(name, value, &format!("{path}[]"), &schema["items"], distance, homes);
     }
     for (field, inner) in schema["properties"].as_object().into_iter().flatten() {
-        if field == name {
+        let allows_value = inner["enum"].as_array().is_none_or(|choices| choices.contains(value));
+        if field == name && allows_value {
             homes.push((distance, path.to_owned()));
         } else if field != "status" {
-            collect_homes(name, &child_path(path, field), inner, distance + 1, homes);
+            collect_homes(name, value, &child_path(path, field), inner, distance + 1, homes);
         }
     }
 }

@@ -62,3 +62,24 @@ fn nearest_finds_slips_and_no_strangers() {
     assert_eq!(nearest("xdpfilter", kinds()), Some("XdpFilter"));
     assert_eq!(nearest("Deployment", kinds()), None);
 }
+
+#[test]
+fn a_guessed_field_gets_the_valid_ones_and_no_misleading_advice() {
+    let advice = |spec: serde_json::Value| {
+        sluice_crds::unknown_fields(&serde_json::json!({"spec": spec}), sluice_crds::Kind::XdpFilter)[0]
+            .advice()
+    };
+    let in_match = |fields: serde_json::Value| advice(serde_json::json!({"rules": [{"match": fields}]}));
+    for guess in ["port", "ports", "from"] {
+        let advice = in_match(serde_json::json!({guess: 80}));
+        assert!(
+            advice.starts_with("write one of ") && advice.contains("destinationPorts"),
+            "{guess}: {advice}"
+        );
+    }
+    assert_eq!(in_match(serde_json::json!({"sources": {"nets": []}})), "write one of cidrs, except, sets");
+    assert!(advice(serde_json::json!({"direction": "out"})).starts_with("write one of "));
+    assert!(
+        in_match(serde_json::json!({"destination_port": 80})).starts_with("did you mean destinationPorts? ")
+    );
+}

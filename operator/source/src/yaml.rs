@@ -15,6 +15,7 @@ use positions::Positions;
 
 /// The nodes that aliases may add to a file. The limit stops a small file from expanding to gigabytes.
 const MAX_ALIASED_NODES: usize = 250_000;
+const NO_BREAK_SPACES: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];
 
 /// The text of one file.
 #[derive(Debug)]
@@ -95,7 +96,18 @@ impl YamlFile {
             Some(at) => format!("{}:{}:{}", self.name, at.line(), at.column()),
             None => self.name.clone(),
         };
-        Problem { place, message: errors::describe(error, &self.positions) }
+        Problem { place, message: self.with_hint(errors::describe(error, &self.positions)) }
+    }
+
+    /// Adds the first no-break space to a message. Text copied from a web page has them, and the error that they cause may be elsewhere.
+    pub fn with_hint(&self, message: String) -> String {
+        let has_space = |line: &str| line.split('#').next().unwrap_or_default().contains(NO_BREAK_SPACES);
+        match self.positions.text().lines().position(has_space) {
+            Some(index) if !message.contains("no-break space") => {
+                format!("{message}; line {} has a no-break space: write an ordinary space", index + 1)
+            }
+            _ => message,
+        }
     }
 }
 
@@ -113,6 +125,6 @@ impl Origin {
     }
 
     pub fn problem(&self, path: &str, message: String) -> Problem {
-        Problem { place: self.place(path), message }
+        Problem { place: self.place(path), message: self.file.with_hint(message) }
     }
 }

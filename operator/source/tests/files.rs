@@ -117,6 +117,8 @@ fn errors_name_the_line_the_field_and_the_fix() {
     for (from, to, expected) in [
         ("XdpFilter", "XdpFiler", "a.yaml:2: kind is \"XdpFiler\": did you mean XdpFilter?"),
         ("sluice.dev/v1alpha1", "v1", "a.yaml:1: XdpFilter: apiVersion is \"v1\": write sluice.dev/v1alpha1"),
+        ("  rules", "\u{a0} rules", "line 6 has a no-break space: write an ordinary space"),
+        ("kind: XdpFilter", "kind: \u{a0}XdpFilter", "line 2 has a no-break space"),
         ("name: edge", "", "a.yaml:3: XdpFilter: metadata.name is missing"),
         ("  rules", "  ruls", "a.yaml:6: XdpFilter/edge: unknown field spec.ruls: did you mean rules?"),
         (

@@ -50,7 +50,7 @@ pub fn parse_fleet(file: &Path, text: &str) -> Result<Fleet, Vec<Problem>> {
     sluice_admit::admit_fleet(found).map_err(|errors| {
         let problem = |error: sluice_admit::ValidationError| Problem {
             place: file.place(&error.path),
-            message: format!("{}: {}", error.path, error.message),
+            message: file.with_hint(format!("{}: {}", error.path, error.message)),
         };
         errors.into_iter().map(problem).collect()
     })

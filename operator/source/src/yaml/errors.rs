@@ -26,7 +26,11 @@ pub fn describe(error: &Error, positions: &Positions) -> String {
             key(name.as_deref().unwrap_or("a key"))
         ),
         Error::SerdeUnknownField { field, expected, .. } => match nearest(field, expected.iter().copied()) {
-            Some(near) => format!("unknown field {}: did you mean {near}?", key(field)),
+            Some(near) => format!(
+                "unknown field {}: did you mean {near}? The valid fields are {}",
+                key(field),
+                expected.join(", ")
+            ),
             None => format!("unknown field {}: write one of {}", key(field), expected.join(", ")),
         },
         Error::SerdeMissingField { field, .. } => format!("the field {field} is missing: add it"),
