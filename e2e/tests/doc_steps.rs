@@ -14,7 +14,7 @@ pub enum Step<'p> {
 
 pub struct File<'p> {
     pub name: &'p str,
-    text: String,
+    pub text: String,
 }
 
 impl File<'_> {
@@ -23,6 +23,17 @@ impl File<'_> {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, &self.text).unwrap();
     }
+}
+
+/// Returns the file that a guide tells its reader to save under this name.
+pub fn recipe(guide: &str, name: &'static str) -> File<'static> {
+    let path = format!("{}/../docs/guides/{guide}.md", env!("CARGO_MANIFEST_DIR"));
+    let page = std::fs::read_to_string(path).unwrap();
+    let text = steps(&page).into_iter().find_map(|step| match step {
+        Step::Save(file) if file.name == name => Some(file.text),
+        _ => None,
+    });
+    File { name, text: text.expect(name) }
 }
 
 pub fn steps(page: &str) -> Vec<Step<'_>> {

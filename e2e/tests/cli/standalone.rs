@@ -37,6 +37,8 @@ struct Machine {
     mounts: Option<File>,
     process: Option<Process>,
     starts: usize,
+    /// Further flags of `standalone`.
+    flags: Vec<&'static str>,
 }
 
 impl Machine {
@@ -46,7 +48,7 @@ impl Machine {
         connect(near, End { netns: &wire, interface: "eth0", addresses: &["10.81.0.1/24"] }).unwrap();
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir(directory.path().join("policies")).unwrap();
-        Machine { machine, wire, directory, mounts: None, process: None, starts: 0 }
+        Machine { machine, wire, directory, mounts: None, process: None, starts: 0, flags: Vec::new() }
     }
 
     fn write(&self, port: u16) {
@@ -72,7 +74,10 @@ impl Machine {
             Some(_) => self.inside("kubectl-sluice"),
         };
         command.args(["standalone", "--label", "role=edge", "--node", "alone", "--policies"]);
-        command.arg(self.policies()).env("NOTIFY_SOCKET", self.directory.path().join("notify"));
+        command
+            .arg(self.policies())
+            .args(&self.flags)
+            .env("NOTIFY_SOCKET", self.directory.path().join("notify"));
         command.env("RUNTIME_DIRECTORY", self.directory.path());
         let name = format!("standalone-{}", self.starts);
         self.starts += 1;

@@ -1,12 +1,16 @@
 //! Tests one machine as a host firewall, with real connections from several addresses.
 
 mod advice;
+mod history;
 mod hosts;
+mod outgoing;
 mod recipes;
 
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::io::{Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use sluice_testkit::process::Process;
 use socket2::{Domain, Socket, Type};
 
 use super::Machine;
@@ -109,17 +113,23 @@ fn an_allow_list_closes_ports_before_its_set_has_loaded() {
 }
 
 #[test]
-fn a_block_works_beside_a_vpn_and_names_its_interface() {
+fn a_block_covers_a_vpn_and_names_a_later_one() {
     let mut server = Server::new();
     server.ip("tuntap add tun0 mode tun; link set tun0 up; route add 0.0.0.0/1 dev tun0");
     server.machine.start();
     server.wait_for_output("nodes", "tun0");
-    let said = server.machine.run(&format!("block {STRANGER}"));
-    assert!(said.err.contains("does not cover the outward interfaces tun0"), "{said:?}");
-    assert!(said.succeeds().contains("is blocked on 1 of 1 nodes"));
+    let blocked = server.machine.run(&format!("block {STRANGER}"));
+    assert!(!blocked.err.contains("does not cover"), "{blocked:?}");
+    assert!(blocked.succeeds().contains("is blocked on 1 of 1 nodes"));
     server.wait_for_ports(STRANGER, &[22]);
+    server.wait_for_output("why alone XdpFilter/sluice-blocked", "tun0 (");
+
+    // Its address has no subnet, like Tailscale's.
+    server.ip("tuntap add tun1 mode tun; link set tun1 up; addr add 100.64.0.1/32 dev tun1");
+    let _carrier = hold_tun(&server, "tun1");
+    server.wait_for_output(&format!("why {STRANGER}"), "does not cover the outward interfaces tun1");
     let why = server.machine.run(&format!("why {STRANGER} -o json")).json();
-    assert_eq!([&why["verdict"], &why["uncoveredInterfaces"][0]], ["Blocked", "tun0"]);
+    assert_eq!([&why["verdict"], &why["uncoveredInterfaces"][0]], ["Blocked", "tun1"]);
     server.machine.run(&format!("unblock {STRANGER}")).succeeds();
     server.wait_for_ports(STRANGER, &PORTS);
 }
@@ -173,4 +183,45 @@ fn every_command_shows_what_a_machine_leaves_open() {
     );
     server.wait_for_output(&format!("why {STRANGER}"), "does not cover the outward interfaces eth1");
     server.wait_for_output("nodes alone", "1-65535  TCP,UDP   IPv4,IPv6  anywhere");
+}
+
+/// Opens a tun device, which has no carrier until a program does.
+fn hold_tun(server: &Server, name: &str) -> Process {
+    const SCRIPT: &str = "import fcntl, os, struct, sys, time
+fcntl.ioctl(os.open('/dev/net/tun', os.O_RDWR), 0x400454ca, struct.pack('16sH', sys.argv[1].encode(), 0x1001))
+time.sleep(120)";
+    let mut command = server.machine.machine.command("python3");
+    command.args(["-c", SCRIPT, name]);
+    Process::start(name, server.machine.directory.path(), command).unwrap()
+}
+
+#[test]
+fn an_upload_over_ssh_delays_no_login() {
+    /// A lost SYN or ACK is repeated only after a second.
+    const FIRST_ATTEMPT: Duration = Duration::from_millis(900);
+    let mut server = Server::new();
+    server.allow("");
+    server.machine.start();
+    server.wait_for_ports(STRANGER, &[22, 443]);
+    let listener = &server.listeners[0];
+    while listener.accept().is_ok() {}
+    let log_in = || {
+        let address = SocketAddr::new(SERVER[0].parse().unwrap(), 22);
+        let client =
+            server.machine.wire.inside(move || Ok(TcpStream::connect_timeout(&address, FIRST_ATTEMPT)?));
+        let accepted = super::eventually(FIRST_ATTEMPT, || Ok(listener.accept().ok()));
+        (client.expect("the first SYN passes"), accepted.expect("the first ACK passes").0)
+    };
+    let (mut upload, mut received) = log_in();
+    upload.set_write_timeout(Some(super::PATIENCE)).unwrap();
+    for _ in 0..20 {
+        // These segments are more than the failsafe's rate allows.
+        let reader = std::thread::spawn(move || {
+            received.read_exact(&mut vec![0; 4 << 20]).unwrap();
+            received
+        });
+        upload.write_all(&vec![0; 4 << 20]).unwrap();
+        log_in();
+        received = reader.join().unwrap();
+    }
 }

@@ -45,13 +45,17 @@ fn a_limit_inside_an_allow_list_warns_until_it_has_its_own_filter() {
 }
 
 #[test]
-fn the_warning_about_open_interfaces_ends_beside_a_vpn() {
+fn the_warning_about_open_interfaces_also_names_a_vpn() {
     let mut server = Server::new();
     server.ip("tuntap add tun0 mode tun; link set tun0 up; route add 0.0.0.0/1 dev tun0");
     server.ip("link add eth1 up type veth peer name far; link set far up; addr add 10.82.0.2/24 dev eth1");
     server.allow("");
     server.machine.start();
-    server.wait_for_output("status", "the outward interfaces eth1 of node");
-    server.apply("XdpFilter", "trust", "interfaces: {names: [eth1]}, priority: -200, defaultAction: Pass");
+    server.wait_for_output("status", "the outward interfaces tun0, eth1 of node");
+    server.apply(
+        "XdpFilter",
+        "trust",
+        "interfaces: {names: [eth1, tun0]}, priority: -200, defaultAction: Pass",
+    );
     wait_until_quiet(&server, 2);
 }

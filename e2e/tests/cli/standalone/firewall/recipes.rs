@@ -3,10 +3,13 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use serde_json::json;
+
 use super::{DUTCH, PORTS, STRANGER, Server};
-use crate::doc_steps::{Step, steps};
+use crate::doc_steps::recipe;
 
 /// The other files of these guides show mistakes, tests or other versions of the same objects.
 const RECIPES: [(&str, &str); 5] = [
@@ -24,36 +27,52 @@ const BLOCKED: &str = "198.19.0.9";
 
 fn save_recipes(directory: &Path) {
     for (guide, names) in RECIPES {
-        let page =
-            std::fs::read_to_string(format!("{}/../docs/guides/{guide}.md", env!("CARGO_MANIFEST_DIR")))
-                .unwrap();
         for name in names.split(' ') {
-            let file = steps(&page).into_iter().find_map(|step| match step {
-                Step::Save(file) if file.name == name => Some(file),
-                _ => None,
-            });
             assert!(!directory.join(name).exists(), "two recipes are named {name}");
-            file.expect(name).write_in(directory);
+            recipe(guide, name).write_in(directory);
         }
     }
 }
 
-fn serve_crowdsec_list(server: &Server) {
-    server.write("fleet.yaml", "feedTargets: [{prefix: 127.0.0.1, ports: [41412]}]");
-    let mirror = server.machine.machine.inside(|| Ok(TcpListener::bind("127.0.0.1:41412")?)).unwrap();
+/// Answers like CrowdSec's local API. Returns the address that it bans, which the test can change.
+fn serve_crowdsec_api(server: &Server) -> Arc<Mutex<Option<&'static str>>> {
+    let key = server.machine.directory.path().join("key");
+    std::fs::write(&key, "secret\n").unwrap();
+    let fleet =
+        recipe("firewall", "fleet.yaml").text.replace("/etc/sluice/crowdsec.key", key.to_str().unwrap());
+    server.write("fleet.yaml", &fleet);
+    let api = server.machine.machine.inside(|| Ok(TcpListener::bind("127.0.0.1:8080")?)).unwrap();
+    let banned = Arc::new(Mutex::new(Some(IN_CROWDSEC)));
+    let shared = banned.clone();
     std::thread::spawn(move || {
-        for mut stream in mirror.incoming().take(100).flatten() {
+        for mut stream in api.incoming().take(100).flatten() {
             _ = stream.read(&mut [0; 4096]);
-            _ = write!(stream, "HTTP/1.1 200 OK\r\n\r\n{IN_CROWDSEC}\n");
+            let decisions = shared
+                .lock()
+                .unwrap()
+                .map(|address| [json!({"scope": "Ip", "type": "ban", "value": address})]);
+            _ = write!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", json!(decisions));
         }
     });
+    banned
+}
+
+#[test]
+fn the_last_ban_of_crowdsec_ends() {
+    let mut server = Server::new();
+    recipe("firewall", "crowdsec.yaml").write_in(&server.machine.policies());
+    let banned = serve_crowdsec_api(&server);
+    server.machine.start();
+    server.wait_for_ports(IN_CROWDSEC, &[22]);
+    *banned.lock().unwrap() = None;
+    server.wait_for_ports(IN_CROWDSEC, &PORTS);
 }
 
 #[test]
 fn the_recipes_of_the_guides_work_together() {
     let mut server = Server::new();
     save_recipes(&server.machine.policies());
-    serve_crowdsec_list(&server);
+    serve_crowdsec_api(&server);
     server.machine.start();
     server.wait_for_ports(IN_CROWDSEC, &[22]);
     server.machine.run(&format!("block {BLOCKED}")).succeeds();
