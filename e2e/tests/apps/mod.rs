@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod crowd;
+mod crowdsec;
 mod floods;
 mod limits;
 mod mixes;

@@ -129,10 +129,42 @@ ask_logger() {
 }
 
 serve_nginx() {
-  echo "daemon off; master_process off; pid $PWD/pid; events {} http { access_log off; server { listen 80; return 200 ok; }
+  echo "daemon off; master_process off; pid $PWD/pid; events {} http { access_log ${1:-off}; server { listen 80; location = / { return 200 ok; } location / { return 404; } }
     $(printf "%s_temp_path $PWD; " client_body proxy fastcgi uwsgi scgi) }" >nginx.conf
   exec nginx -e stderr -c "$PWD/nginx.conf"
 }
+
+serve_nginx_with_log() { serve_nginx "$PWD/../access.log"; }
+
+# Its configuration has no central API and no hub to update from, so it contacts only its own local API.
+cscli() { command cscli -c ../crowdsec/config.yaml "$@"; }
+
+serve_crowdsec() {
+  local hub=$apps/usr/share/crowdsec/hub home=$PWD/../crowdsec item
+  mkdir "$home"
+  cd "$home"
+  cp -r "$apps"/etc/crowdsec/{patterns,profiles.yaml,simulation.yaml} .
+  for item in parsers/{s00-raw/syslog-logs,s01-parse/nginx-logs,s02-enrich/{dateparse-enrich,http-logs}} scenarios/http-probing; do
+    install -D "$hub/${item%/*}/crowdsecurity/${item##*/}.yaml" "$item.yaml"
+  done
+  install -D "$hub/.index.json" hub/.index.json
+  echo "{filenames: [$home/../access.log], labels: {type: nginx}}" >acquis.yaml
+  touch credentials.yaml
+  cat >config.yaml <<END
+common: {log_media: stdout}
+config_paths: {config_dir: $home, data_dir: $home, simulation_path: $home/simulation.yaml, hub_dir: $home/hub}
+crowdsec_service: {acquisition_path: $home/acquis.yaml}
+db_config: {type: sqlite, db_path: $home/crowdsec.db}
+api:
+  client: {credentials_path: $home/credentials.yaml}
+  server: {listen_uri: "127.0.0.1:8080", profiles_path: $home/profiles.yaml, console_path: $home/console.yaml}
+END
+  cscli machines add --auto --file credentials.yaml
+  cscli bouncers add sluice -o raw >../crowdsec.key
+  exec crowdsec -c config.yaml
+}
+
+ask_scanner() { for path in $(seq 15); do curl -qs --noproxy '*' --max-time 3 --interface "$SOURCE" "http://$SERVER/admin$path"; done; }
 
 serve_haproxy() {
   printf '%s\n' global 'maxconn 500' 'listen web' 'mode http' 'timeout client 50s' 'bind :::80 v4v6' \

@@ -142,7 +142,8 @@ impl Stage {
         Ok(())
     }
 
-    fn run(&self, netns: &Netns, function: &str, source: &str) -> anyhow::Result<Process> {
+    /// Runs a function of `programs.sh`.
+    pub fn run(&self, netns: &Netns, function: &str, source: &str) -> anyhow::Result<Process> {
         let number = self.attempts.fetch_add(1, Ordering::Relaxed).to_string();
         let (home, mut command) = (self.directory.path().join(&number), netns.command("unshare"));
         std::fs::create_dir(&home)?;
