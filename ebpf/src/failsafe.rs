@@ -130,7 +130,16 @@ fn is_for_node(packet: &Packet) -> bool {
     if reply && is_from_peer(packet) {
         return true;
     }
+    if enabled(Feature::Egress) && opens_connection(packet) {
+        return false;
+    }
     is_reached(packet, kept) && is_within_rate(packet)
+}
+
+/// An outgoing SYN answers nothing. If it passed, any container could reach any server by choosing the source port 22.
+#[inline(always)]
+fn opens_connection(packet: &Packet) -> bool {
+    packet.protocol == protocol::TCP && packet.tcp_flags & (SYN | ACK) == SYN
 }
 
 /// Charges a packet at an open port, which the defences have passed. A flood that they drop thus leaves the buckets to real clients.

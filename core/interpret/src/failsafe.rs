@@ -32,6 +32,7 @@ const ISIS_ROUTERS: [[u8; 6]; 3] = [
     [0x09, 0x00, 0x2b, 0x00, 0x00, 0x05],
 ];
 const BFD: u16 = 3784;
+const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 const ALL_OSPF_ROUTERS: [IpAddr; 4] = [
     IpAddr::V4(Ipv4Addr::new(224, 0, 0, 5)),
@@ -159,6 +160,11 @@ fn for_node(world: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet) 
         && failsafe.ports.iter().any(|port| opens(port, address, (number, own_port)));
     if is_reply {
         return Some(FailsafeReason::ControlReply);
+    }
+    let opens_connection =
+        matches!(packet.transport, Transport::Tcp { flags, .. } if flags & (SYN | ACK) == SYN);
+    if leaves && opens_connection {
+        return None;
     }
     (to_kept_port && (leaves || failsafe.within_rate)).then_some(FailsafeReason::Port)
 }

@@ -238,7 +238,9 @@ fn port_class(entry: &FailsafeEntry, direction: Direction) -> TrafficClass {
         }
         Direction::Incoming => TrafficClass::new(format!("{name} to nodes"), requests),
         Direction::Outgoing => {
-            TrafficClass::new(format!("the nodes' answers from {name}"), reversed(requests))
+            let answers = reversed(requests);
+            let answers = if entry.protocol == TCP { acknowledged(answers) } else { answers };
+            TrafficClass::new(format!("the nodes' answers from {name}"), answers)
         }
     }
 }

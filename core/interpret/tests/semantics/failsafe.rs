@@ -254,6 +254,7 @@ fn replies_to_failsafe_traffic_pass_at_egress() {
     assert!(passes_egress(NODE, "192.0.2.1", &tcp(40_000, 6443, 2)), "a connection to a control endpoint");
     assert!(passes_egress(NODE, "192.0.2.9", &tcp(23, 40_000, 0x12)), "to an allowed source");
     assert!(!passes_egress(NODE, "203.0.113.77", &tcp(23, 40_000, 0x12)), "to another source");
+    assert!(!passes_egress(NODE, "203.0.113.77", &tcp(22, 25, 2)), "a new connection from the port of SSH");
     assert!(!passes_egress(NODE, "203.0.113.77", &tcp(40_000, 22, 2)), "to a remote SSH server");
     assert!(!passes_egress("198.51.100.9", "203.0.113.77", &tcp(22, 40_000, 0x12)), "from a foreign address");
 }

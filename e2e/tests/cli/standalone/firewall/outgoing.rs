@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_testkit::process::Process;
+use socket2::{Domain, Socket, Type};
 
 use super::{PORTS, STRANGER, Server};
-use crate::cli::standalone::PATIENCE;
+use crate::cli::standalone::{Machine, PATIENCE};
 use crate::doc_steps::recipe;
 
 const GATEWAY: [u8; 4] = [10, 81, 0, 1];
@@ -80,6 +81,26 @@ fn audit_mode_shows_what_both_allow_lists_lack() {
     server.machine.until("only HTTPS goes out", |_| server.connects_to(443) && !server.connects_to(25));
     assert!(server.machine.run(&lint).succeeds().contains("no warnings"));
     server.wait_for_output("nodes alone", "Outgoing connections on eth0:\n");
+}
+
+#[test]
+fn the_port_of_ssh_opens_no_outgoing_connection() {
+    let mut machine = Machine::new();
+    let remote = SocketAddr::from((GATEWAY, 25));
+    let _listener = machine.wire.inside(move || Ok(TcpListener::bind(remote)?)).unwrap();
+    let spec = "{interfaces: {names: [eth0]}, attach: {hook: TcEgress}, defaultAction: Drop}";
+    let filter = format!(
+        "{{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {{name: out}}, spec: {spec}}}"
+    );
+    std::fs::write(machine.policies().join("out.yaml"), filter).unwrap();
+    machine.start();
+    machine.ready("");
+    let connected = machine.machine.inside(move || {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from(([0, 0, 0, 0], 22)).into())?;
+        Ok(socket.connect_timeout(&remote.into(), Duration::from_millis(300)).is_ok())
+    });
+    assert!(!connected.unwrap());
 }
 
 #[test]
