@@ -9,7 +9,7 @@ use sluice_proto::v1::{ListRequest, Nic, NodeStatus};
 use crate::connect::Operator;
 
 /// The name of both the set and the filter.
-pub const NAME: &str = sluice_compile::BLOCK_LIST;
+pub const NAME: &str = sluice_policy::BLOCK_LIST;
 /// The limit of `interfaces.patterns` in the API.
 const MAX_PATTERNS: usize = 64;
 

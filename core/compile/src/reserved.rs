@@ -7,10 +7,8 @@ use ipnet::IpNet;
 use sluice_abi::MAX_SETS;
 use sluice_address_set::AddressSet;
 use sluice_plan::{Fleet, MITIGATION_KIND, NEVER_BANNED};
-use sluice_policy::{CLUSTER, Filter};
+use sluice_policy::{BLOCK_LIST, CLUSTER, Filter};
 
-/// The name of the filter and of the address set that `kubectl sluice block` creates.
-pub const BLOCK_LIST: &str = "sluice-blocked";
 /// The size of the largest set that is inlined. Each edit of such a set replaces the node's program.
 const MAX_INLINED_PREFIXES: usize = 16_384;
 

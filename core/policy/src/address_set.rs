@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::redact::redact_url;
 use crate::selection::ObjectRef;
 
+/// The name of the filter and of the address set that `kubectl sluice block` creates.
+pub const BLOCK_LIST: &str = "sluice-blocked";
+
 /// The union of the entries, lists and other sets, minus the exceptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDefinition {

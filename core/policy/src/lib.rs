@@ -25,7 +25,9 @@ pub mod upstream;
 
 pub use address_pool::AddressPool;
 pub use address_range::AddressRange;
-pub use address_set::{Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry, Unselected};
+pub use address_set::{
+    BLOCK_LIST, Feed, ListFormat, ListRef, MaxGrowth, SetDefinition, SetEntry, Unselected,
+};
 pub use balancer::{Backend, Balancer, BalancerOptions, Draining, HealthCheck, Probe, Tunnel, VipPort};
 pub use bgp_peer::BgpPeer;
 pub use cluster::CLUSTER;

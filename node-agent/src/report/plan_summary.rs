@@ -2,8 +2,8 @@
 
 use ipnet::IpNet;
 use sluice_address_set::{AddressSet, Manifest};
-use sluice_compile::BLOCK_LIST;
 use sluice_plan::{Hash, NodePlan, encode};
+use sluice_policy::BLOCK_LIST;
 use sluice_proto::v1::{BlockList, PlanSummary};
 
 use crate::plan::manifests::Manifests;

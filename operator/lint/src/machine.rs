@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_policy::{Action, AttachMode, Filter, Hook};
+use sluice_policy::{Action, AttachMode, BLOCK_LIST, Filter, Hook};
 
 use crate::direction::Direction;
 use crate::warning::{Reason, Warning};
@@ -94,6 +94,7 @@ impl<'a> Machine<'a> {
             }
         }
         warnings.extend(self.open_interfaces());
+        warnings.extend(self.interfaces_without_blocks());
         warnings.extend(masquerade::warnings(self));
         warnings
     }
@@ -134,12 +135,30 @@ impl<'a> Machine<'a> {
         self.chains_to(filter).iter().map(has_earlier).min()
     }
 
+    fn filterable_outward(&self) -> impl Iterator<Item = &Interface> {
+        self.outward().filter(|interface| !(interface.lacks_ethernet && self.filters_only_ethernet))
+    }
+
+    /// The first `block` selects the interfaces that exist at that time, so its filter misses a VPN that starts later.
+    fn interfaces_without_blocks(&self) -> Option<(&'a Filter, Warning)> {
+        let position = self.filters.iter().position(|filter| filter.object.name == BLOCK_LIST)?;
+        let uncovered = self.filterable_outward().filter(|interface| !interface.filters.contains(&position));
+        let names: Vec<&str> = uncovered.map(|interface| interface.name.as_str()).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let message = format!(
+            "blocked addresses still reach the outward interfaces {} of node {}: add them to spec.interfaces",
+            names.join(", "),
+            self.name
+        );
+        Some((self.filters[position], Warning { rule: None, reason: Reason::InterfaceOpen, message }))
+    }
+
     fn open_interfaces(&self) -> Option<(&'a Filter, Warning)> {
         let mut allow_list = None;
         let mut open = Vec::new();
-        let can_be_filtered =
-            |interface: &&Interface| !(interface.lacks_ethernet && self.filters_only_ethernet);
-        for interface in self.outward().filter(can_be_filtered) {
+        for interface in self.filterable_outward() {
             let chain = Chain::of(self, interface, Direction::Incoming);
             let defaults: Vec<_> = chain.steps.iter().filter(|step| step.decides_everything()).collect();
             if defaults.is_empty() {

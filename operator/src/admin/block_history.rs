@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use sluice_address_set::history::{Ban, Changes, History};
-use sluice_compile::BLOCK_LIST;
+use sluice_policy::BLOCK_LIST;
 use sluice_proto::v1::EndedBan;
 use tokio::sync::watch;
 

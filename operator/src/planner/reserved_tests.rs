@@ -1,8 +1,8 @@
 //! Tests that Sluice's own filters and sets fit beside the most that users may have.
 
 use serde_json::{Value, json};
-use sluice_compile::BLOCK_LIST;
 use sluice_index::Capabilities;
+use sluice_policy::BLOCK_LIST;
 
 use super::capability_tests::{ALL, Operator, filter, set, uses_set};
 use super::mitigation_tests::{mitigation, protection};

@@ -5,10 +5,10 @@ use std::fmt;
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
-use sluice_compile::BLOCK_LIST;
 use sluice_index::rollout::Phase;
 use sluice_index::{Index, IndexEntry, ObjectKey, Snapshot};
 use sluice_plan::{Hash, NodePlan, Schema, decode};
+use sluice_policy::BLOCK_LIST;
 use sluice_proto::v1::{BlockList, PlanSummary};
 use sluice_raft::State;
 

@@ -128,6 +128,10 @@ fn a_block_covers_a_vpn_and_names_a_later_one() {
     server.ip("tuntap add tun1 mode tun; link set tun1 up; addr add 100.64.0.1/32 dev tun1");
     let _carrier = hold_tun(&server, "tun1");
     server.wait_for_output(&format!("why {STRANGER}"), "does not cover the outward interfaces tun1");
+    server.wait_for_output(
+        "status",
+        "InterfaceOpen: blocked addresses still reach the outward interfaces tun1",
+    );
     let why = server.machine.run(&format!("why {STRANGER} -o json")).json();
     assert_eq!([&why["verdict"], &why["uncoveredInterfaces"][0]], ["Blocked", "tun1"]);
     server.machine.run(&format!("unblock {STRANGER}")).succeeds();
