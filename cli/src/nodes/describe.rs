@@ -100,6 +100,9 @@ fn link(nic: &Nic, details: &NicDetails) -> String {
 fn xdp(nic: &Nic) -> String {
     let attached = match &nic.foreign {
         Some(foreign) => format!("foreign program {} (id {}, {})", foreign.name, foreign.id, foreign.mode),
+        None if nic.mac.is_empty() && nic.xdp_mode.is_empty() => {
+            "no Ethernet, so filters run at tc ingress".into()
+        }
         None if nic.xdp_mode.is_empty() => "not attached".into(),
         None => nic.xdp_mode.clone(),
     };
