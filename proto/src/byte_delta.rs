@@ -1,31 +1,33 @@
-//! What turns one run of bytes into another that is much like it: of a million prefixes, one more changes a hash and a count
-//! in their manifest.
+//! Describes the difference between two similar byte strings. One more prefix in a large set changes only a hash and a count in
+//! its manifest.
 
-use std::iter;
 use std::ops::Range;
 
 use crate::v1::Splice;
 
-/// Equal bytes between two differences that are sent along: to name them costs as much.
-const BRIDGE: usize = 8;
+/// Two differences become one splice if at most this many bytes lie between them, because a second splice costs as much.
+const MAX_GAP: usize = 8;
 
 pub fn splices(from: &[u8], to: &[u8]) -> Vec<Splice> {
-    let start = common(from.iter(), to.iter());
-    let end = common(from[start..].iter().rev(), to[start..].iter().rev());
-    let (old, new) = (&from[start..from.len() - end], &to[start..to.len() - end]);
-    let runs =
-        if old.len() == new.len() { differences(old, new) } else { iter::once(0..new.len()).collect() };
+    let start = common_length(from.iter(), to.iter());
+    let end = common_length(from[start..].iter().rev(), to[start..].iter().rev());
+    let old = &from[start..from.len() - end];
+    let new = &to[start..to.len() - end];
+    if old.len() != new.len() {
+        return vec![Splice { at: start as u32, gone: old.len() as u32, new: new.to_vec() }];
+    }
     let splice = |run: Range<usize>| Splice {
         at: (start + run.start) as u32,
-        gone: if old.len() == new.len() { run.len() } else { old.len() } as u32,
+        gone: run.len() as u32,
         new: new[run].to_vec(),
     };
-    runs.into_iter().map(splice).collect()
+    differences(old, new).into_iter().map(splice).collect()
 }
 
-/// `None` if they do not fit.
+/// Applies the splices. Returns `None` if they are out of order or beyond the end.
 pub fn spliced(from: &[u8], splices: &[Splice]) -> Option<Vec<u8>> {
-    let (mut to, mut read) = (Vec::with_capacity(from.len()), 0);
+    let mut to = Vec::with_capacity(from.len());
+    let mut read = 0;
     for Splice { at, gone, new } in splices {
         to.extend_from_slice(from.get(read..*at as usize)?);
         to.extend_from_slice(new);
@@ -35,16 +37,16 @@ pub fn spliced(from: &[u8], splices: &[Splice]) -> Option<Vec<u8>> {
     Some(to)
 }
 
-fn common<'a>(one: impl Iterator<Item = &'a u8>, other: impl Iterator<Item = &'a u8>) -> usize {
-    one.zip(other).take_while(|(one, other)| one == other).count()
+fn common_length<'a>(old: impl Iterator<Item = &'a u8>, new: impl Iterator<Item = &'a u8>) -> usize {
+    old.zip(new).take_while(|(old, new)| old == new).count()
 }
 
-/// Where two runs of the same length differ.
+/// Returns the ranges in which two strings of the same length differ.
 fn differences(old: &[u8], new: &[u8]) -> Vec<Range<usize>> {
     let mut runs: Vec<Range<usize>> = Vec::new();
     for at in (0..new.len()).filter(|&at| old[at] != new[at]) {
         match runs.last_mut() {
-            Some(last) if at <= last.end + BRIDGE => last.end = at + 1,
+            Some(last) if at <= last.end + MAX_GAP => last.end = at + 1,
             _ => runs.push(at..at + 1),
         }
     }

@@ -1,4 +1,4 @@
-//! The agent protocol: what operator, agents and CLI say to each other (`sluice/v1.proto`).
+//! The gRPC messages between the operator, the agents and the CLI (`sluice/v1.proto`).
 
 mod byte_delta;
 mod plan_summary;
@@ -18,12 +18,12 @@ pub const OPERATOR_NAME: &str = "operator.sluice.internal";
 /// The gRPC metadata key that names a user to impersonate, as a Kubernetes `UserInfo` in JSON.
 pub const IMPERSONATE_HEADER: &str = "sluice-impersonate-bin";
 
-/// As large an answer CLI and replicas take from the replica that decides: a large fleet has many counters.
+/// The largest response that the CLI and the followers accept from the leader. A large fleet has many counters.
 pub const MAX_ANSWER_BYTES: usize = 256 << 20;
 
 /// Key of a node's plan among the resources.
 pub const PLAN: &str = "plan";
-/// What the key of an address set's resource begins with; its name follows.
+/// The prefix of an address set's key. The set's name follows.
 pub const SET: &str = "set/";
 
 pub fn set_key(name: &str) -> String {
@@ -45,16 +45,17 @@ pub fn exchange_of(uid: &str, generation: i64) -> String {
     format!("{uid}/{generation}{EXCHANGE}")
 }
 
-/// What the key of a successor begins with; the moment at which it takes the plan's place follows, in Unix milliseconds.
+/// The prefix of a successor's key. A successor is a plan that replaces the current one when a filter expires. That time follows,
+/// in Unix milliseconds.
 pub const SUCCESSOR: &str = "successor/";
-/// Successors of a plan that an operator makes, and that an agent keeps.
+/// The operator compiles at most this many successors for a plan.
 pub const MAX_SUCCESSORS: usize = 4;
 
 pub fn successor_key(moment: i64) -> String {
     format!("{SUCCESSOR}{moment}")
 }
 
-/// Of a successor's key, and of no other.
+/// Returns the time in a successor's key, or `None` for any other key.
 pub fn moment_of(key: &str) -> Option<i64> {
     key.strip_prefix(SUCCESSOR)?.parse().ok()
 }

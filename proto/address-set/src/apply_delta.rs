@@ -22,13 +22,16 @@ impl AddressSet {
         to: &Manifest,
         mut shard: impl FnMut(Hash) -> Option<B>,
     ) -> Result<AddressSet, CorruptShard> {
-        let (before, after) = (hashes(from), hashes(to));
+        let before = hashes(from);
+        let after = hashes(to);
         let mut read_all = |hashes: BTreeSet<Hash>| {
             let mut nets = Vec::new();
             for hash in hashes {
                 let bytes = shard(hash).ok_or(CorruptShard::Missing(hash))?;
-                let sound = Hash::of(bytes.as_ref()) == hash;
-                read(bytes.as_ref(), &mut nets).filter(|()| sound).ok_or(CorruptShard::Shard(hash))?;
+                if Hash::of(bytes.as_ref()) != hash {
+                    return Err(CorruptShard::Shard(hash));
+                }
+                read(bytes.as_ref(), &mut nets).ok_or(CorruptShard::Shard(hash))?;
             }
             Ok(AddressSet::split(nets))
         };
@@ -36,7 +39,7 @@ impl AddressSet {
         let (new_v4, new_v6) = read_all(&after - &before)?;
         let v4 = replace(self.v4(), gone_v4, new_v4).ok_or(CorruptShard::NotCanonical)?;
         let v6 = replace(self.v6(), gone_v6, new_v6).ok_or(CorruptShard::NotCanonical)?;
-        if (v4.len(), v6.len()) != (to.v4 as usize, to.v6 as usize) {
+        if v4.len() != to.v4 as usize || v6.len() != to.v6 as usize {
             return Err(CorruptShard::NotCanonical);
         }
         Ok(AddressSet::of_sorted(v4, v6))
@@ -44,7 +47,8 @@ impl AddressSet {
 
     /// Splits prefixes by family.
     fn split(nets: Vec<IpNet>) -> (Vec<ipnet::Ipv4Net>, Vec<ipnet::Ipv6Net>) {
-        let (mut v4, mut v6) = (Vec::new(), Vec::new());
+        let mut v4 = Vec::new();
+        let mut v6 = Vec::new();
         for net in nets {
             match net {
                 IpNet::V4(net) => v4.push(net),
@@ -64,22 +68,23 @@ fn hashes(manifest: &Manifest) -> BTreeSet<Hash> {
 fn replace<N: Net>(nets: &[N], mut gone: Vec<N>, mut new: Vec<N>) -> Option<Vec<N>> {
     gone.sort_unstable();
     new.sort_unstable();
-    let mut left = Vec::with_capacity(nets.len() + new.len());
-    let (mut gone, mut new) = (gone.into_iter().peekable(), new.into_iter().peekable());
+    let mut updated = Vec::with_capacity(nets.len() + new.len());
+    let mut gone = gone.into_iter().peekable();
+    let mut new = new.into_iter().peekable();
     let mut rest = nets;
     while let Some(next) = gone.peek().into_iter().chain(new.peek()).min().copied() {
-        let between;
-        (between, rest) = rest.split_at(rest.partition_point(|one| *one < next));
-        append(&mut left, between)?;
+        let unchanged = rest.partition_point(|net| *net < next);
+        append(&mut updated, &rest[..unchanged])?;
+        rest = &rest[unchanged..];
         if gone.next_if_eq(&next).is_some() {
             rest = rest.strip_prefix(&[next])?;
         }
         if new.next_if_eq(&next).is_some() {
-            append(&mut left, &[next])?;
+            append(&mut updated, &[next])?;
         }
     }
-    append(&mut left, rest)?;
-    Some(left)
+    append(&mut updated, rest)?;
+    Some(updated)
 }
 
 /// Appends a collapsed list. Returns `None` if its first prefix is out of order, has host bits, or could be

@@ -44,7 +44,9 @@ net!(Ipv6Net, (u128, u8), |net: Ipv6Net| (net.addr().into(), net.prefix_len()));
 
 /// Sorts the prefixes, removes covered ones and merges siblings.
 pub fn collapse<N: Net>(mut nets: Vec<N>) -> Vec<N> {
-    nets.iter_mut().for_each(|net| *net = net.truncated());
+    for net in &mut nets {
+        *net = net.truncated();
+    }
     // Lists are usually sorted except for recent additions, and the stable sort is fast on sorted runs.
     nets.sort_by_key(|net| net.key());
     let mut kept = 0;
@@ -57,7 +59,8 @@ pub fn collapse<N: Net>(mut nets: Vec<N>) -> Vec<N> {
             && kept > 0
             && nets[kept - 1].parent() == Some(parent)
         {
-            (net, kept) = (parent, kept - 1);
+            net = parent;
+            kept -= 1;
         }
         nets[kept] = net;
         kept += 1;
@@ -69,26 +72,33 @@ pub fn collapse<N: Net>(mut nets: Vec<N>) -> Vec<N> {
 
 /// The prefix of a collapsed list that covers `net`.
 pub fn covering<N: Net>(nets: &[N], net: N) -> Option<N> {
-    let after = nets.partition_point(|one| *one <= net);
-    nets[..after].last().copied().filter(|one| one.covers(net))
+    let after = nets.partition_point(|prefix| *prefix <= net);
+    nets[..after].last().copied().filter(|prefix| prefix.covers(net))
 }
 
 /// Subtracts one collapsed list from another. The result is also collapsed, because a split prefix never
 /// keeps both halves whole.
 pub fn without<N: Net>(nets: &[N], except: &[N]) -> Vec<N> {
-    let mut left = Vec::with_capacity(nets.len());
-    nets.iter().for_each(|net| take(*net, except, &mut left));
-    left
+    let mut remainder = Vec::with_capacity(nets.len());
+    for net in nets {
+        push_remainder(*net, except, &mut remainder);
+    }
+    remainder
 }
 
-fn take<N: Net>(net: N, except: &[N], left: &mut Vec<N>) {
+/// Appends the parts of `net` that are outside `except`.
+fn push_remainder<N: Net>(net: N, except: &[N], remainder: &mut Vec<N>) {
     if covering(except, net).is_some() {
         return;
     }
-    let inside = &except[except.partition_point(|one| *one < net)..];
-    let inside = &inside[..inside.partition_point(|one| net.covers(*one))];
+    let inside = &except[except.partition_point(|exception| *exception < net)..];
+    let inside = &inside[..inside.partition_point(|exception| net.covers(*exception))];
     match net.halves() {
-        Some(halves) if !inside.is_empty() => halves.into_iter().for_each(|half| take(half, inside, left)),
-        _ => left.push(net),
+        Some(halves) if !inside.is_empty() => {
+            for half in halves {
+                push_remainder(half, inside, remainder);
+            }
+        }
+        _ => remainder.push(net),
     }
 }

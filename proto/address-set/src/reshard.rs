@@ -32,9 +32,11 @@ impl AddressSet {
         let mut changes = Vec::new();
         differences(before.v4(), self.v4(), &mut changes);
         differences(before.v6(), self.v6(), &mut changes);
-        let Some(old) = old.filter(|_| !self.is_empty() && changes.len() < self.len() / 2) else {
+        let Some(old) = old else { return self.shards() };
+        // When half of the set has changed, there is little to reuse.
+        if self.is_empty() || changes.len() >= self.len() / 2 {
             return self.shards();
-        };
+        }
         changes.sort_unstable_by_key(|change| change.place);
         let mut shards = Vec::with_capacity(old.len() + 1);
         reshard(&old, &changes, 0, &mut shards);
@@ -52,7 +54,8 @@ impl Old<'_> {
 
 /// Appends the differences between two collapsed lists to `changes`.
 fn differences<N: Net + Into<IpNet>>(before: &[N], after: &[N], changes: &mut Vec<Change>) {
-    let (mut old, mut new) = (before.iter().copied().peekable(), after.iter().copied().peekable());
+    let mut old = before.iter().copied().peekable();
+    let mut new = after.iter().copied().peekable();
     let mut add = |net: N, is_new| {
         let net = net.into();
         changes.push(Change { place: place(net), net, is_new });
@@ -64,9 +67,9 @@ fn differences<N: Net + Into<IpNet>>(before: &[N], after: &[N], changes: &mut Ve
             (None, Some(_)) => Ordering::Greater,
             (Some(old), Some(new)) => old.cmp(new),
         };
-        let gone = old.next_if(|_| order.is_le());
-        let come = new.next_if(|_| order.is_ge());
-        match (gone, come) {
+        let removed = old.next_if(|_| order.is_le());
+        let added = new.next_if(|_| order.is_ge());
+        match (removed, added) {
             (Some(net), None) => add(net, false),
             (None, Some(net)) => add(net, true),
             _ => {}
@@ -80,8 +83,9 @@ fn reshard(old: &[Old<'_>], changes: &[Change], depth: u32, shards: &mut Vec<Sha
     if changes.is_empty() {
         return shards.extend(old.iter().map(|old| old.shard.clone()));
     }
-    let new = changes.iter().filter(|change| change.is_new).count();
-    let prefixes = old.iter().map(|old| old.prefixes).sum::<usize>() + new - (changes.len() - new);
+    let added = changes.iter().filter(|change| change.is_new).count();
+    let removed = changes.len() - added;
+    let prefixes = old.iter().map(|old| old.prefixes).sum::<usize>() + added - removed;
     if old.len() <= 1 || prefixes <= SHARD_PREFIXES {
         return split(&mut placed(old, changes), depth, shards);
     }
@@ -94,14 +98,17 @@ fn reshard(old: &[Old<'_>], changes: &[Change], depth: u32, shards: &mut Vec<Sha
 /// Returns the prefixes of the shards with the changes applied, sorted by hash.
 fn placed(old: &[Old<'_>], changes: &[Change]) -> Vec<(u64, IpNet)> {
     let mut nets = Vec::new();
-    old.iter()
-        .for_each(|old| read(&old.shard.bytes, &mut nets).expect("the previous set's shards are valid"));
+    for Old { shard, .. } in old {
+        read(&shard.bytes, &mut nets).expect("the previous set's shards are valid");
+    }
     let mut placed: Vec<(u64, IpNet)> = nets.into_iter().map(|net| (place(net), net)).collect();
     placed.sort_unstable();
     for change in changes {
         let at = placed.binary_search(&(change.place, change.net));
         match (at, change.is_new) {
-            (Ok(at), false) => _ = placed.remove(at),
+            (Ok(at), false) => {
+                placed.remove(at);
+            }
             (Err(at), true) => placed.insert(at, (change.place, change.net)),
             _ => unreachable!("a changed prefix is in exactly one of the two sets"),
         }

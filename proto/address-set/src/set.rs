@@ -16,7 +16,8 @@ pub struct AddressSet {
 impl AddressSet {
     /// Clears host bits, and merges overlapping, duplicate and sibling prefixes.
     pub fn collect(nets: impl IntoIterator<Item = IpNet>) -> AddressSet {
-        let (mut v4, mut v6) = (Vec::new(), Vec::new());
+        let mut v4 = Vec::new();
+        let mut v6 = Vec::new();
         for net in nets {
             match net {
                 IpNet::V4(net) => v4.push(net),
@@ -77,10 +78,12 @@ impl AddressSet {
     pub fn overlap(&self, net: IpNet) -> Option<IpNet> {
         let candidate = match net {
             IpNet::V4(net) => {
-                IpNet::V4(*self.v4.get(self.v4.partition_point(|own| own.broadcast() < net.network()))?)
+                let first_not_below = self.v4.partition_point(|prefix| prefix.broadcast() < net.network());
+                IpNet::V4(*self.v4.get(first_not_below)?)
             }
             IpNet::V6(net) => {
-                IpNet::V6(*self.v6.get(self.v6.partition_point(|own| own.broadcast() < net.network()))?)
+                let first_not_below = self.v6.partition_point(|prefix| prefix.broadcast() < net.network());
+                IpNet::V6(*self.v6.get(first_not_below)?)
             }
         };
         (candidate.network() <= net.broadcast()).then_some(candidate)

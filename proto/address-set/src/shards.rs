@@ -32,7 +32,7 @@ pub struct Shard {
 }
 
 /// The offset that is added to the length of an IPv6 prefix.
-const V6: u8 = 64;
+const IPV6_LENGTH_OFFSET: u8 = 64;
 
 impl Manifest {
     /// Returns the canonical encoding, which [`Manifest::hash`] covers.
@@ -56,9 +56,9 @@ impl Manifest {
         if manifest.encode() != bytes {
             return Err(CorruptShard::Manifest("its encoding is not the canonical one".into()));
         }
-        let found = u64::from(manifest.v4) + u64::from(manifest.v6);
-        if found > MAX_PREFIXES as u64 {
-            return Err(CorruptShard::TooLarge { found, limit: MAX_PREFIXES });
+        let prefixes = u64::from(manifest.v4) + u64::from(manifest.v6);
+        if prefixes > MAX_PREFIXES as u64 {
+            return Err(CorruptShard::TooLarge { found: prefixes, limit: MAX_PREFIXES });
         }
         Ok(manifest)
     }
@@ -127,8 +127,11 @@ pub fn split(placed: &mut [(u64, IpNet)], depth: u32, shards: &mut Vec<Shard>) {
     if placed.len() <= SHARD_PREFIXES || depth == u64::BITS {
         placed.sort_unstable_by_key(|(_, net)| *net);
         let mut bytes = Vec::with_capacity(placed.len() * 5);
-        placed.iter().for_each(|(_, net)| write(*net, &mut bytes));
-        return shards.push(Shard { hash: Hash::of(&bytes), bytes: bytes.into() });
+        for (_, net) in placed {
+            write(*net, &mut bytes);
+        }
+        shards.push(Shard { hash: Hash::of(&bytes), bytes: bytes.into() });
+        return;
     }
     let (zeros, ones) = placed.split_at_mut(placed.partition_point(|(place, _)| !is_one(*place, depth)));
     split(zeros, depth + 1, shards);
@@ -148,7 +151,7 @@ pub fn write(net: IpNet, bytes: &mut Vec<u8>) {
             bytes.extend(&net.network().octets()[..used]);
         }
         IpNet::V6(net) => {
-            bytes.push(V6 + net.prefix_len());
+            bytes.push(IPV6_LENGTH_OFFSET + net.prefix_len());
             bytes.extend(&net.network().octets()[..used]);
         }
     }
@@ -164,9 +167,11 @@ pub fn read(mut bytes: &[u8], nets: &mut Vec<IpNet>) -> Option<()> {
 
 /// Counts the prefixes of a valid shard, reading only their lengths.
 pub fn count(bytes: &[u8]) -> usize {
-    let (mut at, mut prefixes) = (0, 0);
+    let mut at = 0;
+    let mut prefixes = 0;
     while let Some(&length) = bytes.get(at) {
-        at += 1 + usize::from(length.checked_sub(V6).unwrap_or(length).div_ceil(8));
+        let prefix_length = length.checked_sub(IPV6_LENGTH_OFFSET).unwrap_or(length);
+        at += 1 + usize::from(prefix_length.div_ceil(8));
         prefixes += 1;
     }
     prefixes
@@ -174,7 +179,7 @@ pub fn count(bytes: &[u8]) -> usize {
 
 pub fn read_next(bytes: &mut &[u8]) -> Option<IpNet> {
     let (&length, rest) = bytes.split_first()?;
-    let length_v6 = length.checked_sub(V6);
+    let length_v6 = length.checked_sub(IPV6_LENGTH_OFFSET);
     let used = usize::from(length_v6.unwrap_or(length).div_ceil(8));
     let (network, rest) = rest.split_at_checked(used)?;
     *bytes = rest;

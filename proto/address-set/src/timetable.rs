@@ -26,8 +26,8 @@ impl Timetable {
             if lasting.overlap(prefix).is_none() {
                 records.push((at, prefix));
             } else {
-                records
-                    .extend(AddressSet::collect([prefix]).without(lasting).iter().map(|piece| (at, piece)));
+                let expiring = AddressSet::collect([prefix]).without(lasting);
+                records.extend(expiring.iter().map(|piece| (at, piece)));
             }
         }
         records.sort_unstable();
@@ -46,8 +46,10 @@ impl Timetable {
         let mut records = Vec::new();
         for &hash in hashes {
             let bytes = shard(hash).ok_or(CorruptShard::Missing(hash))?;
-            let is_intact = Hash::of(bytes.as_ref()) == hash;
-            read(bytes.as_ref(), &mut records).filter(|()| is_intact).ok_or(CorruptShard::Shard(hash))?;
+            if Hash::of(bytes.as_ref()) != hash {
+                return Err(CorruptShard::Shard(hash));
+            }
+            read(bytes.as_ref(), &mut records).ok_or(CorruptShard::Shard(hash))?;
         }
         if records.is_sorted() { Ok(Timetable(records)) } else { Err(CorruptShard::NotCanonical) }
     }
@@ -58,15 +60,16 @@ impl Timetable {
 
     /// Returns the first expiry time that is later than `after`.
     pub fn next_expiry(&self, after: i64) -> Option<i64> {
-        self.split(after).1.first().map(|(at, _)| *at)
+        let (_, pending) = self.split(after);
+        pending.first().map(|(at, _)| *at)
     }
 
     /// Returns the addresses that have left the set at `now`.
     pub fn expired(&self, now: i64) -> AddressSet {
         let addresses =
             |records: &[(i64, IpNet)]| AddressSet::collect(records.iter().map(|(_, prefix)| *prefix));
-        let (over, ahead) = self.split(now);
-        addresses(over).without(&addresses(ahead))
+        let (expired, pending) = self.split(now);
+        addresses(expired).without(&addresses(pending))
     }
 
     /// Splits the timetable into shards. Their boundaries depend on the prefixes, so a new or expired record changes one shard.
@@ -78,6 +81,7 @@ impl Timetable {
         (Manifest { shards: shards.iter().map(|shard| shard.hash).collect(), v4: 0, v6: 0 }, shards)
     }
 
+    /// Returns the records that have expired at `now`, and the others.
     fn split(&self, now: i64) -> (&[Record], &[Record]) {
         self.0.split_at(self.0.partition_point(|(at, _)| *at <= now))
     }
@@ -105,8 +109,8 @@ fn encode(records: &[Record]) -> Shard {
 
 fn read(mut bytes: &[u8], records: &mut Vec<Record>) -> Option<()> {
     while !bytes.is_empty() {
-        let at;
-        (at, bytes) = bytes.split_first_chunk()?;
+        let (at, rest) = bytes.split_first_chunk()?;
+        bytes = rest;
         records.push((i64::from_be_bytes(*at), read_next(&mut bytes)?));
     }
     Some(())

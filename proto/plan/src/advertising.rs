@@ -16,6 +16,6 @@ pub struct Advertising {
 impl Advertising {
     /// Returns `None` if the node's subnets decide.
     pub fn layer2_of(&self, vip: IpAddr) -> Option<bool> {
-        self.layer2.iter().find(|(own, _)| *own == vip).map(|(_, is_on)| *is_on)
+        self.layer2.iter().find(|(address, _)| *address == vip).map(|(_, is_on)| *is_on)
     }
 }

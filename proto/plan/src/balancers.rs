@@ -11,14 +11,14 @@ use crate::{Advertising, BalancerSettings, Fallback, Interfaces, PolicyRef, Serv
 pub struct Balancers {
     pub parts: Vec<BalancerPart>,
     pub tables: BalancerTables,
-    /// Addresses of every node that balances: outer sources that a backend's node opens tunnels from.
+    /// The addresses of all nodes that balance. A backend accepts tunnel packets only from these.
     pub balancer_nodes: Vec<IpAddr>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalancerPart {
     pub policy: PolicyRef,
-    /// Whether nodes of this class balance for it; otherwise the class only has backends of it.
+    /// Whether the nodes of this class balance its traffic. Otherwise they are only its backends.
     pub balances: bool,
     pub interfaces: Interfaces,
     pub vips: Vec<VipRef>,
@@ -38,7 +38,7 @@ pub struct BalancerPart {
     pub fallback: Fallback,
 }
 
-/// Position in this list + the part's offset = `Vip::slot`.
+/// One port of a VIP. Its `Vip::slot` is its position among the VIPs of all parts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VipRef {
     pub address: IpAddr,
@@ -48,13 +48,13 @@ pub struct VipRef {
     pub name: String,
 }
 
-/// One (VIP, backend); its index over all parts is the ring's value.
+/// One backend of one VIP. A ring slot holds its position among the targets of all parts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetRef {
     /// Index into the part's `vips`.
     pub vip: u32,
     pub backend: IpAddr,
-    /// Takes ring slots now (weight above 0 and healthy).
+    /// Whether it has ring slots, because it is healthy and its weight is above 0.
     pub healthy: bool,
 }
 
@@ -83,7 +83,7 @@ pub struct BalancerTables {
 }
 
 impl BalancerPart {
-    /// Whether the backend has slots, or is a spare node of a Service with the policy Cluster to which the leader does not object.
+    /// Whether the backend has slots, or is a spare node of a Service with the policy Cluster that the leader has not excluded.
     pub fn is_admitted(&self, target: &TargetRef) -> bool {
         target.healthy
             || (self.settings.is_service

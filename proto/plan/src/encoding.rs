@@ -43,7 +43,7 @@ impl fmt::Display for Hash {
     }
 }
 
-/// Hash over all resources that a node enforces, whatever their order: the end-to-end check of an update.
+/// Returns a hash of all resources that a node enforces, whatever their order. It checks an update from end to end.
 pub fn fleet_hash<'a>(resources: impl IntoIterator<Item = (&'a str, Hash)>) -> Hash {
     let sorted: BTreeMap<&str, Hash> = resources.into_iter().collect();
     Hash::of(&encode(&sorted))
@@ -61,7 +61,7 @@ pub enum DecodeError {
     NotCanonical,
 }
 
-/// Canonical: fields in order, integers as varints, lists with their length (the postcard wire format, version 1).
+/// Returns the canonical encoding, which is version 1 of postcard's wire format.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_stdvec(value).expect("plain data into a growing buffer always encodes")
 }

@@ -1,11 +1,11 @@
-//! The number of a state of the fleet.
+//! The version number of the fleet's committed state.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Totally ordered, fenced: a later one is newer. `incarnation` grows when a lost volume is replaced by `recover`,
-/// `term` and `index` are raft's.
+/// A greater epoch is newer. `incarnation` grows when a new store takes over from a lost one. `term` and `index` are those of
+/// raft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch {
     pub incarnation: u64,

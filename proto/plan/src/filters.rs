@@ -59,7 +59,7 @@ impl FilterPart {
     }
 }
 
-/// As in the API; resolved by each agent against its own interfaces, so that one that comes later is covered too.
+/// The API's selector of interfaces. Each agent resolves it, so that it also covers an interface that appears later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interfaces {
     pub names: Vec<String>,
@@ -84,8 +84,8 @@ pub enum Hook {
     TcEgress,
 }
 
-/// Contents of the kernel's tables; element types are those of `sluice-abi`, as bytes in the machine's order
-/// (little endian: the data plane is built for `bpfel`).
+/// The contents of the kernel's tables. Their elements are types of `sluice-abi`, in little-endian byte order, because the data
+/// plane is built for `bpfel`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterTables {
     /// `sluice_abi::features`: one bit per used dimension, ENTRIES, CONTINUING, LIMITS, MARKS.
@@ -122,10 +122,10 @@ pub struct FilterTables {
     pub bans: Vec<(u16, u32)>,
 }
 
-/// What is there beside the rows where a node has more entries than a row has bits; otherwise all of it is empty.
+/// The decision trees of a node that has more entries than a row has bits. On other nodes, all fields are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeTables {
-    /// Words of each row whose bits are entries.
+    /// The number of words in each row whose bits stand for entries.
     pub wide_words: u32,
     /// `[Bit]`.
     pub bits: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Fleet configuration: what authors of policies cannot change.
+//! The fleet configuration, which has the settings that the authors of policies cannot change.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::protocol::TCP;
 use crate::{AdminNetwork, Exception, FeedCredential, Notifications, SamplingBudget, Sflow, fleet_text};
 
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
@@ -14,7 +15,7 @@ use crate::{AdminNetwork, Exception, FeedCredential, Notifications, SamplingBudg
 pub struct Fleet {
     pub failsafe: Failsafe,
     pub address_pools: Vec<AddressPool>,
-    /// Where feeds of address sets may be fetched from although it is inside: elsewhere only public addresses are.
+    /// The private addresses from which the operator may download feeds. Public addresses are always allowed.
     pub feed_targets: Vec<FeedTarget>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub feed_credentials: Vec<FeedCredential>,
@@ -69,7 +70,7 @@ impl Fleet {
     /// Returns the SSH entry of the failsafe ports, and the operator's port if other machines can reach it.
     pub fn ports_without_kubernetes(&self, operator_port: Option<u16>) -> Vec<FailsafeEntry> {
         let ssh = self.failsafe.ports.iter().filter(|entry| entry.is_ssh()).cloned();
-        ssh.chain(operator_port.map(|port| FailsafeEntry::open(port, 6))).collect()
+        ssh.chain(operator_port.map(|port| FailsafeEntry::open(port, TCP))).collect()
     }
 
     /// Whether `restrictFailsafePorts` applies to this port.
@@ -91,7 +92,7 @@ impl Fleet {
 pub struct FeedTarget {
     /// As `10.1.0.0/16`; empty if `host` is set.
     pub prefix: String,
-    /// Empty = every port.
+    /// An empty list means every port.
     pub ports: Vec<u16>,
     /// A name that is allowed whatever it resolves to, and that a proxy may resolve itself. It is not stored if unset,
     /// because release 0.2.0 rejects unknown fields.
@@ -108,7 +109,7 @@ impl FeedTarget {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Failsafe {
-    /// Local ports that stay reachable at a node's own addresses that are no VIP (at most 8).
+    /// Up to 8 ports that stay reachable at a node's own addresses, except at VIPs.
     pub ports: Vec<FailsafeEntry>,
     /// Packets per second of one source above which the rules apply again.
     #[serde(deserialize_with = "fleet_text::whole_number")]
@@ -130,7 +131,7 @@ pub struct FailsafeEntry {
     /// 6 (TCP) or 17 (UDP). A file may give the name.
     #[serde(deserialize_with = "fleet_text::protocol")]
     pub protocol: u8,
-    /// Who reaches the port: an empty list is everybody (at most 32 prefixes over all ports).
+    /// The prefixes that reach the port. An empty list means everybody. All ports together have at most 32.
     #[serde(default, deserialize_with = "fleet_text::prefixes")]
     pub sources: Vec<IpNet>,
 }
@@ -139,7 +140,7 @@ impl FailsafeEntry {
     pub const SSH_PORT: u16 = 22;
 
     pub fn is_ssh(&self) -> bool {
-        (self.port, self.protocol) == (FailsafeEntry::SSH_PORT, 6)
+        self.port == FailsafeEntry::SSH_PORT && self.protocol == TCP
     }
 
     pub fn is_open_to(&self, address: IpAddr) -> bool {
@@ -148,10 +149,10 @@ impl FailsafeEntry {
 
     /// Returns a name such as `TCP 22`.
     pub fn name(&self) -> String {
-        format!("{} {}", if self.protocol == 6 { "TCP" } else { "UDP" }, self.port)
+        format!("{} {}", if self.protocol == TCP { "TCP" } else { "UDP" }, self.port)
     }
 
-    /// Reached by everybody.
+    /// Returns a port that everybody may reach.
     pub fn open(port: u16, protocol: u8) -> FailsafeEntry {
         FailsafeEntry { port, protocol, sources: Vec::new() }
     }
@@ -171,7 +172,7 @@ pub struct AddressPool {
     pub name: String,
     /// Prefixes, as `203.0.113.0/24`.
     pub prefixes: Vec<String>,
-    /// Empty = every namespace.
+    /// An empty list means every namespace.
     pub namespaces: Vec<String>,
 }
 
@@ -184,7 +185,7 @@ impl Default for Failsafe {
     /// SSH, kubelet, API server and the operator's port, at 1,000 packets per second and source.
     fn default() -> Self {
         Failsafe {
-            ports: [22, 10250, 6443, 9443].map(|port| FailsafeEntry::open(port, 6)).to_vec(),
+            ports: [22, 10250, 6443, 9443].map(|port| FailsafeEntry::open(port, TCP)).to_vec(),
             packets_per_second: 1000,
             burst: 2000,
             control_endpoints: Vec::new(),

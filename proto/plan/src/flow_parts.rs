@@ -38,7 +38,9 @@ impl FlowRule {
 
 /// An empty list gives one empty group.
 fn groups(ranges: &[(u16, u16)]) -> Vec<FlowRanges> {
-    let (mut groups, mut group, mut comparisons) = (Vec::new(), Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut group = Vec::new();
+    let mut comparisons = 0;
     for &(first, last) in ranges {
         let needed = if first == last { 1 } else { 2 };
         if comparisons + needed > MAX_COMPARISONS {

@@ -68,7 +68,11 @@ impl fmt::Display for FlowRule {
             ("fragment", self.fragments.iter().map(|kind| format!("{kind:?}")).collect()),
         ];
         write!(f, "destination {}", self.destination)?;
-        let mut present = components.iter().filter(|(_, values)| !values.is_empty());
-        present.try_for_each(|(name, values)| write!(f, " {name} {}", values.join(",")))
+        for (name, values) in components {
+            if !values.is_empty() {
+                write!(f, " {name} {}", values.join(","))?;
+            }
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The plan: what one class of nodes has to enforce, as the operator compiles it and the agents load it.
+//! The plan, which is everything that one class of nodes enforces. The operator compiles it, and the agents load it.
 //!
 //! A plan is plain data with one canonical encoding of each [`Schema`], so that the same input gives the same bytes and the same hash on
 //! every replica, and so that an agent can recompute the hash from what its kernel returns.
@@ -60,16 +60,15 @@ pub use standby::{
 /// Everything for one class of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodePlan {
-    /// In which it is hashed, signed, sent and kept.
+    /// The plan's encoding.
     pub schema: Schema,
     pub filters: Filters,
     pub balancers: Balancers,
     pub failsafe: Failsafe,
-    /// Names of the address sets that the filters use, sorted; a set's position is its bit. What is in a set is a
-    /// resource of its own, so that a set changes without its plans.
+    /// The sorted names of the address sets that the filters use. A set's position is its bit. Its contents are a separate
+    /// resource, so that they can change without the plan.
     pub sets: Vec<String>,
-    /// Within so many milliseconds the operator must be heard of once this plan is in force, or the one before is put back;
-    /// 0 = it stays in any case.
+    /// The agent rolls this plan back unless the operator answers within this time. 0 means that it never does.
     pub confirm_ms: u32,
     pub sampling: NodeSampling,
     /// Sorted by name.

@@ -19,7 +19,7 @@ pub use builder::{Builder, Label};
 pub use run::Layers;
 pub use validate::{InvalidProgram, MAX_SIZE};
 
-/// Most variables of a program. Each one beyond the first three takes BPF stack space, and Linux 6.1 has room for seven.
+/// The maximum number of variables in a program. Each one beyond the first three takes BPF stack space, and Linux 6.1 has room for seven.
 pub const VARIABLES: usize = 10;
 /// A load that ends beyond this offset fails, whatever the frame's length.
 pub const MAX_LOAD_END: u64 = 0xffff;

@@ -14,8 +14,10 @@ pub struct MatchPrograms {
 
 impl MatchPrograms {
     pub fn checks_of(&self, entry: usize) -> &[Check] {
-        let found = self.entries.binary_search_by_key(&entry, |checked| checked.entry.into());
-        found.map_or(&[], |position| &self.entries[position].checks)
+        match self.entries.binary_search_by_key(&entry, |checked| checked.entry.into()) {
+            Ok(position) => &self.entries[position].checks,
+            Err(_) => &[],
+        }
     }
 
     /// Returns the figure that `crate::match_program::MAX_SIZE` limits.

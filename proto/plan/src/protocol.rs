@@ -11,7 +11,8 @@ pub const SCTP: u8 = 132;
 /// Parses a name in any case, or a decimal number without leading zeros.
 pub fn protocol_number(text: &str) -> Option<u8> {
     if text.starts_with(|c: char| c.is_ascii_digit()) && text.bytes().all(|b| b.is_ascii_digit()) {
-        return text.parse().ok().filter(|_| text == "0" || !text.starts_with('0'));
+        let has_leading_zero = text.len() > 1 && text.starts_with('0');
+        return if has_leading_zero { None } else { text.parse().ok() };
     }
     NAMES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(number, _)| *number)
 }

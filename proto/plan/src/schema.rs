@@ -49,22 +49,22 @@ impl Schema {
     /// The schema of committed plans that have none recorded.
     pub const IMPLICIT: Schema = Schema::V2;
 
-    /// As messages and signatures have it.
+    /// Returns the number that messages and signatures use.
     pub fn number(self) -> u32 {
         self as u32
     }
 
-    /// None of an encoding that is not known here.
+    /// Returns `None` if this release does not know the number.
     pub fn numbered(number: u32) -> Option<Schema> {
         Schema::ALL.into_iter().find(|schema| schema.number() == number)
     }
 
-    /// [`Schema::ALL`] as a Hello has them.
+    /// Returns the numbers of [`Schema::ALL`], for an agent's Hello.
     pub fn numbers() -> Vec<u32> {
         Schema::ALL.map(Schema::number).to_vec()
     }
 
-    /// The newest that a reader of these knows; none if it knows none.
+    /// Returns the newest of these schemas that this release knows.
     pub fn newest_of(numbers: &[u32]) -> Option<Schema> {
         Schema::ALL.into_iter().find(|schema| numbers.contains(&schema.number()))
     }

@@ -196,7 +196,8 @@ fn decode_used<I, T: DeserializeOwned>(
     field: fn(&mut I) -> &mut T,
 ) -> Result<(), DecodeError> {
     for (position, entry) in decode::<Vec<(u32, T)>>(bytes)? {
-        *field(items.get_mut(position as usize).ok_or(DecodeError::NotCanonical)?) = entry;
+        let item = items.get_mut(position as usize).ok_or(DecodeError::NotCanonical)?;
+        *field(item) = entry;
     }
     Ok(())
 }
@@ -259,11 +260,15 @@ impl NodePlan {
     }
 
     pub(crate) fn encode_sections(&self, sections: Sections) -> EncodedSections {
-        let encoded =
-            |section: Section| Some((section.id().0.to_owned(), section.id().1, section.encode(self)?));
-        let mut all: EncodedSections = sections.iter().filter_map(encoded).collect();
-        all.sort_unstable();
-        all
+        let mut encoded = Vec::new();
+        for section in sections.iter() {
+            if let Some(contents) = section.encode(self) {
+                let (name, version) = section.id();
+                encoded.push((name.to_owned(), version, contents));
+            }
+        }
+        encoded.sort_unstable();
+        encoded
     }
 
     /// Rejects unknown sections, because a plan that is read in part could drop or pass the wrong packets.

@@ -113,8 +113,10 @@ impl Standby {
     pub fn for_node(mut self, is_own: impl Fn(IpAddr) -> bool) -> Standby {
         let stated = self.capacities.iter_mut().chain(&mut self.limits.requests);
         for Capacity { limit, smaller_shares, .. } in stated {
-            let own = std::mem::take(smaller_shares).into_iter().find(|(backend, _)| is_own(*backend));
-            limit.per_second = own.map_or(limit.per_second, |(_, share)| share);
+            let shares = std::mem::take(smaller_shares);
+            if let Some((_, share)) = shares.into_iter().find(|(backend, _)| is_own(*backend)) {
+                limit.per_second = share;
+            }
         }
         self
     }
@@ -213,7 +215,7 @@ impl Rejection {
     /// `port` is `None` for a packet without ports.
     pub fn covers(&self, address: IpAddr, protocol: u8, port: Option<u16>) -> bool {
         self.target.contains(&address)
-            && self.protocol.is_none_or(|own| own == protocol)
-            && self.destination_port.is_none_or(|own| port == Some(own))
+            && self.protocol.is_none_or(|rejected| rejected == protocol)
+            && self.destination_port.is_none_or(|rejected| port == Some(rejected))
     }
 }

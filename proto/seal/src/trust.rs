@@ -133,7 +133,8 @@ impl TrustAnchors {
 
 fn is_issued(certificate: &[u8], authority: &[u8]) -> bool {
     let parsed = |der| X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate);
-    let (Some(certificate), Some(authority)) = (parsed(certificate), parsed(authority)) else { return false };
+    let Some(certificate) = parsed(certificate) else { return false };
+    let Some(authority) = parsed(authority) else { return false };
     certificate.verify_signature(Some(authority.public_key())).is_ok()
 }
 
@@ -157,12 +158,15 @@ impl Facts {
         if !rest.is_empty() || key.algorithm.algorithm != OID_SIG_ED25519 {
             return None;
         }
-        let (mut names, mut roles) =
-            (parsed.subject().iter_common_name(), parsed.subject().iter_organization());
-        let (name, role) = (names.next()?.as_str().ok()?, roles.next()?.as_str().ok()?);
-        let is_one = names.next().is_none() && roles.next().is_none();
+        let mut names = parsed.subject().iter_common_name();
+        let mut roles = parsed.subject().iter_organization();
+        let name = names.next()?.as_str().ok()?;
+        let role = roles.next()?.as_str().ok()?;
+        if names.next().is_some() || roles.next().is_some() {
+            return None;
+        }
         let at = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
-        is_one.then(|| Facts {
+        Some(Facts {
             key: key.subject_public_key.data.to_vec(),
             cluster_id: name.to_owned(),
             role: role.to_owned(),

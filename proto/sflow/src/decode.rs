@@ -1,6 +1,6 @@
 //! Reads the flow samples of a datagram. Its memory use is bounded by the datagram's size.
 
-use crate::sample::{FCS, FlowSample, Header, Layer, Output, VERSION, format};
+use crate::sample::{FCS, FlowSample, Header, Layer, Output, VERSION, address_type, format};
 use crate::xdr::{DecodeError, Reader};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,10 +22,15 @@ pub fn decode(datagram: &[u8]) -> Result<Datagram<'_>, DecodeError> {
     if version != VERSION {
         return Err(DecodeError::Version(version));
     }
+    // The address of the sender is skipped.
     match reader.word()? {
-        0 => {}
-        1 => _ = reader.word()?,
-        2 => _ = reader.words::<4>()?,
+        address_type::UNKNOWN => {}
+        address_type::IPV4 => {
+            reader.word()?;
+        }
+        address_type::IPV6 => {
+            reader.words::<4>()?;
+        }
         other => return Err(DecodeError::AddressType(other)),
     }
     let [_sub_agent, _sequence, uptime_ms, count] = reader.words()?;
@@ -49,12 +54,13 @@ fn flow(mut body: Reader<'_>, is_expanded: bool) -> Result<Option<FlowSample<'_>
         let [sequence, _, rate, pool, drops, input, output] = body.words()?;
         (sequence, rate, pool, drops, input, Output::from_wire(output >> 30, output & 0x3fff_ffff))
     };
-    let (mut header, mut acl) = (None, None);
+    let mut header = None;
+    let mut acl = None;
     for _ in 0..body.word()? {
         match body.tagged()? {
             (format::RAW_HEADER, record) => header = raw_header(record)?.or(header),
             (format::ACL, mut record) => {
-                record.word()?;
+                let _acl_number = record.word()?;
                 acl = str::from_utf8(record.opaque()?).ok();
             }
             _ => {}

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::sample::{CounterSample, DiscardSample, FCS, FlowSample, Header, VERSION, format};
+use crate::sample::{CounterSample, DiscardSample, FCS, FlowSample, Header, VERSION, address_type, format};
 use crate::xdr::Writer;
 
 /// Maximum size of a datagram, so that it needs no fragments.
@@ -81,7 +81,7 @@ impl Encoder {
         let datagram = |(count, samples): (u32, Vec<u8>)| {
             self.sequence = self.sequence.wrapping_add(1);
             let mut out = Writer::default();
-            out.words(&[VERSION, if agent.is_ipv4() { 1 } else { 2 }]);
+            out.words(&[VERSION, if agent.is_ipv4() { address_type::IPV4 } else { address_type::IPV6 }]);
             match agent {
                 IpAddr::V4(address) => out.0.extend(address.octets()),
                 IpAddr::V6(address) => out.0.extend(address.octets()),
@@ -95,7 +95,8 @@ impl Encoder {
 }
 
 fn records(out: &mut Writer, header: &Header) {
-    out.words(&[1 + u32::from(header.acl.is_some())]);
+    let record_count = if header.acl.is_some() { 2 } else { 1 };
+    out.words(&[record_count]);
     out.tagged(format::RAW_HEADER, |out| {
         out.words(&[header.protocol(), header.frame_length.saturating_add(FCS), FCS]);
         out.opaque(header.bytes);

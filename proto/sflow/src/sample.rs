@@ -4,6 +4,13 @@ pub(crate) const VERSION: u32 = 5;
 /// Ethernet's frame check sequence. sFlow counts it in the frame length, and XDP does not see it.
 pub(crate) const FCS: u32 = 4;
 
+/// The kinds of address by which a sender identifies itself.
+pub(crate) mod address_type {
+    pub const UNKNOWN: u32 = 0;
+    pub const IPV4: u32 = 1;
+    pub const IPV6: u32 = 2;
+}
+
 /// Sample and record formats of the standard enterprise, 0.
 pub(crate) mod format {
     pub const FLOW: u32 = 1;

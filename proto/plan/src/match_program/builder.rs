@@ -59,11 +59,16 @@ impl Builder {
     /// Jumps to the label of the case that equals `value`, by a binary search. The cases are sorted and distinct.
     pub fn switch(&mut self, value: Var, cases: &[(u64, Label)], default: Label) {
         if cases.len() <= LINEAR_CASES {
-            cases.iter().for_each(|&(case, label)| self.jump_if(value, Relation::Equal, case, label));
-            return self.jump(default);
+            for &(case, label) in cases {
+                self.jump_if(value, Relation::Equal, case, label);
+            }
+            self.jump(default);
+            return;
         }
-        let ((lower, upper), in_upper) = (cases.split_at(cases.len() / 2), self.label());
-        self.jump_if(value, Relation::AtLeast, upper[0].0, in_upper);
+        let (lower, upper) = cases.split_at(cases.len() / 2);
+        let (least_upper_case, _) = upper[0];
+        let in_upper = self.label();
+        self.jump_if(value, Relation::AtLeast, least_upper_case, in_upper);
         self.switch(value, lower, default);
         self.bind(in_upper);
         self.switch(value, upper, default);
@@ -88,23 +93,30 @@ impl Builder {
             }
             let target = instruction.target().map(position);
             assert!(target.is_none_or(|target| target > at), "every jump goes forward");
-            target
-                .into_iter()
-                .chain(instruction.falls_through().then_some(at + 1))
-                .for_each(|next| is_kept[next] = true);
+            if let Some(target) = target {
+                is_kept[target] = true;
+            }
+            if instruction.falls_through() {
+                is_kept[at + 1] = true;
+            }
             is_kept[at] = target != Some(at + 1);
         }
-        let kept_before =
-            |count: &mut u32, is_kept: &bool| Some(std::mem::replace(count, *count + u32::from(*is_kept)));
-        let places: Vec<u32> = is_kept.iter().scan(0, kept_before).collect();
-        let kept = instructions.into_iter().zip(is_kept).filter(|(_, is_kept)| *is_kept);
-        let resolved = kept.map(|(mut instruction, _)| {
-            if let Instruction::JumpIf { target, .. } | Instruction::Jump { target } = &mut instruction {
-                *target = places[position(*target as usize)];
+
+        let mut kept = Vec::new();
+        let mut new_positions = Vec::with_capacity(instructions.len());
+        for (instruction, is_kept) in instructions.into_iter().zip(is_kept) {
+            new_positions.push(kept.len() as u32);
+            if is_kept {
+                kept.push(instruction);
             }
-            instruction
-        });
-        Program { instructions: resolved.collect() }
+        }
+
+        for instruction in &mut kept {
+            if let Instruction::JumpIf { target, .. } | Instruction::Jump { target } = instruction {
+                *target = new_positions[position(*target as usize)];
+            }
+        }
+        Program { instructions: kept }
     }
 }
 

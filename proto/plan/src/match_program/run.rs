@@ -48,18 +48,15 @@ impl Program {
 
 fn load(frame: &[u8], start: u64, bytes: u8) -> Option<u64> {
     let end = start.checked_add(bytes.into()).filter(|end| *end <= MAX_LOAD_END)?;
-    Some(
-        frame
-            .get(start as usize..end as usize)?
-            .iter()
-            .fold(0, |number, byte| number << 8 | u64::from(*byte)),
-    )
+    let big_endian = frame.get(start as usize..end as usize)?;
+    Some(big_endian.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
 fn compute(operation: Operation, is_32: bool, left: u64, right: u64) -> u64 {
     let width = if is_32 { 32 } else { 64 };
     let mask = u64::MAX >> (64 - width);
-    let (left, right) = (left & mask, right & mask);
+    let left = left & mask;
+    let right = right & mask;
     mask & match operation {
         Operation::Move => right,
         Operation::Add => left.wrapping_add(right),

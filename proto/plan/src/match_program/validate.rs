@@ -35,8 +35,12 @@ impl Program {
             if let Some(problem) = bad_operand(instruction) {
                 return invalid(problem);
             }
-            let next = instruction.falls_through().then_some(position + 1);
-            instruction.target().into_iter().chain(next).for_each(|next| is_reached[next] = true);
+            if let Some(target) = instruction.target() {
+                is_reached[target] = true;
+            }
+            if instruction.falls_through() {
+                is_reached[position + 1] = true;
+            }
         }
         Ok(())
     }
@@ -71,11 +75,19 @@ fn bad_operand(instruction: Instruction) -> Option<&'static str> {
     }
 }
 
+/// Returns the most eBPF instructions that this one becomes.
 fn size(instruction: Instruction) -> usize {
-    let spill = |variable: Var| usize::from(variable.0 >= IN_REGISTERS);
+    // A variable on the stack needs a load or a store, and a constant beyond 32 bits a load of two instructions.
+    let spill = |variable: Var| if variable.0 < IN_REGISTERS { 0 } else { 1 };
     let fetch = |operand| match operand {
         Operand::Var(variable) => spill(variable),
-        Operand::Constant(constant) => 2 * usize::from(i32::try_from(constant).is_err()),
+        Operand::Constant(constant) => {
+            if i32::try_from(constant).is_ok() {
+                0
+            } else {
+                2
+            }
+        }
     };
     match instruction {
         Instruction::Load { to, base, .. } => 11 + spill(to) + base.map_or(0, spill),
