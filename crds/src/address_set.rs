@@ -4,25 +4,25 @@ use serde::{Deserialize, Serialize};
 use crate::text::text_type;
 use crate::{Cidr, Feed, MAX_SET_FEEDS, PrefixOrSet, XdpAddressSetStatus};
 
-/// How many entries a set may have in its object; lists and feeds may have more.
+/// The maximum number of entries that a set may have in its object. Lists and feeds may have more.
 pub const MAX_SET_ENTRIES: usize = 5000;
-/// How many ConfigMaps a set may draw from.
+/// The maximum number of ConfigMaps that a set may draw from.
 pub const MAX_SET_CONFIG_MAPS: usize = 16;
-/// How many files a set may draw from.
+/// The maximum number of files that a set may draw from.
 pub const MAX_SET_FILES: usize = 16;
-/// How many host names a set may have.
+/// The maximum number of host names that a set may have.
 pub const MAX_SET_HOSTS: usize = 64;
-/// How many addresses a host name may have in each family.
+/// The maximum number of addresses that a host name may have in each family.
 pub const MAX_HOST_ADDRESSES: usize = 64;
-/// How many other sets a set may be made of, and how many a match may name.
+/// The maximum number of sets that a set may include, or that a match may name.
 pub const MAX_SET_NAMES: usize = 16;
-/// How many prefixes a set may leave out.
+/// The maximum number of prefixes that a set may leave out.
 pub const MAX_SET_EXCEPT: usize = 256;
-/// How many countries a set may choose.
+/// The maximum number of countries that a set may choose.
 pub const MAX_SET_COUNTRIES: usize = 256;
-/// How many AS numbers a set may choose.
+/// The maximum number of AS numbers that a set may choose.
 pub const MAX_SET_ASNS: usize = 2048;
-/// How many columns or JSON keys a set may choose.
+/// The maximum number of columns or JSON keys that a set may choose.
 pub const MAX_SET_COLUMNS: usize = 16;
 
 /// An XdpAddressSet is a named set of up to two million IPv4 and IPv6 prefixes for filter rules to match. Changing it does not

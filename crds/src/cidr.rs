@@ -1,5 +1,4 @@
-//! Prefixes and addresses as text. Parsing them into numbers is the compiler's step; here they carry the
-//! schema that refuses bad ones and says what to write instead.
+//! Prefixes and addresses as text, with the schemas that reject invalid ones. `sluice-admit` parses them.
 
 use crate::text::text_type;
 

@@ -9,7 +9,7 @@ pub const MAX_CONDITIONS: usize = 16;
 
 /// The values of a condition's `type`.
 pub mod condition_type {
-    /// The object is valid and compiles, and no other object has the better claim.
+    /// The object is valid and compiles, and conflicts with no older object.
     pub const ACCEPTED: &str = "Accepted";
     /// Nodes have read back exactly this generation from their kernels.
     pub const PROGRAMMED: &str = "Programmed";
@@ -25,20 +25,19 @@ pub mod condition_type {
 pub mod reason {
     /// Accepted is True: the object compiles.
     pub const ACCEPTED: &str = "Accepted";
-    /// Accepted is True: the object compiles, and drops of it do not reach failsafe traffic, which passes
-    /// before every rule; the message names the rules.
+    /// Accepted is True: the object compiles, but the failsafe passes some packets that its rules would drop.
     pub const SHADOWED_BY_FAILSAFE: &str = "ShadowedByFailsafe";
     /// Accepted is False: a field has a value that cannot be compiled; the message names it.
     pub const INVALID: &str = "Invalid";
     /// Accepted is False: a rule or a set names a set that is not there, or that has no contents yet.
     pub const UNKNOWN_SET: &str = "UnknownSet";
-    /// Accepted is False: sets are made of each other in a circle, which the message names.
+    /// Accepted is False: sets include each other in a cycle.
     pub const SET_CYCLE: &str = "SetCycle";
     /// Accepted is False: a list of the set has not been readable yet; the message says which and why.
     pub const UNREAD_LIST: &str = "UnreadList";
-    /// Accepted is True, of a set: a list of it has a fault, and its last good reading is in force.
+    /// Accepted is True for a set: one of its lists is invalid, and its last valid contents stay active.
     pub const LAST_GOOD: &str = "LastGood";
-    /// Ready is True, of a set: no filter that is in force uses it, so no node needs it.
+    /// Ready is True for a set: no active filter uses it, so no node needs it.
     pub const UNUSED: &str = "Unused";
     /// Accepted is False: an older load balancer has the same address and cannot share it.
     pub const CONFLICT: &str = "Conflict";
@@ -52,13 +51,13 @@ pub mod reason {
     pub const SERVICE_NOT_FOUND: &str = "ServiceNotFound";
     /// Accepted is False: the Service in `backends.service` lacks a VIP or a port of the load balancer.
     pub const SERVICE_MISMATCH: &str = "ServiceMismatch";
-    /// Of a Service: its namespace has no address pool of the Service's IP family.
+    /// For a Service: its namespace has no address pool of the Service's IP family.
     pub const NO_ADDRESS_POOL: &str = "NoAddressPool";
-    /// Of a Service: the pools of its namespace have no free address.
+    /// For a Service: the pools of its namespace have no free address.
     pub const POOL_EXHAUSTED: &str = "PoolExhausted";
-    /// Of a Service: the API server rejected the write of its XdpLoadBalancer.
+    /// For a Service: the API server rejected the write of its XdpLoadBalancer.
     pub const WRITE_FAILED: &str = "WriteFailed";
-    /// Ready is True, Programmed is False, of a filter: its expiresAt has passed, and no node enforces it any more.
+    /// Ready is True and Programmed is False for a filter: its expiresAt has passed, and no node enforces it any more.
     pub const EXPIRED: &str = "Expired";
     /// Programmed or Ready is True.
     pub const PROGRAMMED: &str = "Programmed";
@@ -66,17 +65,17 @@ pub mod reason {
     pub const PENDING: &str = "Pending";
     /// A Service's sluice.dev/Protected is False: no XdpProtection enforces its capacity.
     pub const NO_PROTECTION: &str = "NoProtection";
-    /// Programmed or Ready is False: this generation has not come to all nodes yet, as its rollout wants it.
+    /// Programmed or Ready is False: the rollout has not reached all nodes yet.
     pub const ROLLING_OUT: &str = "RollingOut";
-    /// Programmed or Ready is False: somebody wants the rollout to wait.
+    /// Programmed or Ready is False: a user has paused the rollout.
     pub const PAUSED: &str = "Paused";
-    /// Programmed or Ready is False: a gate of the rollout does not hold, and autoRollback is false.
+    /// Programmed or Ready is False: a gate of the rollout has failed, and autoRollback is false.
     pub const HALTED: &str = "Halted";
-    /// Programmed or Ready is False: this generation was taken back, and the one before is in force again.
+    /// Programmed or Ready is False: this generation was rolled back, and the previous one is active again.
     pub const ROLLED_BACK: &str = "RolledBack";
     /// Programmed or Ready is False: at least one node refused it; `status.nodes.failing` has the reasons.
     pub const REJECTED: &str = "Rejected";
-    /// Ready is False: more nodes are silent than may be.
+    /// Ready is False: too many nodes are unreachable.
     pub const UNREACHABLE: &str = "Unreachable";
     /// Ready is False: the node selector or the interface selection matches nothing.
     pub const NO_NODES: &str = "NoNodes";
@@ -92,9 +91,9 @@ pub mod reason {
     pub const HOOK_REFUSED: &str = "HookRefused";
     /// A node rejects: its kernel has no tcx, which marks need.
     pub const MARKS_REFUSED: &str = "MarksRefused";
-    /// A node rejects: with the filter there would be more rules than its agent takes.
+    /// A node rejects: the filter would exceed its agent's limit of rules.
     pub const TOO_MANY_RULES: &str = "TooManyRules";
-    /// A node rejects: with the filter there would be larger address sets than its agent takes.
+    /// A node rejects: the filter's address sets would exceed its agent's limit of prefixes.
     pub const TOO_MANY_PREFIXES: &str = "TooManyPrefixes";
     /// A node has no working session with a BGP peer.
     pub const SESSION_DOWN: &str = "SessionDown";
@@ -102,17 +101,17 @@ pub mod reason {
     pub const NOT_ANNOUNCED: &str = "NotAnnounced";
     /// Routers are asked to drop all traffic to a VIP.
     pub const BLACKHOLED: &str = "Blackholed";
-    /// A node rejects: its agent reads no encoding of plans that the operator writes, or none that can say what the filter
-    /// asks for.
+    /// A node rejects: its agent reads no plan schema that can express the filter.
     pub const UNKNOWN_SCHEMA: &str = "UnknownSchema";
     /// A warning: a node enforces the policy without a plan section that its agent cannot read.
     pub const UNKNOWN_SECTION: &str = "UnknownSection";
-    /// Of one node: the object's selector does not select it.
+    /// A node rejects: its agent is too old to sample packets for a protection.
     pub const SAMPLING_UNSUPPORTED: &str = "SamplingUnsupported";
+    /// For one node: the object's selector does not select it.
     pub const NOT_SELECTED: &str = "NotSelected";
-    /// Of one node: no agent was ever heard of there.
+    /// For one node: no agent has ever connected from it.
     pub const NO_AGENT: &str = "NoAgent";
-    /// Of one node: it enforces an epoch that the operator's store never agreed on.
+    /// For one node: it enforces an epoch that the operator's store has never committed.
     pub const EPOCH_AHEAD: &str = "EpochAhead";
     /// Stalled is True, or a node rejects: hardware takes VLAN tags off before XDP sees the frame.
     pub const VLAN_TAGS_STRIPPED: &str = "VlanTagsStripped";

@@ -19,7 +19,7 @@ pub(crate) fn deserialize_rules<'de, D: Deserializer<'de>>(input: D) -> Result<V
 }
 
 fn empty_fields(matches: &Value) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for (name, value) in matches.as_object().into_iter().flatten() {
         let parts: &[&str] = match name.as_str() {
             // Either list restricts the addresses, so one of them may be empty.
@@ -31,12 +31,12 @@ fn empty_fields(matches: &Value) -> Vec<String> {
             _ => &[],
         };
         if is_empty(value) || (name == "dns" && has_no_question(value) && value["malformed"] != true) {
-            found.push(name.clone());
+            paths.push(name.clone());
         }
         let empty_parts = parts.iter().filter(|part| value.get(part).is_some_and(is_empty));
-        found.extend(empty_parts.map(|part| format!("{name}.{part}")));
+        paths.extend(empty_parts.map(|part| format!("{name}.{part}")));
     }
-    found
+    paths
 }
 
 fn has_no_question(dns: &Value) -> bool {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::Duration;
 use crate::text::text_type;
 
-/// As much as a feed may be allowed to have.
+/// The upper limit of a feed's `maxBytes`.
 pub const MAX_FEED_BYTES: u64 = 256 << 20;
 
 /// A list that is downloaded over HTTP or HTTPS. If a download is invalid or fails a guard, the last valid version stays
@@ -122,7 +122,7 @@ text_type! {
 }
 
 impl FeedInterval {
-    /// None where the text is no length of time, which the schema refuses.
+    /// Returns `None` if the text is not a duration. The schema rejects such text.
     pub fn to_std(&self) -> Option<std::time::Duration> {
         Duration(self.0.clone()).to_std()
     }

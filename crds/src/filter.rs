@@ -9,10 +9,10 @@ use crate::{
     MAX_STEERING_RULES, Mode, NodeSummary, PointInTime, Rollout, RolloutStatus, SteeringRule,
 };
 
-/// How many rules a filter may have.
+/// The maximum number of rules that a filter may have.
 pub const MAX_RULES: usize = 1000;
 
-/// How many warnings a status carries.
+/// The maximum number of warnings in a status.
 pub const MAX_WARNINGS: usize = 16;
 
 /// An XdpFilter is an ordered list of packet filtering rules. By default it runs in the NIC driver of the selected interfaces,

@@ -48,16 +48,17 @@ pub fn generated_files() -> Vec<(PathBuf, String)> {
         .collect()
 }
 
-/// kstatus takes an object without a status for a healthy one: GitOps would go on before any operator has seen it.
+/// kstatus considers an object without a status healthy, so a GitOps tool would continue before the operator has seen it.
 fn unobserved_by_default(status: &mut Value) {
     if status.pointer("/properties/observedGeneration").is_some() {
         status["default"] = json!({"observedGeneration": -1});
     }
 }
 
-/// Removes what schemars says and an API server complains about or shows badly: the unsigned formats, which
-/// make every apply print a warning, the null that stands for an absent enum, which `explain` shows as a
-/// value, and the line breaks of doc comments, which are the source's and not the text's.
+/// Removes the output of schemars that Kubernetes handles badly:
+/// * Unsigned formats make every apply print a warning.
+/// * `kubectl explain` shows the null of an optional enum as one of its values.
+/// * The line breaks of doc comments have no meaning.
 fn tidy(value: &mut Value) {
     match value {
         Value::Object(map) => {

@@ -11,7 +11,7 @@ use strum::VariantArray;
 pub const GROUP: &str = "sluice.dev";
 /// The version that is served and stored.
 pub const VERSION: &str = "v1alpha1";
-/// What `apiVersion` says in an object of this group.
+/// The `apiVersion` of every kind here.
 pub const API_VERSION: &str = "sluice.dev/v1alpha1";
 
 /// The kinds of the group. They sort by name.
@@ -35,7 +35,7 @@ impl Kind {
         Kind::ALL.iter().copied().filter(|kind| kind.is_declared())
     }
 
-    /// As `kind` says it in an object.
+    /// Returns the value of an object's `kind`.
     pub const fn name(self) -> &'static str {
         match self {
             Kind::XdpFilter => "XdpFilter",
@@ -49,7 +49,7 @@ impl Kind {
         }
     }
 
-    /// As URLs and RBAC rules say it.
+    /// Returns the name in URLs and RBAC rules.
     pub const fn plural(self) -> &'static str {
         match self {
             Kind::XdpFilter => "xdpfilters",
@@ -142,7 +142,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Carries the kind that was asked for; [`crate::nearest`] over [`Kind::ALL`] finds what was meant.
+/// The error is the unknown name, for which [`crate::nearest`] can suggest a correction.
 impl FromStr for Kind {
     type Err = String;
 

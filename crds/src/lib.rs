@@ -1,12 +1,10 @@
-//! The custom resources of `sluice.dev/v1alpha1`: what a user may write, what the operator writes back, and
-//! the schema by which an API server refuses bad input before anything of Sluice sees it.
+//! The custom resources of `sluice.dev/v1alpha1`, and the schemas by which an API server rejects invalid objects.
 //!
-//! The crate holds plain types and their schema; it has no client and does no I/O but in `crdgen`, which
-//! writes the generated YAML. Checks that CEL makes on an API server are made for directory mode by
-//! `sluice-admit`; `tests/bad` is the list of objects that both must refuse.
+//! The crate has only plain types, and does no I/O except in `crdgen`. In directory mode, `sluice-admit` repeats the checks of the
+//! CEL rules. `tests/bad` has the objects that both must reject.
 //!
-//! The types tolerate unknown fields, because an operator must go on reading objects of a newer schema;
-//! [`unknown_fields`] finds them where the author should be told.
+//! The types tolerate unknown fields, because an operator must keep reading the objects of a newer schema. [`unknown_fields`] finds
+//! them, so that their author gets an error.
 
 #![allow(
     clippy::duplicated_attributes,

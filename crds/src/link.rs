@@ -7,7 +7,7 @@ use crate::MAX_FEW_ENTRIES;
 use crate::numbers::{Numbers, number_type};
 use crate::text::text_type;
 
-/// What [`VlanRange`] gives for `none`: no tag, as a number behind the last id.
+/// The number that stands for `none` in a [`VlanRange`]. It follows the last VLAN id.
 pub const NO_VLAN: u16 = 4096;
 
 /// VLAN IDs of the two outermost tags (IEEE 802.1Q; TPIDs 0x8100, 0x88a8 and 0x9100).
@@ -60,7 +60,7 @@ text_type! {
 
 impl EtherType {
     /// # Errors
-    /// What is wrong with the text and what to write, as an API server says it.
+    /// The text is invalid. The message is the same as the API server's.
     pub fn number(&self) -> Result<u16, String> {
         let text = self.as_str();
         if let Some((number, _)) = NAMES.iter().find(|(_, name)| *name == text) {

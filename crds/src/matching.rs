@@ -203,12 +203,12 @@ pub enum Connection {
 }
 
 impl Match {
-    /// True where no field is given, so that every packet matches.
+    /// Whether no field is given, so that every packet matches.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// True where a field reads a header above IP, which a later fragment does not carry.
+    /// Whether a field reads a header above IP, which a later fragment does not carry.
     pub fn has_l4_fields(&self) -> bool {
         !self.source_ports.is_empty()
             || !self.destination_ports.is_empty()

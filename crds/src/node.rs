@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::Condition;
 use crate::condition::conditions_schema;
 
-/// How many network cards a status lists.
+/// The maximum number of network cards in a status.
 pub const MAX_NICS: usize = 256;
 
 /// An XdpNode reports a node's kernel, NICs, drivers, XDP modes and problems, as its agent sees them. The operator writes it.

@@ -1,7 +1,7 @@
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-/// How many failing nodes a status names.
+/// The maximum number of failing nodes in a status.
 pub const MAX_FAILING_NODES: usize = 10;
 
 /// Progress of this generation on the selected nodes.

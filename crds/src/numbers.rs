@@ -26,7 +26,7 @@ pub trait NumberText {
     fn text(&self) -> &str;
 
     /// # Errors
-    /// What is wrong with the text and what to write, as an API server says it.
+    /// The text is invalid. The message is the same as the API server's.
     fn range(&self) -> Result<RangeInclusive<u16>, String> {
         Self::NUMBERS.parse(self.text())
     }
@@ -39,8 +39,9 @@ impl Numbers {
         }
         let digits = self.digits();
         let number = |text: &str| {
-            let plain = (1..=digits).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-            text.parse::<u32>().ok().filter(|_| plain)
+            let is_decimal =
+                (1..=digits).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
+            if is_decimal { text.parse::<u32>().ok() } else { None }
         };
         let (first, last) = match text.split_once('-') {
             Some((first, "")) if self.open => (number(first), Some(self.last.into())),
@@ -58,16 +59,20 @@ impl Numbers {
         let within = |number| u16::try_from(number).ok().filter(|number| *number <= self.last);
         match (within(first), within(last)) {
             (Some(first), Some(last)) => Ok(first..=last),
-            _ => Err(format!("\"{text}\" exceeds the highest {}: write at most {}", self.bare(), self.last)),
+            _ => Err(format!(
+                "\"{text}\" exceeds the highest {}: write at most {}",
+                self.bare_noun(),
+                self.last
+            )),
         }
     }
 
-    /// Without its article.
-    fn bare(&self) -> &'static str {
+    /// Returns the noun without its article.
+    fn bare_noun(&self) -> &'static str {
         self.noun.split_once(' ').map_or(self.noun, |(_, bare)| bare)
     }
 
-    /// A number of at most so many fits CEL's `int`.
+    /// Returns the most digits that a number may have. The limit keeps CEL's `int` from overflowing.
     fn digits(&self) -> usize {
         self.last.to_string().len()
     }
@@ -86,7 +91,7 @@ impl Numbers {
         let first = "int(self.substring(0, self.indexOf('-')))";
         let second = "int(self.substring(self.indexOf('-') + 1))";
         let closed = if *open { "self.contains('-') && !self.endsWith('-')" } else { "self.contains('-')" };
-        let beyond = if *open {
+        let is_in_range = if *open {
             format!(
                 "self.endsWith('-') ? {first} <= {last} : self.contains('-') ? {second} <= {last} && {first} <= {last} \
                  : int(self) <= {last}"
@@ -102,9 +107,9 @@ impl Numbers {
             "messageExpression": "'\"%s\" is a reversed range: write %s-%s'.format([self, \
                  self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])",
         }, {
-            "rule": format!("!{is_number} || ({beyond})"),
+            "rule": format!("!{is_number} || ({is_in_range})"),
             "messageExpression":
-                format!("'\"' + self + '\" exceeds the highest {}: write at most {last}'", self.bare()),
+                format!("'\"' + self + '\" exceeds the highest {}: write at most {last}'", self.bare_noun()),
         }])
     }
 

@@ -8,9 +8,9 @@ use crate::text::text_type;
 
 pub const MAX_DNS_NAMES: usize = 1_024;
 pub const MAX_P0F_SIGNATURES: usize = 128;
-/// Most characters of a DNS name pattern or a p0f signature.
+/// The maximum length of a DNS name pattern or a p0f signature.
 pub const MAX_PATTERN_LENGTH: usize = 1_024;
-/// Most characters of a pcap expression.
+/// The maximum length of a pcap expression.
 pub const MAX_PCAP_LENGTH: usize = 2_048;
 
 /// Matches the first question of a DNS message in a UDP packet, on any port. The question must have one of the names and one of

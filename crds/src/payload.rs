@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::text_type;
 
-/// How many places of a packet one rule may look at.
+/// The maximum number of places of a packet that one rule may look at.
 pub const MAX_PAYLOADS: usize = 8;
 
 const MAX_OFFSET: u16 = 1_500;
@@ -47,7 +47,7 @@ pub enum PayloadLayer {
 }
 
 impl PayloadLayer {
-    /// True where a later fragment does not carry it.
+    /// Whether a later fragment does not carry it.
     pub fn is_l4(self) -> bool {
         matches!(self, PayloadLayer::L4 | PayloadLayer::Payload)
     }
@@ -68,21 +68,20 @@ text_type! {
 
 impl HexBytes {
     /// # Errors
-    /// What is wrong with the text and what to write, as an API server says it.
+    /// The text is invalid. The message is the same as the API server's.
     pub fn bytes(&self) -> Result<Vec<u8>, String> {
         let text = self.as_str();
-        let digits = text.strip_prefix("0x").filter(|digits| {
-            (2..=32).contains(&digits.len())
-                && digits.len() % 2 == 0
-                && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
-        });
-        let pairs = digits.unwrap_or_default().as_bytes().chunks_exact(2);
-        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
-        bytes.filter(|bytes| !bytes.is_empty()).ok_or_else(|| {
-            format!(
+        let digits = text.strip_prefix("0x").unwrap_or_default();
+        let is_valid = (2..=32).contains(&digits.len())
+            && digits.len().is_multiple_of(2)
+            && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        if !is_valid {
+            return Err(format!(
                 "\"{text}\" is not a byte string: write 0x and 1 to 16 pairs of hexadecimal digits, such as \"0x1700\""
-            )
-        })
+            ));
+        }
+        let byte_at =
+            |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).expect("both digits are hexadecimal");
+        Ok((0..digits.len()).step_by(2).map(byte_at).collect())
     }
 }

@@ -57,7 +57,8 @@ fn rules() -> Value {
 /// is left to the operator.
 fn ascends() -> String {
     let with_dash_at = |dash: usize| {
-        let (first, last) = (number(0..dash), number(dash + 1..=2 * dash));
+        let first = number(0..dash);
+        let last = number(dash + 1..=2 * dash);
         let size = 2 * dash + 1;
         format!(
             "self.charAt({dash}) == '-' ? size(self) > {size} || size(self) == {size} && {first} <= {last} : "

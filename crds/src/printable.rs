@@ -10,9 +10,10 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     }
     let mut escaped = String::with_capacity(text.len() + 8);
     for char in text.chars() {
-        match is_unprintable(char) {
-            true => escaped.extend(char.escape_default()),
-            false => escaped.push(char),
+        if is_unprintable(char) {
+            escaped.extend(char.escape_default());
+        } else {
+            escaped.push(char);
         }
     }
     Cow::Owned(escaped)
@@ -25,7 +26,8 @@ pub fn abridged(message: &str) -> Cow<'_, str> {
     if message.len() <= MAX_BYTES {
         return Cow::Borrowed(message);
     }
-    let [start, end] = [KEPT_BYTES, message.len() - KEPT_BYTES].map(|at| message.floor_char_boundary(at));
+    let start = message.floor_char_boundary(KEPT_BYTES);
+    let end = message.floor_char_boundary(message.len() - KEPT_BYTES);
     Cow::Owned(format!("{}[{} more bytes]{}", &message[..start], end - start, &message[end..]))
 }
 

@@ -21,7 +21,7 @@ text_type! {
 }
 
 impl Protocol {
-    /// None where the text is neither a name of the table nor a number, which the schema refuses.
+    /// Returns `None` if the text is neither a known name nor a number. The schema rejects such text.
     pub fn number(&self) -> Option<u8> {
         protocol_number(&self.0)
     }
@@ -37,7 +37,7 @@ fn known_protocol_rule() -> String {
 pub(crate) fn lists_any_protocol(numbers: &[u8]) -> String {
     let texts = numbers.iter().copied().flat_map(spellings).map(|text| format!("'{text}'"));
     let all: Vec<String> =
-        texts.chain(numbers.iter().map(u8::to_string)).map(|one| format!("dyn({one})")).collect();
+        texts.chain(numbers.iter().map(u8::to_string)).map(|literal| format!("dyn({literal})")).collect();
     format!("[{}].exists(p, p in self.protocols)", all.join(", "))
 }
 

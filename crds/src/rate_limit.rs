@@ -8,9 +8,9 @@ use crate::text::text_type;
 /// 100 million packets, or 100 Gbit.
 pub const MAX_PACKETS_PER_SECOND: u64 = 100_000_000;
 pub const MAX_BYTES_PER_SECOND: u64 = 12_500_000_000;
-/// As much as comes in an hour, so that a bucket never takes longer to fill up.
+/// A burst is at most the traffic of an hour, so a bucket refills within that time.
 pub const MAX_BURST_SECONDS: u64 = 3600;
-/// An Ethernet frame with a VLAN tag: with less in the bucket such a frame would never pass.
+/// The length of a full Ethernet frame with a VLAN tag, which a smaller bucket would never pass.
 pub const MIN_BYTES_BURST: u64 = 1518;
 /// Thirty days.
 const MAX_BAN_SECONDS: u64 = 720 * 3600;

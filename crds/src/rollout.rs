@@ -6,7 +6,7 @@ use crate::selector::canary_schema;
 use crate::text::text_type;
 use crate::{Duration, LabelSelector};
 
-/// How many steps a rollout may have.
+/// The maximum number of steps that a rollout may have.
 pub const MAX_STEPS: usize = 10;
 
 /// The waves in which a new generation is applied, and the gates that trigger a rollback.
@@ -129,7 +129,7 @@ impl Rollout {
 }
 
 impl Hold {
-    /// None where the text is no length of time, which the schema refuses.
+    /// Returns `None` if the text is not a duration. The schema rejects such text.
     pub fn to_std(&self) -> Option<std::time::Duration> {
         Duration(self.0.clone()).to_std()
     }

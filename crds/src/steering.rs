@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Cidr;
 use crate::numbers::{Numbers, number_type};
 
-/// How many steering rules a filter may have.
+/// The maximum number of steering rules that a filter may have.
 pub const MAX_STEERING_RULES: usize = 64;
 /// The highest receive queue that a rule may name.
 pub const MAX_QUEUE: u16 = 4095;

@@ -41,11 +41,11 @@ pub fn unknown_fields(object: &Value, kind: Kind) -> Vec<UnknownField> {
     unknown_fields_of(object, object_schema(kind))
 }
 
-/// The same of a value that has a schema of its own.
+/// Like [`unknown_fields`], for a value with its own schema.
 pub fn unknown_fields_of(value: &Value, schema: &Value) -> Vec<UnknownField> {
-    let mut found = Vec::new();
-    walk(value, &mut vec![(String::new(), schema)], &mut found);
-    found
+    let mut unknown = Vec::new();
+    walk(value, &mut vec![(String::new(), schema)], &mut unknown);
+    unknown
 }
 
 /// Returns the candidate that a name is a near misspelling of. Letter case, `_` and `-` do not count.
@@ -67,7 +67,7 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 }
 
 /// `scopes` holds the path and schema of each enclosing value, and last those of `value` itself.
-fn walk(value: &Value, scopes: &mut Vec<(String, &Value)>, found: &mut Vec<UnknownField>) {
+fn walk(value: &Value, scopes: &mut Vec<(String, &Value)>, unknown: &mut Vec<UnknownField>) {
     let Some((path, schema)) = scopes.last().cloned() else { return };
     match value {
         Value::Object(fields) => {
@@ -77,7 +77,7 @@ fn walk(value: &Value, scopes: &mut Vec<(String, &Value)>, found: &mut Vec<Unkno
                 let Some(schema) = properties.get(name) else {
                     let nearest = nearest(name, properties.keys().map(String::as_str)).map(str::to_owned);
                     let valid = properties.keys().filter(|key| *key != "status").cloned().collect();
-                    found.push(UnknownField {
+                    unknown.push(UnknownField {
                         path,
                         nearest,
                         belongs_under: home_of(name, value, scopes),
@@ -86,14 +86,14 @@ fn walk(value: &Value, scopes: &mut Vec<(String, &Value)>, found: &mut Vec<Unkno
                     continue;
                 };
                 scopes.push((path, schema));
-                walk(value, scopes, found);
+                walk(value, scopes, unknown);
                 scopes.pop();
             }
         }
         Value::Array(items) if schema["items"].is_object() => {
             for (index, item) in items.iter().enumerate() {
                 scopes.push((format!("{path}[{index}]"), &schema["items"]));
-                walk(item, scopes, found);
+                walk(item, scopes, unknown);
                 scopes.pop();
             }
         }
@@ -153,7 +153,7 @@ pub fn object_schema(kind: Kind) -> &'static Value {
     &SCHEMAS[kind as usize]
 }
 
-/// A definition says nothing of `metadata`, which is the API server's own; its fields are added here.
+/// Adds the fields of `metadata`, which a CRD leaves to the API server.
 fn with_metadata(kind: Kind) -> Value {
     let mut schema = definition(kind)["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take();
     let text = serde_json::json!({"type": "string"});

@@ -68,7 +68,7 @@ async fn answer(level: &mut Level, stream: &mut UnixStream) -> io::Result<()> {
     BufReader::new(&mut *stream).take(MAX_REQUEST_BYTES).read_line(&mut line).await?;
     let request =
         serde_json::from_str::<LevelRequest>(&line).map_err(|error| format!("invalid request: {error}"));
-    let response = request.and_then(|request| level.take(request));
+    let response = request.and_then(|request| level.handle(request));
     let mut text = serde_json::to_string(&response)?;
     text.push('\n');
     stream.write_all(text.as_bytes()).await

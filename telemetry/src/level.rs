@@ -33,7 +33,7 @@ pub struct Level {
     filter: Handle<EnvFilter, Registry>,
     usual: String,
     /// The override, with its expiry if it has one.
-    other: Option<(String, Option<Instant>)>,
+    overridden: Option<(String, Option<Instant>)>,
 }
 
 /// # Errors
@@ -46,31 +46,31 @@ pub fn parse(directives: &str) -> Result<EnvFilter, String> {
 
 impl Level {
     pub fn new(filter: Handle<EnvFilter, Registry>, usual: String) -> Level {
-        Level { filter, usual, other: None }
+        Level { filter, usual, overridden: None }
     }
 
     /// Returns the time at which the caller must call [`Level::end`].
     pub fn ends(&self) -> Option<Instant> {
-        self.other.as_ref().and_then(|(_, ends)| *ends)
+        self.overridden.as_ref().and_then(|(_, ends)| *ends)
     }
 
     /// Restores the configured level.
     pub fn end(&mut self) {
-        if self.other.take().is_some() {
-            self.log(&self.usual.clone());
+        if self.overridden.take().is_some() {
+            self.apply(&self.usual.clone());
         }
     }
 
     /// # Errors
     /// The request has invalid directives.
-    pub fn take(&mut self, request: LevelRequest) -> Result<LevelResponse, String> {
+    pub fn handle(&mut self, request: LevelRequest) -> Result<LevelResponse, String> {
         match request {
             LevelRequest::Look => {}
             LevelRequest::Set { directives, for_ms } => {
                 parse(&directives)?;
-                self.log(&directives);
+                self.apply(&directives);
                 let ends = for_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
-                self.other = Some((directives, ends));
+                self.overridden = Some((directives, ends));
             }
             LevelRequest::Reset => self.end(),
         }
@@ -79,7 +79,7 @@ impl Level {
 
     fn response(&self) -> LevelResponse {
         let usual = self.usual.clone();
-        let Some((directives, ends)) = self.other.clone() else {
+        let Some((directives, ends)) = self.overridden.clone() else {
             return LevelResponse { directives: usual.clone(), usual, until: None };
         };
         let left = ends.map(|ends| ends.saturating_duration_since(Instant::now()).as_millis());
@@ -89,7 +89,7 @@ impl Level {
         LevelResponse { directives, usual, until }
     }
 
-    fn log(&self, directives: &str) {
+    fn apply(&self, directives: &str) {
         let filter = parse(directives).expect("the directives were validated");
         if self.filter.reload(filter).is_ok() {
             tracing::warn!(log_level = directives, usual = self.usual, "log level changed");
@@ -117,20 +117,20 @@ mod tests {
         let mut level = Level::new(handle, "info".to_owned());
         let logs_debug = || tracing::enabled!(tracing::Level::DEBUG);
         assert!(!logs_debug());
-        let response = level.take(set("debug", Some(60_000))).unwrap();
+        let response = level.handle(set("debug", Some(60_000))).unwrap();
         assert!(logs_debug() && response.directives == "debug" && response.usual == "info");
         assert!(response.until.is_some_and(|until| until > jiff::Timestamp::now().as_millisecond()));
         assert_eq!(level.ends(), Some(Instant::now() + Duration::from_secs(60)));
         level.end();
         assert!(!logs_debug() && level.ends().is_none());
 
-        level.take(set("debug", None)).unwrap();
+        level.handle(set("debug", None)).unwrap();
         assert!(logs_debug() && level.ends().is_none());
-        let error = level.take(set("sluice=loud", None)).unwrap_err();
+        let error = level.handle(set("sluice=loud", None)).unwrap_err();
         assert!(error.contains("write debug"), "{error}");
         assert!(logs_debug(), "invalid directives keep the level");
         let usual = LevelResponse { directives: "info".to_owned(), usual: "info".to_owned(), until: None };
-        assert_eq!(level.take(LevelRequest::Reset), Ok(usual.clone()));
-        assert_eq!((logs_debug(), level.take(LevelRequest::Look)), (false, Ok(usual)));
+        assert_eq!(level.handle(LevelRequest::Reset), Ok(usual.clone()));
+        assert_eq!((logs_debug(), level.handle(LevelRequest::Look)), (false, Ok(usual)));
     }
 }

@@ -1,5 +1,4 @@
-//! Logs: JSON for machines, text on a terminal. A line of JSON has the fields of its event, and those of the spans that it
-//! belongs to.
+//! Writes the log as JSON, or as text on a terminal. A line of JSON has the fields of its event and of its spans.
 
 use std::io::IsTerminal;
 

@@ -36,13 +36,10 @@ impl Collector for ProcessUsage {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let usage = metrics_process::collector::collect();
         if let Some(seconds) = usage.cpu_seconds_total {
-            let (name, help) = ("process_cpu_seconds", "User and system CPU time in seconds");
-            ConstCounter::new(seconds).encode(encoder.encode_descriptor(
-                name,
-                help,
-                None,
-                MetricType::Counter,
-            )?)?;
+            let help = "User and system CPU time in seconds";
+            let counter =
+                encoder.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
+            ConstCounter::new(seconds).encode(counter)?;
         }
         for (name, help, value) in [
             ("process_resident_memory_bytes", "Resident memory in bytes", usage.resident_memory_bytes),
@@ -53,12 +50,8 @@ impl Collector for ProcessUsage {
             ("process_start_time_seconds", "Start time as a Unix timestamp", usage.start_time_seconds),
         ] {
             let Some(value) = value else { continue };
-            ConstGauge::new(value).encode(encoder.encode_descriptor(
-                name,
-                help,
-                None,
-                MetricType::Gauge,
-            )?)?;
+            let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            ConstGauge::new(value).encode(gauge)?;
         }
         Ok(())
     }

@@ -49,7 +49,10 @@ impl<F> WithoutRepeats<F> {
 }
 
 fn retried_error(event: &Event<'_>) -> Option<String> {
-    let metadata = Some(event.metadata()).filter(|metadata| *metadata.level() <= Level::WARN)?;
+    let metadata = event.metadata();
+    if !matches!(*metadata.level(), Level::ERROR | Level::WARN) {
+        return None;
+    }
     let (_, name) = CALLERS.iter().find(|(prefix, _)| metadata.target().starts_with(prefix))?;
     let mut error = None;
     event.record(&mut |field: &Field, value: &dyn Debug| {

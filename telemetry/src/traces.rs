@@ -96,14 +96,14 @@ impl Root {
 
     /// Creates a child span.
     pub fn step(&self, name: &'static str) -> Span {
-        let span = blank(name);
+        let span = child_span(name);
         // This fails only for an untraced span, which needs no parent.
         _ = span.set_parent(self.0.clone());
         span
     }
 
     pub fn traceparent(&self) -> String {
-        written(&self.0)
+        to_traceparent(&self.0)
     }
 
     /// Ends the span, with an error status if the edit failed.
@@ -119,7 +119,7 @@ impl Root {
 pub fn step(name: &'static str, traces: &[String]) -> Span {
     let mut contexts = traces.iter().filter_map(|trace| read(trace));
     let Some(first) = contexts.next() else { return Span::none() };
-    let span = blank(name);
+    let span = child_span(name);
     _ = span.set_parent(first);
     for other in contexts {
         span.add_link(other.span().span_context().clone());
@@ -130,10 +130,10 @@ pub fn step(name: &'static str, traces: &[String]) -> Span {
 /// Returns the span's W3C trace context for other processes, or `None` if the span is not traced.
 pub fn traceparent(span: &Span) -> Option<String> {
     let context = span.context();
-    context.span().span_context().is_sampled().then(|| written(&context))
+    context.span().span_context().is_sampled().then(|| to_traceparent(&context))
 }
 
-fn blank(name: &'static str) -> Span {
+fn child_span(name: &'static str) -> Span {
     tracing::info_span!("step", otel.name = name, node = Empty, epoch = Empty)
 }
 
@@ -147,7 +147,7 @@ fn read(traceparent: &str) -> Option<Context> {
     context.span().span_context().is_valid().then_some(context)
 }
 
-fn written(context: &Context) -> String {
+fn to_traceparent(context: &Context) -> String {
     let mut carrier = HashMap::new();
     TraceContextPropagator::new().inject_context(context, &mut carrier);
     carrier.remove(TRACEPARENT).unwrap_or_default()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A loop counts as stalled if one iteration takes longer than this.
-pub const LONGEST_TURN: Duration = Duration::from_secs(60);
+pub const MAX_ITERATION: Duration = Duration::from_secs(60);
 /// Marks a loop that has not started or has ended normally.
 const DISARMED: u64 = u64::MAX;
 
@@ -43,7 +43,7 @@ impl Watchdog {
             return None;
         }
         let silent = self.begun.elapsed().saturating_sub(Duration::from_millis(last));
-        (silent > LONGEST_TURN).then_some(silent)
+        (silent > MAX_ITERATION).then_some(silent)
     }
 }
 
@@ -56,16 +56,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_running_loop_counts_as_stalled() {
         let watchdog = Watchdog::default();
-        advance(2 * LONGEST_TURN).await;
+        advance(2 * MAX_ITERATION).await;
         assert_eq!(watchdog.missed(), None, "the loop has not started");
         watchdog.beat();
-        advance(LONGEST_TURN).await;
+        advance(MAX_ITERATION).await;
         assert_eq!(watchdog.missed(), None);
         advance(Duration::from_secs(5)).await;
-        assert_eq!(watchdog.missed(), Some(LONGEST_TURN + Duration::from_secs(5)));
+        assert_eq!(watchdog.missed(), Some(MAX_ITERATION + Duration::from_secs(5)));
         watchdog.beat();
         assert_eq!(watchdog.missed(), None);
-        advance(2 * LONGEST_TURN).await;
+        advance(2 * MAX_ITERATION).await;
         watchdog.rest();
         assert_eq!(watchdog.missed(), None);
     }

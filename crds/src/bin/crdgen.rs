@@ -1,5 +1,4 @@
-//! Writes the CustomResourceDefinitions from the Rust types; with `--check` it compares instead, names the
-//! files that differ and exits with 1.
+//! Writes the CustomResourceDefinitions from the Rust types. With `--check`, it names the files that differ, and exits with 1.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -8,7 +7,7 @@ use std::{env, fs, io};
 use sluice_crds::generated_files;
 
 fn main() -> ExitCode {
-    let act = match env::args().skip(1).collect::<Vec<_>>().as_slice() {
+    let handle_file = match env::args().skip(1).collect::<Vec<_>>().as_slice() {
         [] => write,
         [flag] if flag == "--check" => compare,
         other => {
@@ -17,14 +16,14 @@ fn main() -> ExitCode {
         }
     };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut done = ExitCode::SUCCESS;
+    let mut exit_code = ExitCode::SUCCESS;
     for (path, wanted) in generated_files() {
-        if let Err(error) = act(&root.join(&path), &wanted) {
+        if let Err(error) = handle_file(&root.join(&path), &wanted) {
             eprintln!("{}: {error}", path.display());
-            done = ExitCode::FAILURE;
+            exit_code = ExitCode::FAILURE;
         }
     }
-    done
+    exit_code
 }
 
 fn write(path: &Path, wanted: &str) -> io::Result<()> {

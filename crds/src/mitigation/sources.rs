@@ -69,7 +69,9 @@ impl FloodSources {
             [("Prefixes", &self.prefixes), ("Countries", &self.countries), ("Systems", &self.systems)]
         {
             let entries: Vec<String> = list.iter().take(limit).map(SourceShare::describe).collect();
-            lines.extend((!entries.is_empty()).then(|| (label, entries.join(", "))));
+            if !entries.is_empty() {
+                lines.push((label, entries.join(", ")));
+            }
         }
         lines
     }
