@@ -5,6 +5,7 @@ mod locale;
 mod push;
 mod scripts;
 mod setup;
+mod statements;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
