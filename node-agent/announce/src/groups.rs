@@ -23,12 +23,14 @@ pub struct Groups {
 impl Groups {
     pub fn update(&mut self, wanted: &BTreeSet<Membership>) -> io::Result<()> {
         self.joined.retain(|membership @ (ifindex, group), socket| {
-            if !wanted.contains(membership) {
+            let is_wanted = wanted.contains(membership);
+            if !is_wanted {
                 // Leaving fails only if the membership is already gone.
                 _ = self.sockets[*socket].leave_multicast_v6(group, *ifindex);
             }
-            wanted.contains(membership)
+            is_wanted
         });
+
         for membership @ (ifindex, group) in wanted {
             if !self.joined.contains_key(membership) {
                 let socket = self.socket_with_room()?;

@@ -13,7 +13,7 @@ use crate::{Announcements, Conflict, Outcome, format_mac};
 /// The resolution of the election's timers.
 const TICK: Duration = Duration::from_millis(25);
 /// The interval between attempts to set up sockets after a failure.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Announces `wanted` until its channel closes, and publishes the outcome.
 ///
@@ -21,7 +21,7 @@ const RETRY: Duration = Duration::from_secs(5);
 pub async fn run(mut wanted: watch::Receiver<Announcements>, outcome: watch::Sender<Outcome>) {
     let mut announcer = Announcer::default();
     let mut sockets = Sockets::default();
-    let mut retry = interval(RETRY);
+    let mut retry = interval(RETRY_INTERVAL);
     let mut earliest_poll = Instant::now();
     let mut is_failing = false;
     wanted.mark_changed();
@@ -33,14 +33,14 @@ pub async fn run(mut wanted: watch::Receiver<Announcements>, outcome: watch::Sen
                 if changed.is_err() {
                     return;
                 }
-                let mut possible = wanted.borrow_and_update().clone();
-                let result = sockets.update(&mut possible);
+                let mut feasible = wanted.borrow_and_update().clone();
+                let result = sockets.update(&mut feasible);
                 if !is_failing && let Err(error) = &result {
                     warn(error);
                 }
                 is_failing = result.is_err();
                 retry.reset();
-                announcer.update(&possible, Instant::now());
+                announcer.update(&feasible, Instant::now());
                 publish(&outcome, announcer.outcome());
             }
             _ = retry.tick(), if is_failing => wanted.mark_changed(),
@@ -77,15 +77,17 @@ fn warn(error: &io::Error) {
     }
 }
 
-fn publish(outcome: &watch::Sender<Outcome>, now: Outcome) {
-    outcome.send_if_modified(|before| {
-        for vip in now.announced.difference(&before.announced) {
+fn publish(sender: &watch::Sender<Outcome>, outcome: Outcome) {
+    sender.send_if_modified(|previous| {
+        for vip in outcome.announced.difference(&previous.announced) {
             tracing::info!(%vip, "this node now announces the VIP");
         }
-        for vip in before.announced.difference(&now.announced) {
+        for vip in previous.announced.difference(&outcome.announced) {
             tracing::info!(%vip, "this node no longer announces the VIP");
         }
-        for (vip, conflict) in now.conflicts.iter().filter(|(vip, _)| !before.conflicts.contains_key(vip)) {
+        for (vip, conflict) in
+            outcome.conflicts.iter().filter(|(vip, _)| !previous.conflicts.contains_key(vip))
+        {
             match conflict {
                 Conflict::Host(mac) => {
                     tracing::warn!(%vip, mac = format_mac(*mac), "another host on the LAN uses the VIP");
@@ -93,8 +95,8 @@ fn publish(outcome: &watch::Sender<Outcome>, now: Outcome) {
                 Conflict::Reserved => tracing::warn!(%vip, "the VIP is a network or broadcast address"),
             }
         }
-        let changed = *before != now;
-        *before = now;
+        let changed = *previous != outcome;
+        *previous = outcome;
         changed
     });
 }

@@ -17,8 +17,9 @@ use crate::{Announcements, Binding};
 /// The longest frame that is parsed.
 const FRAME_BYTES: usize = 1514;
 /// The number of frames that are read before the timers get a turn.
-const BATCH: usize = 64;
+const BATCH_FRAMES: usize = 64;
 
+/// A classic BPF instruction: the operation, the jump if true, the jump if false, and the operand.
 type Instruction = (u16, u8, u8, u32);
 const LOAD_WORD: u16 = 0x20;
 const LOAD_BYTE: u16 = 0x30;
@@ -35,6 +36,12 @@ const VLAN_TAG: u32 = 0xffff_f02c;
 /// `SKF_AD_OFF + SKF_AD_VLAN_TAG_PRESENT`.
 const HAS_VLAN_TAG: u32 = 0xffff_f030;
 const VLAN_ID: u32 = 0xfff;
+/// Offsets in an Ethernet frame with IPv6.
+const NEXT_HEADER_OFFSET: u32 = 20;
+const ICMPV6_TYPE_OFFSET: u32 = 54;
+const ICMPV6: u32 = 58;
+const NEIGHBOUR_SOLICITATION: u32 = 135;
+const NEIGHBOUR_ADVERTISEMENT: u32 = 136;
 
 /// Accepts only multicast frames, because the replies to health checks have the same EtherType. A frame that still has a VLAN ID
 /// belongs to another LAN than the receiving device. Some NICs add a tag with the ID 0 to every frame.
@@ -54,13 +61,13 @@ const ARP_FILTER: [Instruction; 4] = [
     (RETURN, 0, 0, FRAME_BYTES as u32),
     (RETURN, 0, 0, 0),
 ];
-/// Accepts ICMPv6 (next header 58) of the types 135 and 136.
+/// Accepts neighbour solicitations and advertisements.
 const NDP_FILTER: [Instruction; 9] = [
-    (LOAD_BYTE, 0, 0, 20),
-    (JUMP_IF_EQUAL, 0, 6, 58),
-    (LOAD_BYTE, 0, 0, 54),
-    (JUMP_IF_EQUAL, 1, 0, 135),
-    (JUMP_IF_EQUAL, 0, 3, 136),
+    (LOAD_BYTE, 0, 0, NEXT_HEADER_OFFSET),
+    (JUMP_IF_EQUAL, 0, 6, ICMPV6),
+    (LOAD_BYTE, 0, 0, ICMPV6_TYPE_OFFSET),
+    (JUMP_IF_EQUAL, 1, 0, NEIGHBOUR_SOLICITATION),
+    (JUMP_IF_EQUAL, 0, 3, NEIGHBOUR_ADVERTISEMENT),
     (LOAD_WORD, 0, 0, PACKET_TYPE),
     (JUMP_IF_EQUAL, 1, 0, OTHER_HOST),
     (RETURN, 0, 0, FRAME_BYTES as u32),
@@ -80,21 +87,31 @@ impl Sockets {
     /// Opens and closes sockets. Removes the announcements for which that failed from `wanted`, and returns the first error.
     pub fn update(&mut self, wanted: &mut Announcements) -> io::Result<()> {
         let bindings = || wanted.vips.iter().chain(&wanted.interfaces);
-        let all: BTreeSet<u32> = bindings().map(|binding| binding.ifindex).collect();
-        let ipv6 =
+        let all_interfaces: BTreeSet<u32> = bindings().map(|binding| binding.ifindex).collect();
+        let ipv6_interfaces =
             bindings().filter(|binding| binding.address.is_ipv6()).map(|binding| binding.ifindex).collect();
-        if self.sender.is_none() && !(all.is_empty() && wanted.backends.is_empty()) {
-            self.sender = Some(PacketSocket::open(0).inspect_err(|_| *wanted = Announcements::default())?);
+        let needs_sender = !all_interfaces.is_empty() || !wanted.backends.is_empty();
+        if self.sender.is_none() && needs_sender {
+            match PacketSocket::open(0) {
+                Ok(sender) => self.sender = Some(sender),
+                Err(error) => {
+                    *wanted = Announcements::default();
+                    return Err(error);
+                }
+            }
         }
-        let heartbeats =
-            self.heartbeats.update(|| PacketSocket::before_tc(ETHER_TYPE_HEARTBEAT, &HEARTBEAT_FILTER), &all);
-        let arp = self.arp.update(|| filtered(ETHER_TYPE_ARP, &ARP_FILTER), &all);
-        let ndp = self.ndp.update(|| filtered(ETHER_TYPE_IPV6, &NDP_FILTER), &ipv6);
+
+        let heartbeats = self
+            .heartbeats
+            .update(|| PacketSocket::before_tc(ETHER_TYPE_HEARTBEAT, &HEARTBEAT_FILTER), &all_interfaces);
+        let arp = self.arp.update(|| filtered(ETHER_TYPE_ARP, &ARP_FILTER), &all_interfaces);
+        let ndp = self.ndp.update(|| filtered(ETHER_TYPE_IPV6, &NDP_FILTER), &ipv6_interfaces);
         // A candidate that cannot hear heartbeats would become a second owner.
         wanted.vips.retain(|vip| {
             let listener = if vip.address.is_ipv4() { &self.arp } else { &self.ndp };
-            [listener, &self.heartbeats].iter().all(|listener| listener.interfaces.contains(&vip.ifindex))
+            listener.interfaces.contains(&vip.ifindex) && self.heartbeats.interfaces.contains(&vip.ifindex)
         });
+
         let membership = |vip: &Binding| match vip.address {
             IpAddr::V4(_) => None,
             IpAddr::V6(address) => Some((vip.ifindex, solicited_node_group(address))),
@@ -113,7 +130,9 @@ impl Sockets {
     }
 
     pub fn send(&self, ifindex: u32, frame: &[u8]) {
-        if let Some(Err(error)) = self.sender.as_ref().map(|sender| sender.send(ifindex, frame)) {
+        if let Some(sender) = &self.sender
+            && let Err(error) = sender.send(ifindex, frame)
+        {
             tracing::debug!(%error, ifindex, "cannot send an announcement");
         }
     }
@@ -159,8 +178,9 @@ impl Listener {
     async fn receive(&self) -> io::Result<Vec<(u32, Vec<u8>)>> {
         let Some(socket) = &self.socket else { return std::future::pending().await };
         let mut ready = socket.readable().await?;
-        let (mut frames, mut buffer) = (Vec::new(), [0; FRAME_BYTES]);
-        while frames.len() < BATCH
+        let mut frames = Vec::new();
+        let mut buffer = [0; FRAME_BYTES];
+        while frames.len() < BATCH_FRAMES
             && let Ok(received) = ready.try_io(|socket| socket.get_ref().receive(&mut buffer))
         {
             let received = received?;
