@@ -46,8 +46,9 @@ impl Announcements {
 
     pub fn request_refresh(&mut self, request: &RouteRefreshMessage) {
         let codes = request.afi().zip(request.safi());
-        self.refresh_requests
-            .extend(self.negotiated.families.iter().find(|family| Some(family.codes()) == codes));
+        if let Some(family) = self.negotiated.families.iter().find(|family| Some(family.codes()) == codes) {
+            self.refresh_requests.insert(*family);
+        }
     }
 
     pub fn needs_refresh(&self) -> bool {
@@ -58,12 +59,14 @@ impl Announcements {
     pub fn update(&mut self, assignment: &Assignment) -> Vec<UpdateMessage> {
         let peer = &assignment.peer;
         let mut unsent = self.not_negotiated(peer);
+        let external_asn = if peer.config.is_internal() { None } else { Some(peer.config.local_asn) };
         let path = |&next_hop: &IpAddr| Path {
             next_hop,
-            external_asn: (!peer.config.is_internal()).then_some(peer.config.local_asn),
+            external_asn,
             has_four_byte_asn: self.negotiated.has_four_byte_asn,
             attributes: peer.attributes.clone(),
         };
+
         let next_hops = [Some(&self.local_address), assignment.other_family.get(&self.local_address)];
         let mut updates = Vec::new();
         for table in &mut self.tables {
@@ -73,20 +76,21 @@ impl Announcements {
             let next_hop = next_hops.into_iter().flatten().find(|&&hop| Family::of(hop) == table.family);
             updates.extend(table.update(&peer.routes, &peer.blackholes, next_hop.map(path), &mut unsent));
         }
+
         self.withheld.retain(|rule| peer.flow_rules.contains(rule));
-        self.withheld.iter().for_each(|rule| unsent.add_rule(rule, &Unsent::Withheld));
+        for rule in &self.withheld {
+            unsent.add_rule(rule, &Unsent::Withheld);
+        }
         let rules = &peer.flow_rules - &self.withheld;
         for table in &mut self.flow_tables {
             if self.refresh_requests.remove(&table.family) {
                 table.refresh();
             }
             let attributes = peer.flow_attributes.as_ref().unwrap_or(&peer.attributes).clone();
-            updates.extend(table.update(
-                &rules,
-                Path { attributes, ..path(&self.local_address) },
-                &mut unsent,
-            ));
+            let flow_path = Path { attributes, ..path(&self.local_address) };
+            updates.extend(table.update(&rules, flow_path, &mut unsent));
         }
+
         if assignment.is_complete && !self.has_sent_end_of_rib {
             updates.extend(self.negotiated.families.iter().copied().map(end_of_rib));
             self.has_sent_end_of_rib = true;

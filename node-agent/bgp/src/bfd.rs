@@ -91,9 +91,13 @@ impl Session {
             tokio::select! {
                 biased;
                 changed = updates.changed() => {
-                    let next = changed.ok().and(*updates.borrow_and_update());
-                    let ends = (self.settings.peer, self.settings.source);
-                    let Some(next) = next.filter(|next| (next.peer, next.source) == ends) else { break };
+                    if changed.is_err() {
+                        break;
+                    }
+                    let Some(next) = *updates.borrow_and_update() else { break };
+                    if next.peer != self.settings.peer || next.source != self.settings.source {
+                        break;
+                    }
                     self.settings = next;
                     self.machine.set_timers(next.timers);
                 }

@@ -53,19 +53,27 @@ pub struct Reporter {
 impl Reporter {
     /// Notifies the receivers and returns true only if the status changed.
     pub fn update(&self, change: impl FnOnce(&mut SessionStatus)) -> bool {
-        self.status.send_if_modified(|all| {
-            let before = all.get(&self.name).cloned();
-            let status = all.entry(self.name.clone()).or_default();
+        self.status.send_if_modified(|statuses| {
+            let before = statuses.get(&self.name).cloned();
+            let status = statuses.entry(self.name.clone()).or_default();
             change(status);
             before.as_ref() != Some(status)
         })
     }
 
-    pub async fn wait_for(&self, holds: impl Fn(&SessionStatus) -> bool) {
-        _ = self.status.subscribe().wait_for(|all| all.get(&self.name).is_some_and(&holds)).await;
+    pub async fn wait_for(&self, condition: impl Fn(&SessionStatus) -> bool) {
+        _ = self
+            .status
+            .subscribe()
+            .wait_for(|statuses| statuses.get(&self.name).is_some_and(&condition))
+            .await;
     }
 }
 
 pub fn set_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
+    sender.send_if_modified(|current| {
+        let has_changed = *current != value;
+        *current = value;
+        has_changed
+    });
 }

@@ -35,7 +35,8 @@ impl FlowTable {
         unsent: &mut UnsentSummary,
     ) -> Vec<UpdateMessage> {
         let resend_all = self.sent_path.as_ref() != Some(&path);
-        let (mut valid, mut wanted) = (Vec::new(), BTreeMap::new());
+        let mut valid = Vec::new();
+        let mut wanted = BTreeMap::new();
         for rule in rules.iter().filter(|rule| Family::of_rule(rule) == self.family) {
             match flow::announce(rule, &path) {
                 Ok(parts) => {
@@ -45,9 +46,12 @@ impl FlowTable {
                 Err(reason) => unsent.add_rule(rule, &reason),
             }
         }
+
         let previous = std::mem::replace(&mut self.sent, wanted.keys().cloned().collect());
         wanted.retain(|nlri, _| resend_all || !previous.contains(nlri));
-        (self.rules, self.sent_path) = (valid, Some(path));
+        self.rules = valid;
+        self.sent_path = Some(path);
+
         // Withdrawals come first, so that replacing a rule does not exceed the router's limit and end the session.
         let withdrawals =
             previous.difference(&self.sent).map(|nlri| flow::withdraw(self.family, nlri.clone()));

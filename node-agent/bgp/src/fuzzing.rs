@@ -21,7 +21,11 @@ pub fn bgp_stream(bytes: &[u8]) -> bool {
     let mut input = BytesMut::from(bytes);
     loop {
         match wire::take_message(&mut input) {
-            Ok(Some(Message::Open(theirs))) => _ = open::negotiate(&config, &ours, &theirs).map_err(report),
+            Ok(Some(Message::Open(theirs))) => {
+                if let Err(failure) = open::negotiate(&config, &ours, &theirs) {
+                    report(failure);
+                }
+            }
             Ok(Some(message)) => report(Failure::from_message(message)),
             Ok(None) => return input.is_empty(),
             Err(error) => {

@@ -62,7 +62,7 @@ impl Driver<'_> {
     async fn keep_connected(&mut self, config: &PeerConfig) {
         let mut delay = Duration::ZERO;
         let mut is_restart = true;
-        let mut knows_cause = false;
+        let mut reports_protocol_error = false;
         loop {
             let withheld = self.withheld_rules.clone();
             let attempt = async move {
@@ -77,7 +77,8 @@ impl Driver<'_> {
                 Ok(session) => {
                     let started = Instant::now();
                     let Err(failure) = self.serve(session, config).await else { return };
-                    (is_restart, knows_cause) = (false, false);
+                    is_restart = false;
+                    reports_protocol_error = false;
                     if started.elapsed() >= STABLE_SESSION {
                         delay = Duration::ZERO;
                     }
@@ -85,10 +86,13 @@ impl Driver<'_> {
                 }
                 Err(failure) => failure,
             };
+
             // After a protocol error, routers turn connections away for a while. That symptom must not hide the error.
-            if !(knows_cause && failure.is_refusal()) {
-                knows_cause = failure.is_protocol_error();
-                if self.reporter.update(|status| status.failure = Some(failure.to_string())) {
+            let is_symptom = reports_protocol_error && failure.is_refusal();
+            if !is_symptom {
+                reports_protocol_error = failure.is_protocol_error();
+                let is_new = self.reporter.update(|status| status.failure = Some(failure.to_string()));
+                if is_new {
                     warn!(%failure, "cannot establish the BGP session");
                 }
             }
@@ -103,8 +107,12 @@ impl Driver<'_> {
     }
 
     fn accept(&self, next: Option<Assignment>, config: &PeerConfig) -> Option<Assignment> {
-        next.filter(|next| is_same_session(config, &next.peer.config))
-            .inspect(|next| self.configure_bfd(&next.peer.config))
+        let next = next?;
+        if !is_same_session(config, &next.peer.config) {
+            return None;
+        }
+        self.configure_bfd(&next.peer.config);
+        Some(next)
     }
 
     /// Runs an established session to its end, which is `Ok` if the desired state caused it.
@@ -137,8 +145,10 @@ impl Driver<'_> {
         session: &mut Session,
         config: &PeerConfig,
     ) -> Result<(), Failure> {
-        let (reporter, bfd_failures) = (self.reporter, self.bfd_failed);
+        let reporter = self.reporter;
+        let bfd_failures = self.bfd_failed;
         _ = timeout(BFD_WAIT, reporter.wait_for(|status| status.bfd_is_up != Some(false))).await;
+
         let mut bfd_failed = std::pin::pin!(bfd_failures.notified());
         let first = self.assignments.current();
         let mut next = self.accept(first, config);
@@ -164,7 +174,7 @@ fn is_same_session(old: &PeerConfig, new: &PeerConfig) -> bool {
 
 /// Returns true if the router sees the new session as a restart of the old one, as with a new password or hold time.
 fn can_restart_gracefully(old: &PeerConfig, new: &PeerConfig) -> bool {
-    (old.address, old.source, old.asn, old.local_asn) == (new.address, new.source, new.asn, new.local_asn)
-        && old.graceful_restart.is_some()
-        && new.graceful_restart.is_some()
+    let has_same_addresses = old.address == new.address && old.source == new.source;
+    let has_same_asns = old.asn == new.asn && old.local_asn == new.local_asn;
+    has_same_addresses && has_same_asns && old.graceful_restart.is_some() && new.graceful_restart.is_some()
 }

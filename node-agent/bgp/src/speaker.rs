@@ -35,13 +35,16 @@ pub async fn run(
             set_if_changed(&task.assignment, Assignment::of(&current, name));
         }
         for name in current.peers.keys() {
-            peers.entry(name.clone()).or_insert_with(|| {
-                let (assignment, receiver) = watch::channel(Assignment::of(&current, name));
-                let reporter = Reporter { name: name.clone(), status: status.clone() };
-                let task = peer::run(Assignments(receiver), reporter, listeners.clone());
-                PeerTask { id: tasks.spawn(task.instrument(info_span!("bgp", peer = name))).id(), assignment }
-            });
+            if peers.contains_key(name) {
+                continue;
+            }
+            let (assignment, receiver) = watch::channel(Assignment::of(&current, name));
+            let reporter = Reporter { name: name.clone(), status: status.clone() };
+            let task = peer::run(Assignments(receiver), reporter, listeners.clone());
+            let id = tasks.spawn(task.instrument(info_span!("bgp", peer = name))).id();
+            peers.insert(name.clone(), PeerTask { id, assignment });
         }
+
         let ended = tokio::select! {
             changed = wanted.changed() => if changed.is_ok() { continue } else { break },
             Some(ended) = tasks.join_next_with_id() => ended,
@@ -55,7 +58,7 @@ pub async fn run(
             }
         };
         peers.retain(|_, task| task.id != id);
-        status.send_modify(|all| all.retain(|name, _| peers.contains_key(name)));
+        status.send_modify(|statuses| statuses.retain(|name, _| peers.contains_key(name)));
     }
     tasks.shutdown().await;
 }

@@ -25,11 +25,12 @@ pub async fn of(config: &PeerConfig) -> u8 {
 }
 
 fn is_in_own_subnet(router: IpAddr) -> bool {
-    getifaddrs().is_ok_and(|all| all.filter_map(|own| subnet(&own)).any(|subnet| subnet.contains(&router)))
+    let Ok(addresses) = getifaddrs() else { return false };
+    addresses.filter_map(|address| subnet(&address)).any(|subnet| subnet.contains(&router))
 }
 
-fn subnet(own: &InterfaceAddress) -> Option<IpNet> {
-    IpNet::with_netmask(ip(own.address.as_ref()?)?, ip(own.netmask.as_ref()?)?).ok()
+fn subnet(interface: &InterfaceAddress) -> Option<IpNet> {
+    IpNet::with_netmask(ip(interface.address.as_ref()?)?, ip(interface.netmask.as_ref()?)?).ok()
 }
 
 fn ip(address: &SockaddrStorage) -> Option<IpAddr> {

@@ -79,7 +79,10 @@ impl Cease {
 
 /// Removes the first message from `input` if it is complete. The routes and attributes of an UPDATE are not parsed.
 pub fn take_message(input: &mut BytesMut) -> Result<Option<Message>, DecodeError> {
-    let length = peek_message_length(input, MAX_MESSAGE_LEN)?.map(usize::from);
-    let Some(length) = length.filter(|&length| length <= input.len()) else { return Ok(None) };
+    let Some(length) = peek_message_length(input, MAX_MESSAGE_LEN)? else { return Ok(None) };
+    let length = usize::from(length);
+    if input.len() < length {
+        return Ok(None);
+    }
     decode_message(&mut input.split_to(length).freeze(), MAX_MESSAGE_LEN).map(Some)
 }

@@ -9,6 +9,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::packet::{Packet, State};
@@ -18,6 +19,8 @@ use crate::Bfd;
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_INTERVAL: Duration = Duration::from_micros(u32::MAX as u64);
+/// The share of the interval between two packets. RFC 5880, section 6.8.7, allows this range with any multiplier.
+const JITTER: Range<f64> = 0.75..0.9;
 
 const NO_DIAGNOSTIC: u8 = 0;
 const DETECTION_TIME_EXPIRED: u8 = 1;
@@ -85,18 +88,24 @@ impl Machine {
         if ![0, self.discriminator].contains(&packet.your_discriminator) {
             return;
         }
+
         self.remote = Some((*packet, now));
-        self.owes_final |= packet.is_poll;
+        if packet.is_poll {
+            self.owes_final = true;
+        }
         if packet.is_final {
             self.previous_interval = None;
         }
+
         match (self.state, packet.state) {
             (State::Down, State::Down) => self.enter(State::Init, self.diagnostic),
             (State::Down, State::Init) | (State::Init, State::Init | State::Up) => {
                 self.enter(State::Up, NO_DIAGNOSTIC)
             }
             (State::Init | State::Up, State::AdminDown) | (State::Up, State::Down) => {
-                self.has_failed |= packet.state == State::Down;
+                if packet.state == State::Down {
+                    self.has_failed = true;
+                }
                 self.enter(State::Down, NEIGHBOUR_SIGNALLED_DOWN);
             }
             _ => {}
@@ -107,28 +116,35 @@ impl Machine {
     pub fn advance(&mut self, now: Instant) -> Option<Packet> {
         if self.expiry().is_some_and(|expiry| expiry <= now) {
             let was_up = self.is_up();
-            self.has_failed |= was_up;
             if self.state != State::Down {
                 self.enter(State::Down, DETECTION_TIME_EXPIRED);
             }
-            let addressed = self.packet();
+            // This packet still has the router's discriminator.
+            let down_packet = self.packet();
             self.remote = None;
             if was_up {
-                return Some(addressed);
+                self.has_failed = true;
+                return Some(down_packet);
             }
         }
+
         if self.interval != self.timers.interval && self.previous_interval.is_none() {
-            self.previous_interval = self.is_up().then_some(self.interval);
+            self.start_poll_if_up();
             self.interval = self.timers.interval;
         }
-        if std::mem::take(&mut self.owes_final) {
+
+        if self.owes_final {
+            self.owes_final = false;
             return Some(Packet { is_poll: false, is_final: true, ..self.packet() });
         }
-        if !std::mem::take(&mut self.has_new_state) && self.next_transmission().is_none_or(|due| now < due) {
+
+        let is_due = self.has_new_state || self.next_transmission().is_some_and(|due| due <= now);
+        if !is_due {
             return None;
         }
+        self.has_new_state = false;
         self.last_sent = Some(now);
-        self.jitter = rand::random_range(0.75..0.9);
+        self.jitter = rand::random_range(JITTER);
         Some(self.packet())
     }
 
@@ -146,14 +162,24 @@ impl Machine {
 
     /// Returns a packet that extends the peer's detection time to `time`, if the session is up.
     pub fn pause(&self, time: Duration) -> Option<Packet> {
+        if !self.is_up() {
+            return None;
+        }
         let desired_tx = self.interval.max(time / self.timers.multiplier.into());
-        self.is_up().then(|| Packet { is_poll: true, desired_tx, ..self.packet() })
+        Some(Packet { is_poll: true, desired_tx, ..self.packet() })
     }
 
     fn enter(&mut self, state: State, diagnostic: u8) {
-        (self.state, self.diagnostic, self.has_new_state) = (state, diagnostic, true);
+        self.state = state;
+        self.diagnostic = diagnostic;
+        self.has_new_state = true;
         // Leaving the idle interval needs a poll sequence.
-        self.previous_interval = self.is_up().then_some(self.interval);
+        self.start_poll_if_up();
+    }
+
+    /// Only a session that is up has a poll sequence.
+    fn start_poll_if_up(&mut self) {
+        self.previous_interval = if self.is_up() { Some(self.interval) } else { None };
     }
 
     fn desired_tx(&self) -> Duration {

@@ -41,9 +41,15 @@ impl Packet {
         if first >> 5 != VERSION || length < LENGTH || usize::from(length) > bytes.len() {
             return None;
         }
+        let state = match flags >> 6 {
+            0 => State::AdminDown,
+            1 => State::Down,
+            2 => State::Init,
+            _ => State::Up,
+        };
         let packet = Self {
             diagnostic: first & 0x1f,
-            state: [State::AdminDown, State::Down, State::Init, State::Up][usize::from(flags >> 6)],
+            state,
             is_poll: flags & POLL != 0,
             is_final: flags & FINAL != 0,
             is_demand: flags & DEMAND != 0,
@@ -53,6 +59,7 @@ impl Packet {
             desired_tx: Duration::from_micros(rest.get_u32().into()),
             required_rx: Duration::from_micros(rest.get_u32().into()),
         };
+
         let is_valid = flags & (AUTHENTICATED | MULTIPOINT) == 0
             && multiplier != 0
             && packet.my_discriminator != 0

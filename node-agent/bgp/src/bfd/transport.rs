@@ -73,10 +73,8 @@ impl Transport {
             if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let listener = listeners.get_or_bind(SocketAddr::new(any, peer.port()))?;
         let sender = socket::create(peer, Type::DGRAM, MAX_TTL)?;
-        let bind = |_| {
-            sender.bind(&SocketAddr::new(source.unwrap_or(any), rand::random_range(SOURCE_PORTS)).into()).ok()
-        };
-        (0..SOURCE_PORT_ATTEMPTS).find_map(bind).ok_or_else(|| io::Error::other("no source port is free"))?;
+        bind_source_port(&sender, source.unwrap_or(any))?;
+
         let (queue, received) = mpsc::channel(QUEUED_PACKETS);
         match lock(&listener.queues).entry(peer.ip()) {
             Entry::Occupied(_) => return Err(io::Error::other("another peer has the same address")),
@@ -95,7 +93,9 @@ impl Transport {
     }
 
     pub fn send_last(&self, packet: &Packet) {
-        (0..LAST_PACKET_COPIES).for_each(|_| self.send(packet));
+        for _ in 0..LAST_PACKET_COPIES {
+            self.send(packet);
+        }
     }
 }
 
@@ -103,6 +103,16 @@ impl Drop for Transport {
     fn drop(&mut self) {
         lock(&self.listener.queues).remove(&self.peer.ip());
     }
+}
+
+fn bind_source_port(socket: &Socket, address: IpAddr) -> io::Result<()> {
+    for _ in 0..SOURCE_PORT_ATTEMPTS {
+        let port = rand::random_range(SOURCE_PORTS);
+        if socket.bind(&SocketAddr::new(address, port).into()).is_ok() {
+            return Ok(());
+        }
+    }
+    Err(io::Error::other("no source port is free"))
 }
 
 async fn dispatch(socket: UdpSocket, port: u16, queues: Queues) {

@@ -32,10 +32,11 @@ fn announce_part(rule: &FlowRule, path: &Path) -> Result<(FlowSpecRule, UpdateMe
     // FlowSpec has no next hop, so the encoder omits it.
     let reach = MpReachNlri { flowspec_announced: vec![nlri.clone()], ..empty_reach(family, path.next_hop) };
     attributes.push(PathAttribute::MpReachNlri(Box::new(reach)));
-    let update = path
-        .build(&[], attributes)
-        .filter(|update| update.encoded_len() <= MAX_MESSAGE_LEN.into())
-        .ok_or(Unsent::TooManyCommunities)?;
+    let update = match path.build(&[], attributes) {
+        Some(update) if update.encoded_len() <= MAX_MESSAGE_LEN.into() => update,
+        _ => return Err(Unsent::TooManyCommunities),
+    };
+
     if decode(&update, path).is_none_or(|decoded| decoded != std::slice::from_ref(&nlri)) {
         return Err(Unsent::Encoding);
     }

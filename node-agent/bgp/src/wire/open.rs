@@ -26,14 +26,18 @@ pub fn offer(config: &PeerConfig, local_address: IpAddr, is_restart: bool) -> Op
     let codes = Family::ALL.map(Family::codes);
     let mut capabilities = codes.map(|(afi, safi)| Capability::MultiProtocol { afi, safi }).to_vec();
     capabilities.extend([Capability::RouteRefresh, Capability::FourOctetAs { asn: config.local_asn }]);
-    capabilities.extend(config.graceful_restart.map(|time| Capability::GracefulRestart {
-        restart_state: is_restart,
-        notification: false,
-        restart_time: seconds(time).min(MAX_RESTART_SECONDS),
+    if let Some(time) = config.graceful_restart {
         // The data plane forwards without this process. Without the flag, the router would drop the routes on reconnection.
-        families:
-            codes.map(|(afi, safi)| GracefulRestartFamily { afi, safi, forwarding_preserved: true }).to_vec(),
-    }));
+        let families =
+            codes.map(|(afi, safi)| GracefulRestartFamily { afi, safi, forwarding_preserved: true });
+        capabilities.push(Capability::GracefulRestart {
+            restart_state: is_restart,
+            notification: false,
+            restart_time: seconds(time).min(MAX_RESTART_SECONDS),
+            families: families.to_vec(),
+        });
+    }
+
     OpenMessage {
         version: BGP_VERSION,
         my_as: u16::try_from(config.local_asn).unwrap_or(AS_TRANS),
@@ -61,6 +65,7 @@ pub fn negotiate(
     if (1..MIN_HOLD_SECONDS).contains(&theirs.hold_time) {
         return Err(Failure::BadHoldTime);
     }
+
     let mut offered = Vec::new();
     let mut has_four_byte_asn = false;
     for capability in &theirs.capabilities {

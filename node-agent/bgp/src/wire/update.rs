@@ -47,7 +47,9 @@ impl Path {
         mut attributes: Vec<PathAttribute>,
     ) -> Option<UpdateMessage> {
         // RFC 7606 puts MP_REACH_NLRI first.
-        attributes.sort_by_key(|one| (!matches!(one, PathAttribute::MpReachNlri(_)), one.type_code()));
+        attributes.sort_by_key(|attribute| {
+            (!matches!(attribute, PathAttribute::MpReachNlri(_)), attribute.type_code())
+        });
         let mode = Ipv4UnicastMode::Body;
         UpdateMessage::try_build(routes, &[], &attributes, self.has_four_byte_asn, false, mode).ok()
     }
@@ -63,20 +65,23 @@ impl Path {
         };
         let segments =
             Vec::from_iter(self.external_asn.map(|asn| AsPathSegment::AsSequence(vec![asn; path_length])));
-        let mut all = vec![PathAttribute::Origin(Origin::Igp), PathAttribute::AsPath(AsPath { segments })];
-        all.extend(med.map(PathAttribute::Med));
+        let mut attributes =
+            vec![PathAttribute::Origin(Origin::Igp), PathAttribute::AsPath(AsPath { segments })];
+        if let Some(med) = med {
+            attributes.push(PathAttribute::Med(med));
+        }
         if self.external_asn.is_none() {
-            all.push(PathAttribute::LocalPref(local_preference));
+            attributes.push(PathAttribute::LocalPref(local_preference));
         }
         if !communities.is_empty() {
-            all.push(PathAttribute::Communities(communities.clone()));
+            attributes.push(PathAttribute::Communities(communities.clone()));
         }
         if !large_communities.is_empty() {
             let large =
                 large_communities.iter().map(|&[asn, first, second]| LargeCommunity::new(asn, first, second));
-            all.push(PathAttribute::LargeCommunities(large.collect()));
+            attributes.push(PathAttribute::LargeCommunities(large.collect()));
         }
-        all
+        attributes
     }
 }
 
@@ -90,17 +95,23 @@ pub fn end_of_rib(family: Family) -> UpdateMessage {
 
 /// Splits `hosts` over as few messages as possible.
 fn pack(hosts: &[IpAddr], build: impl Fn(&[IpAddr]) -> Option<UpdateMessage>) -> Option<Vec<UpdateMessage>> {
-    let Some(first) = hosts.get(..1) else { return Some(Vec::new()) };
-    let route_bytes = if first[0].is_ipv4() { 1 + 4 } else { 1 + 16 };
+    let Some(&first) = hosts.first() else { return Some(Vec::new()) };
+    // A route is a byte for the prefix length, followed by the address.
+    let route_bytes = if first.is_ipv4() { 1 + 4 } else { 1 + 16 };
+    let bytes_with_one_route = build(&[first])?.encoded_len();
     // An attribute's length field grows by one byte when its value exceeds 255 bytes.
-    let spare_bytes = usize::from(MAX_MESSAGE_LEN).checked_sub(build(first)?.encoded_len() + 1)?;
+    let spare_bytes = usize::from(MAX_MESSAGE_LEN).checked_sub(bytes_with_one_route + 1)?;
     hosts.chunks(1 + spare_bytes / route_bytes).map(build).collect()
 }
 
 fn withdrawal(family: Family, hosts: &[IpAddr]) -> UpdateMessage {
-    let unreach = MpUnreachNlri { withdrawn: ipv6_routes(hosts), ..empty_unreach(family) };
-    let attribute = (family != Family::Ipv4Unicast).then(|| PathAttribute::MpUnreachNlri(Box::new(unreach)));
-    UpdateMessage::build(&[], &ipv4_routes(hosts), attribute.as_slice(), true, false, Ipv4UnicastMode::Body)
+    // IPv4 unicast withdraws its routes in the message's body. Every other family needs an attribute.
+    let mut attributes = Vec::new();
+    if family != Family::Ipv4Unicast {
+        let unreach = MpUnreachNlri { withdrawn: ipv6_routes(hosts), ..empty_unreach(family) };
+        attributes.push(PathAttribute::MpUnreachNlri(Box::new(unreach)));
+    }
+    UpdateMessage::build(&[], &ipv4_routes(hosts), &attributes, true, false, Ipv4UnicastMode::Body)
 }
 
 pub(super) fn empty_unreach(family: Family) -> MpUnreachNlri {

@@ -38,8 +38,10 @@ pub fn of(rule: &FlowRule) -> Result<Vec<Component>, Unsent> {
 }
 
 fn prefix(network: IpNet) -> Result<FlowSpecPrefix, Unsent> {
+    if network != network.trunc() {
+        return Err(Unsent::HostBits(network));
+    }
     match network {
-        _ if network != network.trunc() => Err(Unsent::HostBits(network)),
         IpNet::V4(network) => Ok(FlowSpecPrefix::V4(Ipv4Prefix::new(network.addr(), network.prefix_len()))),
         IpNet::V6(network) => {
             let prefix = Ipv6Prefix::new(network.addr(), network.prefix_len());
@@ -68,22 +70,35 @@ fn tcp_flags(set: u8, unset: u8) -> Result<Option<Vec<BitmaskMatch>>, Unsent> {
     if set & unset != 0 {
         return Err(Unsent::ContradictoryFlags);
     }
-    let mut terms = vec![
-        BitmaskMatch { match_bit: true, end_of_list: unset == 0, ..any_of(set.into()) },
-        BitmaskMatch { not_bit: true, and_bit: set != 0, ..any_of(unset.into()) },
-    ];
-    terms.retain(|term| term.value != 0);
-    Ok((!terms.is_empty()).then_some(terms))
+    let mut terms = Vec::new();
+    if set != 0 {
+        terms.push(BitmaskMatch { match_bit: true, end_of_list: unset == 0, ..any_of(set.into()) });
+    }
+    if unset != 0 {
+        terms.push(BitmaskMatch { not_bit: true, and_bit: set != 0, ..any_of(unset.into()) });
+    }
+    if terms.is_empty() { Ok(None) } else { Ok(Some(terms)) }
 }
 
 /// A whole packet has neither bit, so a rule that includes whole packets negates the bits of the kinds that it omits.
 fn fragments(kinds: &[FlowFragment]) -> Option<Vec<BitmaskMatch>> {
     let not_bit = kinds.contains(&FlowFragment::None);
-    let bit = |kind, bit| if kinds.contains(&kind) == not_bit { 0 } else { bit };
-    let bits = bit(FlowFragment::First, FIRST_FRAGMENT) | bit(FlowFragment::Later, LATER_FRAGMENT);
-    // "All" and "any" are the same for one bit, but BIRD prints "any" as a double negation.
+    let mut included = 0;
+    if kinds.contains(&FlowFragment::First) {
+        included |= FIRST_FRAGMENT;
+    }
+    if kinds.contains(&FlowFragment::Later) {
+        included |= LATER_FRAGMENT;
+    }
+    let omitted = (FIRST_FRAGMENT | LATER_FRAGMENT) & !included;
+    let bits = if not_bit { omitted } else { included };
+    if bits == 0 {
+        return None;
+    }
+
+    // "All" and "any" are the same for a single bit, but BIRD prints "any" as a double negation.
     let match_bit = !not_bit && bits.is_power_of_two();
-    (bits != 0).then(|| vec![BitmaskMatch { not_bit, match_bit, ..any_of(bits) }])
+    Some(vec![BitmaskMatch { not_bit, match_bit, ..any_of(bits) }])
 }
 
 fn equal_to(value: u16) -> NumericMatch {
