@@ -14,9 +14,9 @@ use crate::enroll::{Request, enroll, token};
 use crate::{ClientError, Config, Identity, IdentityStore};
 
 /// The retry delay after a failed renewal.
-const RENEW_AGAIN: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The minimum interval between renewals, however short the certificate's lifetime is.
-const LEAST_WAIT: Duration = Duration::from_secs(1);
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct CertManager {
     store: Arc<dyn IdentityStore>,
@@ -53,12 +53,14 @@ impl CertManager {
         endpoints: &[SocketAddr],
     ) -> Result<(), ClientError> {
         let now = SystemTime::now();
-        let valid = self.identity.as_ref().is_some_and(|identity| identity.is_valid(now));
-        let refused = std::mem::take(&mut self.rejected);
-        if valid && !refused && now < self.renewal() {
+        let is_valid = self.identity.as_ref().is_some_and(|identity| identity.is_valid(now));
+        let was_rejected = std::mem::take(&mut self.rejected);
+        let is_usable = is_valid && !was_rejected;
+        if is_usable && now < self.renewal_time() {
             return Ok(());
         }
-        let fresh = if valid && !refused {
+
+        let issued = if is_usable {
             // A renewal needs neither a token nor the API server.
             match renew(endpoints, config, self.identity.as_ref()).await {
                 Err(error) if error.is_unauthenticated() => self.join(endpoints, config).await,
@@ -67,20 +69,22 @@ impl CertManager {
         } else {
             self.join(endpoints, config).await
         };
-        match fresh {
+
+        match issued {
             Ok(identity) => {
                 tracing::info!("received a client certificate from the operator");
                 self.store.save(&identity);
                 self.identity = Some(identity);
-                (self.renew_at, self.request) = (None, None);
+                self.renew_at = None;
+                self.request = None;
             }
-            Err(error) if valid && !refused => {
+            Err(error) if is_usable => {
                 tracing::warn!(%error, "cannot renew the certificate; retrying");
-                self.renew_at = Some(now + RENEW_AGAIN);
+                self.renew_at = Some(now + RETRY_DELAY);
             }
             Err(error) => {
                 // No operator has answered, so the next address must get the token too.
-                self.rejected = refused && matches!(error, ClientError::Connect { .. });
+                self.rejected = was_rejected && matches!(error, ClientError::Connect { .. });
                 return Err(error);
             }
         }
@@ -90,13 +94,13 @@ impl CertManager {
     /// Renews the certificate while a stream is open. The next stream uses the new certificate.
     pub async fn renew_in_background(&mut self, config: &Config, endpoints: &[SocketAddr]) -> Infallible {
         loop {
-            let left = self.renewal().duration_since(SystemTime::now()).unwrap_or_default();
-            let life = self.identity.as_ref().and_then(Identity::life).unwrap_or_default();
+            let left = self.renewal_time().duration_since(SystemTime::now()).unwrap_or_default();
+            let lifetime = self.identity.as_ref().and_then(Identity::lifetime).unwrap_or_default();
             // Check at least once a minute, because the clock can be set and the machine can be suspended.
-            sleep(left.clamp(least_wait(life), RENEW_AGAIN)).await;
+            sleep(left.clamp(min_renewal_interval(lifetime), RETRY_DELAY)).await;
             if let Err(error) = self.ensure_certificate(config, endpoints).await {
                 tracing::warn!(%error, "the certificate has expired and is not renewed yet");
-                self.renew_at = Some(SystemTime::now() + RENEW_AGAIN);
+                self.renew_at = Some(SystemTime::now() + RETRY_DELAY);
             }
         }
     }
@@ -112,16 +116,16 @@ impl CertManager {
         enroll(channel, config, request, token).await
     }
 
-    fn renewal(&self) -> SystemTime {
+    fn renewal_time(&self) -> SystemTime {
         let half_life =
             self.identity.as_ref().and_then(Identity::half_life).unwrap_or(SystemTime::UNIX_EPOCH);
-        self.renew_at.map_or(half_life, |again| again.max(half_life))
+        self.renew_at.map_or(half_life, |retry_at| retry_at.max(half_life))
     }
 }
 
 /// Returns the minimum interval between renewals. If the node's clock is ahead, even a new certificate is due at once.
-fn least_wait(life: Duration) -> Duration {
-    (life / 8).clamp(LEAST_WAIT, RENEW_AGAIN)
+fn min_renewal_interval(lifetime: Duration) -> Duration {
+    (lifetime / 8).clamp(MIN_RENEWAL_INTERVAL, RETRY_DELAY)
 }
 
 async fn renew(
@@ -152,8 +156,12 @@ mod tests {
 
     #[test]
     fn renewals_have_a_minimum_interval() {
-        for (life, wait) in [(0, 1), (5, 1), (80, 10), (86_400, 60)] {
-            assert_eq!(least_wait(Duration::from_secs(life)), Duration::from_secs(wait), "{life} s");
+        for (lifetime, wait) in [(0, 1), (5, 1), (80, 10), (86_400, 60)] {
+            assert_eq!(
+                min_renewal_interval(Duration::from_secs(lifetime)),
+                Duration::from_secs(wait),
+                "{lifetime} s"
+            );
         }
     }
 

@@ -19,42 +19,44 @@ use tower::ServiceExt;
 
 use crate::{ClientError, Config, Identity, Intervals};
 
-/// The HTTP/2 keepalive interval and timeout, which detect a hung operator. Heartbeats are more frequent than the interval, so a
-/// healthy operator is not pinged.
-const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(35), Duration::from_secs(15));
-/// The TCP keepalive interval.
-const PROBE: Duration = Duration::from_secs(1);
+/// HTTP/2 pings detect a hung operator. Heartbeats are more frequent than this, so a healthy operator is not pinged.
+const PING_INTERVAL: Duration = Duration::from_secs(35);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
+const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Resolves a comma-separated list of `HOST:PORT`. Names that fail to resolve are skipped, unless all of them fail.
 pub(crate) async fn resolve(operators: &str) -> Result<Vec<SocketAddr>, ClientError> {
-    let (mut found, mut failed) = (Vec::new(), None);
+    let mut resolved = Vec::new();
+    let mut last_error = None;
     for operator in operators.split(',') {
         let address = operator.rsplit_once(':');
         if !address.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
             return Err(ClientError::Address(operator.into()));
         }
         match tokio::net::lookup_host(operator).await {
-            Ok(addresses) => found.extend(addresses),
-            Err(source) => failed = Some(ClientError::Resolve { host: operator.into(), source }),
+            Ok(addresses) => resolved.extend(addresses),
+            Err(source) => last_error = Some(ClientError::Resolve { host: operator.into(), source }),
         }
     }
-    match failed {
-        Some(error) if found.is_empty() => Err(error),
-        _ => Ok(found),
+    match last_error {
+        Some(error) if resolved.is_empty() => Err(error),
+        _ => Ok(resolved),
     }
 }
 
 /// Returns the addresses in the files of `directory`, one `IP:PORT` each. Other entries are ignored, such as the subdirectories
 /// that a kubelet keeps in a mounted ConfigMap.
 pub(crate) async fn published(directory: Option<&Path>) -> Vec<SocketAddr> {
-    let mut found = Vec::new();
-    let Some(directory) = directory else { return found };
-    let Ok(mut entries) = tokio::fs::read_dir(directory).await else { return found };
+    let mut addresses = Vec::new();
+    let Some(directory) = directory else { return addresses };
+    let Ok(mut entries) = tokio::fs::read_dir(directory).await else { return addresses };
     while let Ok(Some(entry)) = entries.next_entry().await {
         let text = tokio::fs::read_to_string(entry.path()).await.unwrap_or_default();
-        found.extend(text.trim().parse::<SocketAddr>().ok());
+        if let Ok(address) = text.trim().parse::<SocketAddr>() {
+            addresses.push(address);
+        }
     }
-    found
+    addresses
 }
 
 /// Returns the addresses to which a single operator may have moved.
@@ -65,9 +67,9 @@ pub(crate) async fn candidates(directory: Option<&Path>) -> Vec<SocketAddr> {
 }
 
 /// How long an endpoint may take to answer before the next one is dialled.
-const SLOW: Duration = Duration::from_millis(300);
+const NEXT_DIAL_DELAY: Duration = Duration::from_millis(300);
 /// The longest time until every endpoint has been dialled, and the interval at which a closed port is dialled again.
-pub(crate) const ROUND: Duration = Duration::from_secs(2);
+pub(crate) const DIAL_ROUND: Duration = Duration::from_secs(2);
 
 /// Connects to the first endpoint that answers. If one is slow, the next is dialled in parallel. Closed ports are retried until
 /// every endpoint has failed once, because an operator may start while a dead host times out.
@@ -78,25 +80,35 @@ pub(crate) async fn connect_any(
 ) -> Result<(SocketAddr, Channel), ClientError> {
     let dial = |endpoint, is_retry| async move {
         if is_retry {
-            sleep(ROUND).await;
+            sleep(DIAL_ROUND).await;
         }
         (endpoint, is_retry, connect(endpoint, config, identity).await)
     };
-    let (mut failure, mut failed, mut waiting) = (ClientError::Closed, 0, endpoints.iter());
+    let mut failure = ClientError::Closed;
+    let mut failed_endpoints = 0;
+    let mut undialled = endpoints.iter();
     let mut dialling = FuturesUnordered::new();
-    while failed < endpoints.len() {
-        dialling.extend(waiting.next().map(|endpoint| dial(*endpoint, false)));
-        match timeout(SLOW.min(ROUND / endpoints.len() as u32), dialling.next()).await {
-            Ok(Some((endpoint, _, Ok(channel)))) => return Ok((endpoint, channel)),
-            Ok(Some((endpoint, is_retry, Err(error)))) => {
-                dialling.extend(error.is_refused().then(|| dial(endpoint, true)));
-                // Most candidates have a closed port, so any other error says more.
-                if failed == 0 || !error.is_refused() {
-                    failure = error;
-                }
-                failed += usize::from(!is_retry);
-            }
-            Ok(None) | Err(_) => {}
+
+    while failed_endpoints < endpoints.len() {
+        if let Some(endpoint) = undialled.next() {
+            dialling.push(dial(*endpoint, false));
+        }
+        let delay = NEXT_DIAL_DELAY.min(DIAL_ROUND / endpoints.len() as u32);
+        let Ok(Some((endpoint, is_retry, result))) = timeout(delay, dialling.next()).await else { continue };
+        let error = match result {
+            Ok(channel) => return Ok((endpoint, channel)),
+            Err(error) => error,
+        };
+
+        if error.is_refused() {
+            dialling.push(dial(endpoint, true));
+        }
+        // Most candidates have a closed port, so any other error says more.
+        if failed_endpoints == 0 || !error.is_refused() {
+            failure = error;
+        }
+        if !is_retry {
+            failed_endpoints += 1;
         }
     }
     Err(failure)
@@ -114,8 +126,9 @@ async fn connect(
         tls =
             tls.identity(tonic::transport::Identity::from_pem(&identity.certificate, &identity.private_key));
     }
+
     let failed = |source| ClientError::Connect { endpoint: endpoint.to_string(), source };
-    let (opened, socket) = mpsc::channel();
+    let (opened, sockets) = mpsc::channel();
     let tcp = connector(&config.intervals).map_response(move |stream: TokioIo<TcpStream>| {
         // The receiver is gone when the channel reconnects by itself later.
         _ = opened.send(SockRef::from(stream.inner()).try_clone());
@@ -125,16 +138,19 @@ async fn connect(
         .and_then(|endpoint| endpoint.tls_config(tls))
         .map_err(failed)?
         .connect_timeout(config.intervals.connect + config.intervals.handshake)
-        .http2_keep_alive_interval(KEEP_ALIVE.0)
-        .keep_alive_timeout(KEEP_ALIVE.1)
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .connect_with_connector(tcp)
         .await
         .map_err(failed)?;
+
     // The user timeout starts at the first unacknowledged segment, which can be sent up to one keepalive interval after the host
     // failed.
-    let left = config.intervals.dead_peer.saturating_sub(PROBE).max(PROBE);
-    if let Err(error) = socket.try_iter().try_for_each(|socket| socket?.set_tcp_user_timeout(Some(left))) {
+    let user_timeout =
+        config.intervals.dead_peer.saturating_sub(TCP_KEEPALIVE_INTERVAL).max(TCP_KEEPALIVE_INTERVAL);
+    let result = sockets.try_iter().try_for_each(|socket| socket?.set_tcp_user_timeout(Some(user_timeout)));
+    if let Err(error) = result {
         tracing::debug!(%error, "cannot set the socket's timeout; detecting an operator host failure will take longer");
     }
     Ok(channel)
@@ -145,8 +161,8 @@ fn connector(intervals: &Intervals) -> HttpConnector {
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(intervals.connect));
-    tcp.set_keepalive(Some(PROBE));
-    tcp.set_keepalive_interval(Some(PROBE));
+    tcp.set_keepalive(Some(TCP_KEEPALIVE_INTERVAL));
+    tcp.set_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL));
     tcp.set_tcp_user_timeout(Some(intervals.dead_peer));
     tcp
 }

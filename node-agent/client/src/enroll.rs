@@ -16,10 +16,10 @@ pub(crate) struct Request {
 
 impl Request {
     pub fn new(config: &Config) -> Result<Request, ClientError> {
-        let key = KeyPair::generate().map_err(damaged)?;
+        let key = KeyPair::generate().map_err(certificate_error)?;
         let request =
             CertificateParams::new([config.node.clone()]).and_then(|params| params.serialize_request(&key));
-        Ok(Request { csr: request.map_err(damaged)?.der().to_vec(), key })
+        Ok(Request { csr: request.map_err(certificate_error)?.der().to_vec(), key })
     }
 }
 
@@ -30,21 +30,25 @@ impl Request {
 /// The token belongs to another node. Sending it would use it up, and that node could no longer join.
 pub(crate) async fn token(config: &Config) -> Result<String, ClientError> {
     let token = dial::read(&config.token).await?.trim().to_owned();
-    match named_by(&token) {
-        Some(node) if node != config.node => Err(of_another(node, config)),
+    match node_of_token(&token) {
+        Some(node) if node != config.node => Err(wrong_node_error(node, config)),
         _ => Ok(token),
     }
 }
 
 /// Returns the node that a join token is for. Kubernetes tokens return `None`, because they end in a signature that is not
 /// hexadecimal.
-fn named_by(token: &str) -> Option<&str> {
+fn node_of_token(token: &str) -> Option<&str> {
     let (node, rest) = token.rsplit_once('.')?;
-    rest.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some(node)
+    let is_join_token = rest.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_join_token { Some(node) } else { None }
 }
 
-fn of_another(found: &str, config: &Config) -> ClientError {
-    ClientError::Certificate(format!("the token is for node `{found}`, but this node is `{}`", config.node))
+fn wrong_node_error(token_node: &str, config: &Config) -> ClientError {
+    ClientError::Certificate(format!(
+        "the token is for node `{token_node}`, but this node is `{}`",
+        config.node
+    ))
 }
 
 /// Requests a certificate. An empty `token` authenticates with the channel's client certificate instead.
@@ -59,19 +63,19 @@ pub(crate) async fn enroll(
     request: &Request,
     token: String,
 ) -> Result<Identity, ClientError> {
-    let asked = EnrollRequest { token, csr: request.csr.clone() };
-    let answer = EnrollmentClient::new(channel).enroll(asked).await;
-    let answer = answer.map_err(ClientError::Enroll)?.into_inner();
-    if answer.node != config.node {
-        return Err(of_another(&answer.node, config));
+    let message = EnrollRequest { token, csr: request.csr.clone() };
+    let response = EnrollmentClient::new(channel).enroll(message).await;
+    let response = response.map_err(ClientError::Enroll)?.into_inner();
+    if response.node != config.node {
+        return Err(wrong_node_error(&response.node, config));
     }
     let certificate: String =
-        answer.chain.into_iter().map(|der| pem::encode(&Pem::new("CERTIFICATE", der))).collect();
+        response.chain.into_iter().map(|der| pem::encode(&Pem::new("CERTIFICATE", der))).collect();
     let identity = Identity { certificate, private_key: request.key.serialize_pem() };
     identity.validity()?;
     Ok(identity)
 }
 
-fn damaged(error: rcgen::Error) -> ClientError {
+fn certificate_error(error: rcgen::Error) -> ClientError {
     ClientError::Certificate(error.to_string())
 }

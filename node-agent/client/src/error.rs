@@ -59,11 +59,11 @@ fn is_caused_by(error: &(dyn std::error::Error + 'static), kind: io::ErrorKind) 
 }
 
 /// The TLS errors for a certificate outside its validity period. Operators renew theirs early, so these indicate a wrong clock.
-const UNTIMELY: [&str; 2] = ["certificate not valid yet", "certificate expired"];
+const VALIDITY_ERRORS: [&str; 2] = ["certificate not valid yet", "certificate expired"];
 
 /// Appends a fix to errors that waiting does not resolve.
 fn explain(cause: &str) -> String {
-    if UNTIMELY.iter().any(|words| cause.contains(words)) {
+    if VALIDITY_ERRORS.iter().any(|text| cause.contains(text)) {
         format!("{cause}: compare this node's clock with the operator's")
     } else if cause.contains("invalid peer certificate") {
         format!("{cause}: the --ca file belongs to another CA; copy ca.crt from this operator")

@@ -66,7 +66,9 @@ impl FakeNode {
         applied.cluster_id.clone_from(&update.cluster_id);
         applied.signer.clone_from(&update.signature.certificate);
         applied.schema = update.schema;
-        update.removed.iter().for_each(|key| _ = applied.resources.remove(key));
+        for key in &update.removed {
+            applied.resources.remove(key);
+        }
         applied.resources.extend(update.set.iter().map(|(key, hash, _)| (key.clone(), *hash)));
         if let Some(policies) = policies {
             self.policies = policies;
@@ -86,7 +88,7 @@ impl FakeNode {
             key: key.clone(),
             hash: hash.0.to_vec(),
             stage,
-            policies: self.policies.iter().filter(|_| key == PLAN).map(policy).collect(),
+            policies: if key == PLAN { self.policies.iter().map(policy).collect() } else { Vec::new() },
             ..v1::ResourceVerdict::default()
         };
         let resources = self.applied.resources.iter().map(resource).collect();
@@ -141,13 +143,15 @@ impl FakeAgent {
         mut on_update: impl FnMut(&mut FakeNode, &Update) -> v1::Verdicts + Send + 'static,
     ) -> FakeAgent {
         let applied = watch::Sender::new(node.applied.clone());
-        let (verdicts, telemetry) = (watch::Sender::default(), watch::Sender::default());
+        let verdicts = watch::Sender::default();
+        let telemetry = watch::Sender::default();
         let (link_sender, link) = watch::channel(LinkState::default());
         let (sample_sender, samples) = mpsc::channel(1);
         let (flow_sender, flows) = mpsc::channel(1);
         let (updates, mut update_receiver) = mpsc::channel(1);
         let (dialling, mut dial_receiver) = mpsc::channel::<Dialling>(1);
-        let (received, sent) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+        let received = Arc::<AtomicU64>::default();
+        let sent = Arc::<AtomicU64>::default();
         let channels = ClientChannels {
             applied: applied.subscribe(),
             verdicts: verdicts.subscribe(),
@@ -169,6 +173,7 @@ impl FakeAgent {
             check_steps: mpsc::channel(1).0,
             observations: mpsc::channel(1).1,
         };
+
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { _ = crate::run(config, identity, channels).await });
         tasks.spawn(async move {

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 /// The number of shared time slots in one heartbeat interval.
-const MOMENTS: i64 = 30;
+const SLOTS_PER_INTERVAL: i64 = 30;
 
 /// Returns the time from `now`, in Unix milliseconds, until the next heartbeat. It is `interval`, shortened by up to a thirtieth
 /// to hit a slot. The operator then handles hundreds of heartbeats per wakeup.
 pub(crate) fn until_next(interval: Duration, now: i64) -> Duration {
-    let interval = interval.as_millis() as i64;
-    let step = (interval / MOMENTS).max(1);
-    Duration::from_millis((interval - (now + interval).rem_euclid(step)).unsigned_abs())
+    let interval_ms = interval.as_millis() as i64;
+    let slot_ms = (interval_ms / SLOTS_PER_INTERVAL).max(1);
+    let past_slot_ms = (now + interval_ms).rem_euclid(slot_ms);
+    Duration::from_millis((interval_ms - past_slot_ms).unsigned_abs())
 }
 
 #[cfg(test)]

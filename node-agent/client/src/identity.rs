@@ -35,12 +35,13 @@ impl Identity {
     ///
     /// The text contains no certificate.
     pub(crate) fn validity(&self) -> Result<Validity, ClientError> {
-        let damaged = |error: &dyn std::fmt::Display| ClientError::Certificate(error.to_string());
-        let (_, pem) = parse_x509_pem(self.certificate.as_bytes()).map_err(|error| damaged(&error))?;
-        let certificate = pem.parse_x509().map_err(|error| damaged(&error))?;
-        let at = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
+        let certificate_error = |error: &dyn std::fmt::Display| ClientError::Certificate(error.to_string());
+        let (_, pem) =
+            parse_x509_pem(self.certificate.as_bytes()).map_err(|error| certificate_error(&error))?;
+        let certificate = pem.parse_x509().map_err(|error| certificate_error(&error))?;
+        let system_time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
         let validity = certificate.validity();
-        Ok((at(validity.not_before.timestamp()), at(validity.not_after.timestamp())))
+        Ok((system_time(validity.not_before.timestamp()), system_time(validity.not_after.timestamp())))
     }
 
     /// End of the certificate's validity; `None` if it does not parse.
@@ -60,7 +61,7 @@ impl Identity {
         self.validity().is_ok_and(|(_, end)| now < end)
     }
 
-    pub(crate) fn life(&self) -> Option<Duration> {
+    pub(crate) fn lifetime(&self) -> Option<Duration> {
         let (start, end) = self.validity().ok()?;
         end.duration_since(start).ok()
     }

@@ -9,7 +9,8 @@ use crate::{DriftCount, Telemetry};
 /// The values that were last reported on a stream.
 #[derive(Default)]
 pub(crate) struct Deltas {
-    counters: HashMap<(String, String, String), (u64, u64)>,
+    /// By policy uid, counter name and verdict.
+    counters: HashMap<(String, String, String), Count>,
     backends: Vec<v1::BackendHealth>,
     services: v1::ServiceStates,
     stats: BTreeMap<String, u64>,
@@ -18,6 +19,12 @@ pub(crate) struct Deltas {
     bgp: Vec<v1::BgpSession>,
     /// The reported count of each kind of drift.
     drift: BTreeMap<String, u64>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Count {
+    packets: u64,
+    bytes: u64,
 }
 
 impl Deltas {
@@ -35,38 +42,28 @@ impl Deltas {
         let is_full = self.forget_removed_counters(telemetry);
         let counters: Vec<_> =
             telemetry.counters.iter().filter_map(|sample| self.counter(sample, is_full)).collect();
-        let stats =
-            telemetry.stats.iter().filter(|(name, value)| is_full || self.stats.get(*name) != Some(value));
-        let stats: HashMap<_, _> = stats.map(|(name, value)| (name.clone(), *value)).collect();
-        let backends = (self.backends != telemetry.backends).then(|| telemetry.backends.clone());
-        let facts = self.facts.as_ref().is_none_or(|told| differs(told, &telemetry.facts));
+        let stats = self.changed_stats(telemetry, is_full);
         let drift = self.drift(telemetry);
-        let services = (self.services != telemetry.services).then(|| telemetry.services.clone());
-        let layer2 = telemetry.layer2.as_ref().filter(|now| self.layer2.as_ref() != Some(now)).cloned();
-        let bgp = (self.bgp != telemetry.bgp).then(|| v1::BgpSessions { sessions: telemetry.bgp.clone() });
+        let facts = self.facts(telemetry);
+        let layer2 = self.layer2(telemetry);
+        let backends = record_if_changed(&mut self.backends, &telemetry.backends);
+        let services = record_if_changed(&mut self.services, &telemetry.services);
+        let bgp =
+            record_if_changed(&mut self.bgp, &telemetry.bgp).map(|sessions| v1::BgpSessions { sessions });
+
         let has_state =
-            bgp.is_some() || backends.is_some() || services.is_some() || facts || layer2.is_some();
+            bgp.is_some() || backends.is_some() || services.is_some() || facts.is_some() || layer2.is_some();
         if counters.is_empty() && stats.is_empty() && !has_state && drift.is_empty() {
             return None;
         }
-        if layer2.is_some() {
-            self.layer2.clone_from(&layer2);
-        }
+
         self.stats.clone_from(&telemetry.stats);
-        if let Some(backends) = &backends {
-            self.backends.clone_from(backends);
-        }
-        self.services.clone_from(&telemetry.services);
-        self.bgp.clone_from(&telemetry.bgp);
-        if facts {
-            self.facts = Some(telemetry.facts.clone());
-        }
         Some(v1::Report {
             counters,
             backends: backends.unwrap_or_default(),
             services,
             stats,
-            facts: facts.then(|| telemetry.facts.clone()),
+            facts,
             drift,
             measured_at: telemetry.measured_at,
             layer2,
@@ -84,9 +81,35 @@ impl Deltas {
             || telemetry.drift.iter().any(|drifted| self.is_unreported(drifted))
     }
 
+    fn changed_stats(&self, telemetry: &Telemetry, even_if_unchanged: bool) -> HashMap<String, u64> {
+        let changed = telemetry
+            .stats
+            .iter()
+            .filter(|(name, value)| even_if_unchanged || self.stats.get(*name) != Some(value));
+        changed.map(|(name, value)| (name.clone(), *value)).collect()
+    }
+
+    /// Returns the facts if they have changed, and records them as reported.
+    fn facts(&mut self, telemetry: &Telemetry) -> Option<v1::NodeFacts> {
+        if self.facts.as_ref().is_some_and(|reported| !differs(reported, &telemetry.facts)) {
+            return None;
+        }
+        self.facts = Some(telemetry.facts.clone());
+        self.facts.clone()
+    }
+
+    /// Returns the layer 2 report if it has changed, and records it as reported.
+    fn layer2(&mut self, telemetry: &Telemetry) -> Option<v1::Layer2Report> {
+        if telemetry.layer2.is_none() || telemetry.layer2 == self.layer2 {
+            return None;
+        }
+        self.layer2.clone_from(&telemetry.layer2);
+        self.layer2.clone()
+    }
+
     fn drift(&mut self, telemetry: &Telemetry) -> Vec<v1::Drift> {
-        let untold = telemetry.drift.iter().filter(|drifted| self.is_unreported(*drifted));
-        let drift: Vec<_> = untold
+        let unreported = telemetry.drift.iter().filter(|drifted| self.is_unreported(*drifted));
+        let drift: Vec<_> = unreported
             .map(|(what, drifted)| v1::Drift {
                 what: what.clone(),
                 place: drifted.place.clone(),
@@ -117,32 +140,52 @@ impl Deltas {
 
     fn counter(&mut self, sample: &v1::CounterSample, even_if_unchanged: bool) -> Option<v1::CounterSample> {
         let key = (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
-        let former = self.counters.insert(key, (sample.packets, sample.bytes));
+        let current = Count { packets: sample.packets, bytes: sample.bytes };
+        let previous = self.counters.insert(key, current);
+        if previous == Some(current) && !even_if_unchanged {
+            return None;
+        }
+
         // Statistics accompany every sample of counters. A counter that first appears after them started at 0.
-        let is_first = self.stats.is_empty();
-        let unknown = if is_first { (sample.packets, sample.bytes) } else { (0, 0) };
-        let (packets, bytes) = former.unwrap_or(unknown);
-        let unchanged = former == Some((sample.packets, sample.bytes));
+        let is_first_report = self.stats.is_empty();
+        let baseline = match previous {
+            Some(previous) => previous,
+            None if is_first_report => current,
+            None => Count::default(),
+        };
         // A counter slot that was reassigned to the same name restarts at 0.
         let delta = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
-        (!unchanged || even_if_unchanged).then(|| v1::CounterSample {
-            packets_delta: delta(sample.packets, packets),
-            bytes_delta: delta(sample.bytes, bytes),
+        Some(v1::CounterSample {
+            packets_delta: delta(current.packets, baseline.packets),
+            bytes_delta: delta(current.bytes, baseline.bytes),
             ..sample.clone()
         })
     }
 }
 
-/// Ignores the NIC loss counters, which would cause a resend of all facts every second. They are sent along with other changes.
-fn differs(told: &v1::NodeFacts, now: &v1::NodeFacts) -> bool {
-    steady(told) != steady(now)
+/// Returns the current value if it differs from the reported one, and records it as reported.
+fn record_if_changed<T: Clone + PartialEq>(reported: &mut T, current: &T) -> Option<T> {
+    if reported == current {
+        return None;
+    }
+    reported.clone_from(current);
+    Some(current.clone())
 }
 
-fn steady(facts: &v1::NodeFacts) -> v1::NodeFacts {
+/// Ignores the NIC loss counters, which would cause a resend of all facts every second. They are sent along with other changes.
+fn differs(reported: &v1::NodeFacts, now: &v1::NodeFacts) -> bool {
+    without_loss_counters(reported) != without_loss_counters(now)
+}
+
+fn without_loss_counters(facts: &v1::NodeFacts) -> v1::NodeFacts {
     let nics =
         facts.nics.iter().map(|nic| v1::Nic { rx_dropped: 0, rx_errors: 0, rx_fcs_errors: 0, ..nic.clone() });
-    let (addresses, subnets) = (facts.addresses.clone(), facts.subnets.clone());
-    v1::NodeFacts { nics: nics.collect(), addresses, subnets, ..v1::NodeFacts::default() }
+    v1::NodeFacts {
+        nics: nics.collect(),
+        addresses: facts.addresses.clone(),
+        subnets: facts.subnets.clone(),
+        ..v1::NodeFacts::default()
+    }
 }
 
 #[cfg(test)]

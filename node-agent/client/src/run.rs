@@ -9,7 +9,6 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use sluice_proto::v1::GoAway;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backoff::Backoff;
@@ -19,10 +18,11 @@ use crate::timeout::AdaptiveTimeout;
 use crate::{ClientChannels, ClientError, Config, Dialling, IdentityStore, LinkState, dial};
 
 /// How long to wait for the failsafe to list the operator's addresses before connecting anyway.
-const ALLOW: Duration = Duration::from_secs(2);
-/// The DNS timeouts when fallback addresses exist, because a filter may drop DNS replies. The second applies after those
-/// addresses have failed, unless there are candidates.
-const RESOLVE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+const FAILSAFE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The DNS timeout when fallback addresses exist, because a filter may drop DNS replies.
+const SHORT_DNS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The DNS timeout after the fallback addresses have failed, unless there are candidates.
+const LONG_DNS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of previously known addresses that are dialled beside the published ones: one for each replica.
 const MAX_UNPUBLISHED: usize = 3;
 
@@ -36,10 +36,11 @@ pub async fn run(
     identity_store: Arc<dyn IdentityStore>,
     channels: ClientChannels,
 ) -> Result<(), ClientError> {
-    let (mut backoff, mut timeouts) = (Backoff::new(config.intervals.backoff), AdaptiveTimeout::default());
     let intervals = config.intervals;
-    let (certificates, known) = (CertManager::new(identity_store, &config.node), config.known.clone());
-    let (redirects, last) = (Vec::new(), None);
+    let mut backoff = Backoff::new(intervals.backoff);
+    let mut timeouts = AdaptiveTimeout::default();
+    let certificates = CertManager::new(identity_store, &config.node);
+    let known = config.known.clone();
     let mut client = Client {
         config,
         channels,
@@ -47,37 +48,39 @@ pub async fn run(
         known,
         known_failed: false,
         candidates: Vec::new(),
-        redirects,
-        last,
+        redirects: Vec::new(),
+        last_endpoint: None,
         sends_versions: false,
     };
+
     loop {
         client.config.intervals = timeouts.of(&intervals);
         if client.awaits_confirmation() {
             client.config.intervals.connect = intervals.connect;
         }
-        let (mut heard, begun) = (false, Instant::now());
-        let ended = client.attempt(&mut heard).await;
-        timeouts.learn(ended.as_ref().err(), heard, begun.elapsed());
-        if heard {
+
+        let mut has_heard_operator = false;
+        let begun = Instant::now();
+        let outcome = client.attempt(&mut has_heard_operator).await;
+        timeouts.learn(outcome.as_ref().err(), has_heard_operator, begun.elapsed());
+        if has_heard_operator {
             backoff.reset();
         }
-        match ended {
+
+        match outcome {
             Ok(CloseReason::DiskSpaceFreed) => {}
             Ok(CloseReason::VersionsUnknown) => client.sends_versions = true,
             Ok(CloseReason::GoAway(go_away)) => sleep(client.on_go_away(go_away)).await,
             Err(ClientError::Ended) => return Err(ClientError::Ended),
             Err(error) => {
                 // Reconnect at once after losing a host. Detection already took a while, and its timing differs between agents.
-                let is_lost = heard && error.is_timeout();
+                let is_lost = has_heard_operator && error.is_timeout();
                 let pause = if is_lost { Duration::ZERO } else { backoff.next(&mut rand::rng()) };
-                let pause = if client.awaits_confirmation() { pause.min(intervals.waiting) } else { pause };
-                let is_searching = client.known_failed
-                    && !client.candidates.is_empty()
-                    && matches!(error, ClientError::Connect { .. });
-                let pause = if is_searching { pause.min(dial::ROUND) } else { pause };
-                client.failed(&error, pause);
-                if wait(&client.channels.network, pause, intervals.backoff.0).await {
+                let pause = client.limit_pause(pause, &error);
+                client.on_failure(&error, pause);
+                let (min_delay, _) = intervals.backoff;
+                let has_network_changed = wait(&client.channels.network, pause, min_delay).await;
+                if has_network_changed {
                     backoff.reset();
                 }
             }
@@ -98,7 +101,7 @@ struct Client {
     /// The addresses from the last `GoAway`. They are tried first, once.
     redirects: Vec<String>,
     /// The address of the last connection. It is tried after all others.
-    last: Option<SocketAddr>,
+    last_endpoint: Option<SocketAddr>,
     /// The next `Hello` lists the node's resource versions.
     sends_versions: bool,
 }
@@ -110,28 +113,48 @@ impl Client {
         self.channels.applied.borrow().awaits_confirmation
     }
 
-    async fn attempt(&mut self, heard: &mut bool) -> Result<CloseReason, ClientError> {
+    /// Shortens the pause after a failure while the node awaits a confirmation, or searches for an operator that has moved.
+    fn limit_pause(&self, mut pause: Duration, error: &ClientError) -> Duration {
+        if self.awaits_confirmation() {
+            pause = pause.min(self.config.intervals.waiting);
+        }
+        let is_searching =
+            self.known_failed && !self.candidates.is_empty() && matches!(error, ClientError::Connect { .. });
+        if is_searching {
+            pause = pause.min(dial::DIAL_ROUND);
+        }
+        pause
+    }
+
+    async fn attempt(&mut self, has_heard_operator: &mut bool) -> Result<CloseReason, ClientError> {
         self.channels.link.send_replace(LinkState::Connecting);
-        self.candidates =
-            dial::candidates(self.config.published.as_deref().filter(|_| self.known_failed)).await;
+        self.candidates = if self.known_failed {
+            dial::candidates(self.config.published.as_deref()).await
+        } else {
+            Vec::new()
+        };
         let mut endpoints = self.endpoints().await?;
         let others = self.candidates.iter().filter(|candidate| !endpoints.contains(candidate));
         let all = Vec::from_iter(endpoints.iter().chain(others).copied());
+
         self.allow(&all).await?;
         self.certificates.ensure_certificate(&self.config, &all).await?;
         let (endpoint, channel) = dial::connect_any(&all, &self.config, self.certificates.identity()).await?;
         if all != endpoints {
             // The other candidates leave the failsafe again.
-            (self.known, endpoints) = (vec![endpoint], vec![endpoint]);
+            self.known = vec![endpoint];
+            endpoints = vec![endpoint];
             self.allow(&endpoints).await?;
         }
+
         tracing::info!(operator = %endpoint, "connected");
-        (self.last, self.known_failed) = (Some(endpoint), false);
+        self.last_endpoint = Some(endpoint);
+        self.known_failed = false;
         self.channels.link.send_replace(LinkState::Connected(endpoint));
         let trust = dial::trust(&self.config).await?;
-        let names = std::mem::take(&mut self.sends_versions);
+        let lists_versions = std::mem::take(&mut self.sends_versions);
         tokio::select! {
-            ended = Session::run(channel, trust, &self.config, &mut self.channels, heard, names) => ended,
+            outcome = Session::run(channel, trust, &self.config, &mut self.channels, has_heard_operator, lists_versions) => outcome,
             never = self.certificates.renew_in_background(&self.config, &endpoints) => match never {},
         }
     }
@@ -139,26 +162,17 @@ impl Client {
     /// Returns the addresses to dial: first those that a departing operator named, then the others in random order, and last the
     /// one that was just lost.
     async fn endpoints(&mut self) -> Result<Vec<SocketAddr>, ClientError> {
-        let others = std::mem::take(&mut self.redirects);
-        let others = timeout(RESOLVE.0, join_all(others.iter().map(|other| dial::resolve(other)))).await;
-        let mut endpoints: Vec<SocketAddr> = others.into_iter().flatten().flatten().flatten().collect();
+        let mut endpoints = self.resolve_redirects().await;
         let mut published = dial::published(self.config.published.as_deref()).await;
-        let limit = match (
-            self.known.is_empty() && published.is_empty(),
-            self.known_failed && self.candidates.is_empty(),
-        ) {
-            (true, _) => Duration::MAX,
-            (false, false) => RESOLVE.0,
-            (false, true) => RESOLVE.1,
-        };
-        let found = timeout(limit, dial::resolve(&self.config.operator)).await;
-        let late =
-            |late: Elapsed| ClientError::Resolve { host: self.config.operator.clone(), source: late.into() };
+        let has_fallback = !self.known.is_empty() || !published.is_empty();
+        let resolved = self.resolve_operator(has_fallback).await;
+
+        // A successful connection clears this again.
         self.known_failed = true;
-        match found.unwrap_or_else(|elapsed| Err(late(elapsed))) {
-            Ok(mut found) => {
-                found.shuffle(&mut rand::rng());
-                self.known.clone_from(&found);
+        match resolved {
+            Ok(mut resolved) => {
+                resolved.shuffle(&mut rand::rng());
+                self.known = resolved;
             }
             Err(error) if !published.is_empty() => {
                 tracing::warn!(%error, "using the addresses that the operator published");
@@ -171,17 +185,42 @@ impl Client {
             Err(error) if self.known.is_empty() && endpoints.is_empty() => return Err(error),
             Err(error) => tracing::warn!(%error, "using the last known operator addresses"),
         }
+
         let more: Vec<_> = self.known.iter().filter(|known| !endpoints.contains(known)).copied().collect();
         endpoints.extend(more);
-        endpoints.sort_by_key(|endpoint| self.last == Some(*endpoint));
+        endpoints.sort_by_key(|endpoint| self.last_endpoint == Some(*endpoint));
         Ok(endpoints)
+    }
+
+    /// Uses up the addresses from the last `GoAway`. It skips those that do not resolve.
+    async fn resolve_redirects(&mut self) -> Vec<SocketAddr> {
+        let redirects = std::mem::take(&mut self.redirects);
+        let lookups = join_all(redirects.iter().map(|redirect| dial::resolve(redirect)));
+        let results = timeout(SHORT_DNS_TIMEOUT, lookups).await.unwrap_or_default();
+        results.into_iter().filter_map(Result::ok).flatten().collect()
+    }
+
+    async fn resolve_operator(&self, has_fallback: bool) -> Result<Vec<SocketAddr>, ClientError> {
+        let limit = if !has_fallback {
+            Duration::MAX
+        } else if self.known_failed && self.candidates.is_empty() {
+            LONG_DNS_TIMEOUT
+        } else {
+            SHORT_DNS_TIMEOUT
+        };
+        match timeout(limit, dial::resolve(&self.config.operator)).await {
+            Ok(resolved) => resolved,
+            Err(elapsed) => {
+                Err(ClientError::Resolve { host: self.config.operator.clone(), source: elapsed.into() })
+            }
+        }
     }
 
     async fn allow(&self, endpoints: &[SocketAddr]) -> Result<(), ClientError> {
         let (allowed, answer) = oneshot::channel();
         let dialling = Dialling { endpoints: endpoints.to_vec(), allowed };
         self.channels.dialling.send(dialling).await.map_err(|_| ClientError::Ended)?;
-        if timeout(ALLOW, answer).await.is_err() {
+        if timeout(FAILSAFE_TIMEOUT, answer).await.is_err() {
             tracing::warn!("the failsafe does not list the operator's address yet; connecting anyway");
         }
         Ok(())
@@ -191,12 +230,13 @@ impl Client {
         tracing::info!(reason = go_away.reason, "the operator requested a reconnect");
         self.channels.link.send_replace(LinkState::Waiting(go_away.reason));
         self.redirects = go_away.others;
-        let least = Duration::from_millis(go_away.retry_after_ms.into());
+        let requested = Duration::from_millis(go_away.retry_after_ms.into());
         // Wait at least as long as requested, plus jitter.
-        least + rand::rng().random_range(Duration::ZERO..=self.config.intervals.backoff.0)
+        let (max_jitter, _) = self.config.intervals.backoff;
+        requested + rand::rng().random_range(Duration::ZERO..=max_jitter)
     }
 
-    fn failed(&mut self, error: &ClientError, pause: Duration) {
+    fn on_failure(&mut self, error: &ClientError, pause: Duration) {
         tracing::warn!(%error, retry_ms = pause.as_millis() as u64, "no connection to the operator");
         self.channels.link.send_replace(LinkState::Waiting(error.to_string()));
         // Only stream errors count, because a rejected token does not mean that the certificate is bad.
@@ -206,15 +246,15 @@ impl Client {
     }
 }
 
-/// Waits for `pause` or until the network changes, but at least for `least`. Returns true if the network changed.
-async fn wait(network: &Notify, pause: Duration, least: Duration) -> bool {
-    let least = pause.min(least);
+/// Waits for `pause` or until the network changes, but at least for `min_pause`. Returns true if the network changed.
+async fn wait(network: &Notify, pause: Duration, min_pause: Duration) -> bool {
+    let min_pause = pause.min(min_pause);
     // Register before the minimum wait, so that a change during it is not missed.
     let changed = network.notified();
-    sleep(least).await;
+    sleep(min_pause).await;
     tokio::select! {
         () = changed => true,
-        () = sleep(pause - least) => false,
+        () = sleep(pause - min_pause) => false,
     }
 }
 

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 
 use crate::heartbeat::until_next;
 use crate::report_deltas::Deltas;
-use crate::shard_fetch::{self, Open, ShardFetch, Shards};
+use crate::shard_fetch::{self, PendingUpdate, ShardFetch, Shards};
 use crate::verify::{UpdateError, UpdateVerifier};
 use crate::{ClientChannels, ClientError, Config};
 
@@ -35,15 +35,15 @@ pub(crate) enum CloseReason {
 }
 
 /// The size limit of a received message. A plan is far smaller, but can exceed tonic's default of 4 MiB.
-const LARGEST_MESSAGE: usize = 256 << 20;
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// The capacity of the only outgoing queue, in messages.
-const OUTGOING: usize = 4;
+const OUTGOING_CAPACITY: usize = 4;
 
 pub(crate) struct Session<'a> {
     pub config: &'a Config,
     pub channels: &'a mut ClientChannels,
     /// Set when the first message from the operator arrives.
-    pub heard: &'a mut bool,
+    pub has_heard_operator: &'a mut bool,
     outgoing: mpsc::Sender<AgentMessage>,
     trust: TrustAnchors,
     /// The latest certificate of the key that signs this stream's updates.
@@ -52,57 +52,59 @@ pub(crate) struct Session<'a> {
     /// The nonce of the last update that was passed to the engine. Results with another nonce do not answer it.
     nonce: u64,
     /// There is unreported telemetry.
-    pending: bool,
+    has_unreported_telemetry: bool,
     /// The drop samples that were discarded since the last batch was sent.
     lost_samples: u64,
     /// The operator knows the node's resource versions.
     versions_sent: bool,
     /// The update whose shards are being fetched.
-    fetching: Option<(Open, v1::Update)>,
+    fetching: Option<(PendingUpdate, v1::Update)>,
     /// The shards of the last update that could not be stored, if storing failed.
     unsaved_shards: Option<Shards>,
 }
 
 impl<'a> Session<'a> {
-    /// Runs until the stream closes. If `names` is true, the `Hello` lists the node's resource versions. Otherwise the operator
+    /// Runs until the stream closes. If `lists_versions` is true, the `Hello` lists the node's resource versions. Otherwise the operator
     /// asks for them if necessary.
     pub async fn run(
         channel: Channel,
         trust: TrustAnchors,
         config: &'a Config,
         channels: &'a mut ClientChannels,
-        heard: &'a mut bool,
-        names: bool,
+        has_heard_operator: &'a mut bool,
+        lists_versions: bool,
     ) -> Result<CloseReason, ClientError> {
-        let (outgoing, queue) = mpsc::channel(OUTGOING);
+        let (outgoing, queue) = mpsc::channel(OUTGOING_CAPACITY);
         let hello = v1::Hello {
-            have: if names { have(channels) } else { HashMap::new() },
+            have: if lists_versions { have(channels) } else { HashMap::new() },
             ..hello(config, channels)
         };
-        let versions_sent = names || channels.applied.borrow().resources.is_empty();
+        let versions_sent = lists_versions || channels.applied.borrow().resources.is_empty();
         let signer = channels.applied.borrow().signer.clone();
         let deltas = Deltas::after_hello(hello.facts.clone().unwrap_or_default());
         let mut session = Session {
             config,
             channels,
-            heard,
+            has_heard_operator,
             outgoing,
             trust,
             signer,
             deltas,
             nonce: 0,
-            pending: false,
+            has_unreported_telemetry: false,
             lost_samples: 0,
             versions_sent,
             fetching: None,
             unsaved_shards: None,
         };
+
         session.send(Out::Hello(hello)).await?;
         session.channels.verdicts.mark_changed();
         session.channels.telemetry.mark_changed();
         while session.channels.samples.try_recv().is_ok() {}
         while session.channels.flows.try_recv().is_ok() {}
-        let mut client = DistributionClient::new(channel).max_decoding_message_size(LARGEST_MESSAGE);
+
+        let mut client = DistributionClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let stream = client.sync(ReceiverStream::new(queue)).await.map_err(ClientError::Stream)?;
         session.follow(stream.into_inner()).await
     }
@@ -112,69 +114,52 @@ impl<'a> Session<'a> {
         mut incoming: tonic::Streaming<ServerMessage>,
     ) -> Result<CloseReason, ClientError> {
         let mut report = ticks(self.config.intervals.report);
-        let mut beat = (Instant::now(), now_ms());
+        let mut last_beat = Instant::now();
+        let mut last_beat_unix_ms = now_ms();
         // Randomize the first heartbeat, so that agents that reconnect together use different slots.
-        let mut part = rand::random::<f32>();
+        let mut interval_share = rand::random::<f32>();
         let outgoing = self.outgoing.clone();
         loop {
-            let next_beat = beat.0 + until_next(self.heartbeat_interval().mul_f32(part), beat.1);
+            let interval = self.heartbeat_interval().mul_f32(interval_share);
+            let next_beat = last_beat + until_next(interval, last_beat_unix_ms);
             tokio::select! {
                 message = incoming.message() => {
                     let message = message.map_err(ClientError::Stream)?.ok_or(ClientError::Closed)?;
-                    *self.heard = true;
-                    self.channels.received.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
-                    match message.kind {
-                        Some(In::Update(update)) => {
-                            if let Some(ending) = self.update(update).await? {
-                                return Ok(ending);
-                            }
-                        }
-                        Some(In::AskHave(_)) => {
-                            self.versions_sent = true;
-                            self.send(Out::Have(v1::Have { resources: have(self.channels) })).await?;
-                        }
-                        Some(In::Sample(request)) => _ = self.channels.sampling.send_replace(request),
-                        Some(In::Capture(lease)) => _ = self.channels.capture.send_replace(lease),
-                        Some(In::CheckStep(step)) => _ = self.channels.check_steps.try_send(step),
-                        Some(In::Shards(shards)) => self.shards(shards).await?,
-                        Some(In::SayAgain(_)) => self.resync(),
-                        Some(In::GoAway(go_away)) => return Ok(CloseReason::GoAway(go_away)),
-                        Some(In::Heartbeat(heartbeat)) => {
-                            self.channels.granted_turn.send_replace(heartbeat.granted_turn);
-                            self.channels.last_heartbeat.send_replace(Instant::now());
-                        }
-                        None => {}
+                    if let Some(reason) = self.on_message(message).await? {
+                        return Ok(reason);
                     }
                 }
                 changed = self.channels.verdicts.changed() => {
                     changed.map_err(|_| ClientError::Ended)?;
-                    self.verdicts().await?;
+                    self.send_verdicts().await?;
                 }
                 changed = self.channels.telemetry.changed() => {
                     changed.map_err(|_| ClientError::Ended)?;
-                    self.pending = true;
+                    self.has_unreported_telemetry = true;
                     // Report at once, because a failed backend keeps receiving connections until the operator knows.
                     let urgent = self.deltas.is_urgent(&self.channels.telemetry.borrow_and_update());
                     if urgent {
-                        self.report().await?;
+                        self.send_report().await?;
                     }
                 }
-                Some(batch) = self.channels.samples.recv() => self.samples(batch),
+                Some(batch) = self.channels.samples.recv() => self.send_samples(batch),
                 Some(observed) = self.channels.observations.recv() => self.send(Out::Observed(observed)).await?,
                 // A batch waits for room without holding up the loop. Meanwhile the sampler counts what it cannot queue.
-                Some((batch, room)) = next_batch(&mut self.channels.flows, &outgoing) => {
+                Some((batch, permit)) = next_batch(&mut self.channels.flows, &outgoing) => {
                     let message = AgentMessage { kind: Some(Out::Flows(batch)) };
                     self.count_sent(message.encoded_len());
-                    room.send(message);
+                    permit.send(message);
                 }
-                Some((batch, room)) = next_batch(&mut self.channels.captured, &outgoing) => {
+                Some((batch, permit)) = next_batch(&mut self.channels.captured, &outgoing) => {
                     let message = AgentMessage { kind: Some(Out::Captured(batch)) };
                     self.count_sent(message.encoded_len());
-                    room.send(message);
+                    permit.send(message);
                 }
-                _ = report.tick(), if self.pending => self.report().await?,
+                _ = report.tick(), if self.has_unreported_telemetry => self.send_report().await?,
                 () = sleep_until(next_beat) => {
-                    (beat, part) = ((Instant::now(), now_ms()), 1.0);
+                    last_beat = Instant::now();
+                    last_beat_unix_ms = now_ms();
+                    interval_share = 1.0;
                     self.send(Out::Heartbeat(v1::Heartbeat { at: now_ms(), granted_turn: None })).await?;
                     if self.disk_space_freed().await {
                         return Ok(CloseReason::DiskSpaceFreed);
@@ -182,6 +167,38 @@ impl<'a> Session<'a> {
                 }
             }
         }
+    }
+
+    /// Returns the reason if the message closes the stream.
+    async fn on_message(&mut self, message: ServerMessage) -> Result<Option<CloseReason>, ClientError> {
+        *self.has_heard_operator = true;
+        self.channels.received.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
+        match message.kind {
+            Some(In::Update(update)) => return self.on_update(update).await,
+            Some(In::GoAway(go_away)) => return Ok(Some(CloseReason::GoAway(go_away))),
+            Some(In::AskHave(_)) => {
+                self.versions_sent = true;
+                self.send(Out::Have(v1::Have { resources: have(self.channels) })).await?;
+            }
+            Some(In::Sample(request)) => {
+                self.channels.sampling.send_replace(request);
+            }
+            Some(In::Capture(lease)) => {
+                self.channels.capture.send_replace(lease);
+            }
+            Some(In::CheckStep(step)) => {
+                // The stream must not wait for a full queue.
+                _ = self.channels.check_steps.try_send(step);
+            }
+            Some(In::Shards(shards)) => self.on_shards(shards).await?,
+            Some(In::SayAgain(_)) => self.resync(),
+            Some(In::Heartbeat(heartbeat)) => {
+                self.channels.granted_turn.send_replace(heartbeat.granted_turn);
+                self.channels.last_heartbeat.send_replace(Instant::now());
+            }
+            None => {}
+        }
+        Ok(None)
     }
 
     fn heartbeat_interval(&self) -> Duration {
@@ -196,28 +213,40 @@ impl<'a> Session<'a> {
         self.channels.telemetry.mark_changed();
     }
 
-    async fn update(&mut self, update: v1::Update) -> Result<Option<CloseReason>, ClientError> {
+    async fn on_update(&mut self, update: v1::Update) -> Result<Option<CloseReason>, ClientError> {
         let applied = self.channels.applied.borrow().clone();
         if !update.signer.is_empty() {
             self.signer.clone_from(&update.signer);
         }
-        let (node, now) = (&self.config.node, SystemTime::now());
-        let verifier = UpdateVerifier { node, trust: &self.trust, signer: &self.signer, now };
+        let verifier = UpdateVerifier {
+            node: &self.config.node,
+            trust: &self.trust,
+            signer: &self.signer,
+            now: SystemTime::now(),
+        };
         let verified = step("verify", &update.traces).in_scope(|| verifier.verify(&update, &applied));
+
         let fetch = match verified {
             Ok(verified) => match ShardFetch::begin(verified, &update, &self.channels.shards).await {
                 Err(UpdateError::Unfollowed { key }) => {
-                    return self.ask_for_all_of(&key).await.map(|()| None);
+                    self.ask_for_all_of(&key).await?;
+                    return Ok(None);
                 }
                 begun => begun,
             },
             Err(UpdateError::FleetHash) if !self.versions_sent => {
                 return Ok(Some(CloseReason::VersionsUnknown));
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
-        self.unsaved_shards = matches!(fetch, Err(UpdateError::NotPersisted(_))).then(Shards::new);
-        self.advance(fetch, update).await.map(|()| None)
+
+        // The empty list makes the heartbeats test whether the disk is writable again.
+        self.unsaved_shards = match fetch {
+            Err(UpdateError::NotPersisted(_)) => Some(Shards::new()),
+            _ => None,
+        };
+        self.advance(fetch, update).await?;
+        Ok(None)
     }
 
     /// Requests a full copy of a resource whose stored version is missing, so that no delta can be applied to it.
@@ -229,20 +258,20 @@ impl<'a> Session<'a> {
         self.send(Out::Have(v1::Have { resources })).await
     }
 
-    async fn shards(&mut self, shards: v1::Shards) -> Result<(), ClientError> {
+    async fn on_shards(&mut self, shards: v1::Shards) -> Result<(), ClientError> {
         // Ignore late shards of an update that has been rejected.
-        let Some((mut open, update)) = self.fetching.take() else { return Ok(()) };
-        let fetch = match open.take(shards) {
-            Ok(taken) => self.persist(taken).await.map(|()| open.settle()),
-            Err(refusal) => Err(refusal),
+        let Some((mut pending, update)) = self.fetching.take() else { return Ok(()) };
+        let fetch = match pending.receive(shards) {
+            Ok(received) => self.persist(received).await.map(|()| pending.settle()),
+            Err(rejection) => Err(rejection),
         };
         self.advance(fetch, update).await
     }
 
     async fn persist(&mut self, shards: Shards) -> Result<(), UpdateError> {
-        let kept = shard_fetch::keep(shards.clone(), &self.channels.shards).await;
-        self.unsaved_shards = kept.is_err().then_some(shards);
-        kept
+        let result = shard_fetch::persist(shards.clone(), &self.channels.shards).await;
+        self.unsaved_shards = if result.is_err() { Some(shards) } else { None };
+        result
     }
 
     /// Retries storing the shards that did not fit on the disk. Returns true if that succeeds.
@@ -264,22 +293,22 @@ impl<'a> Session<'a> {
                 self.nonce = update.nonce;
                 self.channels.updates.send(verified).await.map_err(|_| ClientError::Ended)
             }
-            Ok(ShardFetch::Open(mut open)) => {
-                if let Some(hashes) = open.ask() {
+            Ok(ShardFetch::Pending(mut pending)) => {
+                if let Some(hashes) = pending.first_request() {
                     self.send(Out::Want(v1::Want { nonce: update.nonce, hashes })).await?;
                 }
-                self.fetching = Some((open, update));
+                self.fetching = Some((pending, update));
                 Ok(())
             }
-            Err(refusal) => {
-                tracing::warn!(reason = refusal.reason(), "update rejected: {refusal}");
+            Err(rejection) => {
+                tracing::warn!(reason = rejection.reason(), "update rejected: {rejection}");
                 let applied = self.channels.applied.borrow().clone();
-                self.send(Out::Verdicts(refusal.verdicts(&update, &applied))).await
+                self.send(Out::Verdicts(rejection.verdicts(&update, &applied))).await
             }
         }
     }
 
-    async fn verdicts(&mut self) -> Result<(), ClientError> {
+    async fn send_verdicts(&mut self) -> Result<(), ClientError> {
         let mut verdicts = self.channels.verdicts.borrow_and_update().clone();
         if verdicts.resources.is_empty() {
             return Ok(());
@@ -291,8 +320,8 @@ impl<'a> Session<'a> {
         self.send(Out::Verdicts(verdicts)).await
     }
 
-    async fn report(&mut self) -> Result<(), ClientError> {
-        self.pending = false;
+    async fn send_report(&mut self) -> Result<(), ClientError> {
+        self.has_unreported_telemetry = false;
         let report = self.deltas.report(&self.channels.telemetry.borrow_and_update());
         match report {
             Some(report) => self.send(Out::Report(report)).await,
@@ -301,14 +330,17 @@ impl<'a> Session<'a> {
     }
 
     /// Sends drop samples without waiting. They are discarded if the queue is full, so that they never delay reports.
-    fn samples(&mut self, mut batch: v1::SampleBatch) {
+    fn send_samples(&mut self, mut batch: v1::SampleBatch) {
         batch.lost += self.lost_samples;
-        let (number, lost) = (batch.samples.len() as u64, batch.lost);
+        let lost_if_discarded = batch.lost + batch.samples.len() as u64;
         let message = AgentMessage { kind: Some(Out::Samples(batch)) };
         let bytes = message.encoded_len();
-        let sent = self.outgoing.try_send(message);
-        self.count_sent(if sent.is_ok() { bytes } else { 0 });
-        self.lost_samples = if sent.is_ok() { 0 } else { number + lost };
+        if self.outgoing.try_send(message).is_ok() {
+            self.count_sent(bytes);
+            self.lost_samples = 0;
+        } else {
+            self.lost_samples = lost_if_discarded;
+        }
     }
 
     async fn send(&self, kind: Out) -> Result<(), ClientError> {
@@ -327,8 +359,8 @@ async fn next_batch<'a, T>(
     batches: &mut mpsc::Receiver<T>,
     outgoing: &'a mpsc::Sender<AgentMessage>,
 ) -> Option<(T, mpsc::Permit<'a, AgentMessage>)> {
-    let room = outgoing.reserve().await.ok()?;
-    Some((batches.recv().await?, room))
+    let permit = outgoing.reserve().await.ok()?;
+    Some((batches.recv().await?, permit))
 }
 
 /// Returns the hash of each applied resource.

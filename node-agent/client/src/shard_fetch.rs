@@ -18,13 +18,14 @@ pub(crate) type Shards = Vec<(Hash, Bytes)>;
 pub(crate) enum ShardFetch {
     /// All shards are stored.
     Done(Update),
-    Open(Open),
+    Pending(PendingUpdate),
 }
 
-pub(crate) struct Open {
+/// A verified update that still lacks shards.
+pub(crate) struct PendingUpdate {
     update: Update,
     missing: BTreeSet<Hash>,
-    asked: bool,
+    has_requested: bool,
 }
 
 impl ShardFetch {
@@ -39,64 +40,73 @@ impl ShardFetch {
             return Ok(ShardFetch::Done(update));
         }
         let changes = sent.set.iter().map(|resource| resource.change.clone()).collect();
-        on(shard_store, move |shard_store| Open::new(update, changes, shard_store).map(Open::settle)).await
+        with_store(shard_store, move |shard_store| {
+            PendingUpdate::new(update, changes, shard_store).map(PendingUpdate::settle)
+        })
+        .await
     }
 }
 
-impl Open {
+impl PendingUpdate {
     /// `changes` holds the delta of each resource that was sent as one. The shards in the deltas are stored.
     fn new(
         mut update: Update,
         changes: Vec<Option<v1::SetChange>>,
         shard_store: &dyn ShardStore,
-    ) -> Result<Open, UpdateError> {
-        let (mut needed, mut brought) = (Vec::new(), Shards::new());
+    ) -> Result<PendingUpdate, UpdateError> {
+        let mut needed = Vec::new();
+        let mut included = Shards::new();
         for ((key, hash, bytes), change) in update.set.iter_mut().zip(changes) {
             if let Some(change) = change {
-                *bytes = followed(key, *hash, &change, shard_store)?;
-                brought.extend(change.shards.into_iter().map(|shard| (Hash::of(&shard), shard)));
+                *bytes = apply_delta(key, *hash, &change, shard_store)?;
+                included.extend(change.shards.into_iter().map(|shard| (Hash::of(&shard), shard)));
             } else if key.starts_with(SET) {
-                let manifest = Manifest::decode(bytes);
-                needed.extend(
-                    manifest.map_err(|problem| UpdateError::Set { key: key.clone(), problem })?.shards,
-                );
+                let manifest = Manifest::decode(bytes)
+                    .map_err(|problem| UpdateError::Set { key: key.clone(), problem })?;
+                needed.extend(manifest.shards);
             }
         }
-        needed.extend(brought.iter().map(|(hash, _)| *hash));
+        needed.extend(included.iter().map(|(hash, _)| *hash));
+
         let missing = shard_store.missing(&needed).map_err(UpdateError::NotPersisted)?;
-        let mut open = Open { update, missing: missing.into_iter().collect(), asked: false };
-        brought.retain(|(hash, _)| open.missing.remove(hash));
+        let mut pending =
+            PendingUpdate { update, missing: missing.into_iter().collect(), has_requested: false };
+        included.retain(|(hash, _)| pending.missing.remove(hash));
         // If the disk is full, request these shards like any other missing ones, so that the usual retry applies.
-        if !brought.is_empty() && shard_store.put(&brought).is_err() {
-            open.missing.extend(brought.iter().map(|(hash, _)| *hash));
+        if !included.is_empty() && shard_store.put(&included).is_err() {
+            pending.missing.extend(included.iter().map(|(hash, _)| *hash));
         }
-        Ok(open)
+        Ok(pending)
     }
 
     /// Returns the hashes to request on the first call, and `None` afterwards.
-    pub fn ask(&mut self) -> Option<Vec<Vec<u8>>> {
-        let asked = std::mem::replace(&mut self.asked, true);
-        (!asked).then(|| self.missing.iter().map(|hash| hash.0.to_vec()).collect())
+    pub fn first_request(&mut self) -> Option<Vec<Vec<u8>>> {
+        if self.has_requested {
+            return None;
+        }
+        self.has_requested = true;
+        Some(self.missing.iter().map(|hash| hash.0.to_vec()).collect())
     }
 
     /// Verifies the shards and returns those that were missing.
-    pub fn take(&mut self, shards: v1::Shards) -> Result<Shards, UpdateError> {
+    pub fn receive(&mut self, shards: v1::Shards) -> Result<Shards, UpdateError> {
         let shards = shards.shards.into_iter().map(verified).collect::<Result<Vec<_>, _>>()?;
         Ok(shards.into_iter().filter(|(hash, _)| self.missing.remove(hash)).collect())
     }
 
-    /// Call this after storing the shards from `take`.
+    /// Call this after storing the shards from `receive`.
     pub fn settle(self) -> ShardFetch {
-        if self.missing.is_empty() { ShardFetch::Done(self.update) } else { ShardFetch::Open(self) }
+        if self.missing.is_empty() { ShardFetch::Done(self.update) } else { ShardFetch::Pending(self) }
     }
 }
 
-pub(crate) async fn keep(shards: Shards, shard_store: &Arc<dyn ShardStore>) -> Result<(), UpdateError> {
-    on(shard_store, move |shard_store| shard_store.put(&shards).map_err(UpdateError::NotPersisted)).await
+pub(crate) async fn persist(shards: Shards, shard_store: &Arc<dyn ShardStore>) -> Result<(), UpdateError> {
+    with_store(shard_store, move |shard_store| shard_store.put(&shards).map_err(UpdateError::NotPersisted))
+        .await
 }
 
 /// Applies a delta to the active manifest, and checks that the result has `hash`.
-fn followed(
+fn apply_delta(
     key: &str,
     hash: Hash,
     change: &v1::SetChange,
@@ -105,8 +115,10 @@ fn followed(
     let from = Hash::from_slice(&change.from).unwrap_or_default();
     let before = shard_store.manifest(from).map_err(UpdateError::NotPersisted)?;
     let before = before.ok_or_else(|| UpdateError::Unfollowed { key: key.to_owned() })?;
-    let after = spliced(&before, &change.splices).filter(|after| Hash::of(after) == hash);
-    after.map(Bytes::from).ok_or_else(|| UpdateError::Altered { key: key.to_owned() })
+    match spliced(&before, &change.splices) {
+        Some(after) if Hash::of(&after) == hash => Ok(Bytes::from(after)),
+        _ => Err(UpdateError::Altered { key: key.to_owned() }),
+    }
 }
 
 fn verified(shard: v1::Shard) -> Result<(Hash, Bytes), UpdateError> {
@@ -115,7 +127,7 @@ fn verified(shard: v1::Shard) -> Result<(Hash, Bytes), UpdateError> {
 }
 
 /// Runs disk I/O on a blocking thread.
-async fn on<T: Send + 'static>(
+async fn with_store<T: Send + 'static>(
     shard_store: &Arc<dyn ShardStore>,
     work: impl FnOnce(&dyn ShardStore) -> Result<T, UpdateError> + Send + 'static,
 ) -> Result<T, UpdateError> {

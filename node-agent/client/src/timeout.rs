@@ -1,6 +1,6 @@
 //! Adaptive timeouts for connecting to the operator and for detecting a dead connection.
 //!
-//! A dead host must be detected quickly, but a slow or lossy network must not be mistaken for one indefinitely. An attempt that
+//! A dead host must be detected quickly, but a slow or lossy network must not be mistaken for a dead host indefinitely. An attempt that
 //! times out therefore doubles the timeout of the next.
 
 use std::time::Duration;
@@ -9,9 +9,9 @@ use crate::ClientError;
 use crate::config::Intervals;
 
 /// The maximum number of times that a timeout doubles.
-const DOUBLINGS: u32 = 3;
+const MAX_DOUBLINGS: u32 = 3;
 /// A stream that lasts this long resets the timeouts.
-const HELD: Duration = Duration::from_secs(60);
+const STABLE_STREAM: Duration = Duration::from_secs(60);
 
 /// How many times each timeout of [`Intervals`] has doubled.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -22,20 +22,20 @@ pub(crate) struct AdaptiveTimeout {
 
 impl AdaptiveTimeout {
     pub fn of(&self, intervals: &Intervals) -> Intervals {
-        let (connect, dead_peer) =
-            (intervals.connect * (1 << self.connect), intervals.dead_peer * (1 << self.dead_peer));
+        let connect = intervals.connect * (1 << self.connect);
+        let dead_peer = intervals.dead_peer * (1 << self.dead_peer);
         Intervals { connect, dead_peer, ..*intervals }
     }
 
-    /// Adjusts the timeouts after an attempt. `heard` is true if the operator sent any message.
-    pub fn learn(&mut self, failed: Option<&ClientError>, heard: bool, lasted: Duration) {
-        let timed_out = failed.is_some_and(ClientError::is_timeout);
-        if heard && lasted >= HELD {
+    /// Adjusts the timeouts after an attempt. `has_heard_operator` is true if the operator sent any message.
+    pub fn learn(&mut self, error: Option<&ClientError>, has_heard_operator: bool, lasted: Duration) {
+        let timed_out = error.is_some_and(ClientError::is_timeout);
+        if has_heard_operator && lasted >= STABLE_STREAM {
             *self = AdaptiveTimeout::default();
-        } else if timed_out && heard {
-            self.dead_peer = DOUBLINGS.min(self.dead_peer + 1);
+        } else if timed_out && has_heard_operator {
+            self.dead_peer = MAX_DOUBLINGS.min(self.dead_peer + 1);
         } else if timed_out {
-            self.connect = DOUBLINGS.min(self.connect + 1);
+            self.connect = MAX_DOUBLINGS.min(self.connect + 1);
         }
     }
 }
@@ -74,7 +74,7 @@ mod tests {
             after(&[(ErrorKind::ConnectionRefused, false, SOON), (ErrorKind::ConnectionReset, true, SOON)]),
             (5, 2)
         );
-        let applied = (ErrorKind::TimedOut, true, HELD);
+        let applied = (ErrorKind::TimedOut, true, STABLE_STREAM);
         assert_eq!(
             after(&[(ErrorKind::TimedOut, false, SOON), (ErrorKind::TimedOut, true, SOON), applied]),
             (5, 2)

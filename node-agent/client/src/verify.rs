@@ -125,6 +125,7 @@ impl UpdateVerifier<'_> {
         let signature = self.verify_signature(update, epoch, number)?;
         check_epoch(update, epoch, applied)?;
         let schema = Schema::numbered(number).ok_or(UpdateError::Schema { found: number })?;
+
         let set = update.set.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
         let keys: BTreeSet<&str> = set.iter().map(|(key, ..)| key.as_str()).collect();
         if keys.len() != set.len() {
@@ -132,15 +133,15 @@ impl UpdateVerifier<'_> {
             return Err(UpdateError::FleetHash);
         }
         let step = step(update, &set, applied).ok_or(UpdateError::FleetHash)?;
-        let (cluster_id, removed) = (update.cluster_id.clone(), update.removed.clone());
+
         Ok(Update {
             nonce: update.nonce,
             epoch,
-            cluster_id,
+            cluster_id: update.cluster_id.clone(),
             signature,
             schema,
             set,
-            removed,
+            removed: update.removed.clone(),
             step,
             traces: update.traces.clone(),
         })
@@ -157,22 +158,26 @@ impl UpdateVerifier<'_> {
             PlanSignature { certificate: certificate.to_vec(), signature: update.signature.clone() };
         let fleet_hash = Hash::from_slice(&update.fleet_hash).ok_or(UpdateError::FleetHash)?;
         let cluster_id = &update.cluster_id;
-        let statement = SignedPayload { cluster_id, node: self.node, epoch, fleet_hash, schema };
-        self.trust.verify(&statement, &signature, self.now).map_err(UpdateError::Signature)?;
+        let payload = SignedPayload { cluster_id, node: self.node, epoch, fleet_hash, schema };
+        self.trust.verify(&payload, &signature, self.now).map_err(UpdateError::Signature)?;
         Ok(signature)
     }
 }
 
 /// Rejects an older epoch. An epoch from another store must have a higher incarnation.
 fn check_epoch(update: &v1::Update, offered: Epoch, applied: &AppliedVersion) -> Result<(), UpdateError> {
-    let Some(now) = applied.epoch else { return Ok(()) };
-    let other = !applied.cluster_id.is_empty() && applied.cluster_id != update.cluster_id;
-    if other && offered.incarnation <= now.incarnation {
-        let (from, of) = (update.cluster_id.clone(), applied.cluster_id.clone());
-        return Err(UpdateError::OtherStore { offered, from, held: now, of });
+    let Some(held) = applied.epoch else { return Ok(()) };
+    let is_other_store = !applied.cluster_id.is_empty() && applied.cluster_id != update.cluster_id;
+    if is_other_store && offered.incarnation <= held.incarnation {
+        return Err(UpdateError::OtherStore {
+            offered,
+            from: update.cluster_id.clone(),
+            held,
+            of: applied.cluster_id.clone(),
+        });
     }
-    if offered < now {
-        return Err(UpdateError::StaleEpoch { offered, held: now });
+    if offered < held {
+        return Err(UpdateError::StaleEpoch { offered, held });
     }
     Ok(())
 }
@@ -186,22 +191,29 @@ fn schema(update: &v1::Update, applied: &AppliedVersion) -> u32 {
 /// Finds the step of the expiry schedule from which the update leads to its fleet hash. The operator may reach an expiry earlier
 /// or later than this node does.
 fn step(update: &v1::Update, set: &[(String, Hash, Bytes)], applied: &AppliedVersion) -> Option<usize> {
-    let leads = |resources: &BTreeMap<String, Hash>| {
+    let leads_to_fleet_hash = |resources: &BTreeMap<String, Hash>| {
         let mut after = resources.clone();
-        update.removed.iter().for_each(|key| _ = after.remove(key));
+        for key in &update.removed {
+            after.remove(key);
+        }
         after.extend(set.iter().map(|(key, hash, _)| (key.clone(), *hash)));
         update.fleet_hash == AppliedVersion { resources: after, ..AppliedVersion::default() }.fleet_hash().0
     };
-    if leads(&applied.resources) { Some(applied.step) } else { applied.steps.iter().position(leads) }
+    if leads_to_fleet_hash(&applied.resources) {
+        Some(applied.step)
+    } else {
+        applied.steps.iter().position(leads_to_fleet_hash)
+    }
 }
 
 /// Checks a resource's hash. Only address sets may arrive as deltas, and their hash is checked after the delta is applied.
 fn resource(resource: &v1::Resource) -> Result<(String, Hash, Bytes), UpdateError> {
-    let hash = match &resource.change {
-        Some(_) if resource.key.starts_with(SET) => Hash::from_slice(&resource.hash),
-        _ => Some(Hash::of(&resource.bytes)).filter(|hash| resource.hash == hash.0),
-    };
-    let hash = hash.ok_or_else(|| UpdateError::Altered { key: resource.key.clone() })?;
+    let altered = || UpdateError::Altered { key: resource.key.clone() };
+    let hash = Hash::from_slice(&resource.hash).ok_or_else(altered)?;
+    let is_delta = resource.change.is_some() && resource.key.starts_with(SET);
+    if !is_delta && Hash::of(&resource.bytes) != hash {
+        return Err(altered());
+    }
     Ok((resource.key.clone(), hash, resource.bytes.clone()))
 }
 
