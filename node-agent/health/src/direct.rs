@@ -12,7 +12,7 @@ use crate::attempt::Deadline;
 use crate::protocol;
 
 /// The rest of a longer UDP reply is ignored.
-const MAX_REPLY: usize = 4096;
+const MAX_REPLY_BYTES: usize = 4096;
 
 pub(crate) async fn probe(probe: &Probe, address: SocketAddr, deadline: Deadline) -> Result<(), Failure> {
     let outcome = if let Probe::Udp { send, expect } = probe {
@@ -52,7 +52,7 @@ async fn exchange(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     if let Some(error) = socket.take_error()? {
         return Err(error);
     }
-    let mut reply = vec![0; MAX_REPLY];
+    let mut reply = vec![0; MAX_REPLY_BYTES];
     let length = socket.recv(&mut reply).await?;
     reply.truncate(length);
     Ok(reply)

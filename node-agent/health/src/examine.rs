@@ -26,14 +26,21 @@ pub async fn examine(sessions: &Sessions, way: Tunnel, has_tcp: bool) -> Examine
 }
 
 async fn stages(mut asker: Asker<'_>, way: Tunnel, has_tcp: bool) -> Outcome<Examined> {
-    let (vip, mtu) = (way.vip, way.hop.mtu);
-    asker.ask(way, Question::Ping).await?.ok_or_else(|| no_answer(&way))?;
-    if has_tcp {
-        asker.ask(way, Question::VipReply).await?.ok_or_else(|| replies_dropped(&way).message)?;
+    let vip = way.vip;
+    let mtu = way.hop.mtu;
+
+    if asker.ask(way, Question::Ping).await?.is_none() {
+        return Err(no_answer(&way));
     }
-    asker.ask(way, Question::FullSize).await?.ok_or_else(|| {
-        format!("{way} loses packets of {mtu} bytes: give the nodes' interfaces the MTU of the network between them")
-    })?;
+    if has_tcp && asker.ask(way, Question::VipReply).await?.is_none() {
+        return Err(replies_dropped(&way).message);
+    }
+    if asker.ask(way, Question::FullSize).await?.is_none() {
+        return Err(format!(
+            "{way} loses packets of {mtu} bytes: give the nodes' interfaces the MTU of the network between them"
+        ));
+    }
+
     if !has_tcp {
         return Ok(Examined::Works(format!(
             "{way} carries {mtu} bytes; the UDP server on {vip} was not asked"

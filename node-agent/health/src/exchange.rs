@@ -21,7 +21,7 @@ pub(crate) struct Proof(Option<(Tunnel, Instant)>);
 
 impl Proof {
     fn is_fresh(&self) -> bool {
-        self.0.is_some_and(|(_, at)| at.elapsed() < PROOF_LIFETIME)
+        self.0.is_some_and(|(_, proven_at)| proven_at.elapsed() < PROOF_LIFETIME)
     }
 }
 
@@ -38,7 +38,10 @@ impl Asker<'_> {
     pub async fn ask(&mut self, way: Tunnel, question: Question) -> Outcome<Option<Answer>> {
         let failed = |error| format!("cannot send through {way}: {error}");
         let mut session = self.sessions.open(way, self.ports).await.map_err(failed)?;
-        timeout(self.timeout, tunnel::ask(&mut session, question)).await.ok().transpose().map_err(failed)
+        match timeout(self.timeout, tunnel::ask(&mut session, question)).await {
+            Ok(answer) => answer.map(Some).map_err(failed),
+            Err(_elapsed) => Ok(None),
+        }
     }
 
     /// Keeps the proof of a node that has just answered a ping.
@@ -48,8 +51,15 @@ impl Asker<'_> {
         if proof.is_fresh() {
             return Ok(());
         }
-        let earlier = proof.0.map(|(Tunnel { local, vip, .. }, _)| Tunnel { local, vip, ..way });
-        for candidate in std::iter::once(way).chain(earlier.filter(|earlier| *earlier != way)) {
+
+        let mut candidates = vec![way];
+        if let Some((Tunnel { local, vip, .. }, _)) = proof.0 {
+            let earlier = Tunnel { local, vip, ..way };
+            if earlier != way {
+                candidates.push(earlier);
+            }
+        }
+        for candidate in candidates {
             if self.gets_reply(candidate).await? {
                 proof.0 = Some((candidate, Instant::now()));
                 return Ok(());
@@ -72,8 +82,8 @@ impl Asker<'_> {
         for &way in ways {
             if has_tcp {
                 self.exchange(way, sockets).await?;
-            } else {
-                self.ask(way, Question::Ping).await?.ok_or_else(|| no_answer(&way))?;
+            } else if self.ask(way, Question::Ping).await?.is_none() {
+                return Err(no_answer(&way).into());
             }
         }
         proof.0 = ways.first().map(|way| (*way, Instant::now()));
@@ -85,10 +95,12 @@ impl Asker<'_> {
         if self.gets_reply(way).await? {
             return Ok(());
         }
-        let (own_address, limit) = (SocketAddr::new(way.backend, way.vip.port()), self.timeout);
+
+        let backend_address = SocketAddr::new(way.backend, way.vip.port());
+        let limit = self.timeout;
         let connect = async {
             let _permit = sockets.acquire().await;
-            matches!(timeout(limit, TcpStream::connect(own_address)).await, Ok(Ok(_)))
+            matches!(timeout(limit, TcpStream::connect(backend_address)).await, Ok(Ok(_)))
         };
         let (answer, is_up) = tokio::join!(self.ask(way, Question::Ping), connect);
         match answer? {

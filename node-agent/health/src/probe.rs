@@ -50,11 +50,14 @@ impl Prober {
                 direct::probe(&check.probe, *address, deadline()).await
             }
             Route::Tunnel(way) => {
-                Ok(tunnel::probe(&check.probe, self.session(way, ports).await?, deadline()).await?)
+                let session = self.session(way, ports).await?;
+                Ok(tunnel::probe(&check.probe, session, deadline()).await?)
             }
             Route::Ping(way) => {
-                let pong = tunnel::expect_pong(self.session(way, ports).await?, deadline()).await?;
-                return self.asker(check, ports)?.prove_after_pong(*way, proof).await.map(|()| pong);
+                let session = self.session(way, ports).await?;
+                let pong = tunnel::expect_pong(session, deadline()).await?;
+                self.asker(check, ports)?.prove_after_pong(*way, proof).await?;
+                return Ok(pong);
             }
             Route::Exchange { ways, has_tcp } => {
                 self.asker(check, ports)?.prove(ways, *has_tcp, proof, &self.sockets).await

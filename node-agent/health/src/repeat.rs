@@ -21,7 +21,8 @@ pub(crate) async fn repeat(
 ) {
     let mut state = CheckState::default();
     let mut last_pong = Pong::default();
-    let (mut ports, mut proof) = (Ports::starting_at(rand::random()), Proof::default());
+    let mut ports = Ports::starting_at(rand::random());
+    let mut proof = Proof::default();
     sleep(delay).await;
     loop {
         let check = state.paced(&settings.borrow_and_update());
@@ -33,10 +34,16 @@ pub(crate) async fn repeat(
             }
             continue;
         };
-        state.record(&check, started.into_std(), result.map(|pong| last_pong = pong));
+        if let Ok(pong) = &result {
+            last_pong = *pong;
+        }
+        state.record(&check, started.into_std(), result.map(drop));
         report(state.result(&id, last_pong));
+
+        // A change of the settings moves the next attempt. It starts one at once only while the health is unknown.
         loop {
-            let next = started + state.pause(state.paced(&settings.borrow_and_update()).interval);
+            let interval = state.paced(&settings.borrow_and_update()).interval;
+            let next = started + state.pause(interval);
             match timeout_at(next, settings.changed()).await {
                 Ok(Ok(())) if state.health().is_some() => {}
                 Ok(Err(_)) => return,

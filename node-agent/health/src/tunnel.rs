@@ -33,7 +33,8 @@ pub(crate) async fn probe(probe: &Probe, session: Session, deadline: Deadline) -
 
 /// Passes if the backend's XDP program or its TCP stack answers a ping.
 pub(crate) async fn expect_answer(mut session: Session, deadline: Deadline) -> Outcome {
-    explain(deadline.limit(ask(&mut session, Question::Ping)).await, session.tunnel(), deadline).map(drop)
+    let answer = deadline.limit(ask(&mut session, Question::Ping)).await;
+    explain(answer, session.tunnel(), deadline).map(drop)
 }
 
 /// Passes only if the backend's XDP program answers a ping.
@@ -72,10 +73,8 @@ pub(crate) async fn ask(session: &mut Session, question: Question) -> io::Result
     let flow = Flow::new(session);
     let mut resend = Resend::new();
     loop {
-        session.send(
-            &flow.syn(question)?,
-            if question == Question::Server { signal::NONE } else { signal::PING },
-        )?;
+        let tunnel_signal = if question == Question::Server { signal::NONE } else { signal::PING };
+        session.send(&flow.syn(question)?, tunnel_signal)?;
         let next = resend.next();
         while let Ok(reply) = timeout_at(next, session.receive()).await {
             if let Some(answer) = accept_answer(session, &flow, &reply)? {
@@ -96,10 +95,12 @@ fn accept_answer(session: &Session, flow: &Flow, reply: &Reply) -> io::Result<Op
 
 /// Sends a datagram until the VIP replies. Pings accompany the repeats, to tell a broken tunnel from a silent server.
 async fn exchange(mut session: Session, request: &[u8], deadline: Deadline) -> Result<Vec<u8>, String> {
-    let (tunnel, flow) = (*session.tunnel(), Flow::new(&session));
+    let tunnel = *session.tunnel();
+    let flow = Flow::new(&session);
     let mut is_tunnel_working = false;
     let attempts = async {
-        let (datagram, mut resend) = (flow.datagram(request)?, Resend::new());
+        let datagram = flow.datagram(request)?;
+        let mut resend = Resend::new();
         loop {
             session.send(&datagram, signal::NONE)?;
             let next = resend.next();
@@ -107,7 +108,9 @@ async fn exchange(mut session: Session, request: &[u8], deadline: Deadline) -> R
                 if let Some(payload) = flow.payload(&reply) {
                     return Ok(payload.to_vec());
                 }
-                is_tunnel_working |= accept_answer(&session, &flow, &reply)?.is_some();
+                if accept_answer(&session, &flow, &reply)?.is_some() {
+                    is_tunnel_working = true;
+                }
             }
             if !is_tunnel_working {
                 session.send(&flow.syn(Question::Ping)?, signal::PING)?;

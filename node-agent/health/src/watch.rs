@@ -21,7 +21,7 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(5);
 /// Runs the wanted checks until either channel closes. Checks through the tunnel need `sessions`.
 pub async fn watch(
     mut wanted: watch::Receiver<Checks>,
-    found: watch::Sender<Vec<Health>>,
+    results: watch::Sender<Vec<Health>>,
     sessions: Option<Sessions>,
 ) {
     let mut checks =
@@ -34,12 +34,12 @@ pub async fn watch(
                 Err(_) => return,
             },
             () = checks.changed.notified() => {}
-            () = found.closed() => return,
+            () = results.closed() => return,
         }
-        let now: Vec<Health> =
+        let current: Vec<Health> =
             checks.tasks.values().filter_map(|task| task.health.borrow().clone()).collect();
-        if *found.borrow() != now {
-            found.send_replace(now);
+        if *results.borrow() != current {
+            results.send_replace(current);
         }
         sleep(PUBLISH_INTERVAL).await;
     }
@@ -71,7 +71,9 @@ impl Running {
         for (id, check) in wanted {
             match self.tasks.get(id) {
                 Some(task) if *task.check.borrow() == *check => {}
-                Some(task) => _ = task.check.send_replace(check.clone()),
+                Some(task) => {
+                    task.check.send_replace(check.clone());
+                }
                 None => {
                     let delay = rand::random_range(Duration::ZERO..=spread.min(check.interval));
                     self.tasks.insert(id.clone(), self.start(id.clone(), check.clone(), delay));
@@ -84,12 +86,12 @@ impl Running {
         let (check, settings) = watch::channel(check);
         let (latest, health) = watch::channel(None::<Health>);
         let changed = self.changed.clone();
-        let report = move |now: Option<Health>| {
-            if *latest.borrow() != now {
-                if let Some(Health { address, healthy, detail, proxies, strays, .. }) = &now {
+        let report = move |new_health: Option<Health>| {
+            if *latest.borrow() != new_health {
+                if let Some(Health { address, healthy, detail, proxies, strays, .. }) = &new_health {
                     tracing::info!(backend = %address, healthy, detail, proxies, strays, "backend health changed");
                 }
-                latest.send_replace(now);
+                latest.send_replace(new_health);
                 changed.notify_one();
             }
         };

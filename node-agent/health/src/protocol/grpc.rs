@@ -16,12 +16,12 @@ use super::client::{Stream, USER_AGENT, root_cause};
 use crate::attempt::Outcome;
 
 /// The limit in bytes on the response, which has one field.
-const MAX_RESPONSE: usize = 1024;
+const MAX_RESPONSE_BYTES: usize = 1024;
 
 /// `stream` is already encrypted if `is_tls` is set.
 pub(super) async fn check(stream: impl Stream, address: SocketAddr, service: &str, is_tls: bool) -> Outcome {
     let channel = channel(stream, address, is_tls).await?;
-    let mut client = HealthClient::new(channel).max_decoding_message_size(MAX_RESPONSE);
+    let mut client = HealthClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
     let response = client.check(HealthCheckRequest { service: service.to_owned() }).await;
     match response.map_err(|status| explain(&status, service))?.get_ref().status() {
         ServingStatus::Serving => Ok(()),

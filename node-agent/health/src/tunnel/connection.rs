@@ -13,8 +13,8 @@ use smoltcp::wire::{HardwareAddress, IpCidr};
 /// Bounds in bytes on the packets in both directions. Small packets pass a path whose MTU is lower than the first hop's.
 const MAX_MTU: usize = 1200;
 const MIN_MTU: usize = 256;
-const RECEIVE_BUFFER: usize = 8 * 1024;
-const SEND_BUFFER: usize = 2 * 1024;
+const RECEIVE_BUFFER_BYTES: usize = 8 * 1024;
+const SEND_BUFFER_BYTES: usize = 2 * 1024;
 
 pub(super) struct Connection {
     interface: Interface,
@@ -33,13 +33,15 @@ impl Connection {
         let mut interface = Interface::new(config, &mut queues, Instant::ZERO);
         // With a prefix length of 0, the VIP needs no route.
         interface.update_ip_addrs(|addresses| addresses.extend([IpCidr::new(local.ip().into(), 0)]));
+
         let buffer = |size| SocketBuffer::new(vec![0; size]);
-        let mut socket = Socket::new(buffer(RECEIVE_BUFFER), buffer(SEND_BUFFER));
+        let mut socket = Socket::new(buffer(RECEIVE_BUFFER_BYTES), buffer(SEND_BUFFER_BYTES));
         socket.set_ack_delay(None);
         socket.set_nagle_enabled(false);
         let connected =
             socket.connect(interface.context(), (remote.ip(), remote.port()), (local.ip(), local.port()));
         connected.map_err(|error| io::Error::other(error.to_string()))?;
+
         let mut sockets = SocketSet::new(Vec::new());
         let handle = sockets.add(socket);
         Ok(Connection { interface, sockets, handle, queues, opened: std::time::Instant::now() })

@@ -10,6 +10,8 @@ use sluice_tunnel::{Reply, Session};
 
 const TTL: u8 = 64;
 const WINDOW: u16 = 1024;
+const IPV4_AND_TCP_HEADER_BYTES: usize = 40;
+const IPV6_AND_TCP_HEADER_BYTES: usize = 60;
 
 /// The backend's answer to a ping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +48,8 @@ pub(super) struct Flow {
 
 impl Flow {
     pub fn new(session: &Session) -> Flow {
-        let headers = if session.local().is_ipv4() { 40 } else { 60 };
+        let headers =
+            if session.local().is_ipv4() { IPV4_AND_TCP_HEADER_BYTES } else { IPV6_AND_TCP_HEADER_BYTES };
         let padding = session.tunnel().mtu().saturating_sub(headers) as u32;
         Flow {
             padding,
@@ -91,7 +94,7 @@ impl Flow {
         let TransportSlice::Tcp(tcp) = SlicedPacket::from_ip(packet).ok()?.transport? else { return None };
         // A reset also acknowledges the payload.
         let acknowledged = tcp.acknowledgment_number().wrapping_sub(self.sequence);
-        let acknowledges =
+        let acknowledges_syn =
             tcp.ack() && [1, 1 + strays::PAYLOAD as u32, 1 + self.padding].contains(&acknowledged);
         match reply {
             Reply::Pong(_) if tcp.sequence_number() != self.sequence => None,
@@ -99,9 +102,11 @@ impl Flow {
                 proxies: proxy::decode(tcp.acknowledgment_number()),
                 strays: strays::decode(tcp.payload()),
             })),
-            Reply::FromVip(_) if tcp.rst() => acknowledges.then_some(Answer::Reset),
-            Reply::FromVip(_) if tcp.sequence_number() == 0 => acknowledges.then_some(Answer::VipReply),
-            Reply::FromVip(_) => (acknowledges && tcp.syn()).then_some(Answer::SynAck),
+            Reply::FromVip(_) if !acknowledges_syn => None,
+            Reply::FromVip(_) if tcp.rst() => Some(Answer::Reset),
+            Reply::FromVip(_) if tcp.sequence_number() == 0 => Some(Answer::VipReply),
+            Reply::FromVip(_) if tcp.syn() => Some(Answer::SynAck),
+            Reply::FromVip(_) => None,
         }
     }
 

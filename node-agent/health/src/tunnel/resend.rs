@@ -8,15 +8,15 @@ use tokio::time::Instant;
 pub struct Resend(Duration);
 
 impl Resend {
-    const FIRST: Duration = Duration::from_millis(50);
-    const LAST: Duration = Duration::from_millis(400);
+    const MIN_DELAY: Duration = Duration::from_millis(50);
+    const MAX_DELAY: Duration = Duration::from_millis(400);
 
     pub fn new() -> Resend {
         Resend(Duration::ZERO)
     }
 
     pub fn next(&mut self) -> Instant {
-        self.0 = (self.0 * 2).clamp(Resend::FIRST, Resend::LAST);
+        self.0 = (self.0 * 2).clamp(Resend::MIN_DELAY, Resend::MAX_DELAY);
         Instant::now() + self.0
     }
 }

@@ -15,23 +15,23 @@ use super::resend::Resend;
 /// The time that the backend gets to finish a graceful close before the connection is reset.
 const LINGER: Duration = Duration::from_millis(500);
 /// Bytes that move between the stream and the connection at once.
-const CHUNK: usize = 2048;
+const CHUNK_BYTES: usize = 2048;
 
 /// Connects to the session's VIP. Dropping the stream closes the connection, and it ends shortly after `deadline` in any case.
 pub(super) async fn connect(session: Session, deadline: Instant) -> io::Result<DuplexStream> {
     let connection = Connection::open(session.local(), session.tunnel().vip, session.tunnel().mtu())?;
     let mut driver = Driver { session, connection };
     driver.handshake().await?;
-    let (ours, theirs) = tokio::io::duplex(CHUNK);
+    let (driver_end, caller_end) = tokio::io::duplex(CHUNK_BYTES);
     tokio::spawn(async move {
-        _ = timeout_at(deadline + LINGER, driver.relay(ours)).await;
+        _ = timeout_at(deadline + LINGER, driver.relay(driver_end)).await;
         _ = timeout_at(Instant::now() + LINGER, driver.close()).await;
         if driver.connection.socket().is_open() {
             driver.connection.socket().abort();
             _ = driver.flush();
         }
     });
-    Ok(theirs)
+    Ok(caller_end)
 }
 
 struct Driver {
@@ -41,7 +41,8 @@ struct Driver {
 
 impl Driver {
     async fn handshake(&mut self) -> io::Result<()> {
-        let (syn, mut resend) = (self.connection.poll(), Resend::new());
+        let syn = self.connection.poll();
+        let mut resend = Resend::new();
         loop {
             self.send(&syn)?;
             let next = resend.next();
@@ -59,23 +60,28 @@ impl Driver {
     /// Copies bytes in both directions until either side has closed.
     async fn relay(&mut self, stream: DuplexStream) -> io::Result<()> {
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let (mut to_backend, mut from_backend) = (vec![0; CHUNK], vec![0; CHUNK]);
+        let mut to_backend = vec![0; CHUNK_BYTES];
+        let mut from_backend = vec![0; CHUNK_BYTES];
         loop {
             self.flush()?;
             let socket = self.connection.socket();
             if !socket.may_recv() {
                 return Ok(());
             }
-            let room = (socket.send_capacity() - socket.send_queue()).min(CHUNK);
+            let room = (socket.send_capacity() - socket.send_queue()).min(CHUNK_BYTES);
             let received = socket.peek_slice(&mut from_backend).unwrap_or(0);
             tokio::select! {
                 () = self.wait() => {}
                 read = reader.read(&mut to_backend[..room]), if room > 0 => match read? {
                     0 => return Ok(()),
-                    length => _ = self.connection.socket().send_slice(&to_backend[..length]),
+                    length => {
+                        _ = self.connection.socket().send_slice(&to_backend[..length]);
+                    }
                 },
                 written = writer.write(&from_backend[..received]), if received > 0 => {
-                    _ = self.connection.socket().recv_slice(&mut from_backend[..written?]);
+                    // The bytes were only peeked at so far. This removes the written ones from the socket.
+                    let written = written?;
+                    _ = self.connection.socket().recv_slice(&mut from_backend[..written]);
                 }
             }
         }
