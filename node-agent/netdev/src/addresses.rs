@@ -20,6 +20,13 @@ pub struct NodeAddr {
     pub vip: bool,
 }
 
+pub(crate) struct AddressSets {
+    /// The result of [`Netlink::addresses`].
+    pub all: BTreeSet<NodeAddr>,
+    /// The global addresses that are not preferred.
+    pub unpreferred: BTreeSet<NodeAddr>,
+}
+
 impl NodeAddr {
     /// Whether the address has no subnet: its prefix is a /32 or a /128.
     pub fn is_single(&self) -> bool {
@@ -30,15 +37,17 @@ impl NodeAddr {
 impl Netlink {
     /// Returns all addresses except 127.0.0.0/8 and ::1.
     pub async fn addresses(&self) -> Result<BTreeSet<NodeAddr>, NetdevError> {
-        Ok(self.address_sets().await?.0)
+        Ok(self.address_sets().await?.all)
     }
 
-    /// Returns the result of [`Self::addresses`], and those of its global addresses that are not preferred.
-    pub(crate) async fn address_sets(&self) -> Result<(BTreeSet<NodeAddr>, BTreeSet<NodeAddr>), NetdevError> {
+    pub(crate) async fn address_sets(&self) -> Result<AddressSets, NetdevError> {
         let messages: Vec<AddressMessage> = self.route.address().get().execute().try_collect().await?;
-        let all = messages.iter().filter_map(node_address).filter(|own| !own.address.is_loopback());
+        let all = messages.iter().filter_map(node_address).filter(|local| !local.address.is_loopback());
         let unpreferred = messages.iter().filter(|message| !is_preferred(message)).filter_map(node_address);
-        Ok((all.collect(), unpreferred.filter(|own| own.global).collect()))
+        Ok(AddressSets {
+            all: all.collect(),
+            unpreferred: unpreferred.filter(|local| local.global).collect(),
+        })
     }
 }
 

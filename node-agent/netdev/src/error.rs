@@ -1,3 +1,5 @@
+//! The errors of netlink requests.
+
 #[derive(Debug, thiserror::Error)]
 pub enum NetdevError {
     #[error("cannot open a netlink socket: {0}")]
@@ -11,7 +13,10 @@ pub enum NetdevError {
 impl NetdevError {
     /// Treats a request as successful if its object no longer exists.
     pub(crate) fn unless_gone(result: Result<(), rtnetlink::Error>) -> Result<(), NetdevError> {
-        result.map_err(NetdevError::from).or_else(|error| if error.is_gone() { Ok(()) } else { Err(error) })
+        match result.map_err(NetdevError::from) {
+            Err(error) if error.is_gone() => Ok(()),
+            other => other,
+        }
     }
 
     /// Whether the error means that the object no longer exists.

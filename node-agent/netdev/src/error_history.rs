@@ -77,10 +77,11 @@ impl NicHistory {
         for (trend, value) in self.counters.iter_mut().zip(values(totals)) {
             trend.record(value, now);
         }
-        let new = totals.carrier_losses.saturating_sub(self.carrier_loss_count) as usize;
+        let new_losses = totals.carrier_losses.saturating_sub(self.carrier_loss_count) as usize;
         self.carrier_loss_count = totals.carrier_losses;
-        self.carrier_losses.extend(std::iter::repeat_n(unix_ms, new.min(MAX_CARRIER_LOSSES)));
-        self.carrier_losses.drain(..self.carrier_losses.len().saturating_sub(MAX_CARRIER_LOSSES));
+        self.carrier_losses.extend(std::iter::repeat_n(unix_ms, new_losses.min(MAX_CARRIER_LOSSES)));
+        let surplus = self.carrier_losses.len().saturating_sub(MAX_CARRIER_LOSSES);
+        self.carrier_losses.drain(..surplus);
     }
 }
 

@@ -25,36 +25,41 @@ const OFFLOADS: [&str; 9] = [
 /// Fills in the driver's answers. A value that a driver does not report stays unset.
 pub(crate) async fn describe(ethtool: &EthtoolHandle, nic: &mut Nic) {
     let mut handle = ethtool.clone();
-    let (mut features, mut channels, mut modes) = (handle.feature(), handle.channel(), handle.link_mode());
+    let mut features = handle.feature();
+    let mut channels = handle.channel();
+    let mut modes = handle.link_mode();
+    let mut rings = handle.ring();
+
     if let Ok(answers) = features.get(Some(&nic.name)).execute().await {
-        each(answers, nic).await;
+        apply_answers(answers, nic).await;
     }
     if let Ok(answers) = channels.get(Some(&nic.name)).execute().await {
-        each(answers, nic).await;
+        apply_answers(answers, nic).await;
     }
     if let Ok(answers) = modes.get(Some(&nic.name)).execute().await {
-        each(answers, nic).await;
+        apply_answers(answers, nic).await;
     }
-    let mut rings = handle.ring();
     if let Ok(answers) = rings.get(Some(&nic.name)).execute().await {
-        each(answers, nic).await;
+        apply_answers(answers, nic).await;
     }
 }
 
 type Answer = Result<GenlMessage<EthtoolMessage>, EthtoolError>;
 
-async fn each(answers: impl Stream<Item = Answer>, nic: &mut Nic) {
+async fn apply_answers(answers: impl Stream<Item = Answer>, nic: &mut Nic) {
     let mut answers = std::pin::pin!(answers);
     while let Some(answer) = answers.next().await {
         // Skips the final acknowledgement and any message that does not parse.
         let Ok(message) = answer else { continue };
         let attributes = message.payload.nlas;
-        attributes.iter().for_each(|attribute| apply(nic, attribute));
-        offloads(nic, &attributes);
+        for attribute in &attributes {
+            apply_attribute(nic, attribute);
+        }
+        apply_offloads(nic, &attributes);
     }
 }
 
-fn apply(nic: &mut Nic, attribute: &EthtoolAttr) {
+fn apply_attribute(nic: &mut Nic, attribute: &EthtoolAttr) {
     let details = &mut nic.details;
     match attribute {
         EthtoolAttr::Channel(
@@ -69,12 +74,12 @@ fn apply(nic: &mut Nic, attribute: &EthtoolAttr) {
         EthtoolAttr::Ring(EthtoolRingAttr::RxMax(max)) => details.rx_ring.max = *max,
         EthtoolAttr::Ring(EthtoolRingAttr::Tx(size)) => details.tx_ring.size = *size,
         EthtoolAttr::Ring(EthtoolRingAttr::TxMax(max)) => details.tx_ring.max = *max,
-        EthtoolAttr::LinkMode(attribute) => link_mode(nic, attribute),
+        EthtoolAttr::LinkMode(attribute) => apply_link_mode(nic, attribute),
         _ => {}
     }
 }
 
-fn link_mode(nic: &mut Nic, attribute: &EthtoolLinkModeAttr) {
+fn apply_link_mode(nic: &mut Nic, attribute: &EthtoolLinkModeAttr) {
     let details = &mut nic.details;
     match attribute {
         // All ones means that the driver does not know the speed.
@@ -93,8 +98,9 @@ fn fastest(modes: &[String]) -> Option<u32> {
 }
 
 /// Reads the offloads from an answer about features, and ignores any other answer.
-fn offloads(nic: &mut Nic, attributes: &[EthtoolAttr]) {
-    let (mut active, mut changeable) = (None, &[][..]);
+fn apply_offloads(nic: &mut Nic, attributes: &[EthtoolAttr]) {
+    let mut active = None;
+    let mut changeable: &[EthtoolFeatureBit] = &[];
     for attribute in attributes {
         match attribute {
             EthtoolAttr::Feature(EthtoolFeatureAttr::Active(bits)) => active = Some(bits.as_slice()),
@@ -102,6 +108,7 @@ fn offloads(nic: &mut Nic, attributes: &[EthtoolAttr]) {
             _ => {}
         }
     }
+
     let Some(active) = active else { return };
     let has = |bits: &[EthtoolFeatureBit], name: &str| bits.iter().any(|bit| bit.name == name && bit.value);
     nic.vlan_stripping = Some(has(active, "rx-vlan-hw-parse"));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use crate::addresses::AddressSets;
 use crate::{
     NetdevError, Netlink, Nic, NodeAddr, OnLinkPrefix, Softnet, ethtool, open_vswitch, xdp_features,
 };
@@ -39,9 +40,10 @@ impl Netlink {
         is_detailed: impl Fn(&Facts, &Nic) -> bool,
     ) -> Result<Facts, NetdevError> {
         // Addresses come first. Otherwise an interface that is removed in between would appear without its addresses.
-        let (addresses, unpreferred) = self.address_sets().await?;
+        let AddressSets { all: addresses, unpreferred } = self.address_sets().await?;
         let mut nics = self.links().await?;
         nics.retain(|nic| !nic.loopback);
+
         let mut features = match &self.generic {
             Some(generic) => xdp_features::read(generic).await,
             None => Default::default(),
@@ -52,6 +54,7 @@ impl Netlink {
             self.describe_sriov(nic).await;
         }
         open_vswitch::resolve_uplinks(&mut nics);
+
         let on_link = self.on_link_prefixes(&nics, &addresses).await?;
         let mut facts = Facts { nics, addresses, unpreferred, on_link, softnet: Softnet::read() };
         for position in 0..facts.nics.len() {
@@ -61,6 +64,7 @@ impl Netlink {
                 ethtool::describe(ethtool, &mut facts.nics[position]).await;
             }
         }
+
         let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
         let mut history = self.error_history.lock().unwrap_or_else(PoisonError::into_inner);
         history.record(&mut facts.nics, Instant::now(), unix_ms);

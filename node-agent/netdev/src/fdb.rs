@@ -36,5 +36,6 @@ fn entry(message: NeighbourMessage) -> Option<FdbEntry> {
             _ => {}
         }
     }
-    (entry.mac[0] & 1 == 0).then_some(entry)
+    let is_multicast = entry.mac[0] & 1 != 0;
+    if is_multicast { None } else { Some(entry) }
 }

@@ -36,7 +36,10 @@ pub(crate) fn nic(message: LinkMessage) -> Nic {
         ..Nic::default()
     };
     nic.details.admin_up = message.header.flags.contains(LinkFlags::Up);
-    let (mut parent, mut bus, mut kind) = (None, None, None);
+
+    let mut parent = None;
+    let mut bus = None;
+    let mut kind = None;
     for attribute in message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => nic.name = name,
@@ -48,7 +51,7 @@ pub(crate) fn nic(message: LinkMessage) -> Nic {
             LinkAttribute::NumTxQueues(queues) => nic.tx_queues = queues,
             LinkAttribute::CarrierChanges(changes) => nic.link_flaps = changes.into(),
             LinkAttribute::CarrierDownCount(losses) => nic.details.totals.carrier_losses = losses,
-            LinkAttribute::Stats64(stats) => counters(&mut nic, &stats),
+            LinkAttribute::Stats64(stats) => set_counters(&mut nic, &stats),
             LinkAttribute::Xdp(xdp) => nic.xdp = attached(&xdp),
             LinkAttribute::ParentDevName(name) => parent = Some(name),
             LinkAttribute::ParentDevBusName(name) => bus = Some(name),
@@ -68,26 +71,26 @@ fn alt_name(property: Prop) -> Option<String> {
     }
 }
 
-fn counters(nic: &mut Nic, stats: &Stats64) {
+fn set_counters(nic: &mut Nic, stats: &Stats64) {
     nic.rx_dropped = stats.rx_dropped + stats.rx_missed_errors;
     nic.rx_errors = stats.rx_errors;
     nic.rx_fcs_errors = stats.rx_crc_errors;
     let totals = &mut nic.details.totals;
-    (totals.rx_crc, totals.rx_errors, totals.tx_errors) =
-        (stats.rx_crc_errors, stats.rx_errors, stats.tx_errors);
+    totals.rx_crc = stats.rx_crc_errors;
+    totals.rx_errors = stats.rx_errors;
+    totals.tx_errors = stats.tx_errors;
     // Drivers count a full ring in either counter, and some in both.
     totals.rx_missed = stats.rx_missed_errors.max(stats.rx_fifo_errors);
-    let Stats64 {
-        rx_packets,
-        rx_bytes,
-        multicast: rx_multicast,
-        tx_packets,
-        tx_bytes,
-        tx_dropped,
-        tx_errors,
-        ..
-    } = *stats;
-    nic.traffic = Traffic { rx_packets, rx_bytes, rx_multicast, tx_packets, tx_bytes, tx_dropped, tx_errors };
+
+    nic.traffic = Traffic {
+        rx_packets: stats.rx_packets,
+        rx_bytes: stats.rx_bytes,
+        rx_multicast: stats.multicast,
+        tx_packets: stats.tx_packets,
+        tx_bytes: stats.tx_bytes,
+        tx_dropped: stats.tx_dropped,
+        tx_errors: stats.tx_errors,
+    };
 }
 
 /// Returns the attached XDP program and its mode.
@@ -116,17 +119,23 @@ fn info_kind(infos: &[LinkInfo]) -> Option<&InfoKind> {
     })
 }
 
+/// Returns `None` unless the link is a VLAN device whose parent is in this network namespace.
 fn vlan_parent(message: &LinkMessage) -> Option<u32> {
-    let is_vlan = message.attributes.iter().any(
-        |attribute| matches!(attribute, LinkAttribute::LinkInfo(infos) if info_kind(infos) == Some(&InfoKind::Vlan)),
-    );
-    let parent = message.attributes.iter().find_map(|attribute| match attribute {
+    let is_vlan_info = |attribute: &LinkAttribute| match attribute {
+        LinkAttribute::LinkInfo(infos) => info_kind(infos) == Some(&InfoKind::Vlan),
+        _ => false,
+    };
+    if !message.attributes.iter().any(is_vlan_info) || has_parent_in_other_namespace(message) {
+        return None;
+    }
+    message.attributes.iter().find_map(|attribute| match attribute {
         LinkAttribute::Link(index) => Some(*index),
         _ => None,
-    });
-    let is_in_other_namespace =
-        message.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::LinkNetNsId(_)));
-    parent.filter(|_| is_vlan && !is_in_other_namespace)
+    })
+}
+
+pub(crate) fn has_parent_in_other_namespace(message: &LinkMessage) -> bool {
+    message.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::LinkNetNsId(_)))
 }
 
 fn bound_driver(device: &BusDevice) -> Option<String> {

@@ -6,7 +6,8 @@ use crate::stacking::lower_devices;
 /// Returns the commands that turn GRO off on the NICs below a bridge, bond or VLAN device. The kernel skips GRO only on the
 /// interface that has the program. `all` is every interface of the node.
 pub fn merging_fix(nic: &Nic, all: &[Nic]) -> Option<String> {
-    let (mut pending, mut commands) = (lower_devices(nic, all), Vec::new());
+    let mut pending = lower_devices(nic, all);
+    let mut commands = Vec::new();
     while let Some(lower) = pending.pop() {
         let below = lower_devices(lower, all);
         let has_gro = lower.details.offloads.iter().any(|offload| offload.name == "rx-gro" && offload.active);
@@ -17,7 +18,7 @@ pub fn merging_fix(nic: &Nic, all: &[Nic]) -> Option<String> {
         pending.extend(below);
     }
     commands.sort();
-    (!commands.is_empty()).then(|| commands.join(" and "))
+    if commands.is_empty() { None } else { Some(commands.join(" and ")) }
 }
 
 /// Returns the way to stop a NIC or its hypervisor from merging the segments that arrive on `nic`.

@@ -15,6 +15,8 @@ use rtnetlink::packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use crate::open_vswitch::{certain_port, is_kernel_bridge};
 use crate::{NetdevError, Netlink, links};
 
+const ETH_P_8021Q: u32 = 0x8100;
+
 /// The next hop for the outer frame of an encapsulated packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hop {
@@ -72,7 +74,7 @@ struct Egress {
 struct Neighbour {
     mac: Option<[u8; 6]>,
     /// The entry needs a probe, because it is missing, failed or stale.
-    ask: bool,
+    needs_probe: bool,
 }
 
 impl Netlink {
@@ -87,8 +89,8 @@ impl Netlink {
             return Ok(Err(Unresolved::NoLinkLayer));
         };
         let neighbour = self.neighbour(route.index, route.gateway).await?;
-        if neighbour.ask {
-            self.ask(route.index, route.gateway).await?;
+        if neighbour.needs_probe {
+            self.probe(route.index, route.gateway).await?;
         }
         let Some(destination_mac) = neighbour.mac else { return Ok(Err(Unresolved::Asked)) };
         let Egress { index, tag, mac: source_mac, mtu } = egress;
@@ -113,14 +115,15 @@ impl Netlink {
     /// XDP cannot transmit on an Open vSwitch bridge, so frames leave through its NIC.
     async fn egress(&self, index: u32) -> Result<Option<Egress>, NetdevError> {
         let Some(link) = self.link_message(index).await? else { return Ok(None) };
-        let (own, nic) = (parse_link(&link), links::nic(link));
+        let egress = parse_link(&link);
+        let nic = links::nic(link);
         if is_kernel_bridge(&nic)
             && let Some(port) = certain_port(&nic, &self.links().await?)
         {
             let below = self.link_message(port.index).await?.as_ref().and_then(parse_link);
             return Ok(below.map(|below| Egress { mtu: below.mtu.min(nic.mtu), ..below }));
         }
-        Ok(own)
+        Ok(egress)
     }
 
     async fn link_message(&self, index: u32) -> Result<Option<LinkMessage>, NetdevError> {
@@ -138,22 +141,19 @@ impl Netlink {
         request.header.flags = NLM_F_REQUEST;
         let mut answers = self.route.clone().request(request)?;
         match answers.next().await.map(|answer| answer.payload) {
-            Some(NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewNeighbour(found))) => {
-                Ok(link_address(&found))
+            Some(NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewNeighbour(entry))) => {
+                Ok(parse_neighbour(&entry))
             }
             // Errors such as ENOENT mean that there is no entry.
-            _ => Ok(Neighbour { mac: None, ask: true }),
+            _ => Ok(Neighbour { mac: None, needs_probe: true }),
         }
     }
 
     /// Starts resolution with `NTF_USE`, as if a packet were waiting. The kernel sends only its usual probes.
-    async fn ask(&self, index: u32, address: IpAddr) -> Result<(), NetdevError> {
+    async fn probe(&self, index: u32, address: IpAddr) -> Result<(), NetdevError> {
         let request = self.route.neighbours().add(index, address).replace();
-        let asked = request.state(NeighbourState::None).flags(NeighbourFlags::Use).execute().await;
-        match asked.map_err(NetdevError::from) {
-            Err(error) if error.is_gone() => Ok(()),
-            other => other,
-        }
+        let result = request.state(NeighbourState::None).flags(NeighbourFlags::Use).execute().await;
+        NetdevError::unless_gone(result)
     }
 }
 
@@ -163,7 +163,10 @@ fn parse_route(backend: IpAddr, message: &RouteMessage) -> Result<Route, Unresol
         RouteType::Local => return Err(Unresolved::Local),
         _ => return Err(Unresolved::NoRoute),
     }
-    let (mut index, mut source, mut gateway, mut mtu) = (None, None, backend, None);
+    let mut index = None;
+    let mut source = None;
+    let mut gateway = backend;
+    let mut mtu = None;
     for attribute in &message.attributes {
         match attribute {
             RouteAttribute::Oif(oif) => index = Some(*oif),
@@ -181,27 +184,39 @@ fn parse_route(backend: IpAddr, message: &RouteMessage) -> Result<Route, Unresol
 
 /// Returns `None` if the link has no MAC address.
 fn parse_link(message: &LinkMessage) -> Option<Egress> {
-    let (mut mac, mut mtu, mut below, mut tag) = (None, 0, None, None);
+    let mut mac = None;
+    let mut mtu = 0;
+    let mut parent = None;
+    let mut tag = None;
     for attribute in &message.attributes {
         match attribute {
             LinkAttribute::Address(bytes) => mac = <[u8; 6]>::try_from(bytes.as_slice()).ok(),
             LinkAttribute::Mtu(value) => mtu = *value,
-            LinkAttribute::Link(index) => below = Some(*index),
+            LinkAttribute::Link(index) => parent = Some(*index),
             LinkAttribute::LinkInfo(infos) => tag = infos.iter().find_map(vlan_tag),
             _ => {}
         }
     }
-    // The index of a parent in another network namespace is not valid in this one.
-    let is_here = !message.attributes.iter().any(|one| matches!(one, LinkAttribute::LinkNetNsId(_)));
-    // XDP cannot transmit on a VLAN device, so it sends tagged frames on the parent.
-    let (index, tag) = below.zip(tag).filter(|_| is_here).unwrap_or((message.header.index, 0));
-    let mac = mac.filter(|mac| *mac != [0; 6])?;
-    Some(Egress { index, tag, mac, mtu })
+    let mac = mac?;
+    if mac == [0; 6] {
+        return None;
+    }
+
+    // XDP cannot transmit on a VLAN device, so it sends tagged frames on the parent. The index of a parent in another
+    // network namespace is not valid in this one.
+    if let Some(parent) = parent
+        && let Some(tag) = tag
+        && !links::has_parent_in_other_namespace(message)
+    {
+        return Some(Egress { index: parent, tag, mac, mtu });
+    }
+    Some(Egress { index: message.header.index, tag: 0, mac, mtu })
 }
 
 fn vlan_tag(info: &LinkInfo) -> Option<u32> {
     let LinkInfo::Data(InfoData::Vlan(vlan)) = info else { return None };
-    let (mut id, mut protocol) = (None, 0x8100);
+    let mut id = None;
+    let mut protocol = ETH_P_8021Q;
     for attribute in vlan {
         match attribute {
             InfoVlan::Id(value) => id = Some(u32::from(*value)),
@@ -227,7 +242,7 @@ fn ip(address: &RouteAddress) -> Option<IpAddr> {
     }
 }
 
-fn link_address(message: &NeighbourMessage) -> Neighbour {
+fn parse_neighbour(message: &NeighbourMessage) -> Neighbour {
     use NeighbourState::{Delay, Incomplete, Noarp, Permanent, Probe, Reachable, Stale};
     let mac = message.attributes.iter().find_map(|attribute| match attribute {
         NeighbourAttribute::LinkLayerAddress(bytes) => <[u8; 6]>::try_from(bytes.as_slice()).ok(),
@@ -235,11 +250,9 @@ fn link_address(message: &NeighbourMessage) -> Neighbour {
     });
     let state = message.header.state;
     // Skip a neighbour that is being resolved. Each probe causes an event, which would cause another probe.
-    let ask = !matches!(state, Reachable | Delay | Probe | Permanent | Noarp | Incomplete);
-    Neighbour {
-        mac: mac.filter(|_| matches!(state, Reachable | Stale | Delay | Probe | Permanent | Noarp)),
-        ask,
-    }
+    let needs_probe = !matches!(state, Reachable | Delay | Probe | Permanent | Noarp | Incomplete);
+    let has_valid_mac = matches!(state, Reachable | Stale | Delay | Probe | Permanent | Noarp);
+    Neighbour { mac: if has_valid_mac { mac } else { None }, needs_probe }
 }
 
 fn family(address: IpAddr) -> AddressFamily {

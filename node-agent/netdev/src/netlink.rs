@@ -34,14 +34,17 @@ impl Netlink {
         let (connection, route, _) = rtnetlink::new_connection()?;
         let (nexthop_task, nexthop) = nexthops::open()?;
         let mut tasks = vec![tokio::spawn(connection).abort_handle(), nexthop_task];
-        let ethtool = ethtool::new_connection().ok().map(|(connection, handle, _)| {
+
+        let mut ethtool = None;
+        if let Ok((connection, handle, _)) = ethtool::new_connection() {
             tasks.push(tokio::spawn(connection).abort_handle());
-            handle
-        });
-        let generic = genetlink::new_connection().ok().map(|(connection, handle, _)| {
+            ethtool = Some(handle);
+        }
+        let mut generic = None;
+        if let Ok((connection, handle, _)) = genetlink::new_connection() {
             tasks.push(tokio::spawn(connection).abort_handle());
-            handle
-        });
+            generic = Some(handle);
+        }
         Ok(Netlink { route, nexthop, ethtool, generic, error_history: Mutex::default(), tasks })
     }
 }

@@ -55,15 +55,17 @@ impl Netlink {
         request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
         let replies = self.nexthop.request(request, SocketAddr::new(0, 0));
         let mut replies = replies.map_err(|_| rtnetlink::Error::RequestFailed)?;
-        let mut all = BTreeMap::new();
+        let mut by_id = BTreeMap::new();
         while let Some(reply) = replies.next().await {
             match reply.payload {
-                NetlinkPayload::InnerMessage(nexthop) => drop(all.insert(nexthop.id, nexthop)),
+                NetlinkPayload::InnerMessage(nexthop) => {
+                    by_id.insert(nexthop.id, nexthop);
+                }
                 NetlinkPayload::Error(error) => return Err(rtnetlink::Error::NetlinkError(error).into()),
                 _ => {}
             }
         }
-        Ok(Nexthops(all))
+        Ok(Nexthops(by_id))
     }
 }
 

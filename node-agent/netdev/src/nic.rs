@@ -70,8 +70,10 @@ impl Nic {
         if let Some(features) = self.xdp_features {
             return Some(features.forwards());
         }
-        let runs_program = self.xdp.is_some_and(|there| there.mode == XdpMode::Native);
-        NEEDS_PROGRAM_FOR_REDIRECT.contains(&self.driver.as_deref()?).then_some(runs_program)
+        if !NEEDS_PROGRAM_FOR_REDIRECT.contains(&self.driver.as_deref()?) {
+            return None;
+        }
+        Some(self.xdp.is_some_and(|program| program.mode == XdpMode::Native))
     }
 }
 

@@ -30,14 +30,21 @@ impl Netlink {
         addresses: &BTreeSet<NodeAddr>,
     ) -> Result<BTreeSet<OnLinkPrefix>, NetdevError> {
         let is_ethernet = |nic: &Nic| !nic.without_ethernet && nic.driver.as_deref() != Some("dummy");
-        let mut single = addresses.iter().filter(|own| own.address.is_ipv6() && own.is_single() && !own.vip);
+        let mut single =
+            addresses.iter().filter(|local| local.address.is_ipv6() && local.is_single() && !local.vip);
+        let has_single_on_ethernet =
+            single.any(|local| nics.iter().any(|nic| nic.index == local.index && is_ethernet(nic)));
+        if !has_single_on_ethernet {
+            return Ok(BTreeSet::new());
+        }
+
+        let mut request = RouteMessage::default();
+        request.header.address_family = AddressFamily::Inet6;
+        let mut dump = Box::pin(self.route.route().get(request).execute());
         let mut prefixes = BTreeSet::new();
-        if single.any(|own| nics.iter().any(|nic| nic.index == own.index && is_ethernet(nic))) {
-            let mut request = RouteMessage::default();
-            request.header.address_family = AddressFamily::Inet6;
-            let mut dump = Box::pin(self.route.route().get(request).execute());
-            while let Some(route) = dump.try_next().await? {
-                prefixes.extend(on_link_prefix(&route));
+        while let Some(route) = dump.try_next().await? {
+            if let Some(prefix) = on_link_prefix(&route) {
+                prefixes.insert(prefix);
             }
         }
         Ok(prefixes)
@@ -45,7 +52,8 @@ impl Netlink {
 }
 
 fn on_link_prefix(route: &RouteMessage) -> Option<OnLinkPrefix> {
-    let (mut index, mut network) = (None, None);
+    let mut index = None;
+    let mut network = None;
     for attribute in &route.attributes {
         match attribute {
             RouteAttribute::Oif(interface) => index = Some(*interface),
@@ -58,5 +66,8 @@ fn on_link_prefix(route: &RouteMessage) -> Option<OnLinkPrefix> {
     let is_subnet = route.header.kind == RouteType::Unicast
         && route.header.table == RouteHeader::RT_TABLE_MAIN
         && (MIN_PREFIX_LENGTH..128).contains(&prefix_length);
-    is_subnet.then_some(OnLinkPrefix { index: index?, network: network?, prefix_length })
+    if !is_subnet {
+        return None;
+    }
+    Some(OnLinkPrefix { index: index?, network: network?, prefix_length })
 }

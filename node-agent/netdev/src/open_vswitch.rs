@@ -9,24 +9,37 @@ const KERNEL_DATAPATH: &str = "ovs-system";
 /// With this datapath, a bridge is a tap, and its ports are promiscuous interfaces without a controller.
 const USER_DATAPATH: &str = "ovs-netdev";
 
+#[derive(Clone, Copy)]
+enum Datapath {
+    Kernel { index: u32 },
+    User,
+}
+
 /// Returns the interfaces that may connect `nic` to the network, or `None` if it is no Open vSwitch bridge.
 pub(crate) fn possible_ports<'a>(nic: &Nic, all: &'a [Nic]) -> Option<Vec<&'a Nic>> {
+    let datapath = datapath_of(nic, all)?;
+    let is_port = |port: &Nic| {
+        let is_in_datapath = match datapath {
+            Datapath::Kernel { index } => port.controller == Some(index),
+            Datapath::User => port.controller.is_none() && port.promiscuous,
+        };
+        is_in_datapath || port.controller == Some(nic.index)
+    };
+    let may_lead_out = |port: &Nic| is_physical(port) || port.driver.as_deref() == Some("veth");
+    Some(all.iter().filter(|port| is_port(port) && may_lead_out(port)).collect())
+}
+
+/// Returns `None` if `nic` is no Open vSwitch bridge.
+fn datapath_of(nic: &Nic, all: &[Nic]) -> Option<Datapath> {
     let named = |name| all.iter().find(|other| other.name == name && other.index != nic.index);
-    let datapath = match nic.driver.as_deref() {
-        DRIVER => Some(named(KERNEL_DATAPATH)?.index),
-        Some("tun") if nic.default_route && !nic.without_ethernet => named(USER_DATAPATH).map(|_| None)?,
-        _ => return None,
-    };
-    let is_port = |port: &&Nic| {
-        port.controller == Some(nic.index)
-            || port.controller == datapath && (datapath.is_some() || port.promiscuous)
-    };
-    Some(
-        all.iter()
-            .filter(is_port)
-            .filter(|port| is_physical(port) || port.driver.as_deref() == Some("veth"))
-            .collect(),
-    )
+    if is_kernel_bridge(nic) {
+        return Some(Datapath::Kernel { index: named(KERNEL_DATAPATH)?.index });
+    }
+    let is_uplink_tap = nic.driver.as_deref() == Some("tun") && nic.default_route && !nic.without_ethernet;
+    if is_uplink_tap && named(USER_DATAPATH).is_some() {
+        return Some(Datapath::User);
+    }
+    None
 }
 
 fn is_physical(nic: &Nic) -> bool {
@@ -40,16 +53,22 @@ pub(crate) fn is_kernel_bridge(nic: &Nic) -> bool {
 /// Returns the datapath's only NIC, if it shares the bridge's MAC address. A wrong guess would leave the node unfiltered.
 pub(crate) fn certain_port<'a>(bridge: &Nic, all: &'a [Nic]) -> Option<&'a Nic> {
     let mut nics = possible_ports(bridge, all)?.into_iter().filter(|port| is_physical(port));
-    nics.next().filter(|nic| nic.mac == bridge.mac && nics.next().is_none())
+    let nic = nics.next()?;
+    let is_only_nic = nics.next().is_none();
+    if is_only_nic && nic.mac == bridge.mac { Some(nic) } else { None }
 }
 
 /// Extends a bridge's default route to its NIC, and makes the bridge that NIC's controller.
 pub(crate) fn resolve_uplinks(all: &mut [Nic]) {
-    let mut bridges = all.iter().filter(|nic| nic.default_route && is_kernel_bridge(nic));
-    let found =
-        bridges.find_map(|bridge| Some((all.element_offset(certain_port(bridge, all)?)?, bridge.index)));
-    if let Some((position, bridge)) = found {
-        (all[position].default_route, all[position].controller) = (true, Some(bridge));
+    for bridge in all.iter().filter(|nic| nic.default_route && is_kernel_bridge(nic)) {
+        if let Some(port) = certain_port(bridge, all)
+            && let Some(position) = all.element_offset(port)
+        {
+            let bridge_index = bridge.index;
+            all[position].default_route = true;
+            all[position].controller = Some(bridge_index);
+            return;
+        }
     }
 }
 

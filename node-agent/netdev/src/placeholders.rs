@@ -28,14 +28,21 @@ impl Netlink {
         let ipv4 = messages.into_iter().filter(|message| message.header.family == AddressFamily::Inet);
         let (placeholders, others): (Vec<_>, Vec<_>) = ipv4.partition(is_placeholder);
         let addressed: BTreeSet<u32> = others.iter().map(|message| message.header.index).collect();
-        let (mut missing, mut result) = (wanted - &addressed, Ok(()));
+
+        let mut missing = wanted - &addressed;
+        let mut result = Ok(());
         for placeholder in placeholders {
             let index = placeholder.header.index;
-            if !missing.remove(&index) && (addressed.contains(&index) || !self.has_ipv4_route(index).await?) {
+            let is_still_wanted = missing.remove(&index);
+            if is_still_wanted {
+                continue;
+            }
+            if addressed.contains(&index) || !self.has_ipv4_route(index).await? {
                 let removed = self.route.address().del(placeholder).execute().await;
                 result = result.and(NetdevError::unless_gone(removed));
             }
         }
+
         for index in missing {
             let mut request = self.route.address().add(index, PLACEHOLDER, 32).replace();
             request.message_mut().header.scope = AddressScope::Host;
@@ -53,9 +60,12 @@ impl Netlink {
         };
         let mut request = RouteMessage::default();
         request.header.address_family = AddressFamily::Inet;
-        let (mut dump, mut is_used) = (Box::pin(self.route.route().get(request).execute()), false);
+        let mut dump = Box::pin(self.route.route().get(request).execute());
+        let mut is_used = false;
         while let Some(route) = dump.try_next().await? {
-            is_used |= route.header.kind == RouteType::Unicast && route.attributes.iter().any(uses_interface);
+            if route.header.kind == RouteType::Unicast && route.attributes.iter().any(uses_interface) {
+                is_used = true;
+            }
         }
         Ok(is_used)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::addresses::AddressSets;
 use crate::{AttachedXdp, NetdevError, Netlink, Nic, NodeAddr};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,7 +88,7 @@ impl Netlink {
         let default_routes = self.default_routes().await?;
         let links = self.links().await?.into_iter().filter(|nic| !nic.loopback);
         let state = |nic: Nic| (nic.index, nic.into());
-        let (addresses, unpreferred) = self.address_sets().await?;
+        let AddressSets { all: addresses, unpreferred } = self.address_sets().await?;
         Ok(Snapshot { links: links.map(state).collect(), addresses, unpreferred, default_routes })
     }
 }
@@ -99,12 +100,12 @@ impl Snapshot {
         let mut events = Vec::new();
         for (&index, link) in &before.links {
             match self.links.get(&index) {
-                Some(now) => altered(index, link, now, &mut events),
+                Some(now) => push_link_events(index, link, now, &mut events),
                 None => events.push(Event::Went { index, name: link.name.clone() }),
             }
         }
-        let came = self.links.iter().filter(|(index, _)| !before.links.contains_key(index));
-        events.extend(came.map(|(&index, link)| Event::Came { index, name: link.name.clone() }));
+        let added = self.links.iter().filter(|(index, _)| !before.links.contains_key(index));
+        events.extend(added.map(|(&index, link)| Event::Came { index, name: link.name.clone() }));
         if self.addresses != before.addresses || self.unpreferred != before.unpreferred {
             events.push(Event::AddressesChanged);
         }
@@ -115,7 +116,7 @@ impl Snapshot {
     }
 }
 
-fn altered(index: u32, before: &LinkState, now: &LinkState, events: &mut Vec<Event>) {
+fn push_link_events(index: u32, before: &LinkState, now: &LinkState, events: &mut Vec<Event>) {
     let name = now.name.clone();
     if before.name != now.name {
         events.push(Event::Renamed { index, from: before.name.clone(), to: name.clone() });
@@ -126,8 +127,10 @@ fn altered(index: u32, before: &LinkState, now: &LinkState, events: &mut Vec<Eve
     } else if now.up && before.flaps != now.flaps {
         events.push(Event::Flapped { index, name: name.clone() });
     }
-    if (before.mac, before.mtu, before.controller, &before.alt_names)
-        != (now.mac, now.mtu, now.controller, &now.alt_names)
+    if before.mac != now.mac
+        || before.mtu != now.mtu
+        || before.controller != now.controller
+        || before.alt_names != now.alt_names
     {
         events.push(Event::Altered { index, name: name.clone() });
     }

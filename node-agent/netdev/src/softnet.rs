@@ -17,12 +17,14 @@ impl Softnet {
 
     /// One line per CPU, hexadecimal: processed, dropped, time_squeeze, …
     fn parse(text: &str) -> Option<Softnet> {
-        text.lines().try_fold(Softnet::default(), |sum, line| {
+        let mut sum = Softnet::default();
+        for line in text.lines() {
             let mut columns = line.split_whitespace().map(|column| u64::from_str_radix(column, 16));
-            let (_, dropped, time_squeeze) =
-                (columns.next()?.ok()?, columns.next()?.ok()?, columns.next()?.ok()?);
-            Some(Softnet { dropped: sum.dropped + dropped, time_squeeze: sum.time_squeeze + time_squeeze })
-        })
+            let _processed = columns.next()?.ok()?;
+            sum.dropped += columns.next()?.ok()?;
+            sum.time_squeeze += columns.next()?.ok()?;
+        }
+        Some(sum)
     }
 }
 

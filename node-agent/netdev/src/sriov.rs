@@ -39,11 +39,18 @@ pub struct VirtualFunction {
 impl Netlink {
     /// Fills in `sriov` for a physical function and `physical_function` for a virtual one.
     pub(crate) async fn describe_sriov(&self, nic: &mut Nic) {
-        let Some(device) = nic.details.device.as_ref().filter(|device| device.bus == "pci") else { return };
+        let Some(device) = &nic.details.device else { return };
+        if device.bus != "pci" {
+            return;
+        }
         let directory = device.directory();
         nic.details.physical_function = link_target(&directory.join("physfn"));
-        let Some(max) = number(&directory.join("sriov_totalvfs")).filter(|max| *max > 0) else { return };
-        let enabled = number(&directory.join("sriov_numvfs")).unwrap_or(0);
+
+        let max = read_number(&directory.join("sriov_totalvfs")).unwrap_or(0);
+        if max == 0 {
+            return;
+        }
+        let enabled = read_number(&directory.join("sriov_numvfs")).unwrap_or(0);
         let mut functions = Vec::new();
         if (1..=MAX_LISTED).contains(&enabled) {
             functions = self.virtual_functions(nic.index).await.unwrap_or_default();
@@ -90,7 +97,7 @@ pub(crate) fn link_target(link: &Path) -> Option<String> {
     Some(std::fs::read_link(link).ok()?.file_name()?.to_string_lossy().into_owned())
 }
 
-fn number(file: &Path) -> Option<u32> {
+fn read_number(file: &Path) -> Option<u32> {
     std::fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 

@@ -11,13 +11,13 @@ const SWITCHING: [&str; 2] = ["bridge", "team"];
 /// Devices that usually lead to a local container or virtual machine.
 const GUEST_PORTS: [&str; 3] = ["veth", "netkit", "tun"];
 
-fn is_any(nic: &Nic, drivers: &[&str]) -> bool {
+fn has_driver_in(nic: &Nic, drivers: &[&str]) -> bool {
     nic.driver.as_deref().is_some_and(|driver| drivers.contains(&driver))
 }
 
 /// Returns the interfaces directly below `nic`.
 pub(crate) fn lower_devices<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
-    if !is_any(nic, &DELEGATING) && !is_any(nic, &SWITCHING) && nic.vlan_parent.is_none() {
+    if !has_driver_in(nic, &DELEGATING) && !has_driver_in(nic, &SWITCHING) && nic.vlan_parent.is_none() {
         return Vec::new();
     }
     all.iter()
@@ -29,19 +29,26 @@ pub(crate) fn lower_devices<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
 ///
 /// An interface with the same MAC address and the same program is one of them, even if the kernel does not list it as a member.
 pub fn delegates<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
-    let mut found = members(nic, all);
-    if nic.xdp.is_some() && nic.mac.is_some() && found.is_empty() {
-        found.extend(
-            all.iter()
-                .filter(|other| other.index != nic.index && (other.mac, other.xdp) == (nic.mac, nic.xdp)),
-        );
+    let members = members(nic, all);
+    if !members.is_empty() || nic.xdp.is_none() || nic.mac.is_none() {
+        return members;
     }
-    found
+    all.iter()
+        .filter(|other| other.index != nic.index && other.mac == nic.mac && other.xdp == nic.xdp)
+        .collect()
 }
 
+/// Returns the members of a bond or a synthetic NIC, at any depth.
 fn members<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
-    let direct = if is_any(nic, &DELEGATING) { lower_devices(nic, all) } else { Vec::new() };
-    direct.into_iter().flat_map(|member| [vec![member], members(member, all)].concat()).collect()
+    if !has_driver_in(nic, &DELEGATING) {
+        return Vec::new();
+    }
+    let mut nested_members = Vec::new();
+    for member in lower_devices(nic, all) {
+        nested_members.push(member);
+        nested_members.extend(members(member, all));
+    }
+    nested_members
 }
 
 /// Returns the NICs and bonds below a bridge or a VLAN device, on which a policy can run in the driver. Returns none for other
@@ -49,8 +56,8 @@ fn members<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
 pub fn physical_ports<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
     let mut ports = lowest_ports(nic, all);
     // The uplink of a node in a container looks like a guest's port.
-    let has_virtual_uplink = nic.default_route && ports.iter().all(|port| is_any(port, &GUEST_PORTS));
-    ports.retain(|port| has_virtual_uplink || !is_any(port, &GUEST_PORTS));
+    let has_virtual_uplink = nic.default_route && ports.iter().all(|port| has_driver_in(port, &GUEST_PORTS));
+    ports.retain(|port| has_virtual_uplink || !has_driver_in(port, &GUEST_PORTS));
     ports
 }
 
@@ -58,16 +65,27 @@ fn lowest_ports<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
     if let Some(ports) = possible_ports(nic, all) {
         return ports;
     }
-    let lower = if is_any(nic, &DELEGATING) { Vec::new() } else { lower_devices(nic, all) };
-    let resolve =
-        |port: &'a Nic| Some(lowest_ports(port, all)).filter(|below| !below.is_empty()).unwrap_or(vec![port]);
-    lower.into_iter().flat_map(resolve).collect()
+    if has_driver_in(nic, &DELEGATING) {
+        return Vec::new();
+    }
+
+    let mut ports = Vec::new();
+    for lower in lower_devices(nic, all) {
+        let below = lowest_ports(lower, all);
+        if below.is_empty() {
+            ports.push(lower);
+        } else {
+            ports.extend(below);
+        }
+    }
+    ports
 }
 
 /// Whether `nic` is or lies above a bridge that forwards between ports. A program on `nic` never sees those frames.
 pub fn is_bypassed(nic: &Nic, all: &[Nic]) -> bool {
     let lower = lower_devices(nic, all);
-    is_any(nic, &["bridge"]) && lower.len() > 1
+    let forwards_between_ports = has_driver_in(nic, &["bridge"]) && lower.len() > 1;
+    forwards_between_ports
         || possible_ports(nic, all).is_some()
         || lower.iter().any(|lower| is_bypassed(lower, all))
 }
@@ -77,7 +95,7 @@ pub fn is_bypassed(nic: &Nic, all: &[Nic]) -> bool {
 pub fn resets_link(nic: &Nic, all: &[Nic]) -> bool {
     members(nic, all).into_iter().chain([nic]).any(|port| {
         port.details.device.is_some()
-            && !is_any(port, &["virtio_net"])
+            && !has_driver_in(port, &["virtio_net"])
             && port.xdp_features.is_none_or(|features| features.native())
     })
 }

@@ -75,19 +75,24 @@ impl Netlink {
     /// Returns the sysctls of every interface that supports IPv4, except the loopback.
     pub async fn sysctls(&self) -> Result<Vec<SysctlValue>, NetdevError> {
         let links: Vec<LinkMessage> = self.route.link().get().execute().try_collect().await?;
-        let all = [Sysctl::ArpIgnore, Sysctl::ArpAnnounce, Sysctl::RpFilter]
+        let values_of_all = [Sysctl::ArpIgnore, Sysctl::ArpAnnounce, Sysctl::RpFilter]
             .map(|sysctl| (sysctl, sysctl.value_of_all()));
-        let values = |link: &LinkMessage| {
-            let (ifindex, interface, configuration) = (link.header.index, name(link)?, configuration(link)?);
-            Some(all.map(|(sysctl, all)| SysctlValue {
-                ifindex,
-                interface: interface.into(),
-                sysctl,
-                own: sysctl.value_in(configuration),
-                all,
-            }))
-        };
-        Ok(links.iter().filter(|link| link.header.index != LOOPBACK).filter_map(values).flatten().collect())
+
+        let mut values = Vec::new();
+        for link in links.iter().filter(|link| link.header.index != LOOPBACK) {
+            let Some(interface) = name(link) else { continue };
+            let Some(configuration) = configuration(link) else { continue };
+            for (sysctl, all) in values_of_all {
+                values.push(SysctlValue {
+                    ifindex: link.header.index,
+                    interface: interface.into(),
+                    sysctl,
+                    own: sysctl.value_in(configuration),
+                    all,
+                });
+            }
+        }
+        Ok(values)
     }
 
     /// Sets one value. It is no error if the interface is gone.
@@ -113,14 +118,16 @@ fn name(message: &LinkMessage) -> Option<&str> {
 
 /// Returns `None` for an interface without IPv4.
 fn configuration(message: &LinkMessage) -> Option<&InetDevConf> {
-    message.attributes.iter().find_map(|attribute| match attribute {
-        LinkAttribute::AfSpecUnspec(families) => families.iter().find_map(|family| match family {
-            AfSpecUnspec::Inet(inet) => inet.iter().find_map(|one| match one {
-                AfSpecInet::DevConf(conf) => Some(conf),
-                _ => None,
-            }),
-            _ => None,
-        }),
-        _ => None,
-    })
+    for attribute in &message.attributes {
+        let LinkAttribute::AfSpecUnspec(families) = attribute else { continue };
+        for family in families {
+            let AfSpecUnspec::Inet(inet_attributes) = family else { continue };
+            for inet_attribute in inet_attributes {
+                if let AfSpecInet::DevConf(configuration) = inet_attribute {
+                    return Some(configuration);
+                }
+            }
+        }
+    }
+    None
 }

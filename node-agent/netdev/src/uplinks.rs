@@ -13,6 +13,7 @@ use crate::{NetdevError, Netlink, Nic};
 const MAX_PREFIX_LENGTH: u8 = 7;
 /// The start of 2000::/3, which holds every public IPv6 address.
 const GLOBAL_UNICAST: u128 = Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0).to_bits();
+const GLOBAL_UNICAST_PREFIX_LENGTH: u8 = 3;
 /// Name prefixes of the devices by which network plugins steer pod traffic, with default routes in tables of their own.
 const PLUGIN_DEVICES: [&str; 7] =
     ["cilium_", "flannel-wg", "egress.calico", "wireguard.cali", "wg-v6.cali", "antrea-", "ovn-k8s-"];
@@ -28,22 +29,7 @@ struct DefaultRoute {
 impl Netlink {
     /// Returns the interfaces of the default routes of both families, in every routing table.
     pub(crate) async fn default_routes(&self) -> Result<BTreeSet<u32>, NetdevError> {
-        let mut routes = Vec::new();
-        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let mut request = RouteMessage::default();
-            request.header.address_family = family;
-            let mut dump = Box::pin(self.route.route().get(request).execute());
-            while let Some(route) = dump.try_next().await? {
-                routes.extend(is_default(&route).then(|| DefaultRoute::of(&route)));
-            }
-        }
-        // With net.ipv4.nexthop_compat_mode=0, a route names only its nexthop object.
-        if routes.iter().any(|route| route.nexthop.is_some() && route.interfaces.is_empty()) {
-            let nexthops = self.nexthops().await?;
-            for route in &mut routes {
-                route.interfaces.extend(route.nexthop.iter().flat_map(|id| nexthops.interfaces(*id)));
-            }
-        }
+        let routes = self.dump_default_routes().await?;
         let (main, other): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| route.is_in_main_table);
         let mut uplinks: BTreeSet<u32> = main.into_iter().flat_map(|route| route.interfaces).collect();
         let other: BTreeSet<u32> = other.into_iter().flat_map(|route| route.interfaces).collect();
@@ -52,6 +38,32 @@ impl Netlink {
             uplinks.extend(external.map(|nic| nic.index).filter(|index| other.contains(index)));
         }
         Ok(uplinks)
+    }
+
+    /// Returns the default routes with their nexthop objects resolved to interfaces.
+    async fn dump_default_routes(&self) -> Result<Vec<DefaultRoute>, NetdevError> {
+        let mut routes = Vec::new();
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut request = RouteMessage::default();
+            request.header.address_family = family;
+            let mut dump = Box::pin(self.route.route().get(request).execute());
+            while let Some(route) = dump.try_next().await? {
+                if is_default(&route) {
+                    routes.push(DefaultRoute::of(&route));
+                }
+            }
+        }
+
+        // With net.ipv4.nexthop_compat_mode=0, a route names only its nexthop object.
+        if routes.iter().any(|route| route.nexthop.is_some() && route.interfaces.is_empty()) {
+            let nexthops = self.nexthops().await?;
+            for route in &mut routes {
+                if let Some(id) = route.nexthop {
+                    route.interfaces.extend(nexthops.interfaces(id));
+                }
+            }
+        }
+        Ok(routes)
     }
 }
 
@@ -86,7 +98,8 @@ pub(crate) fn has_default_prefix(route: &RouteMessage) -> bool {
         // Multicast and reserved addresses start at 224.0.0.0.
         RouteAttribute::Destination(RouteAddress::Inet(network)) => network.octets()[0] < 224,
         RouteAttribute::Destination(RouteAddress::Inet6(network)) => {
-            (network.to_bits() ^ GLOBAL_UNICAST).leading_zeros() >= length.min(3).into()
+            let common_bits = (network.to_bits() ^ GLOBAL_UNICAST).leading_zeros();
+            common_bits >= length.min(GLOBAL_UNICAST_PREFIX_LENGTH).into()
         }
         _ => false,
     };

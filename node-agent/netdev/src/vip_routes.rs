@@ -87,7 +87,12 @@ impl VipRoute {
         let is_ours = u8::from(header.protocol) == PROTOCOL
             && header.kind == RouteType::BlackHole
             && header.table != RouteHeader::RT_TABLE_MAIN;
-        let (mut table, mut vip) = (u32::from(header.table), None);
+        if !is_ours {
+            return None;
+        }
+
+        let mut table = u32::from(header.table);
+        let mut vip = None;
         for attribute in &message.attributes {
             match attribute {
                 RouteAttribute::Table(number) => table = *number,
@@ -96,8 +101,10 @@ impl VipRoute {
                 _ => {}
             }
         }
-        let vip =
-            vip.filter(|vip| is_ours && header.destination_prefix_length == host_prefix_length(*vip))?;
+        let vip = vip?;
+        if header.destination_prefix_length != host_prefix_length(vip) {
+            return None;
+        }
         Some(VipRoute { table, vip })
     }
 
@@ -115,6 +122,8 @@ fn message(family: AddressFamily, table: Option<u32>) -> RouteMessage {
     message.header.address_family = family;
     message.header.protocol = RouteProtocol::from(PROTOCOL);
     message.header.kind = RouteType::BlackHole;
-    message.attributes.extend(table.map(RouteAttribute::Table));
+    if let Some(table) = table {
+        message.attributes.push(RouteAttribute::Table(table));
+    }
     message
 }

@@ -57,7 +57,8 @@ impl Netlink {
             message.header.scope = AddressScope::Host;
         } else {
             let mut lifetimes = CacheInfo::default();
-            (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
+            lifetimes.ifa_preferred = 0;
+            lifetimes.ifa_valid = u32::MAX;
             message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
             message
                 .attributes
@@ -89,7 +90,10 @@ pub(crate) fn is_ours(message: &AddressMessage) -> bool {
 }
 
 fn is_never_a_source(address: IpAddr, message: &AddressMessage) -> bool {
-    let is_deprecated = |attribute: &AddressAttribute| matches!(attribute, AddressAttribute::CacheInfo(lifetimes) if lifetimes.ifa_preferred == 0);
+    let is_deprecated = |attribute: &AddressAttribute| match attribute {
+        AddressAttribute::CacheInfo(lifetimes) => lifetimes.ifa_preferred == 0,
+        _ => false,
+    };
     match address {
         IpAddr::V4(_) => message.header.scope == AddressScope::Host,
         IpAddr::V6(_) => message.attributes.iter().any(is_deprecated),

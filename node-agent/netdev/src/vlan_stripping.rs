@@ -16,7 +16,7 @@ pub fn vlan_stripping_fix(nic: &Nic, all: &[Nic]) -> Option<String> {
         Some("bond") => {
             let members = lower_devices(nic, all).into_iter();
             let commands: Vec<String> = members.filter_map(command).collect();
-            (!commands.is_empty()).then(|| format!("run {}", commands.join(" and ")))
+            if commands.is_empty() { None } else { Some(format!("run {}", commands.join(" and "))) }
         }
         // The sending end decides whether the tag is in the frame.
         Some("veth") => command(nic)

@@ -22,10 +22,10 @@ use crate::uplinks::has_default_prefix;
 use crate::{Event, NetdevError, Netlink, Nic, Snapshot, VipRoute};
 
 /// Notifications come in bursts; a new interface causes ten. A pause of this length ends a batch.
-const SETTLE: Duration = Duration::from_millis(20);
+const BATCH_PAUSE: Duration = Duration::from_millis(20);
 const MAX_BATCH_TIME: Duration = Duration::from_millis(100);
 /// The wait after a failed dump.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 const GROUPS: [MulticastGroup; 6] = [
     MulticastGroup::Link,
@@ -77,13 +77,13 @@ async fn follow(
     mut state: Snapshot,
     sender: mpsc::Sender<Changes>,
 ) {
-    let mut touched = Touched { now: state.clone(), ..Touched::default() };
+    let mut batch = Batch { now: state.clone(), ..Batch::default() };
     loop {
         tokio::select! {
             message = messages.next() => match message {
                 Some((first, _)) => {
-                    touched.add(&first);
-                    settle(&mut messages, &mut touched).await;
+                    batch.add(&first);
+                    collect_batch(&mut messages, &mut batch).await;
                 }
                 None => return,
             },
@@ -91,24 +91,33 @@ async fn follow(
                 // A routing daemon changes many nexthops at once; one dump covers them all.
                 let end = Instant::now() + MAX_BATCH_TIME;
                 while let Ok(Some(_)) = timeout_at(end, nexthops.next()).await {}
-                (touched.needs_dump, touched.paths) = (true, true);
+                batch.needs_dump = true;
+                batch.have_paths_changed = true;
             }
-            () = sleep(RETRY), if touched.needs_dump => {}
+            () = sleep(RETRY_DELAY), if batch.needs_dump => {}
             () = sender.closed() => return,
         }
-        if touched.needs_dump {
+
+        if batch.needs_dump {
             // An interface may be removed during the dump.
-            let read = netlink
-                .snapshot()
-                .await
-                .inspect_err(|error| tracing::debug!(%error, "cannot read the interfaces"));
-            let Ok(now) = read else { continue };
-            (touched.now, touched.pods, touched.needs_dump) = (now, Vec::new(), false);
+            match netlink.snapshot().await {
+                Ok(snapshot) => batch.now = snapshot,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read the interfaces");
+                    continue;
+                }
+            }
+            batch.pods.clear();
+            batch.needs_dump = false;
         }
-        let mut events = touched.now.since(&state);
-        events.extend(std::mem::take(&mut touched.paths).then_some(Event::PathsChanged));
-        state.clone_from(&touched.now);
-        let pods = std::mem::take(&mut touched.pods);
+
+        let mut events = batch.now.since(&state);
+        if batch.have_paths_changed {
+            batch.have_paths_changed = false;
+            events.push(Event::PathsChanged);
+        }
+        state.clone_from(&batch.now);
+        let pods = std::mem::take(&mut batch.pods);
         if !events.is_empty() && sender.send(Changes { events, now: state.clone(), pods }).await.is_err() {
             return;
         }
@@ -116,26 +125,28 @@ async fn follow(
 }
 
 /// Collects further notifications until they pause or the batch times out.
-async fn settle(messages: &mut Messages, touched: &mut Touched) {
+async fn collect_batch(messages: &mut Messages, batch: &mut Batch) {
     let end = Instant::now() + MAX_BATCH_TIME;
-    while let Ok(Some((message, _))) = timeout_at(end.min(Instant::now() + SETTLE), messages.next()).await {
-        touched.add(&message);
+    while let Ok(Some((message, _))) =
+        timeout_at(end.min(Instant::now() + BATCH_PAUSE), messages.next()).await
+    {
+        batch.add(&message);
     }
 }
 
 /// The effect of a batch of notifications.
 #[derive(Default)]
-struct Touched {
+struct Batch {
     /// The last snapshot, with the changes of these pods' interfaces.
     now: Snapshot,
     pods: Vec<Nic>,
     /// On a router, neighbours and routes change constantly and the routing table is large, so they need no dump.
     needs_dump: bool,
     /// Next hops may have changed.
-    paths: bool,
+    have_paths_changed: bool,
 }
 
-impl Touched {
+impl Batch {
     fn add(&mut self, message: &NetlinkMessage<RouteNetlinkMessage>) {
         use RouteNetlinkMessage::{DelNeighbour, DelRoute, NewNeighbour, NewRoute};
         match &message.payload {
@@ -143,18 +154,25 @@ impl Touched {
             NetlinkPayload::InnerMessage(NewRoute(route) | DelRoute(route))
                 if VipRoute::parse(route).is_some() => {}
             NetlinkPayload::InnerMessage(NewRoute(route) | DelRoute(route)) => {
-                self.paths = true;
-                self.needs_dump |= has_default_prefix(route);
+                self.have_paths_changed = true;
+                if has_default_prefix(route) {
+                    self.needs_dump = true;
+                }
             }
-            NetlinkPayload::InnerMessage(NewNeighbour(_) | DelNeighbour(_)) => self.paths = true,
+            NetlinkPayload::InnerMessage(NewNeighbour(_) | DelNeighbour(_)) => self.have_paths_changed = true,
             // A link or address change can remove routes without a notification.
             NetlinkPayload::InnerMessage(other) => {
-                let pod = pods::apply(&mut self.now, other);
-                (self.needs_dump, self.paths) = (self.needs_dump || pod.is_none(), true);
-                self.pods.extend(pod);
+                self.have_paths_changed = true;
+                match pods::apply(&mut self.now, other) {
+                    Some(pod) => self.pods.push(pod),
+                    None => self.needs_dump = true,
+                }
             }
             // After a socket overrun, anything may have changed.
-            _ => (self.needs_dump, self.paths) = (true, true),
+            _ => {
+                self.needs_dump = true;
+                self.have_paths_changed = true;
+            }
         }
     }
 }

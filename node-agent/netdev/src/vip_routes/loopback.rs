@@ -39,10 +39,10 @@ fn any_route() -> RouteMessage {
 
 fn route(vip: Ipv4Addr) -> RouteMessage {
     let mut route = any_route();
-    (route.header.table, route.header.destination_prefix_length) = (RouteHeader::RT_TABLE_MAIN, 32);
-    route
-        .attributes
-        .extend([RouteAttribute::Destination(IpAddr::V4(vip).into()), RouteAttribute::Priority(METRIC)]);
+    route.header.table = RouteHeader::RT_TABLE_MAIN;
+    route.header.destination_prefix_length = 32;
+    route.attributes.push(RouteAttribute::Destination(IpAddr::V4(vip).into()));
+    route.attributes.push(RouteAttribute::Priority(METRIC));
     route
 }
 

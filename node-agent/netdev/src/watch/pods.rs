@@ -7,45 +7,51 @@ use crate::addresses::node_address;
 use crate::{LinkState, Nic, Snapshot, links};
 
 /// Returns the interface's index, names, driver and controller, or `None` if the notification needs a dump.
-pub fn apply(now: &mut Snapshot, message: &RouteNetlinkMessage) -> Option<Nic> {
+pub fn apply(snapshot: &mut Snapshot, message: &RouteNetlinkMessage) -> Option<Nic> {
     match message {
         // A bridge describes its ports in notifications of its own.
         NewLink(link) | DelLink(link) if link.header.interface_family == AddressFamily::Bridge => {
-            known(now, link.header.index)
+            known_pod(snapshot, link.header.index)
         }
         NewLink(link) | DelLink(link) => {
-            let nic = Some(links::nic(link.clone())).filter(|nic| is_of_pod(now, nic))?;
+            let nic = links::nic(link.clone());
+            if !is_of_pod(snapshot, &nic) {
+                return None;
+            }
             if matches!(message, NewLink(_)) {
-                now.links.insert(nic.index, nic.clone().into());
+                snapshot.links.insert(nic.index, nic.clone().into());
             } else {
-                now.links.remove(&nic.index);
-                now.addresses.retain(|own| own.index != nic.index);
+                snapshot.links.remove(&nic.index);
+                snapshot.addresses.retain(|local| local.index != nic.index);
             }
             Some(nic)
         }
         NewAddress(address) | DelAddress(address) => {
-            let own = node_address(address).filter(|own| !own.global)?;
-            let nic = known(now, own.index)?;
+            let local = node_address(address)?;
+            if local.global {
+                return None;
+            }
+            let nic = known_pod(snapshot, local.index)?;
             if matches!(message, NewAddress(_)) {
-                now.addresses.insert(own)
+                snapshot.addresses.insert(local);
             } else {
-                now.addresses.remove(&own)
-            };
+                snapshot.addresses.remove(&local);
+            }
             Some(nic)
         }
         _ => None,
     }
 }
 
-fn known(now: &Snapshot, index: u32) -> Option<Nic> {
-    let LinkState { name, alt_names, driver, controller, .. } = now.links.get(&index)?.clone();
-    Some(Nic { index, name, alt_names, driver, controller, ..Nic::default() })
-        .filter(|nic| is_of_pod(now, nic))
+fn known_pod(snapshot: &Snapshot, index: u32) -> Option<Nic> {
+    let LinkState { name, alt_names, driver, controller, .. } = snapshot.links.get(&index)?.clone();
+    let nic = Nic { index, name, alt_names, driver, controller, ..Nic::default() };
+    if is_of_pod(snapshot, &nic) { Some(nic) } else { None }
 }
 
 /// A change of such an interface cannot remove a default route.
-fn is_of_pod(now: &Snapshot, nic: &Nic) -> bool {
+fn is_of_pod(snapshot: &Snapshot, nic: &Nic) -> bool {
     matches!(nic.driver.as_deref(), Some("veth" | "netkit"))
-        && !now.default_routes.contains(&nic.index)
-        && !now.addresses.iter().any(|own| own.index == nic.index && own.global)
+        && !snapshot.default_routes.contains(&nic.index)
+        && !snapshot.addresses.iter().any(|local| local.index == nic.index && local.global)
 }

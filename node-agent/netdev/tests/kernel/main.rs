@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 const WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
-fn facts_of_a_veth() {
+fn facts_describe_a_veth() {
     let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
         let facts = Netlink::open().expect("netlink").facts().await.expect("facts");
