@@ -32,13 +32,18 @@ pub(crate) fn set(
 ) -> Result<(), Error> {
     let installed = installed::read(socket, ifindex)?;
     let present: BTreeSet<Cookie> = installed.iter().filter_map(|filter| filter.cookie).collect();
+
     let mut wanted = BTreeSet::new();
-    let mut missing: Vec<(Cookie, &FlowerFilter)> = filters
-        .iter()
-        .map(|filter| (Cookie::new(filter, placement), filter))
-        .filter(|(cookie, _)| wanted.insert(*cookie) && !present.contains(cookie))
-        .collect();
+    let mut missing: Vec<(Cookie, &FlowerFilter)> = Vec::new();
+    for filter in filters {
+        let cookie = Cookie::new(filter, placement);
+        let is_first_copy = wanted.insert(cookie);
+        if is_first_copy && !present.contains(&cookie) {
+            missing.push((cookie, filter));
+        }
+    }
     missing.sort_by_key(|(_, filter)| filter.verdict);
+
     if let Err(error) = add_all(socket, ifindex, &missing, Priorities::new(&installed)) {
         let partial = installed::read(socket, ifindex)?;
         remove_all_but(socket, ifindex, partial, &present)?;
@@ -86,7 +91,7 @@ fn add_all(
         };
         let mut answer = add(filter)?;
         // Some NICs cannot tell first from later fragments. Passing both still protects the failsafe.
-        if answer.is_err() && (filter.verdict, filter.fragment) == (Verdict::Pass, Some(Fragment::First)) {
+        if answer.is_err() && filter.verdict == Verdict::Pass && filter.fragment == Some(Fragment::First) {
             answer = add(&FlowerFilter { fragment: Some(Fragment::Any), ..filter.clone() })?;
         }
         answer.map_err(|refusal| explain(socket, ifindex, cookie.placement(), refusal))?;

@@ -34,9 +34,9 @@ pub(crate) struct Value<'a>(pub &'a [u8]);
 impl<'a> Value<'a> {
     /// Returns the first nested attribute of this type.
     pub(crate) fn get(self, kind: u16) -> Option<Value<'a>> {
-        let found = NlasIterator::new(self.0).map_while(Result::ok).find(|nla| nla.kind() == kind)?;
-        let length = usize::from(found.length());
-        found.into_inner().get(NLA_HEADER_SIZE..length).map(Value)
+        let attribute = NlasIterator::new(self.0).map_while(Result::ok).find(|nla| nla.kind() == kind)?;
+        let length = usize::from(attribute.length());
+        attribute.into_inner().get(NLA_HEADER_SIZE..length).map(Value)
     }
 
     pub(crate) fn u32_at(self, offset: usize) -> Option<u32> {

@@ -24,17 +24,20 @@ const fn class_id(minor: u16) -> TcHandle {
 pub(crate) fn set(socket: &mut Socket, ifindex: u32, classes: &[ShapeClass]) -> Result<(), Error> {
     validate(classes)?;
     let qdiscs = qdisc::of_interface(socket, ifindex)?;
-    match (qdiscs.iter().any(Qdisc::is_own_root), classes.is_empty()) {
-        (false, true) => return Ok(()),
-        (true, true) => return remove_root(socket, ifindex),
-        (false, false) => add_root(socket, ifindex, &qdiscs)?,
-        (true, false) => {}
+    let has_own_root = qdiscs.iter().any(Qdisc::is_own_root);
+    if classes.is_empty() {
+        return if has_own_root { remove_root(socket, ifindex) } else { Ok(()) };
     }
+    if !has_own_root {
+        add_root(socket, ifindex, &qdiscs)?;
+    }
+
     let replies =
         socket.dump(Request::GetTrafficClass(message(ifindex, ROOT, TcHandle::UNSPEC, Vec::new())))?;
     let installed: Vec<Object<'_>> = replies.iter().filter_map(|reply| Object::parse(reply)).collect();
     for class in classes {
-        let (id, settings) = (class_id(class.minor), htb::Class::new(class.bytes_per_second));
+        let id = class_id(class.minor);
+        let settings = htb::Class::new(class.bytes_per_second);
         let current = installed.iter().find(|object| object.header.handle == id);
         if current.and_then(|object| htb::Class::parse(object.options)) != Some(settings) {
             let request = Request::NewTrafficClass(message(ifindex, ROOT, id, settings.attributes()));
@@ -44,6 +47,7 @@ pub(crate) fn set(socket: &mut Socket, ifindex: u32, classes: &[ShapeClass]) -> 
         }
         leaf::set(socket, ifindex, class, qdiscs.iter().find(|qdisc| qdisc.parent == id))?;
     }
+
     let is_stale = |id: &TcHandle| id.major == HANDLE && classes.iter().all(|class| class.minor != id.minor);
     for id in installed.iter().map(|object| object.header.handle).filter(is_stale) {
         let request = Request::DelTrafficClass(message(ifindex, TcHandle::UNSPEC, id, Vec::new()));
@@ -53,9 +57,14 @@ pub(crate) fn set(socket: &mut Socket, ifindex: u32, classes: &[ShapeClass]) -> 
 }
 
 fn validate(classes: &[ShapeClass]) -> Result<(), Error> {
-    let mut used = BTreeSet::from([0]);
-    let invalid = classes.iter().find(|class| !used.insert(class.minor) || class.bytes_per_second == 0);
-    invalid.map_or(Ok(()), |class| Err(Error::InvalidClass { minor: class.minor }))
+    let mut used = BTreeSet::new();
+    for class in classes {
+        let is_duplicate = !used.insert(class.minor);
+        if is_duplicate || class.minor == 0 || class.bytes_per_second == 0 {
+            return Err(Error::InvalidClass { minor: class.minor });
+        }
+    }
+    Ok(())
 }
 
 fn add_root(socket: &mut Socket, ifindex: u32, qdiscs: &[Qdisc]) -> Result<(), Error> {

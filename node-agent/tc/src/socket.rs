@@ -65,12 +65,16 @@ impl Socket {
             let mut rest = datagram.as_slice();
             while !rest.is_empty() {
                 let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
-                rest = rest.get((reply.length() as usize).next_multiple_of(4)..).unwrap_or_default();
+                let padded_length = (reply.length() as usize).next_multiple_of(4);
+                rest = rest.get(padded_length..).unwrap_or_default();
                 if reply.sequence_number() != self.sequence {
                     continue;
                 }
                 if matches!(reply.message_type(), NLMSG_ERROR | NLMSG_DONE) {
-                    return Ok(refusal(reply.payload()).map_or(Ok(replies), Err));
+                    return match refusal(reply.payload()) {
+                        Some(refusal) => Ok(Err(refusal)),
+                        None => Ok(Ok(replies)),
+                    };
                 }
                 replies.push(reply.payload().to_vec());
             }
@@ -91,8 +95,11 @@ impl Socket {
 
 fn refusal(acknowledgement: &[u8]) -> Option<Refusal> {
     let code = Value(acknowledgement).u32_at(0)?.cast_signed();
+    if code >= 0 {
+        return None;
+    }
     let reason = acknowledgement.get(ACK_BYTES..).and_then(|rest| Value(rest).get(NLMSGERR_ATTR_MSG));
-    (code < 0).then(|| Refusal { errno: code.saturating_neg(), reason: reason.map(Value::text) })
+    Some(Refusal { errno: code.saturating_neg(), reason: reason.map(Value::text) })
 }
 
 pub(crate) fn message(

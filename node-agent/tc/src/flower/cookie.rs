@@ -11,9 +11,9 @@ const MAGIC: [u8; 4] = {
     let [high, low] = HANDLE.to_be_bytes();
     [high, low, high, low]
 };
-const VERDICT: usize = 4;
-const PLACEMENT: usize = 5;
-const HASH: usize = 6;
+const VERDICT_OFFSET: usize = 4;
+const PLACEMENT_OFFSET: usize = 5;
+const HASH_OFFSET: usize = 6;
 
 /// The magic number, the verdict, the placement, and ten bytes of a hash of the filter's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,17 +25,21 @@ impl Cookie {
         let keys = keys::keys(filter);
         let mut encoded = vec![0; keys.as_slice().buffer_len()];
         keys.as_slice().emit(&mut encoded);
+
         let mut bytes = [0; 16];
-        bytes[..VERDICT].copy_from_slice(&MAGIC);
-        bytes[VERDICT] = u8::from(filter.verdict == Verdict::Drop);
-        bytes[PLACEMENT] = u8::from(placement == Placement::Software);
-        bytes[HASH..].copy_from_slice(&digest(&SHA256, &encoded).as_ref()[..16 - HASH]);
+        bytes[..VERDICT_OFFSET].copy_from_slice(&MAGIC);
+        bytes[VERDICT_OFFSET] = u8::from(filter.verdict == Verdict::Drop);
+        bytes[PLACEMENT_OFFSET] = u8::from(placement == Placement::Software);
+        bytes[HASH_OFFSET..].copy_from_slice(&digest(&SHA256, &encoded).as_ref()[..16 - HASH_OFFSET]);
         Cookie(bytes)
     }
 
     /// Returns `None` for another owner's cookie.
     pub(super) fn parse(bytes: &[u8]) -> Option<Cookie> {
-        bytes.try_into().ok().filter(|_| bytes.starts_with(&MAGIC)).map(Cookie)
+        if !bytes.starts_with(&MAGIC) {
+            return None;
+        }
+        bytes.try_into().ok().map(Cookie)
     }
 
     pub(super) fn bytes(self) -> Vec<u8> {
@@ -43,11 +47,11 @@ impl Cookie {
     }
 
     pub(super) fn verdict(self) -> Verdict {
-        if self.0[VERDICT] == 0 { Verdict::Pass } else { Verdict::Drop }
+        if self.0[VERDICT_OFFSET] == 0 { Verdict::Pass } else { Verdict::Drop }
     }
 
     pub(super) fn placement(self) -> Placement {
-        if self.0[PLACEMENT] == 0 { Placement::Hardware } else { Placement::Software }
+        if self.0[PLACEMENT_OFFSET] == 0 { Placement::Hardware } else { Placement::Software }
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) fn read(socket: &mut Socket, ifindex: u32) -> Result<Vec<Installed>, 
 
 fn parse(object: &Object<'_>) -> Installed {
     let TcHandle { major: priority, minor: protocol } = object.header.info.into();
-    let actions = object.options.get(TCA_FLOWER_ACT).filter(|_| object.kind == "flower");
+    let actions = if object.kind == "flower" { object.options.get(TCA_FLOWER_ACT) } else { None };
     let action = actions.and_then(|actions| actions.get(FIRST_ACTION));
     Installed {
         priority,

@@ -64,7 +64,9 @@ impl Keys {
         value: fn(T) -> Key,
         mask: fn(T) -> Key,
     ) {
-        if let Some(field) = field.filter(|field| field.mask != T::default()) {
+        if let Some(field) = field
+            && field.mask != T::default()
+        {
             self.0.extend([value(field.value), mask(field.mask)]);
         }
     }
@@ -84,15 +86,22 @@ impl Keys {
     }
 
     fn network(&mut self, filter: &FlowerFilter) {
-        let restricts = |prefix: &IpNet| prefix.prefix_len() > 0;
-        self.0.extend(filter.source.filter(restricts).into_iter().flat_map(|prefix| match prefix {
-            IpNet::V4(prefix) => [Key::Ipv4Src(prefix.network()), Key::Ipv4SrcMask(prefix.netmask())],
-            IpNet::V6(prefix) => [Key::Ipv6Src(prefix.network()), Key::Ipv6SrcMask(prefix.netmask())],
-        }));
-        self.0.extend(filter.destination.filter(restricts).into_iter().flat_map(|prefix| match prefix {
-            IpNet::V4(prefix) => [Key::Ipv4Dst(prefix.network()), Key::Ipv4DstMask(prefix.netmask())],
-            IpNet::V6(prefix) => [Key::Ipv6Dst(prefix.network()), Key::Ipv6DstMask(prefix.netmask())],
-        }));
+        if let Some(prefix) = filter.source
+            && prefix.prefix_len() > 0
+        {
+            self.0.extend(match prefix {
+                IpNet::V4(prefix) => [Key::Ipv4Src(prefix.network()), Key::Ipv4SrcMask(prefix.netmask())],
+                IpNet::V6(prefix) => [Key::Ipv6Src(prefix.network()), Key::Ipv6SrcMask(prefix.netmask())],
+            });
+        }
+        if let Some(prefix) = filter.destination
+            && prefix.prefix_len() > 0
+        {
+            self.0.extend(match prefix {
+                IpNet::V4(prefix) => [Key::Ipv4Dst(prefix.network()), Key::Ipv4DstMask(prefix.netmask())],
+                IpNet::V6(prefix) => [Key::Ipv6Dst(prefix.network()), Key::Ipv6DstMask(prefix.netmask())],
+            });
+        }
         self.0.extend(filter.protocol.map(Key::IpProto));
         self.masked(filter.traffic_class, Key::IpTos, Key::IpTosMask);
         self.masked(filter.ttl, Key::IpTtl, Key::IpTtlMask);

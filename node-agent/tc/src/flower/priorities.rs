@@ -16,7 +16,9 @@ const DROP: Range<u16> = 20_100..20_400;
 type Group = (Verdict, bool, u16);
 
 pub(super) struct Priorities {
-    own: BTreeMap<Group, u16>,
+    /// The priorities of Sluice's filters.
+    by_group: BTreeMap<Group, u16>,
+    /// The priorities of every owner's filters.
     used: BTreeSet<u16>,
 }
 
@@ -26,22 +28,26 @@ fn group(cookie: Cookie, protocol: u16) -> Group {
 
 impl Priorities {
     pub(super) fn new(installed: &[Installed]) -> Priorities {
-        let own = |filter: &Installed| Some((group(filter.cookie?, filter.protocol), filter.priority));
-        Priorities {
-            own: installed.iter().filter_map(own).collect(),
-            used: installed.iter().map(|filter| filter.priority).collect(),
+        let mut priorities = Priorities { by_group: BTreeMap::new(), used: BTreeSet::new() };
+        for filter in installed {
+            priorities.used.insert(filter.priority);
+            if let Some(cookie) = filter.cookie {
+                priorities.by_group.insert(group(cookie, filter.protocol), filter.priority);
+            }
         }
+        priorities
     }
 
     /// Returns the priority of similar filters of Sluice, or else one that no owner uses.
     pub(super) fn assign(&mut self, cookie: Cookie, protocol: u16) -> Option<u16> {
         let group = group(cookie, protocol);
-        if let Some(priority) = self.own.get(&group) {
+        if let Some(priority) = self.by_group.get(&group) {
             return Some(*priority);
         }
         let mut range = if cookie.verdict() == Verdict::Pass { PASS } else { DROP };
-        let priority = range.find(|priority| self.used.insert(*priority))?;
-        self.own.insert(group, priority);
+        let priority = range.find(|priority| !self.used.contains(priority))?;
+        self.used.insert(priority);
+        self.by_group.insert(group, priority);
         Some(priority)
     }
 }

@@ -27,7 +27,8 @@ const QUANTUM_BYTES: u32 = 65_536;
 
 /// Returns the attributes of a root qdisc without a default class, which sends unclassified packets directly.
 pub(super) fn root() -> Vec<TcAttribute> {
-    let (rate_to_quantum, default_class) = (10, 0);
+    let rate_to_quantum = 10;
+    let default_class = 0;
     let global = [VERSION, rate_to_quantum, default_class, 0, 0].map(u32::to_ne_bytes).concat();
     attributes([(TCA_HTB_INIT, global), (TCA_HTB_DIRECT_QLEN, DIRECT_QUEUE_PACKETS.to_ne_bytes().to_vec())])
 }
@@ -56,7 +57,8 @@ impl Class {
     }
 
     pub(super) fn attributes(self) -> Vec<TcAttribute> {
-        let (level, priority) = (0, 0);
+        let level = 0;
+        let priority = 0;
         let rest = [BURST_TICKS, BURST_TICKS, QUANTUM_BYTES, level, priority].map(u32::to_ne_bytes).concat();
         attributes([
             (TCA_HTB_PARMS, [rate_spec(self.rate), rate_spec(self.ceiling), rest].concat()),

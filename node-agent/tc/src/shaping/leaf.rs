@@ -16,7 +16,7 @@ const TCA_FQ_CODEL_MEMORY_LIMIT: u16 = 9;
 const TARGET_MICROS: u32 = 5_000;
 const INTERVAL_MICROS: u32 = 100_000;
 const MAX_TARGET_MICROS: u32 = 1_000_000;
-/// The target delay must allow for one and a half full frames, or CoDel keeps a slow class below its rate.
+/// The target delay must allow for 1.5 full frames, or CoDel keeps a slow class below its rate.
 const TARGET_BYTES: u64 = 2_271;
 /// fq_codel limits the memory of the packets' buffers, which is about twice their length.
 const MEMORY_PER_BYTE: u32 = 2;
@@ -49,15 +49,16 @@ pub(super) fn set(
         let message = message(ifindex, class_id(class.minor), TcHandle::UNSPEC, leaf.attributes(kind));
         socket.request(RouteNetlinkMessage::NewQueueDiscipline(message), flags)
     };
-    let answer = match current.filter(|qdisc| qdisc.handle != 0) {
-        None => match send(Kind::FqCodel, NLM_F_CREATE)? {
-            Err(refusal) if refusal.errno == libc::ENOENT => send(Kind::Bfifo, NLM_F_CREATE)?,
-            answer => answer,
-        },
-        Some(qdisc) => match (qdisc.kind.as_str(), Value(&qdisc.options)) {
+    let answer = match current {
+        Some(qdisc) if qdisc.handle != 0 => match (qdisc.kind.as_str(), Value(&qdisc.options)) {
             ("fq_codel", options) if !leaf.equals_fq_codel(options) => send(Kind::FqCodel, 0)?,
             ("bfifo", options) if options.u32_at(0) != Some(leaf.limit_bytes) => send(Kind::Bfifo, 0)?,
             _ => return Ok(()),
+        },
+        // The class has no queue yet, or only the kernel's default one.
+        _ => match send(Kind::FqCodel, NLM_F_CREATE)? {
+            Err(refusal) if refusal.errno == libc::ENOENT => send(Kind::Bfifo, NLM_F_CREATE)?,
+            answer => answer,
         },
     };
     answer.map(drop).map_err(|refusal| refusal.during("set the queue of a shaping class", ""))
