@@ -6,60 +6,85 @@ use sluice_abi::{FIRST_GUE_SOURCE_PORT, GUE_PORT, Target, signal, target};
 use crate::fragment::set_checksum;
 
 const DONT_FRAGMENT: u8 = 0x40;
-const IPV6_HEADER: u16 = 40;
-const UDP_HEADER: u16 = 8;
+const IPV6_HEADER_BYTES: u16 = 40;
+const UDP_HEADER_BYTES: u16 = 8;
 /// Bytes of an Ethernet header with a VLAN tag.
-const LINK_HEADER: usize = 18;
+const LINK_HEADER_BYTES: usize = 18;
 
 /// Returns the Ethernet frame that carries an IP packet to `target`. The packet's TTL stays as it is.
 ///
 /// `entropy` chooses the flow label and the GUE source port. The result is `None` if `packet` is not IP or is too large for IP.
 pub fn encapsulate(packet: &[u8], target: &Target, entropy: u32, signal: u32) -> Option<Vec<u8>> {
-    let start = u16::from_be_bytes(*packet.first_chunk()?);
-    let (class, inner) = match start >> 12 {
-        4 => (start as u8, IpNumber::IPV4),
-        6 => ((start >> 4) as u8, IpNumber::IPV6),
+    let first_word = u16::from_be_bytes(*packet.first_chunk()?);
+    let (traffic_class, inner_protocol) = match first_word >> 12 {
+        4 => (first_word as u8, IpNumber::IPV4),
+        6 => ((first_word >> 4) as u8, IpNumber::IPV6),
         _ => return None,
     };
     let size = u16::try_from(packet.len() + target.overhead() as usize).ok()?;
     let is_gue = target.flags & target::GUE != 0;
-    let protocol = if is_gue { IpNumber::UDP } else { inner }.0;
+    let protocol = if is_gue { IpNumber::UDP.0 } else { inner_protocol.0 };
+    let outer = OuterHeader { size, traffic_class, protocol, entropy, signal };
 
-    let mut frame = Vec::with_capacity(LINK_HEADER + usize::from(size));
+    let mut frame = Vec::with_capacity(LINK_HEADER_BYTES + usize::from(size));
     frame.extend(target.hop.destination_mac);
     frame.extend(target.hop.source_mac);
     if target.hop.tag != 0 {
         frame.extend(target.hop.tag.to_be_bytes());
     }
     if target.flags & target::IPV6 != 0 {
-        let label = if signal == signal::NONE {
-            entropy % signal::LABEL
-        } else {
-            signal::LABEL | signal::without_flag(signal)
-        };
-        frame.extend(EtherType::IPV6.0.to_be_bytes());
-        frame.extend((6 << 28 | u32::from(class) << 20 | label).to_be_bytes());
-        frame.extend((size - IPV6_HEADER).to_be_bytes());
-        frame.extend([protocol, signal::hop_limit(signal) as u8]);
-        frame.extend(target.hop.source);
-        frame.extend(target.address);
+        outer.write_ipv6(&mut frame, target);
     } else {
-        frame.extend(EtherType::IPV4.0.to_be_bytes());
-        let header = frame.len();
-        frame.extend([0x45, class]);
-        frame.extend(size.to_be_bytes());
-        frame.extend((signal as u16).to_be_bytes());
-        frame.extend([DONT_FRAGMENT, 0, signal::time_to_live(signal) as u8, protocol, 0, 0]);
-        frame.extend(&target.hop.source[12..]);
-        frame.extend(&target.address[12..]);
-        set_checksum(&mut frame[header..]);
+        outer.write_ipv4(&mut frame, target);
     }
     if is_gue {
-        let header = [FIRST_GUE_SOURCE_PORT | entropy as u16, GUE_PORT, packet.len() as u16 + UDP_HEADER, 0];
-        frame.extend(header.into_iter().flat_map(u16::to_be_bytes));
+        let source_port = FIRST_GUE_SOURCE_PORT | entropy as u16;
+        let length = packet.len() as u16 + UDP_HEADER_BYTES;
+        let checksum = 0;
+        frame.extend([source_port, GUE_PORT, length, checksum].into_iter().flat_map(u16::to_be_bytes));
     }
     frame.extend(packet);
     Some(frame)
+}
+
+/// The inputs of the outer IP header, apart from its addresses.
+struct OuterHeader {
+    /// The bytes of the whole outer packet.
+    size: u16,
+    traffic_class: u8,
+    protocol: u8,
+    entropy: u32,
+    signal: u32,
+}
+
+impl OuterHeader {
+    /// Appends the EtherType and the header.
+    fn write_ipv6(&self, frame: &mut Vec<u8>, target: &Target) {
+        let label = if self.signal == signal::NONE {
+            self.entropy % signal::LABEL
+        } else {
+            signal::LABEL | signal::without_flag(self.signal)
+        };
+        frame.extend(EtherType::IPV6.0.to_be_bytes());
+        frame.extend((6 << 28 | u32::from(self.traffic_class) << 20 | label).to_be_bytes());
+        frame.extend((self.size - IPV6_HEADER_BYTES).to_be_bytes());
+        frame.extend([self.protocol, signal::hop_limit(self.signal) as u8]);
+        frame.extend(target.hop.source);
+        frame.extend(target.address);
+    }
+
+    /// Appends the EtherType and the header.
+    fn write_ipv4(&self, frame: &mut Vec<u8>, target: &Target) {
+        frame.extend(EtherType::IPV4.0.to_be_bytes());
+        let header_start = frame.len();
+        frame.extend([0x45, self.traffic_class]);
+        frame.extend(self.size.to_be_bytes());
+        frame.extend((self.signal as u16).to_be_bytes());
+        frame.extend([DONT_FRAGMENT, 0, signal::time_to_live(self.signal) as u8, self.protocol, 0, 0]);
+        frame.extend(&target.hop.source[12..]);
+        frame.extend(&target.address[12..]);
+        set_checksum(&mut frame[header_start..]);
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use etherparse::Ipv4HeaderSlice;
 use etherparse::checksum::Sum16BitWords;
 
-const FIXED_HEADER: usize = 20;
+const FIXED_HEADER_BYTES: usize = 20;
 const MORE_FRAGMENTS: u16 = 0x2000;
 /// Fragment offsets count units of this many bytes.
 const UNIT: usize = 8;
@@ -26,26 +26,31 @@ pub fn fragment(packet: &[u8], mtu: usize) -> Option<Vec<Vec<u8>>> {
     if parsed.dont_fragment() || offset + packet.len() > u16::MAX.into() || mtu < header.len() + UNIT {
         return None;
     }
+
     let later_header = with_copied_options(header)?;
     let mut fragments = Vec::new();
     while !rest.is_empty() {
         let room = mtu - header.len();
-        let (data, remainder) =
-            rest.split_at(if rest.len() <= room { rest.len() } else { room / UNIT * UNIT });
+        let length = if rest.len() <= room { rest.len() } else { room / UNIT * UNIT };
+        let (data, remainder) = rest.split_at(length);
         let more = if parsed.more_fragments() || !remainder.is_empty() { MORE_FRAGMENTS } else { 0 };
+
         let mut fragment = [header, data].concat();
         fragment[2..4].copy_from_slice(&((header.len() + data.len()) as u16).to_be_bytes());
         fragment[6..8].copy_from_slice(&(more | (offset / UNIT) as u16).to_be_bytes());
         set_checksum(&mut fragment[..header.len()]);
         fragments.push(fragment);
-        (header, rest, offset) = (&later_header, remainder, offset + data.len());
+
+        header = &later_header;
+        rest = remainder;
+        offset += data.len();
     }
     Some(fragments)
 }
 
 /// Returns the header for all fragments but the first, or `None` if an option is malformed.
 fn with_copied_options(header: &[u8]) -> Option<Vec<u8>> {
-    let (fixed, mut options) = header.split_at(FIXED_HEADER);
+    let (fixed, mut options) = header.split_at(FIXED_HEADER_BYTES);
     let mut copy = fixed.to_vec();
     loop {
         let length = match *options {
@@ -89,7 +94,8 @@ pub(crate) mod tests {
         let mut header =
             Ipv4Header::new(0, 9, IpNumber::UDP, [192, 0, 2, 1], [192, 0, 2, 2]).expect("a header");
         header.options = options.try_into().expect("whole words");
-        (header.dont_fragment, header.identification) = (false, 77);
+        header.dont_fragment = false;
+        header.identification = 77;
         header.set_payload_len(data).expect("a valid size");
         header.header_checksum = header.calc_header_checksum();
         header.to_bytes().into_iter().chain((0..data).map(|position| (position % 251) as u8)).collect()
@@ -97,11 +103,12 @@ pub(crate) mod tests {
 
     #[test]
     fn only_copied_options_reach_later_fragments() {
-        let (record_route, security) = ([7, 3, 4], [0x82, 3, 9]);
+        let record_route = [7, 3, 4];
+        let security = [0x82, 3, 9];
         let options = [&record_route[..], &[NO_OPERATION], &security, &[END_OF_OPTIONS]].concat();
         let fragments = fragment(&packet(&options, 100), 100).expect("fragments");
         let headers: Vec<_> =
-            fragments.iter().map(|one| Ipv4HeaderSlice::from_slice(one).expect("a header")).collect();
+            fragments.iter().map(|piece| Ipv4HeaderSlice::from_slice(piece).expect("a header")).collect();
         assert_eq!(headers[0].options(), options);
         assert_eq!(headers[1].options(), [0x82, 3, 9, END_OF_OPTIONS]);
     }
@@ -141,7 +148,7 @@ pub(crate) mod tests {
         fn damaged_headers_never_panic(damage in vec((0..32usize, any::<u8>()), 0..8), mtu in 0..200usize) {
             let mut packet = packet(&[NO_OPERATION; 12], 150);
             damage.into_iter().for_each(|(position, byte)| packet[position] = byte);
-            prop_assert!(fragment(&packet, mtu).into_iter().flatten().all(|one| one.len() <= mtu));
+            prop_assert!(fragment(&packet, mtu).into_iter().flatten().all(|piece| piece.len() <= mtu));
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::socket::{FRAME_BUFFER, Socket, payload};
 use crate::{encapsulate, fragment};
 
 /// Position of the TTL in an IPv4 header.
-const TTL: usize = 8;
+const TTL_OFFSET: usize = 8;
 
 pub struct Fragmenter {
     socket: Socket,
@@ -45,12 +45,17 @@ fn forward(frame: &[u8], cookie: u64) -> Option<(u32, Vec<Vec<u8>>)> {
     if diverted.cookie != cookie {
         return None;
     }
+
     let header_length = Ipv4HeaderSlice::from_slice(packet).ok()?.slice().len();
     let mut packet = packet.to_vec();
     if !signal::is_answer(diverted.signal) {
-        packet[TTL] = packet[TTL].checked_sub(1).filter(|ttl| *ttl > 0)?;
+        if packet[TTL_OFFSET] <= 1 {
+            return None;
+        }
+        packet[TTL_OFFSET] -= 1;
         set_checksum(&mut packet[..header_length]);
     }
+
     let Diverted { target, entropy, signal, .. } = diverted;
     let fragments = fragment(&packet, inner_mtu(&target))?;
     let frames = fragments.iter().map(|fragment| encapsulate(fragment, &target, entropy, signal));
@@ -91,7 +96,7 @@ mod tests {
     fn a_wrong_cookie_or_an_expired_ttl_sends_nothing() {
         let mut packet = packet(&[], 1480);
         assert_eq!(forward(&diverted(&packet), COOKIE + 1), None);
-        packet[TTL] = 1;
+        packet[TTL_OFFSET] = 1;
         assert_eq!(forward(&diverted(&packet), COOKIE), None);
     }
 

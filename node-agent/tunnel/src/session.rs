@@ -1,4 +1,4 @@
-//! Health check sessions. A session owns a local port for one exchange with a VIP.
+//! Health check sessions. A session owns a local port for a single exchange with a VIP.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,7 +14,7 @@ use crate::{Tunnel, encapsulate};
 const PORT_COUNT: u16 = u16::MAX - FIRST_PROBE_PORT + 1;
 /// Further sessions wait. The limit keeps a quarter of the ports free, so that a check rarely skips many.
 const MAX_SESSIONS: usize = PORT_COUNT as usize / 4 * 3;
-/// Packets that may wait for one session. Further ones are dropped.
+/// Packets that may wait for each session. Further ones are dropped.
 const QUEUE_LENGTH: usize = 32;
 
 /// The kernel's side of the sessions. Tests replace it.
@@ -59,6 +59,7 @@ impl Sessions {
     pub async fn open(&self, tunnel: Tunnel, ports: &mut Ports) -> io::Result<Session> {
         let permit = self.capacity.clone().acquire_owned().await.map_err(io::Error::other)?;
         let (queue, replies) = mpsc::channel(QUEUE_LENGTH);
+
         let mut queues = self.queues();
         let (port, key) = loop {
             let port = ports.advance();

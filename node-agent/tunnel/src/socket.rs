@@ -11,14 +11,19 @@ use tokio::io::unix::AsyncFd;
 /// Holds the largest IP packet and the headers before it.
 pub(crate) const FRAME_BUFFER: usize = (1 << 16) + 256;
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
-const MACS: usize = 12;
+const MAC_ADDRESSES_BYTES: usize = 12;
 /// The error for a frame that the driver dropped.
 const ENOBUFS: i32 = 105;
 
 pub(crate) struct Socket {
     socket: AsyncFd<PacketSocket>,
-    /// The last frame's interface and bytes.
-    last: Mutex<(u32, Vec<u8>)>,
+    last: Mutex<LastFrame>,
+}
+
+#[derive(Default)]
+struct LastFrame {
+    ifindex: u32,
+    bytes: Vec<u8>,
 }
 
 impl Socket {
@@ -66,10 +71,10 @@ impl Socket {
     /// Whether this is the last frame again, as a VLAN, bond or bridge device above its interface receives it.
     fn is_copy(&self, ifindex: u32, frame: &[u8]) -> bool {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_copy = last.0 != ifindex && last.1 == frame;
+        let is_copy = last.ifindex != ifindex && last.bytes == frame;
         if !is_copy {
-            last.0 = ifindex;
-            frame.clone_into(&mut last.1);
+            last.ifindex = ifindex;
+            frame.clone_into(&mut last.bytes);
         }
         is_copy
     }
@@ -77,7 +82,7 @@ impl Socket {
 
 /// Returns the bytes after the Ethernet header and any VLAN tags, if the frame has this EtherType.
 pub(crate) fn payload(frame: &[u8], ether_type: u16) -> Option<&[u8]> {
-    let mut rest = frame.get(MACS..)?;
+    let mut rest = frame.get(MAC_ADDRESSES_BYTES..)?;
     while let [0x81, 0x00, _, _, inner @ ..] | [0x88, 0xa8, _, _, inner @ ..] = rest {
         rest = inner;
     }
